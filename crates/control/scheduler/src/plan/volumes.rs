@@ -34,7 +34,8 @@ impl<'a> Draft<'a> {
         let best = found.iter().min_by_key(|(host, volumes)| {
             let has = volumes.iter().flatten().count();
             let ending = volumes.iter().flatten().filter(|usable| usable.ending.is_some()).count();
-            (Reverse(has), self.unfit(host, kind).is_some(), ending, *host)
+            let is_old = volumes.iter().flatten().all(|usable| self.is_of_deleted_release(usable.volume));
+            (is_old, Reverse(has), self.unfit(host, kind).is_some(), ending, *host)
         });
         let Some((host_id, volumes)) = best else {
             return match self.any_host(kind, candidate.avoid) {
@@ -86,9 +87,8 @@ impl<'a> Draft<'a> {
             for volume in self.world.volumes.made_for(&formation.key.app, &kind.name, &request.path) {
                 let Some(usable) = self.usable(formation, volume) else { continue };
                 let of_host = found.entry(&volume.host).or_insert_with(|| vec![None; kind.volumes.len()]);
-                let free = |usable: &Usable<'_>| usable.ending.is_none();
-                // The first that is free, else the first.
-                if of_host[place].as_ref().is_none_or(|before| free(&usable) && !free(before)) {
+                let rank = |usable: &Usable<'_>| (self.is_of_deleted_release(usable.volume), usable.ending.is_some());
+                if of_host[place].as_ref().is_none_or(|before| rank(&usable) < rank(before)) {
                     of_host[place] = Some(usable);
                 }
             }
@@ -96,16 +96,16 @@ impl<'a> Draft<'a> {
         found
     }
 
+    /// Whether the release for which a volume was created is gone. The volume is still the app's, since releases are deleted
+    /// as new ones come. Newer volumes go first: an app that has both has been writing to the newer one.
+    fn is_of_deleted_release(&self, volume: &Volume) -> bool {
+        let key = FormationKey { app: volume.app.clone(), release: volume.release.clone() };
+        self.world.formation(&key).is_none_or(|formation| formation.known.is_none())
+    }
+
     /// Whether the volume may go to a job of the formation (spec L4). One that a live job has may not: one writer.
     fn usable(&self, formation: &Formation, volume: &'a Volume) -> Option<Usable<'a>> {
-        let known = || {
-            let key = FormationKey { app: volume.app.clone(), release: volume.release.clone() };
-            self.world.formation(&key).is_some_and(|formation| formation.known.is_some())
-        };
         if !volume.is_reusable() || self.taken.contains(&volume.id) {
-            return None;
-        }
-        if volume.release != formation.key.release && !known() {
             return None;
         }
         let is_single = || formation.kind(&volume.kind).is_some_and(|kind| kind.count == 1);

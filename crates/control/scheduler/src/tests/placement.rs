@@ -211,7 +211,7 @@ fn omni_with_tags_is_on_matching_hosts_only() {
 }
 
 /// The volumes of the active jobs of `db`.
-fn volumes(cluster: &Cluster, app: &str, release: &str) -> Vec<String> {
+pub(super) fn volumes(cluster: &Cluster, app: &str, release: &str) -> Vec<String> {
     let key = FormationKey::new(app, release);
     let jobs = cluster.hosts.values().flat_map(|host| host.active(&key, "db").map(|job| &host.jobs[&job]));
     let mut ids: Vec<_> = jobs.flat_map(|job| &job.report.volumes).map(|volume| volume.id.clone()).collect();
@@ -266,6 +266,29 @@ fn l4_t17_w9_a_volume_goes_to_other_releases_of_the_app_when_nobody_writes() {
     let third = volumes(&cluster, "pg", "r3");
     assert!(third.contains(&first[0]), "the holder stopped");
     cluster.check();
+}
+
+#[test]
+fn an_app_keeps_its_volume_after_its_first_release_is_deleted() {
+    for is_omni in [false, true] {
+        let release = |id| with(data(formation("files", id, &[("db", 1)]), "db"), "db", |it| it.omni = is_omni);
+        let mut cluster = Cluster::new(1);
+        cluster.put(release("r1"));
+        cluster.settle();
+        let before = volumes(&cluster, "files", "r1");
+        cluster.scale("files", "r1", &[("db", 0)]);
+        cluster.settle();
+        // A scheduler that starts now never hears of the release.
+        cluster.controller.formations.remove(&FormationKey::new("files", "r1"));
+        cluster.start_scheduler(7);
+        cluster.settle();
+        cluster.lead(1);
+        cluster.settle();
+        cluster.put(release("r2"));
+        cluster.settle();
+        assert_eq!(volumes(&cluster, "files", "r2"), before);
+        cluster.check();
+    }
 }
 
 #[test]
