@@ -36,6 +36,10 @@ pub enum Reason {
         volume: String,
         job: String,
     },
+    /// It replaces a job on this host, whose turn has not come.
+    OtherRelease {
+        host: String,
+    },
     StartFailed {
         host: String,
         error: String,
@@ -67,6 +71,7 @@ impl Reason {
             | Self::VolumeInUse { .. }
             | Self::OmniHost { .. } => true,
             Self::BackOff { .. }
+            | Self::OtherRelease { .. }
             | Self::StartFailed { .. }
             | Self::Busy { .. }
             | Self::Requested { .. }
@@ -122,6 +127,7 @@ impl fmt::Display for Reason {
                 )
             }
             Self::VolumeInUse { volume, job } => write!(f, "its volume {volume} is in use until job {job} has ended"),
+            Self::OtherRelease { host } => write!(f, "a job of another release still has its volume on {host}"),
             Self::StartFailed { host, error } => write!(f, "{host} could not start it, trying again: {error}"),
             Self::Busy { host } => write!(f, "{host} is starting many jobs at once, trying again"),
             Self::Requested { host } => write!(f, "{host} was asked to start it"),

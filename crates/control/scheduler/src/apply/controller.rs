@@ -43,12 +43,7 @@ impl World {
         self.todo.fetches.remove(&index);
         self.formations[index].fetch = Fetch::No;
         self.count_services(index);
-        // Its counts and tags, and the guard of a critical app's other releases.
-        self.todo.formations.insert(index);
-        if self.formations[index].is_critical() {
-            let releases: Option<&BTreeSet<_>> = self.apps.get(&self.formations[index].key.app);
-            self.todo.formations.extend(releases.into_iter().flatten());
-        }
+        self.mark_formation(index);
     }
 
     /// Which services are waited for.
@@ -107,7 +102,7 @@ impl World {
                 formation.gone = true;
                 formation.empty();
                 self.count_services(index);
-                self.todo.formations.insert(index);
+                self.mark_formation(index);
             }
             Fetched::Failed => {
                 self.formations[index].fetch = Fetch::Due;

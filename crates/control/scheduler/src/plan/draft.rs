@@ -1,6 +1,7 @@
 //! A plan in the making: what it has decided so far counts for the rest.
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use uuid::Uuid;
 
@@ -8,7 +9,7 @@ use super::place::Placer;
 use crate::action::Action;
 use crate::reason::Reason;
 use crate::time::Time;
-use crate::world::{FormationIndex, Ids, Phase, World};
+use crate::world::{FormationIndex, HostIndex, Ids, Phase, World};
 
 pub(super) struct Draft<'a> {
     pub(super) world: &'a World,
@@ -19,6 +20,8 @@ pub(super) struct Draft<'a> {
     placer: Option<Placer>,
     /// Volumes that this plan has given away.
     pub(super) taken: HashSet<String>,
+    /// Hosts whose volumes this plan has given to a type that is replaced host by host.
+    pub(super) reserved_hosts: BTreeSet<(FormationIndex, Arc<str>, HostIndex)>,
     /// Formations with a job on its way from a draining host to another.
     moving: Option<BTreeSet<FormationIndex>>,
 }
@@ -34,7 +37,16 @@ pub(super) struct Candidate<'a> {
 impl<'a> Draft<'a> {
     pub(super) fn new(world: &'a World, now: Time) -> Self {
         let ids = world.ids;
-        Self { world, now, actions: Vec::new(), ids, placer: None, taken: HashSet::new(), moving: None }
+        Self {
+            world,
+            now,
+            actions: Vec::new(),
+            ids,
+            placer: None,
+            taken: HashSet::new(),
+            reserved_hosts: BTreeSet::new(),
+            moving: None,
+        }
     }
 
     pub(super) fn placer(&mut self) -> &mut Placer {

@@ -13,7 +13,10 @@ impl Draft<'_> {
     /// Says once what keeps a request pending, when that takes more than a little time.
     pub(super) fn explain_scale(&mut self, index: FormationIndex, formation: &Formation, scale: &PendingScale) {
         let awaited = formation.types.iter().filter(|kind| scale.awaits(&kind.name));
-        let mut jobs = awaited.flat_map(|kind| &kind.jobs).map(|job| &self.world.jobs[*job]);
+        // In a rolling replacement, a job waits long for its host's turn, and then briefly for the old job to stop.
+        let is_next = |job: &Job| self.world.is_omni(job) && matches!(job.waiting, Some(Reason::VolumeInUse { .. }));
+        let mut jobs =
+            awaited.flat_map(|kind| &kind.jobs).map(|job| &self.world.jobs[*job]).filter(|job| !is_next(job));
         if let Some(obstacle) = jobs.find_map(|job| obstacle(scale, job, self.now)) {
             self.actions.push(Action::ExplainScale { formation: index, request: scale.id.clone(), obstacle });
         }

@@ -6,6 +6,7 @@ mod explain;
 mod formation;
 mod omni;
 mod place;
+mod rolling;
 mod upkeep;
 mod volumes;
 

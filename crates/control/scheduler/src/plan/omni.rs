@@ -10,6 +10,9 @@ impl Draft<'_> {
     pub(super) fn omni_type(&mut self, index: FormationIndex, formation: &Formation, kind: &TypeState) {
         let world = self.world;
         let each = world.guarded_count(formation, kind);
+        if each == 0 && self.roll_over(index, formation, kind) {
+            return;
+        }
         let mut by_host: BTreeMap<HostIndex, Vec<JobIndex>> = BTreeMap::new();
         let mut unplaced = Vec::new();
         for job in self.where_they_may_be(kind) {
@@ -47,7 +50,8 @@ impl Draft<'_> {
             };
             match why {
                 Some(why) => self.wait(&candidate, Reason::OmniHost { host: state.id.to_string(), why: why.into() }),
-                None => match self.claims_on(formation, kind, host) {
+                None => match self.reserve_host(index, kind, host).and_then(|()| self.claims_on(formation, kind, host))
+                {
                     Ok(claims) => self.start(&candidate, kind, host, claims),
                     Err(reason) => self.wait(&candidate, reason),
                 },

@@ -6,5 +6,6 @@ mod history;
 mod hosts;
 mod jobs;
 mod placement;
+mod rolling;
 mod scale;
 mod services;

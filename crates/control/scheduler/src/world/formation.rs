@@ -205,6 +205,11 @@ impl Formation {
         self.known.as_ref().is_some_and(of)
     }
 
+    /// Whether jobs of the type are replaced one host at a time, each on the volume of the one before.
+    pub(crate) fn is_rolling(&self, kind: &TypeState) -> bool {
+        kind.omni && kind.keeps_data() && !self.is_database(&kind.name)
+    }
+
     /// Takes over what the controller says. Older news than known ones change nothing.
     pub(crate) fn change(&mut self, news: &ExpandedFormation) -> bool {
         let (Some(app), Some(release)) = (&news.app, &news.release) else { return false };

@@ -103,10 +103,16 @@ impl World {
     }
 
     pub(crate) fn mark_formation_of(&mut self, job: JobIndex) {
-        let Some(index) = self.jobs[job].formation else { return };
+        if let Some(index) = self.jobs[job].formation {
+            self.mark_formation(index);
+        }
+    }
+
+    /// Marks a formation for the next plan, with the other releases of its app if their jobs depend on its own.
+    pub(crate) fn mark_formation(&mut self, index: FormationIndex) {
         self.todo.formations.insert(index);
         let formation = &self.formations[index];
-        if formation.is_critical()
+        if (formation.is_critical() || formation.types.iter().any(|kind| formation.is_rolling(kind)))
             && let Some(releases) = self.apps.get(&formation.key.app)
         {
             self.todo.formations.extend(releases);

@@ -37,6 +37,8 @@ pub struct Plan {
     pub rollout: Rollout,
     /// Its peers are replaced first, in a way of their own.
     pub database: Option<Database>,
+    /// Types that the scheduler replaces one host at a time: omni types with volumes in both releases.
+    pub rolling: BTreeSet<String>,
     /// It is the way back of another plan: what runs may be less than well.
     pub returns: bool,
     /// Number of jobs by type, as they ran when the deployment was ordered.
@@ -137,6 +139,9 @@ pub fn next(plan: &Plan, seen: &Seen) -> Next {
     if let Some(step) = plan.database.as_ref().and_then(|database| peers::next(plan, database, seen)) {
         return step;
     }
+    if let Some(step) = begin_rolling(plan, seen) {
+        return step;
+    }
     // All at once does not wait for the end of old jobs, whoever goes on with it.
     let goes_on =
         |wait: &Next| plan.rollout == Rollout::AllAtOnce && matches!(wait, Next::Await { release: Release::Old, .. });
@@ -152,6 +157,20 @@ pub fn next(plan: &Plan, seen: &Seen) -> Next {
 /// How many jobs of a type the new release shall have.
 pub(super) fn goal(plan: &Plan, kind: &str) -> i64 {
     if plan.types.contains(kind) { plan.counts.get(kind).copied().unwrap_or_default() } else { 0 }
+}
+
+/// Orders the replacement of [`Plan::rolling`]. Neither request can be fulfilled without the other. The new release comes
+/// first: without it, the scheduler would stop all old jobs at once.
+fn begin_rolling(plan: &Plan, seen: &Seen) -> Option<Next> {
+    let goals = || plan.rolling.iter().map(|kind| (kind.clone(), goal(plan, kind))).filter(|(_, goal)| *goal > 0);
+    let (release, counts) = if goals().any(|(kind, goal)| seen.new.count(&kind) != goal) {
+        (Release::New, goals().collect())
+    } else if goals().any(|(kind, _)| seen.old.count(&kind) > 0) {
+        (Release::Old, goals().map(|(kind, _)| (kind, 0)).collect())
+    } else {
+        return None;
+    };
+    Some(Next::Scale { change: change(plan, seen, release, counts), rising: release == Release::New, then: Then::GoOn })
 }
 
 fn all_at_once(plan: &Plan, seen: &Seen) -> Next {
@@ -210,11 +229,16 @@ pub(super) fn scale(plan: &Plan, seen: &Seen, release: Release, mut counts: Proc
             counts.entry(kind.clone()).or_insert(*count);
         }
     }
+    Next::Scale { change: change(plan, seen, release, counts), rising, then: Then::Wait }
+}
+
+/// The first change of the new release's formation gives it its tags.
+fn change(plan: &Plan, seen: &Seen, release: Release, counts: Processes) -> Change {
     let is_made = release == Release::New && !seen.new.exists;
     let tags = is_made.then(|| {
         let known = plan.tags.iter().filter(|(kind, _)| plan.types.contains(*kind));
         known.map(|(kind, tags)| (kind.clone(), tags.clone())).collect::<Tags>()
     });
     let tags = tags.filter(|tags| !tags.is_empty());
-    Next::Scale { change: Change { release, counts, tags }, rising, then: Then::Wait }
+    Change { release, counts, tags }
 }

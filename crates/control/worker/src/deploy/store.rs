@@ -1,5 +1,7 @@
 //! What the database knows of a deployment.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use chrono::{DateTime, Utc};
 use flynn_types::controller::{DeploymentEvent, DeploymentStatus, EventType, ProcessType, Processes, Strategy, Tags};
 use serde_json::value::RawValue;
@@ -42,6 +44,7 @@ impl Deployment {
         Plan {
             rollout,
             database: None,
+            rolling: BTreeSet::new(),
             returns: false,
             counts: self.counts.clone(),
             types: self.types.iter().cloned().collect(),
@@ -108,15 +111,20 @@ pub(super) async fn database(pool: &PgPool, deployment: &Deployment) -> Result<O
     }))
 }
 
-/// Whether a type has a job on each host, with volumes that outlast it.
-pub(super) async fn has_volumes_on_each_host(pool: &PgPool, deployment: &Deployment) -> Result<bool, sqlx::Error> {
-    let found = sqlx::query_scalar(
-        "SELECT EXISTS (SELECT FROM releases old, jsonb_each(CASE jsonb_typeof(processes) WHEN 'object' THEN processes
-             ELSE '{}' END) AS process (kind, it)
-         WHERE old.release_id = $1 AND it->'omni' = 'true'
-           AND jsonb_path_exists(it, '$.volumes[*] ? (!(@.delete_on_stop == true))'))",
+/// Returns the types of a release that have a job on each host, with volumes that outlast it.
+pub(super) async fn omni_types_with_volumes(
+    pool: &PgPool,
+    release: Option<Uuid>,
+) -> Result<BTreeSet<String>, sqlx::Error> {
+    let found = sqlx::query_scalar::<_, Json<BTreeMap<String, ProcessType>>>(
+        "SELECT processes FROM releases WHERE release_id = $1 AND jsonb_typeof(processes) = 'object'",
     );
-    found.bind(deployment.old_release).fetch_one(pool).await
+    let processes = found.bind(release).fetch_optional(pool).await?.unwrap_or_default().0;
+    let keeps_data = |process: &ProcessType| match &process.volumes[..] {
+        [] => process.deprecated_data,
+        volumes => volumes.iter().any(|volume| !volume.delete_on_stop),
+    };
+    Ok(processes.into_iter().filter(|(_, process)| process.omni && keeps_data(process)).map(|(kind, _)| kind).collect())
 }
 
 /// A process type of a release.

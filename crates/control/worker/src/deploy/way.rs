@@ -15,14 +15,24 @@ const DISCOVERY_IS_PART: &str =
 
 /// What a deployment is to do, or why it cannot.
 pub(super) async fn plan(context: &Context, deployment: &Deployment) -> Result<Result<Plan, String>, Paused> {
-    let stepwise = |first, batch| deployment.plan(Rollout::Stepwise { first, batch });
-    let starts_new_first = [Strategy::AllAtOnce, Strategy::OneByOne, Strategy::InBatches];
-    if deployment.strategy().is_some_and(|strategy| starts_new_first.contains(&strategy))
-        && store::has_volumes_on_each_host(&context.pool, deployment).await.map_err(Paused::Database)?
-    {
-        // A volume goes from a host's old job to its new one: started beside the old one, that would have an empty volume.
-        return Ok(Ok(stepwise(Release::Old, 1)));
+    let mut plan = match by_strategy(context, deployment).await? {
+        Ok(plan) if plan.database.is_none() => plan,
+        other => return Ok(other),
+    };
+    let types = async |release| store::omni_types_with_volumes(&context.pool, release).await.map_err(Paused::Database);
+    let old = types(deployment.old_release).await?;
+    if !old.is_empty() {
+        plan.rolling = &old & &types(Some(deployment.new_release)).await?;
     }
+    if old.difference(&plan.rolling).any(|kind| plan.types.contains(kind)) {
+        // The type is no longer omni. Started beside its old jobs, a new one would get an empty volume.
+        plan.rollout = Rollout::Stepwise { first: Release::Old, batch: 1 };
+    }
+    Ok(Ok(plan))
+}
+
+async fn by_strategy(context: &Context, deployment: &Deployment) -> Result<Result<Plan, String>, Paused> {
+    let stepwise = |first, batch| deployment.plan(Rollout::Stepwise { first, batch });
     Ok(match deployment.strategy() {
         Some(Strategy::AllAtOnce) => Ok(deployment.plan(Rollout::AllAtOnce)),
         Some(Strategy::OneByOne) => Ok(stepwise(Release::New, 1)),

@@ -59,22 +59,22 @@ async fn t34_all_at_once() {
 
 /// A volume goes from a host's old job to its new one, whatever the app's strategy.
 #[tokio::test]
-async fn jobs_on_each_host_with_volumes_are_stopped_before_new_ones_start() {
+async fn jobs_with_volumes_that_are_no_longer_omni_are_stopped_before_new_ones_start() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;
     let app = cluster.app("files", "all-at-once").await;
-    let release = async || {
+    let release = async |omni: bool| {
         let mut body = cluster.release_body(&app, &["web"]).await;
-        body["processes"]["web"]["omni"] = json!(true);
+        body["processes"]["web"]["omni"] = json!(omni);
         body["processes"]["web"]["volumes"] = json!([{ "path": "/data" }]);
         cluster.send::<flynn_types::controller::Release>(http::Method::POST, "/releases", &body).await
     };
-    let old = release().await;
+    let old = release(true).await;
     cluster.deploy(&app, &old).await;
     cluster.scale(&app, &old, &[("web", 1)]).await;
     scheduler.forget();
-    let deployment = cluster.deploy(&app, &release().await).await;
+    let deployment = cluster.deploy(&app, &release(false).await).await;
     assert_eq!(cluster.over(&deployment).await.status, Some(DeploymentStatus::Complete));
     assert_eq!(scheduler.done(&deployment), ["down old web", "up new web"]);
 }

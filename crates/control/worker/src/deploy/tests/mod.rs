@@ -22,7 +22,16 @@ pub(super) fn counts(counts: &[(&str, i64)]) -> Processes {
 pub(super) fn plan(rollout: Rollout, running: &[(&str, i64)]) -> Plan {
     let counts = counts(running);
     let types = counts.keys().cloned().collect();
-    Plan { rollout, database: None, returns: false, counts, types, tags: Default::default(), same_release: false }
+    Plan {
+        rollout,
+        database: None,
+        rolling: Default::default(),
+        returns: false,
+        counts,
+        types,
+        tags: Default::default(),
+        same_release: false,
+    }
 }
 
 /// A small generator (splitmix64), so that a seed means the same everywhere.

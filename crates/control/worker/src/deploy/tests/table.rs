@@ -63,6 +63,16 @@ fn t34_all_at_once_up_up_then_down_down_without_waiting() {
 }
 
 #[test]
+fn omni_types_with_volumes_are_left_to_the_scheduler_before_other_types_are_replaced() {
+    for rollout in [ONE_BY_ONE, DOWN_FIRST, Rollout::AllAtOnce] {
+        let plan = Plan { rolling: ["files".to_owned()].into(), ..plan(rollout, &[("api", 1), ("files", 2)]) };
+        let course = course(&plan);
+        assert_eq!(course[..2], ["new +2files at once", "old -2files at once"]);
+        assert_eq!(course.len(), 4, "{course:?}");
+    }
+}
+
+#[test]
 fn types_go_in_the_order_of_their_names() {
     let expected = ["new +1a", "old -1a", "new +1b", "old -1b"];
     assert_eq!(course(&plan(ONE_BY_ONE, &[("b", 1), ("a", 1)])), expected);
