@@ -69,7 +69,7 @@ fn people_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
         platform.wait_answer("site", content, CHANGE).unwrap();
     };
     site.run("flynn create site");
-    deploy("in the database");
+    deploy("on a volume");
     let buckets = Language::ALL.map(|language| Bucket::make(language, "guide"));
     let stores = buckets.each_ref().map(|bucket| offer(&platform.cluster.host(0), 0, bucket.port()));
 

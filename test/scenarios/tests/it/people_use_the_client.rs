@@ -28,6 +28,9 @@ fn noise() -> Vec<u8> {
     std::iter::repeat_with(next).take((8 << 20) + 3).collect()
 }
 
+/// Arguments of curl that store a file.
+const PUT: [&str; 4] = ["--request", "PUT", "--data-binary", "a file"];
+
 fn printed(status: i32, stdout: &str, stderr: &str) -> Printed {
     Printed { status, stdout: stdout.as_bytes().to_vec(), stderr: stderr.to_owned() }
 }
@@ -38,6 +41,7 @@ fn people_follow_the_documentation_and_work_with_their_apps() {
     let person = Person::at(&platform).unwrap();
     let [shop, guide] = ["shop", "guide"].map(|name| platform.cluster.dir().join(name));
     prepare(&platform, &person, &shop);
+    platform.files(&PUT, "/kept").unwrap();
     let [commands, others] = flynn_documents::CLIENT;
     let mut wrong = commands_print_what_is_shown(&person, &shop, commands);
     let (backup, routes) = (shop.join("cluster.tar"), person.flynn(["-a", "shop2", "route"]).unwrap());
@@ -268,6 +272,8 @@ fn a_backup_becomes_a_cluster(backup: &Path, routes: &Printed) {
     assert!(succeeded, "{said}\n{}", platform.cluster.logs());
     let person = Person::at(&platform).unwrap();
     has_its_data(&platform, &person);
+    assert_eq!(platform.files(&[], "/kept").unwrap(), "a file");
+    platform.files(&PUT, "/new").unwrap();
     assert_eq!(person.flynn(["-a", "shop2", "route"]).unwrap(), *routes);
     platform.wait_healthy(CHANGE).unwrap();
 }
