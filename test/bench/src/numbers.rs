@@ -15,6 +15,7 @@ use crate::table::Table;
 
 /// Longest for jobs to run.
 const LIMIT: Duration = Duration::from_secs(900);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// 200 jobs of one app: scaled up, then back after a power cut of their only host.
 pub(crate) fn cold_start(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {
@@ -35,14 +36,14 @@ pub(crate) fn thousand(_rounds: usize, table: &mut Table) -> anyhow::Result<()> 
     let sleepers = Sleepers::new()?;
     sleepers.scale(1)?; // mounts the image's layers
     let before = available_mb()?;
-    let jobs = 950; // and those of the platform
+    let jobs = 1000; // and those of the platform
     let time = sleepers.scale(jobs)?;
-    table.note("scale to 950 jobs on one host, s", &format!("{:.1}", time.as_secs_f64()), "-");
+    table.note("scale to 1,000 jobs on one host, s", &format!("{:.1}", time.as_secs_f64()), "-");
     let each = (before - available_mb()?) / f64::from(u32::try_from(jobs - 1)?);
-    table.bound("memory of one of 950 idle jobs, MB", each, 6.0);
+    table.bound("memory of one of 1,000 idle jobs, MB", each, 6.0);
     let begin = Instant::now();
     sleepers.scale(0)?;
-    table.note("scale from 950 jobs to none, s", &format!("{:.1}", begin.elapsed().as_secs_f64()), "-");
+    table.note("scale from 1,000 jobs to none, s", &format!("{:.1}", begin.elapsed().as_secs_f64()), "-");
     sleepers.platform.cluster.down()
 }
 
@@ -86,6 +87,8 @@ impl Sleepers {
             if (running.len(), starting.len()) == (jobs, 0) {
                 return Ok(());
             }
+            // Listing all jobs takes processor time from those that start.
+            std::thread::sleep(POLL_INTERVAL);
             Err(format!("{} run, {} start", running.len(), starting.len()))
         })
     }

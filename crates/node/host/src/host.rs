@@ -31,8 +31,9 @@ use crate::settings::{Settings, SettingsStore};
 use crate::store::{Database, StoreError};
 use crate::webhooks;
 
-/// Most jobs that schedulers give to a host. Its bridge has ports for some more: for jobs that others start here.
-const MAX_JOBS: usize = 1000;
+/// Most jobs that schedulers give to a host. A thousand of apps fit beside those of the platform. A bridge has 1,023 ports:
+/// the rest is for one-off jobs.
+const MAX_JOBS: usize = 1015;
 
 /// How a host behaves; the daemon's flags.
 #[derive(Clone, Debug)]
