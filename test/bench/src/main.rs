@@ -20,6 +20,7 @@ mod memory;
 mod numbers;
 mod platform;
 mod push;
+mod recovery;
 mod router;
 mod scheduler;
 mod table;
@@ -44,7 +45,7 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, platform, cold-start, thousand, push, controller, scheduler,
+    /// Only these: start, many, memory, discovery, dns, platform, recovery, cold-start, thousand, push, controller, scheduler,
     /// blobstore, docker, logs, client, router, or parts of the router: router-memory, router-http, router-tls, router-http2, router-changes,
     /// router-thousands
     only: Vec<String>,
@@ -59,6 +60,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("discovery", discovery::measure),
     ("dns", dns::compare),
     ("platform", platform::measure),
+    ("recovery", recovery::measure),
     ("cold-start", numbers::cold_start),
     ("thousand", numbers::thousand),
     ("push", push::measure),

@@ -5,20 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Person, Platform, Printed, busybox, server, under_load};
-use flynn_types::controller::{App, JobState, Release};
+use flynn_scenarios::{CHANGE, Dependency, Person, Platform, Printed, busybox, server, under_load};
+use flynn_types::controller::{App, Release};
 use http::{Method, StatusCode};
 use serde_json::json;
 
 use crate::people_push_code::{Repository, assert_contains};
-
-/// A web server that runs as long as the app `switch` does, unless the release says `ALONE=yes`.
-const DEPENDENT: &str = r#"
-needed() { [ "$ALONE" = yes ] || wget -q -O - "$DISCOVERD/services/switch-web/instances" | grep -q addr; }
-needed || { echo the switch is off; exit 3; }
-mkdir /www; [ "$ALONE" = yes ] && echo replaced >/www/index.html || echo dependent >/www/index.html; httpd -f -p 8080 -h /www &
-while needed; do sleep 0.2; done
-echo the switch went off; exit 3"#;
 
 /// One that ends when its app runs already, unless the release says `ALONE=yes`: of two jobs, only one stays.
 const LONELY: &str = r#"
@@ -79,11 +71,7 @@ fn answers_from_then_on(platform: &Platform, name: &str, work: impl FnOnce() + S
 fn a_release_whose_jobs_begin_to_crash_is_replaced_by_a_new_one_and_by_the_one_before() {
     let platform = Platform::up(ClusterOptions::default()).unwrap();
     let person = Person::at(&platform).unwrap();
-    let switch = platform.create_app("switch").unwrap();
-    let on = platform.release(&switch, &server("on")).unwrap();
-    platform.set_release(&switch, &on).unwrap();
-    platform.scale(&switch, &on, "web", 1).unwrap();
-    platform.wait_answer("switch", "on", CHANGE).unwrap();
+    let dependency = Dependency::start(&platform).unwrap();
     let new = STRATEGIES.map(|strategy| (strategy, strategy, &["env", "set", "ALONE=yes"][..]));
     let back = ("one-by-one", "back", &["release", "rollback", "--yes"][..]);
     let apps = new.into_iter().chain([back]).map(|(strategy, name, words)| (words, app(&platform, strategy, name)));
@@ -91,25 +79,14 @@ fn a_release_whose_jobs_begin_to_crash_is_replaced_by_a_new_one_and_by_the_one_b
     std::thread::scope(|scope| {
         for (_, app) in &apps {
             scope.spawn(|| {
-                let release = platform.release(app, DEPENDENT).unwrap();
+                let release = platform.release(app, Dependency::CLIENT).unwrap();
                 deploy(&platform, app, &release); // nothing ran before
                 platform.scale(app, &release, "web", 2).unwrap();
             });
         }
     });
 
-    platform.scale(&switch, &on, "web", 0).unwrap();
-    wait_until(CHANGE, "all of their jobs crash again and again", || {
-        for (_, app) in &apps {
-            let jobs = platform.jobs(app).map_err(|err| format!("{err:#}"))?;
-            let crashed = jobs.iter().filter(|job| job.exit_status == Some(3)).count();
-            if crashed < 6 || jobs.iter().any(|job| job.state == Some(JobState::Up)) {
-                return Err(format!("{}: {crashed} crashed", app.name));
-            }
-        }
-        Ok(())
-    })
-    .unwrap();
+    dependency.stop(apps.iter().map(|(_, app)| app)).unwrap();
     let (platform, person) = (&platform, &person);
     std::thread::scope(|scope| {
         for (words, App { name, .. }) in &apps {
