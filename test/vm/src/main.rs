@@ -2,7 +2,7 @@
 //! groups are of version 2. `test/vm/guest` runs `before`, takes the machine's power, and runs `after` when it has booted
 //! again with the same disk.
 //!
-//! The daemon makes its pool itself, by default settings; nobody types a command between `before` and `after`.
+//! The daemon has its default settings, and makes a pool if it finds none. Nobody types a command between `before` and `after`.
 
 #![forbid(unsafe_code)]
 
