@@ -22,7 +22,7 @@ enum Mode {
 }
 
 /// How long a slow answer takes.
-const SLOW: Duration = Duration::from_millis(500);
+const SLOW_RESPONSE_DELAY: Duration = Duration::from_millis(500);
 
 fn main() -> io::Result<()> {
     let name = std::env::args().nth(1).unwrap_or_default();
@@ -57,7 +57,7 @@ async fn answer(stream: TcpStream, name: &str, mode: &Cell<Mode>) -> io::Result<
             Some("/-/good") => mode.set(Mode::Good),
             _ => match mode.get() {
                 Mode::Good => {}
-                Mode::Slow => tokio::time::sleep(SLOW).await,
+                Mode::Slow => tokio::time::sleep(SLOW_RESPONSE_DELAY).await,
                 Mode::Garbage => stream.write_all(b"\x16\x03 this is no HTTP\r\n\r\n").await?,
             },
         }

@@ -25,7 +25,7 @@ const CONTROLLER: &str = "http://controller.discoverd";
 /// Where images are taken in without `TARRECEIVE_URL`.
 const IMAGES: &str = "http://tarreceive.discoverd";
 /// For a base image on its way from a registry, and for layers that are packed.
-const IMAGE_PATIENCE: Duration = Duration::from_secs(1800);
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// `flynn-receiver APP REVISION`, with the code as a tar at the standard input.
 #[derive(Args)]
@@ -171,7 +171,7 @@ fn config() -> anyhow::Result<Config> {
     Ok(Config {
         controller: Client::new(&controller(), &key),
         blobstore: blobstore(),
-        images: images.with_basic_auth(&key).with_timeout(IMAGE_PATIENCE).with_stall_limit(IMAGE_PATIENCE),
+        images: images.with_basic_auth(&key).with_timeout(IMAGE_TIMEOUT).with_stall_limit(IMAGE_TIMEOUT),
         stacks: Stacks(Stack {
             name: DEFAULT_STACK.to_owned(),
             builder: required("SLUGBUILDER_24_IMAGE_ID")?,

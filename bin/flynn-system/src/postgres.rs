@@ -17,7 +17,7 @@ const SERVER_PORT: u16 = 5432;
 const PEER_PORT: u16 = SERVER_PORT + 1;
 const PROVIDER_PORT: u16 = 3000;
 /// How long a peer that a deployment took out of its cluster may wait for the end of its job.
-const LINGER: Duration = Duration::from_secs(60);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Service of the peers without `FLYNN_POSTGRES`.
 const SERVICE: &str = "postgres";
 
@@ -54,7 +54,7 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         discovery: discovery(&component)?,
         instance: component.instance("tcp", SERVER_PORT)?,
         version: format!("v{}", env!("CARGO_PKG_VERSION")),
-        linger: LINGER,
+        linger: LINGER_TIMEOUT,
     };
     Ok(flynn_postgres::run(config, listener, component.shutdown).await?)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use flynn_pebble::{Options, Pebble};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const DOMAIN: &str = "shop.example.com";
 
 /// A program that is killed when the test ends early.
@@ -94,7 +94,7 @@ fn check_json(path: &Path) {
 
 /// Looks again and again, for a limited time.
 fn until(what: &str, pause: Duration, mut look: impl FnMut() -> bool) {
-    flynn_patience::until(what, LIMIT, pause, || look().then_some(()));
+    flynn_patience::until(what, WAIT_TIMEOUT, pause, || look().then_some(()));
 }
 
 #[test]

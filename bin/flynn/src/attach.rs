@@ -13,10 +13,10 @@ use crate::failure::Failure;
 use crate::{interrupt, output};
 
 /// Between a signal that is passed on and SIGKILL, for what people run (spec cli section 5.3).
-const KILL_AFTER: Duration = Duration::from_secs(10);
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The same for jobs that only serve a command: who ends that waits for no longer than [`interrupt`](crate::interrupt) lets
 /// him, and leaves no job behind.
-const KILL_SERVANT_AFTER: Duration = Duration::from_secs(1);
+const HELPER_STOP_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// First word of jobs in images that `git push` made: it sets up the environment of the app.
 const RUNNER: &str = "/runner/init";
@@ -41,7 +41,7 @@ pub(crate) async fn run(controller: &Client, app: &str, mut job: NewJob) -> Resu
     }
     let (job, happenings) = flynn_attach::begin(controller.join_job(app, &job)).await?;
     let (input, output) = (Box::new(std::io::stdin()), Box::new(std::io::stdout()));
-    join(job?, Side { input, output, interactive, happenings, kill_after: KILL_AFTER, say: output::say }).await
+    join(job?, Side { input, output, interactive, happenings, kill_after: STOP_GRACE_PERIOD, say: output::say }).await
 }
 
 /// Runs a job whose input comes from somewhere else, or whose output goes there.
@@ -56,7 +56,7 @@ pub(crate) async fn pipe(
         return Err(Failure::Exit(status));
     }
     let (job, happenings) = flynn_attach::begin(controller.join_job(app, &job)).await.inspect_err(interrupt::heard)?;
-    let kill_after = KILL_SERVANT_AFTER;
+    let kill_after = HELPER_STOP_GRACE_PERIOD;
     join(job?, Side { input, output, interactive: false, happenings, kill_after, say: output::say }).await
 }
 

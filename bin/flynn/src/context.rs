@@ -15,11 +15,11 @@ use crate::output;
 /// Says in seconds how long clusters are waited for, instead of [`Limits::USUAL`].
 const TIMEOUT: &str = "FLYNN_TIMEOUT";
 /// Longest time that a cluster may take to pack a layer of an image.
-const PACKING_LIMIT: Duration = Duration::from_secs(1800);
+const PACKING_TIMEOUT: Duration = Duration::from_secs(1800);
 /// After this silence people are told why nothing happens.
-const SILENCE: Duration = Duration::from_secs(2);
+const WAITING_NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// Longest wait for the answer that tells why: longer than an attempt to connect.
-const PROBE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long clusters are waited for.
 #[derive(Clone, Copy, Debug)]
@@ -155,7 +155,7 @@ pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http::Client, Fail
     } else {
         cluster.image_url.clone()
     };
-    Ok(client(cluster, &url).await?.with_stall_limit(PACKING_LIMIT))
+    Ok(client(cluster, &url).await?.with_stall_limit(PACKING_TIMEOUT))
 }
 
 /// A client of one of a cluster's own names: they have one certificate, and take the same key or token.
@@ -189,9 +189,9 @@ fn tell_if_silent(http: &flynn_http::Client, limits: Limits) {
     let address = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port_or_known_default()?)));
     let Some((host, port)) = address.filter(|_| output::is_watched()) else { return };
     let http = http.clone().with_connect_patience(Duration::ZERO).with_retry_patience(Duration::ZERO);
-    let asking = Client::authorized(http.with_timeout(PROBE));
+    let asking = Client::authorized(http.with_timeout(PROBE_TIMEOUT));
     tokio::spawn(async move {
-        tokio::time::sleep(SILENCE).await;
+        tokio::time::sleep(WAITING_NOTICE_DELAY).await;
         match asking.status().await {
             Err(ClientError::Connect { reason, .. }) => {
                 let limit = limits.connect.as_secs();

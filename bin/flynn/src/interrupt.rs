@@ -7,7 +7,7 @@ use std::time::Duration;
 use flynn_attach::{Happenings, Parted};
 
 /// From Ctrl-C until a command is ended that has not ended by itself.
-const GRACE: Duration = Duration::from_secs(2);
+const INTERRUPT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// What [`status`] gives; 0 for nothing.
 static STATUS: AtomicU8 = AtomicU8::new(0);
@@ -33,7 +33,7 @@ pub(crate) fn end_when_interrupted(last: impl FnOnce() + Send + 'static) {
         // Signals that cannot be heard end the program at once.
         let Ok(status) = interrupted() else { return };
         STATUS.store(status, Ordering::Relaxed);
-        std::thread::sleep(GRACE);
+        std::thread::sleep(INTERRUPT_GRACE_PERIOD);
         last();
         std::process::exit(status.into())
     });

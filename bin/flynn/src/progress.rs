@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::output;
 
 /// Between two looks of somebody who waits.
-const SHOWN_EVERY: Duration = Duration::from_millis(200);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 /// Longest bar in characters; shorter than the shortest it says nothing.
 const BAR: std::ops::RangeInclusive<usize> = 10..=30;
 
@@ -47,7 +47,7 @@ impl Progress {
     pub(crate) fn pass(&mut self, bytes: usize) {
         self.passed += bytes as u64;
         let now = Instant::now();
-        if self.shown.is_some_and(|shown| now - shown >= SHOWN_EVERY) {
+        if self.shown.is_some_and(|shown| now - shown >= REFRESH_INTERVAL) {
             self.shown = Some(now);
             // Asked each time: windows change.
             let line = line(self.passed, self.all, now - self.begin, flynn_attach::size().width.into());

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use flynn_scenarios::{CHANGE, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform};
 use http::StatusCode;
 
 /// Between two looks: little beside what is timed.
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits until an app answers with this text.
 pub(crate) fn wait(platform: &Platform, name: &str, text: &str) -> anyhow::Result<()> {
@@ -17,7 +17,7 @@ pub(crate) fn wait(platform: &Platform, name: &str, text: &str) -> anyhow::Resul
         if answer.status == StatusCode::OK && answer.text().trim() == text {
             return Ok(());
         }
-        ensure!(begin.elapsed() < CHANGE, "{name} does not answer {text}");
-        std::thread::sleep(POLL);
+        ensure!(begin.elapsed() < CHANGE_TIMEOUT, "{name} does not answer {text}");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

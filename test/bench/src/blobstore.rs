@@ -25,7 +25,7 @@ const ROUNDS: usize = 5;
 /// Share of nginx's rate that is the goal.
 const GOAL: f64 = 1.0;
 const GOAL_OF_TWO: f64 = 0.5;
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Something that takes files.
 struct Server {
@@ -143,7 +143,7 @@ fn ours(folder: &Path, backend: &str, name: &str, database: &Database) -> anyhow
 
 impl Server {
     fn ready(port: u16, early: Option<PathBuf>, running: Running) -> anyhow::Result<Self> {
-        wait_until(START, &format!("port {port} is open"), || TcpStream::connect(("127.0.0.1", port)))?;
+        wait_until(START_TIMEOUT, &format!("port {port} is open"), || TcpStream::connect(("127.0.0.1", port)))?;
         Ok(Self { port, early, put: Series::default(), get: Series::default(), _running: running })
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use flynn_http::Client;
-use flynn_scenarios::CHANGE;
+use flynn_scenarios::CHANGE_TIMEOUT;
 use flynn_test_postgres::Database;
 use flynn_types::controller::App;
 use futures_util::StreamExt as _;
@@ -58,7 +58,7 @@ impl Controller {
         let process = command.spawn().context("start the controller")?;
         let controller = Self { process, url: format!("http://127.0.0.1:{port}") };
         let status = controller.client();
-        flynn_harness::wait_until(CHANGE, "the controller answers", || {
+        flynn_harness::wait_until(CHANGE_TIMEOUT, "the controller answers", || {
             runtime().block_on(status.get_json::<IgnoredAny>("/.well-known/status")).map_err(|err| err.to_string())
         })?;
         Ok(controller)
@@ -112,7 +112,7 @@ async fn fan_out(client: &Client, app: &App, table: &mut Table) -> anyhow::Resul
         client.send_json::<_, IgnoredAny>(Method::POST, &path, &meta).await
     };
     let all_have = async |events: u32| -> anyhow::Result<()> {
-        let waited = tokio::time::timeout(CHANGE, arrived.acquire_many(events * STREAMS)).await;
+        let waited = tokio::time::timeout(CHANGE_TIMEOUT, arrived.acquire_many(events * STREAMS)).await;
         waited.context("not all streams have all events")??.forget();
         Ok(())
     };

@@ -16,8 +16,8 @@ const INSTANCES: usize = 10_000;
 /// Clients of each host between which its instances are divided.
 const BEATERS: usize = 50;
 /// Spec discoverd-and-network 9.2.
-const HEARTBEAT: Duration = Duration::from_secs(5);
-const MEASURED: Duration = Duration::from_secs(20);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+const MEASUREMENT_DURATION: Duration = Duration::from_secs(20);
 
 pub(crate) fn measure(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let cluster = cluster(3)?;
@@ -99,7 +99,7 @@ async fn cost(cluster: &Cluster) -> anyhow::Result<f64> {
     };
     tokio::time::timeout(Duration::from_secs(120), all).await.context("not all instances are registered in time")?;
     let (before, begin) = (processor_times(cluster)?, Instant::now());
-    tokio::time::sleep(MEASURED).await; // the span that is measured: twice as long as a lease
+    tokio::time::sleep(MEASUREMENT_DURATION).await; // the span that is measured: twice as long as a lease
     let elapsed = begin.elapsed().as_secs_f64();
     let after = processor_times(cluster)?;
     let left = writer.instances("many").await?.len();
@@ -116,7 +116,7 @@ pub(crate) async fn beat(url: &str, first: usize, step: usize) -> anyhow::Result
         let client = Client::from_list(url)?;
         let own: Vec<_> = (first..INSTANCES).step_by(step).skip(beater).step_by(BEATERS).map(instance).collect();
         beaters.spawn(async move {
-            let mut ticks = tokio::time::interval(HEARTBEAT / u32::try_from(own.len()).unwrap_or(u32::MAX));
+            let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL / u32::try_from(own.len()).unwrap_or(u32::MAX));
             loop {
                 for instance in &own {
                     ticks.tick().await;

@@ -10,7 +10,7 @@ use crate::memory::rollup;
 use crate::table::Table;
 
 /// How long the idle platform is watched.
-const TIME: Duration = Duration::from_secs(30);
+const MEASUREMENT_DURATION: Duration = Duration::from_secs(30);
 
 /// A process is known by its id and when it started: ids are used again.
 type Processes = BTreeMap<(i32, u64), Process>;
@@ -35,10 +35,10 @@ struct Row {
 
 pub(crate) fn measure(platform: &Platform, table: &mut Table) -> anyhow::Result<()> {
     let before = processes(platform)?;
-    std::thread::sleep(TIME); // the time that is measured over
+    std::thread::sleep(MEASUREMENT_DURATION); // the time that is measured over
     let after = processes(platform)?;
     let per_second = f64::from(u32::try_from(rustix::param::clock_ticks_per_second())?);
-    let share = |ticks: f64| ticks / per_second / TIME.as_secs_f64() * 100.0;
+    let share = |ticks: f64| ticks / per_second / MEASUREMENT_DURATION.as_secs_f64() * 100.0;
     let (mut memory, mut cpu) = (0.0, 0.0);
     for (name, row) in rows(&before, &after) {
         memory += row.memory;

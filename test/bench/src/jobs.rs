@@ -16,7 +16,7 @@ use crate::table::{Series, Table};
 
 /// Jobs started at once.
 const MANY: usize = 50;
-const PATIENCE: Duration = Duration::from_secs(60);
+const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// From `PUT /host/jobs` to *running*, beside `runc run --detach` of the same root file system.
 pub(crate) fn one_at_a_time(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
@@ -88,7 +88,7 @@ async fn start(client: &Client, jobs: &[Job]) -> anyhow::Result<Duration> {
         put?;
         running
     };
-    tokio::time::timeout(PATIENCE, both).await.context("the jobs do not run in time")?
+    tokio::time::timeout(JOB_TIMEOUT, both).await.context("the jobs do not run in time")?
 }
 
 /// A runc bundle.

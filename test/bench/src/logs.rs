@@ -16,7 +16,7 @@ use crate::table::{Series, Table};
 /// Lines of a job, each of 100 bytes.
 const LINES: usize = 300_000;
 const ROUNDS: usize = 5;
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let (artifact, cluster) = (busybox()?, cluster(1)?);
@@ -29,7 +29,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         ("PORT_1", "514".to_owned()),
     ]);
     let _aggregator = host.start_program("logaggregator", &program("flynn-system")?, &["logaggregator"], &vars)?;
-    wait_until(START, "the log aggregator answers", || match host.probe(80, "/.well-known/status") {
+    wait_until(START_TIMEOUT, "the log aggregator answers", || match host.probe(80, "/.well-known/status") {
         Ok(200) => Ok(()),
         other => Err(other),
     })?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform};
 use flynn_types::controller::{App, Release};
 use flynn_types::host::{JobStatus, metadata};
 use http::Method;
@@ -14,7 +14,7 @@ use crate::fixture::{client, runtime};
 use crate::table::Table;
 
 /// Longest for jobs to run.
-const LIMIT: Duration = Duration::from_secs(900);
+const SCALE_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// 200 jobs of one app: scaled up, then back after a power cut of their only host.
@@ -57,7 +57,7 @@ struct Sleepers {
 impl Sleepers {
     fn new() -> anyhow::Result<Self> {
         let platform = Platform::up(ClusterOptions::default())?;
-        platform.wait_healthy(CHANGE)?;
+        platform.wait_healthy(CHANGE_TIMEOUT)?;
         let app = platform.create_app("sleepers")?;
         let artifact = platform.call(Method::POST, "/artifacts", serde_json::to_value(flynn_scenarios::busybox())?)?;
         let resources = json!({"memory": {"limit": 16 << 20}});
@@ -80,7 +80,7 @@ impl Sleepers {
     /// Waits until so many jobs run on the host.
     fn wait(&self, jobs: usize) -> anyhow::Result<()> {
         let client = client(self.platform.cluster.host(0))?;
-        wait_until(LIMIT, &format!("{jobs} jobs run"), || {
+        wait_until(SCALE_TIMEOUT, &format!("{jobs} jobs run"), || {
             let active = runtime().block_on(client.jobs(true)).map_err(|err| err.to_string())?;
             let ours = active.values().filter(|job| job.job.meta(metadata::APP) == self.app.id);
             let (running, starting): (Vec<_>, Vec<_>) = ours.partition(|job| job.status == JobStatus::Running);

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{CHANGE, Platform, server};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, server};
 use flynn_types::controller::{App, Release};
 use http::Method;
 use serde_json::json;
@@ -25,7 +25,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         let platform = Platform::hosts(ClusterOptions::default())?;
         let begin = Instant::now();
         platform.bootstrap()?;
-        platform.wait_healthy(CHANGE)?;
+        platform.wait_healthy(CHANGE_TIMEOUT)?;
         bootstraps.push(begin.elapsed().as_secs_f64());
         last = Some(platform);
     }
@@ -70,7 +70,7 @@ fn deploy(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Resu
         let next = platform.release(&app, &server(&round.to_string()))?;
         let begin = Instant::now();
         let deployment = platform.begin_deploy(&app, &next)?;
-        let status = platform.wait_deployed(&deployment, CHANGE)?;
+        let status = platform.wait_deployed(&deployment, CHANGE_TIMEOUT)?;
         anyhow::ensure!(status == "complete", "the deployment ended as {status}");
         times.push(begin.elapsed().as_secs_f64());
     }

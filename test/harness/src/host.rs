@@ -29,7 +29,7 @@ use crate::uplink;
 use crate::wait::wait_until;
 
 /// Longest that a probe of a daemon waits for an answer.
-const PROBE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What of a host lives in this process.
 #[derive(Debug)]
@@ -251,7 +251,7 @@ impl Host<'_> {
             other => bail!("the daemon of {} was not started: {other:?}", self.id()),
         };
         let inode = namespace(self.up()?.pid, "pid").context("the host has gone")?;
-        wait_until(PROBE, "the process that becomes the daemon has stopped", || {
+        wait_until(PROBE_TIMEOUT, "the process that becomes the daemon has stopped", || {
             let found = in_namespaces("pid", &[inode]).into_iter().find(|process| inner_pid(process.id) == started);
             match found {
                 Some(process) if process.id.is_stopped() => Ok(process.id),
@@ -372,7 +372,7 @@ impl Host<'_> {
     /// Status of a GET.
     pub fn probe(&self, port: u16, path: &str) -> anyhow::Result<u16> {
         let mut stream = TcpStream::connect(self.address(port)?)?;
-        stream.set_read_timeout(Some(PROBE * flynn_patience::factor()))?;
+        stream.set_read_timeout(Some(PROBE_TIMEOUT * flynn_patience::factor()))?;
         let ip = self.ip();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {ip}:{port}\r\nConnection: close\r\n\r\n")?;
         let mut head = [0; 12];
@@ -429,7 +429,7 @@ impl Host<'_> {
     /// Waits until process 1 knows that the daemon has ended: before that it starts no other.
     fn wait_end_noted(&self) -> anyhow::Result<()> {
         let init = self.up()?;
-        wait_until(PROBE, "the daemon's end is noted", || match ask(init, &Request::Status) {
+        wait_until(PROBE_TIMEOUT, "the daemon's end is noted", || match ask(init, &Request::Status) {
             Ok(DaemonState::Running(pid)) => Err(format!("process {pid} runs")),
             Ok(_) => Ok(()),
             Err(err) => Err(format!("{err:#}")),

@@ -31,7 +31,7 @@ impl std::str::FromStr for Offer {
 }
 
 /// For a job that starts, until its ports accept connections.
-const UP: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a job of an image on a host, and gives its id once its services can be found.
 pub fn start(host: Host<'_>, artifact: &Path, offers: &[Offer], command: Vec<String>) -> anyhow::Result<String> {
@@ -61,11 +61,15 @@ pub fn start(host: Host<'_>, artifact: &Path, offers: &[Offer], command: Vec<Str
     runtime.block_on(client.add_job(&job)).context("start the job")?;
     let discovery = Discoverd::from_list(&host.url(1111)?)?;
     for offer in offers {
-        wait_until(UP, &format!("{} is registered; `flynn-host log {id}` may say more", offer.name), || {
-            let instances = runtime.block_on(discovery.instances(&offer.name)).map_err(|err| err.to_string())?;
-            let ours = instances.iter().any(|instance| instance.meta.values().any(|value| *value == job.id));
-            if ours { Ok(()) } else { Err(format!("{} other instances", instances.len())) }
-        })?;
+        wait_until(
+            START_TIMEOUT,
+            &format!("{} is registered; `flynn-host log {id}` may say more", offer.name),
+            || {
+                let instances = runtime.block_on(discovery.instances(&offer.name)).map_err(|err| err.to_string())?;
+                let ours = instances.iter().any(|instance| instance.meta.values().any(|value| *value == job.id));
+                if ours { Ok(()) } else { Err(format!("{} other instances", instances.len())) }
+            },
+        )?;
     }
     Ok(job.id)
 }

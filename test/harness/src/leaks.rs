@@ -12,7 +12,7 @@ use crate::record::Record;
 use crate::wait::wait_until;
 
 /// The kernel takes some things apart after the processes that had them are gone.
-const KERNEL_PATIENCE: Duration = Duration::from_secs(10);
+const KERNEL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Everything the kernel holds for a host, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ fn cgroup_folders(cgroup: &str) -> Vec<PathBuf> {
 /// Removes the control groups below that one, and itself, deepest first. Those with processes stay, for
 /// [`after_end`] to find.
 pub(crate) fn remove_cgroups(cgroup: &str) {
-    let _ = wait_until(KERNEL_PATIENCE, "control groups are removed", || {
+    let _ = wait_until(KERNEL_CLEANUP_TIMEOUT, "control groups are removed", || {
         let mut folders = cgroup_folders(cgroup);
         folders.sort_by_key(|path| std::cmp::Reverse(path.components().count()));
         let failed: Vec<_> = folders.into_iter().filter(|folder| std::fs::remove_dir(folder).is_err()).collect();
@@ -134,7 +134,7 @@ pub(crate) fn after_end(record: &Record) -> Vec<String> {
         left.extend(pools.map(|name| format!("ZFS pool {name}")));
         if left.is_empty() { Ok(()) } else { Err(left) }
     };
-    match wait_until(KERNEL_PATIENCE, "nothing is left", look) {
+    match wait_until(KERNEL_CLEANUP_TIMEOUT, "nothing is left", look) {
         Ok(()) => Vec::new(),
         Err(_) => look().err().unwrap_or_default(),
     }

@@ -11,7 +11,7 @@ use clap::{Parser, Subcommand};
 use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, HostState, Ready, host_init, hub, job};
 
 /// How long hosts may take to see each other.
-const UNITED: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Clusters of hosts on one machine, in namespaces.
 #[derive(Parser)]
@@ -137,7 +137,7 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
             let united = options.daemon.command.is_empty() && options.start_daemons;
             let cluster = Cluster::up(options)?;
             if united {
-                cluster.wait_united(UNITED)?;
+                cluster.wait_united(JOIN_TIMEOUT)?;
             }
             show(&cluster)?;
         }
@@ -172,7 +172,7 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
             hosts.iter().try_for_each(Host::launch_daemon)?;
             hosts.iter().try_for_each(Host::wait_ready)?;
             if cluster.runs_flynn() {
-                cluster.wait_united(UNITED)?;
+                cluster.wait_united(JOIN_TIMEOUT)?;
             }
         }
         Command::KillDaemon { host } => Cluster::load(dir)?.host_named(&host)?.kill_daemon()?,

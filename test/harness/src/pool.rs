@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::wait::wait_until;
 
 /// The kernel lets go of a dead host's mounts a moment after its processes.
-const UNMOUNTED: Duration = Duration::from_secs(10);
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the kernel has a pool of that name.
 pub(crate) fn is_imported(name: &str) -> bool {
@@ -19,7 +19,7 @@ pub(crate) fn is_imported(name: &str) -> bool {
 /// found by [`crate::leaks`].
 pub(crate) fn let_go(name: &str) {
     if is_imported(name) {
-        let _ = wait_until(UNMOUNTED, "the pool is exported", || zpool(&["export", "-f", name]));
+        let _ = wait_until(UNMOUNT_TIMEOUT, "the pool is exported", || zpool(&["export", "-f", name]));
     }
 }
 

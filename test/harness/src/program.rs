@@ -11,7 +11,7 @@ use crate::process::ProcessId;
 use crate::wait::wait_until;
 
 /// How long a program may take to begin, and to end when it is told to.
-const PATIENCE: Duration = Duration::from_secs(30);
+const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Ends with the host, and when it is dropped.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Program {
         nsenter.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let mut nsenter = nsenter.spawn().context("run nsenter")?;
         let children = format!("/proc/{0}/task/{0}/children", nsenter.id());
-        let begun = wait_until(PATIENCE, "nsenter has a child", || {
+        let begun = wait_until(START_STOP_TIMEOUT, "nsenter has a child", || {
             let child = std::fs::read_to_string(&children).ok().and_then(|pids| pids.trim().parse().ok());
             child.and_then(|pid| ProcessId::of(pid).ok()).ok_or_else(|| nsenter.try_wait())
         });
@@ -49,7 +49,7 @@ impl Program {
     /// Asks it to end, and waits.
     pub fn stop(mut self) -> anyhow::Result<ExitStatus> {
         self.id.signal(Signal::SIGTERM)?;
-        wait_until(PATIENCE, "the program has ended", || match self.nsenter.try_wait() {
+        wait_until(START_STOP_TIMEOUT, "the program has ended", || match self.nsenter.try_wait() {
             Ok(Some(status)) => Ok(status),
             other => Err(other),
         })

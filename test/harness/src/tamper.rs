@@ -15,7 +15,7 @@ use crate::process::ProcessId;
 use crate::wait::wait_until;
 
 /// Longest until strace has a process with all its threads.
-const ATTACH: Duration = Duration::from_secs(20);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What is done to which system calls of a daemon and of the processes that it starts meanwhile.
 #[derive(Clone, Debug)]
@@ -85,7 +85,7 @@ impl Host<'_> {
         let process = self.launch_stopped()?;
         let tampered = self.hold(process, tampering)?;
         process.signal(Signal::SIGCONT)?;
-        wait_until(ATTACH, "the process is the daemon, or has ended", || {
+        wait_until(ATTACH_TIMEOUT, "the process is the daemon, or has ended", || {
             let daemons = self.daemon_processes();
             if daemons.contains(&process) || !process.is_alive() { Ok(()) } else { Err(daemons) }
         })?;
@@ -116,7 +116,7 @@ impl Tampered {
         let strace = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors).spawn();
         let mut tampered =
             Self { strace: strace.context("run strace (script/setup installs it)")?, log: log.to_owned() };
-        wait_until(ATTACH, &format!("strace has process {}", process.pid), || {
+        wait_until(ATTACH_TIMEOUT, &format!("strace has process {}", process.pid), || {
             if let Ok(Some(status)) = tampered.strace.try_wait() {
                 return Err(format!("it ended: {status}: {}", tampered.errors()));
             }

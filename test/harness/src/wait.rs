@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Calls `look` until it gives `Ok`, and fails with what it saw last when `limit` has passed, stretched by
 /// [`flynn_patience::factor`].
@@ -20,7 +20,7 @@ pub fn wait_until<T, E: Debug>(
         match look() {
             Ok(value) => return Ok(value),
             Err(seen) if Instant::now() >= end => bail!("waited {limit:?} until {what}; last seen: {seen:?}"),
-            Err(_) => std::thread::sleep(POLL),
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 /// How long the programs may take to start.
-const START: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets of ports that are tried.
 const TRIES: usize = 5;
@@ -146,7 +146,7 @@ impl Pebble {
             if !self.server.iter_mut().chain(&mut self.dns).all(Program::runs) {
                 return false;
             }
-            assert!(begin.elapsed() < START, "pebble does not listen: {:?}", self.log());
+            assert!(begin.elapsed() < START_TIMEOUT, "pebble does not listen: {:?}", self.log());
             std::thread::sleep(Duration::from_millis(20));
         }
         self.server.iter_mut().chain(&mut self.dns).all(Program::runs)

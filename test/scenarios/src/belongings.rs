@@ -9,7 +9,7 @@ use flynn_types::host::VolumeType;
 use http::Method;
 use serde_json::Value;
 
-use crate::{CHANGE, Node, Platform, block_on};
+use crate::{CHANGE_TIMEOUT, Node, Platform, block_on};
 
 /// What is kept, one line each.
 pub type Belongings = BTreeSet<String>;
@@ -55,7 +55,7 @@ impl Platform {
 
     /// The same, once the controller knows all jobs of the first host: it learns of a database's a moment after its start.
     pub fn settled_belongings(&self) -> anyhow::Result<Belongings> {
-        wait_until(2 * CHANGE, "the controller knows all jobs", || {
+        wait_until(2 * CHANGE_TIMEOUT, "the controller knows all jobs", || {
             let now = self.belongings().map_err(|err| vec![format!("{err:#}")])?;
             let on_host = now.iter().filter_map(|line| line.strip_prefix("job of the host ")?.split_once('-'));
             let unknown: Vec<_> = on_host.map(|(_, id)| format!("job {id}")).filter(|job| !now.contains(job)).collect();
@@ -101,7 +101,7 @@ impl Platform {
 
     /// Waits until the cluster keeps what it kept before, and nothing more.
     pub fn wait_nothing_more(&self, before: &Belongings) -> anyhow::Result<()> {
-        wait_until(CHANGE, "nothing is left over", || {
+        wait_until(CHANGE_TIMEOUT, "nothing is left over", || {
             let now = self.belongings().map_err(|err| vec![format!("{err:#}")])?;
             let more: Vec<_> = now.difference(before).cloned().collect();
             if more.is_empty() { Ok(()) } else { Err(more) }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use flynn_harness::{Cluster, ClusterOptions, wait_until};
 use flynn_types::id::HostId;
 
-use crate::{Node, SETTLING, block_on};
+use crate::{Node, SETTLE_TIMEOUT, block_on};
 
 /// Brings a cluster up and waits until it is one: everybody knows the same consensus leader, and has its network.
 pub fn cluster(options: ClusterOptions) -> anyhow::Result<Cluster> {
     let voters = options.hosts.min(3);
     let cluster = Cluster::up(options)?;
-    let ready = networked(&cluster, SETTLING).and_then(|()| formed(&cluster, voters, SETTLING));
+    let ready = networked(&cluster, SETTLE_TIMEOUT).and_then(|()| formed(&cluster, voters, SETTLE_TIMEOUT));
     match ready {
         Ok(()) => Ok(cluster),
         Err(err) => Err(err.context(cluster.logs())),

@@ -21,7 +21,7 @@ const CONTROLLER_PORT: u16 = 3000;
 /// Of the first scheduler; others follow.
 const SCHEDULER_PORT: u16 = 3100;
 /// Longest that something may take which the control plane does by itself.
-const LIMIT: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A controller in a host's network, and what it takes to start more.
 pub struct ControlPlane<'a> {
@@ -56,7 +56,7 @@ impl<'a> ControlPlane<'a> {
             ("PGDATABASE", options.get_database().unwrap_or_default().to_owned()),
         ]);
         self.controller = Some(self.component("controller", "controller", CONTROLLER_PORT, vars)?);
-        wait_until(LIMIT, "the controller answers", || self.get::<Value>("/.well-known/status").map(drop))
+        wait_until(WAIT_TIMEOUT, "the controller answers", || self.get::<Value>("/.well-known/status").map(drop))
     }
 
     /// `kill -9` of the controller.
@@ -110,7 +110,7 @@ impl<'a> ControlPlane<'a> {
 
     /// Waits until a scheduler leads.
     pub fn wait_leads(&self, number: u16) -> anyhow::Result<()> {
-        wait_until(LIMIT, &format!("scheduler {number} leads"), || match self.state_of(number) {
+        wait_until(WAIT_TIMEOUT, &format!("scheduler {number} leads"), || match self.state_of(number) {
             Ok(state) if state["is_leader"] == json!(true) => Ok(()),
             other => Err(format!("{other:?}")),
         })
@@ -171,7 +171,7 @@ impl<'a> ControlPlane<'a> {
         what: &str,
         mut look: impl FnMut(&[Job]) -> Option<T>,
     ) -> anyhow::Result<T> {
-        wait_until(LIMIT, what, || {
+        wait_until(WAIT_TIMEOUT, what, || {
             let jobs = self.jobs(deployed).map_err(|err| err.to_string())?;
             look(&jobs).ok_or_else(|| jobs.iter().map(line).collect::<Vec<_>>().join("; "))
         })
@@ -180,7 +180,7 @@ impl<'a> ControlPlane<'a> {
     /// Waits until the last event of a scale request says that it is complete.
     pub fn wait_scaled(&self, deployed: &Deployed, request: &ScaleRequest) -> anyhow::Result<()> {
         let path = format!("/events?app_id={}&object_types=scale_request&object_id={}", deployed.app.id, request.id);
-        wait_until(LIMIT, "the scale request is complete", || {
+        wait_until(WAIT_TIMEOUT, "the scale request is complete", || {
             let events: Value = self.get(&path).map_err(|err| err.to_string())?;
             let newest = &events[0]["data"]["state"];
             if *newest == json!("complete") { Ok(()) } else { Err(events.to_string()) }

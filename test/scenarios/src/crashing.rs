@@ -3,7 +3,7 @@
 use flynn_harness::wait_until;
 use flynn_types::controller::{App, JobState, Release};
 
-use crate::{CHANGE, Platform, server};
+use crate::{CHANGE_TIMEOUT, Platform, server};
 
 /// A running app on which [`Dependency::CLIENT`] depends.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ echo the switch went off; exit 3"#;
         let release = platform.release(&app, &server("on"))?;
         platform.set_release(&app, &release)?;
         platform.scale(&app, &release, "web", 1)?;
-        platform.wait_answer("switch", "on", CHANGE)?;
+        platform.wait_answer("switch", "on", CHANGE_TIMEOUT)?;
         Ok(Self { platform, app, release })
     }
 
@@ -36,7 +36,7 @@ echo the switch went off; exit 3"#;
     pub fn stop<'c>(self, clients: impl IntoIterator<Item = &'c App>) -> anyhow::Result<()> {
         self.platform.scale(&self.app, &self.release, "web", 0)?;
         clients.into_iter().try_for_each(|app| {
-            wait_until(CHANGE, &format!("all jobs of {} crash again and again", app.name), || {
+            wait_until(CHANGE_TIMEOUT, &format!("all jobs of {} crash again and again", app.name), || {
                 let jobs = self.platform.jobs(app).map_err(|err| format!("{err:#}"))?;
                 let crashed = jobs.iter().filter(|job| job.exit_status == Some(3)).count();
                 let up = jobs.iter().filter(|job| job.state == Some(JobState::Up)).count();

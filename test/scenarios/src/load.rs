@@ -11,7 +11,7 @@ use crate::Platform;
 /// How many ask at the same time.
 const ASKERS: usize = 4;
 /// Between two requests of one: a rate.
-const PAUSE: Duration = Duration::from_millis(10);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What became of the requests.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ pub fn under_load_by<T: Send>(
                 Err(err) => load.failed.push(Failure { at, seen: format!("{err:#}") }),
             }
             drop(load);
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(REQUEST_INTERVAL);
         }
     };
     let done = std::thread::scope(|scope| {

@@ -13,7 +13,7 @@ use flynn_types::host::{ActiveJob, AttachRequest, HostStatus, Job, JobStatus};
 use crate::{block_on, shell};
 
 /// Longest that something may take that nothing disturbs.
-pub const SETTLING: Duration = Duration::from_secs(30);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A host with the clients of its APIs.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ impl<'a> Node<'a> {
     /// Asks for the job to be run, again while the host says that it is busy.
     pub fn add(&self, job: &Job) -> anyhow::Result<()> {
         let api = self.api();
-        wait_until(SETTLING, "the job is accepted", || match block_on(api.add_job(job)) {
+        wait_until(SETTLE_TIMEOUT, "the job is accepted", || match block_on(api.add_job(job)) {
             Err(ClientError::Status { status: 429, error }) => Err(error.message),
             other => Ok(other),
         })?
@@ -63,13 +63,13 @@ impl<'a> Node<'a> {
     /// Runs a job and waits until it does.
     pub fn run(&self, job: &Job) -> anyhow::Result<ActiveJob> {
         self.add(job)?;
-        self.wait_status(&job.id, JobStatus::Running, SETTLING)
+        self.wait_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT)
     }
 
     /// Runs a job to its end.
     pub fn run_to_end(&self, job: &Job) -> anyhow::Result<(ActiveJob, Output)> {
         self.add(job)?;
-        let ended = self.wait_end(&job.id, SETTLING)?;
+        let ended = self.wait_end(&job.id, SETTLE_TIMEOUT)?;
         let output = if ended.status == JobStatus::Failed { Output::default() } else { self.output(&job.id)? };
         Ok((ended, output))
     }
@@ -104,13 +104,13 @@ impl<'a> Node<'a> {
     pub fn stop(&self, id: &str) -> anyhow::Result<()> {
         match block_on(self.api().stop_job(id)) {
             Err(err) if err.status() != Some(409) => Err(err).with_context(|| format!("stop job {id}")),
-            _ => self.wait_end(id, SETTLING).map(drop),
+            _ => self.wait_end(id, SETTLE_TIMEOUT).map(drop),
         }
     }
 
     /// What the job has written so far.
     pub fn output(&self, id: &str) -> anyhow::Result<Output> {
-        self.attach(id, attach::FLAG_LOGS, SETTLING)
+        self.attach(id, attach::FLAG_LOGS, SETTLE_TIMEOUT)
     }
 
     /// Everything the job writes until it ends.
@@ -144,7 +144,7 @@ impl<'a> Node<'a> {
 
     /// Waits until the job has written a line that `wanted` accepts.
     pub fn wait_line(&self, id: &str, what: &str, wanted: impl Fn(&str) -> bool) -> anyhow::Result<Output> {
-        wait_until(SETTLING, &format!("job {id} writes {what}"), || match self.output(id) {
+        wait_until(SETTLE_TIMEOUT, &format!("job {id} writes {what}"), || match self.output(id) {
             Ok(output) if output.stdout.iter().chain(&output.stderr).any(|line| wanted(line)) => Ok(output),
             Ok(output) => Err(format!("{output:?}")),
             Err(err) => Err(format!("{err:#}")),
@@ -157,7 +157,7 @@ impl<'a> Node<'a> {
         let fresh = self.host.inventory()?;
         let job = shell(self.host, "true");
         self.run_to_end(&job)?;
-        wait_until(SETTLING, "the first job has left", || {
+        wait_until(SETTLE_TIMEOUT, "the first job has left", || {
             let now = self.host.inventory().map_err(|err| vec![err.to_string()])?;
             let mut more = now.beyond(&fresh);
             let stays = |line: &str| line.contains("/layers/") || line.starts_with("control group ");
@@ -168,7 +168,7 @@ impl<'a> Node<'a> {
 
     /// Waits until nothing is here that was not there before.
     pub fn wait_no_leaks(&self, before: &Inventory) -> anyhow::Result<()> {
-        wait_until(SETTLING, &format!("nothing is left on {}", self.host.id()), || {
+        wait_until(SETTLE_TIMEOUT, &format!("nothing is left on {}", self.host.id()), || {
             let now = self.host.inventory().map_err(|err| vec![err.to_string()])?;
             let mut more = now.beyond(before);
             // After a power cut the host itself is in another one.

@@ -22,9 +22,9 @@ const DOMAIN: &str = "demo.localhost";
 /// Key of the cluster's API.
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 /// How long a change of a formation may take.
-pub const CHANGE: Duration = Duration::from_secs(120);
+pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Longest wait for an answer of one host's router: its backend may have lost its power.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest answer that is read.
 const MAX_ANSWER: usize = 16 << 20;
 
@@ -183,7 +183,7 @@ impl Platform {
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json")
             .body(body)?;
-        let client = flynn_http::Client::new(&url).with_timeout(PATIENCE);
+        let client = flynn_http::Client::new(&url).with_timeout(REQUEST_TIMEOUT);
         let answer = block_on(client.send_as_is(request, MAX_ANSWER))?;
         Ok(Answer { status: answer.status(), body: answer.into_body() })
     }
@@ -231,7 +231,7 @@ impl Platform {
     pub fn scale(&self, app: &App, release: &Release, kind: &str, count: usize) -> anyhow::Result<()> {
         let path = format!("/apps/{}/formations/{}", app.id, release.id);
         self.call(Method::PUT, &path, json!({"processes": {kind: count}}))?;
-        wait_until(CHANGE, &format!("{kind} of {} is scaled to {count}", app.name), || {
+        wait_until(CHANGE_TIMEOUT, &format!("{kind} of {} is scaled to {count}", app.name), || {
             let formation = self.call(Method::GET, &format!("{path}?expand=true"), Value::Null);
             let formation = formation.map_err(|err| format!("{err:#}"))?;
             let formation: ExpandedFormation = serde_json::from_value(formation).map_err(|err| err.to_string())?;

@@ -14,8 +14,8 @@ use flynn_harness::Host;
 use flynn_types::discoverd::ServiceConfig;
 
 /// Longest that one request of a writer may take.
-const REQUEST: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What became of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub fn client_on(host: Host<'_>, all: &[Host<'_>]) -> Client {
     servers.extend(all.iter().map(|other| format!("http://{}:1111", other.ip())));
     servers.dedup();
     let client = Client::from_list(&servers.join(",")).expect("addresses of hosts make URLs");
-    client.with_request_timeout(REQUEST).with_patience(Duration::ZERO)
+    client.with_request_timeout(REQUEST_TIMEOUT).with_patience(Duration::ZERO)
 }
 
 impl History {
@@ -89,7 +89,7 @@ impl History {
                         let expected = before.map_or(0, |revision: Revision<u64>| revision.index);
                         self.write(&id, register, &document, expected).await;
                     }
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(WRITE_INTERVAL).await;
                 }
             });
             Ok(())

@@ -9,7 +9,7 @@ use flynn_types::controller::{NewJob, Release};
 use flynn_types::host::attach::{self, Frame, PROTOCOL};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::{CHANGE, Platform, block_on};
+use crate::{CHANGE_TIMEOUT, Platform, block_on};
 
 /// The client's end of a terminal. Dropping it ends the job.
 pub struct Terminal {
@@ -97,7 +97,7 @@ impl Terminal {
                 }
             }
         };
-        let limit: Duration = CHANGE * flynn_patience::factor();
+        let limit: Duration = CHANGE_TIMEOUT * flynn_patience::factor();
         let frame = block_on(async { tokio::time::timeout(limit, read).await });
         match frame.with_context(|| format!("nothing new after {:?}", self.shown))?? {
             Frame::Data { stream: attach::STREAM_STDOUT, payload } => {

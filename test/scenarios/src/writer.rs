@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::Platform;
 
 /// Between two writes, and after one that failed: a rate.
-const PAUSE: Duration = Duration::from_millis(20);
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// Variable of the releases that holds their number.
 const NUMBER: &str = "NUMBER";
 
@@ -82,7 +82,7 @@ impl Writer<'_> {
                 // What became of it nobody knows: the next one has another number, and may find another host.
                 _ => door = *doors.next().expect("there is a host"),
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(WRITE_INTERVAL);
         }
     }
 

@@ -8,7 +8,7 @@ use flynn_discoverd_client::Revision;
 use flynn_harness::{Cluster, wait_until};
 
 use crate::registers::{History, names};
-use crate::{Node, SETTLING, block_on, formed};
+use crate::{Node, SETTLE_TIMEOUT, block_on, formed};
 
 const REGISTERS: usize = 4;
 
@@ -19,7 +19,7 @@ pub fn writing(cluster: &Cluster, faults: impl FnOnce(&History)) -> History {
     thread::scope(|scope| {
         let writers: Vec<_> =
             all.iter().map(|host| scope.spawn(|| history.write_from(*host, &all, &registers, &stop))).collect();
-        let begun = wait_until(SETTLING, "writes are acknowledged", || match history.acknowledged() {
+        let begun = wait_until(SETTLE_TIMEOUT, "writes are acknowledged", || match history.acknowledged() {
             0 => Err(0),
             _ => Ok(()),
         });
@@ -37,7 +37,7 @@ pub fn writing(cluster: &Cluster, faults: impl FnOnce(&History)) -> History {
             std::panic::resume_unwind(panic);
         }
     });
-    formed(cluster, 3, SETTLING).unwrap();
+    formed(cluster, 3, SETTLE_TIMEOUT).unwrap();
     let read = |node: Node<'_>| -> Result<BTreeMap<String, Revision<u64>>, String> {
         let read = |name: &String| Ok(Some((name.clone(), block_on(node.discoverd().document(name).read())?)));
         let found: Result<Vec<_>, flynn_discoverd_client::DiscoverdError> =
@@ -45,7 +45,7 @@ pub fn writing(cluster: &Cluster, faults: impl FnOnce(&History)) -> History {
         let found = found.map_err(|err| err.to_string())?;
         Ok(found.into_iter().filter_map(|(name, revision)| Some((name, revision?))).collect())
     };
-    let at_last = wait_until(SETTLING, "all hosts show the same registers", || {
+    let at_last = wait_until(SETTLE_TIMEOUT, "all hosts show the same registers", || {
         let views = all.iter().map(|host| read(Node::of(*host))).collect::<Result<Vec<_>, _>>()?;
         if views.windows(2).all(|pair| pair[0] == pair[1]) { Ok(views[0].clone()) } else { Err(format!("{views:?}")) }
     })

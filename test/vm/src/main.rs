@@ -18,7 +18,7 @@ use flynn_types::host::{ActiveJob, ContainerConfig, Job, JobStatus, VolumeBindin
 use flynn_types::id::{HostId, JobId};
 use flynn_types::resource::ResourceType;
 
-const SETTLING: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MEMORY_LIMIT: i64 = 64 << 20;
 const DATA: &str = "flynn-default/data";
 /// Marks the job that is to come back.
@@ -104,7 +104,7 @@ impl Machine {
     /// By systemd, and the job goes on in the same process.
     fn a_dead_daemon_is_started_again(&self, daemon: u32, job: &ActiveJob) -> anyhow::Result<()> {
         run("systemctl", &["kill", "--kill-whom=main", "--signal=KILL", "flynn-host"])?;
-        wait_until(SETTLING, "another daemon answers", || match block_on(self.api.status()) {
+        wait_until(SETTLE_TIMEOUT, "another daemon answers", || match block_on(self.api.status()) {
             Ok(status) if status.pid != daemon => Ok(()),
             other => Err(format!("{other:?}")),
         })?;
@@ -115,21 +115,21 @@ impl Machine {
     }
 
     fn wait_for_network(&self) -> anyhow::Result<()> {
-        wait_until(SETTLING, "the daemon has its network", || match block_on(self.api.status()) {
+        wait_until(SETTLE_TIMEOUT, "the daemon has its network", || match block_on(self.api.status()) {
             Ok(status) if status.network.is_some() => Ok(()),
             other => Err(format!("{other:?}")),
         })
     }
 
     fn running(&self, id: &str) -> anyhow::Result<ActiveJob> {
-        wait_until(SETTLING, &format!("job {id} runs"), || match block_on(self.api.job(id)) {
+        wait_until(SETTLE_TIMEOUT, &format!("job {id} runs"), || match block_on(self.api.job(id)) {
             Ok(job) if job.status == JobStatus::Running => Ok(job),
             other => Err(format!("{other:?}")),
         })
     }
 
     fn ended(&self, id: &str) -> anyhow::Result<ActiveJob> {
-        wait_until(SETTLING, &format!("job {id} has ended"), || match block_on(self.api.job(id)) {
+        wait_until(SETTLE_TIMEOUT, &format!("job {id} has ended"), || match block_on(self.api.job(id)) {
             Ok(job) if !job.status.is_active() => Ok(job),
             other => Err(format!("{other:?}")),
         })
@@ -137,7 +137,7 @@ impl Machine {
 
     /// The one running job of that name, once it has noted so many starts on its volume.
     fn lasting(&self, starts: usize) -> anyhow::Result<ActiveJob> {
-        wait_until(SETTLING, &format!("the job runs after start {starts}"), || {
+        wait_until(SETTLE_TIMEOUT, &format!("the job runs after start {starts}"), || {
             let jobs = block_on(self.api.jobs(true)).map_err(|err| err.to_string())?;
             let is_lasting = |job: &ActiveJob| job.job.metadata.get(metadata::TYPE).is_some_and(|kind| kind == LASTING);
             let mut jobs: Vec<_> = jobs.into_values().filter(is_lasting).collect();

@@ -21,7 +21,7 @@ use super::Outcome;
 use super::cluster::{Cluster, HostEntry};
 
 /// Between a signal that is passed on and SIGKILL.
-const KILL_AFTER: Duration = Duration::from_secs(10);
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub(super) struct Run {
@@ -81,7 +81,7 @@ impl Run {
             output: Box::new(std::io::stdout()),
             interactive: tty,
             happenings,
-            kill_after: KILL_AFTER,
+            kill_after: STOP_GRACE_PERIOD,
             say: |line| drop(writeln!(std::io::stderr(), "{line}")), // only a courtesy
         };
         ended(flynn_attach::join(job.context("start the job")?, side).await)

@@ -17,7 +17,7 @@ use tracing::{debug, info};
 /// What an instance says of its job.
 const JOB_ID: &str = "FLYNN_JOB_ID";
 /// After the end of a job: it withdraws its instances itself if it can, and jobs end in groups.
-const GRACE: Duration = Duration::from_millis(200);
+const DEREGISTER_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// Between two comparisons when no job ends: news may have been missed, or discovery had no leader.
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -40,7 +40,7 @@ pub(super) async fn withdraw(
             }
         };
         if tokio::time::timeout(INTERVAL, ended).await.is_ok() {
-            tokio::time::sleep(GRACE).await;
+            tokio::time::sleep(DEREGISTER_GRACE_PERIOD).await;
             // What else has ended by now is seen by the same comparison.
             events = events.resubscribe();
         }

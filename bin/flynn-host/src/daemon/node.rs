@@ -31,9 +31,9 @@ use super::upkeep;
 use crate::version::VERSION;
 
 /// How long requests may go on while the node ends. A replacement is itself a request that outlasts its node.
-const API_GRACE: Duration = Duration::from_secs(150);
+const API_GRACE_PERIOD: Duration = Duration::from_secs(150);
 /// Longest that a part of the node may take to end.
-const END_PATIENCE: Duration = Duration::from_secs(15);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A running node.
 pub(super) struct Node {
@@ -102,7 +102,7 @@ impl Node {
         if remembers {
             // The jobs that are taken over have addresses there.
             let mut up = slot.subscribe();
-            let waited = tokio::time::timeout(END_PATIENCE, up.wait_for(Option::is_some)).await;
+            let waited = tokio::time::timeout(SHUTDOWN_TIMEOUT, up.wait_for(Option::is_some)).await;
             if waited.is_err() {
                 warn!("the network is not up yet, going on without");
             }
@@ -144,7 +144,7 @@ impl Node {
         };
         let (discoverd, volumes) = (self.discoverd.shutdown(), self.volumes.close());
         let all = async { tokio::join!(network, discoverd, volumes) };
-        if tokio::time::timeout(END_PATIENCE, all).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await.is_err() {
             warn!("parts of the node did not end in time");
         }
         self.database.close();
@@ -158,7 +158,7 @@ impl Node {
         self.stop.cancel();
         self.host.leave().await;
         let all = async { tokio::join!(self.discoverd.shutdown(), self.volumes.close()) };
-        let _ = tokio::time::timeout(END_PATIENCE, all).await; // the process ends anyway
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await; // the process ends anyway
         self.database.close();
     }
 }
@@ -236,7 +236,7 @@ fn cgroup_version() -> u8 {
 
 fn serve(listener: std::net::TcpListener, host: &Arc<Host>, stop: &CancellationToken) -> anyhow::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    let options = ServerOptions { grace: API_GRACE, log_requests: true, ..ServerOptions::default() };
+    let options = ServerOptions { grace: API_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
     let serving = flynn_http::serve(listener, host.router(), stop.clone(), options);
     tokio::spawn(async move {
         if let Err(err) = serving.await {

@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use super::sockets::Sockets;
 
 /// How long the new daemon may take from our byte to its own.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 const GO: u8 = 0;
 const SERVING: u8 = 1;
 
@@ -99,13 +99,13 @@ impl Successor {
         let mut greeting = vec![GO];
         greeting.extend_from_slice(b"{}\n");
         self.control.write_all(&greeting).map_err(|err| format!("the new daemon does not listen: {err}"))?;
-        self.control.set_read_timeout(Some(PATIENCE)).map_err(|err| err.to_string())?;
+        self.control.set_read_timeout(Some(TAKEOVER_TIMEOUT)).map_err(|err| err.to_string())?;
         let mut answer = [0];
         match self.control.read(&mut answer) {
             Ok(0) => Err("the new daemon ended before it served".to_owned()),
             Ok(_) if answer == [SERVING] => Ok(()),
             Ok(_) => Err(format!("the new daemon answered {answer:?} instead of [{SERVING}]")),
-            Err(err) => Err(format!("the new daemon does not serve within {} s: {err}", PATIENCE.as_secs())),
+            Err(err) => Err(format!("the new daemon does not serve within {} s: {err}", TAKEOVER_TIMEOUT.as_secs())),
         }
     }
 }

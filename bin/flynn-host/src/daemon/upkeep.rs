@@ -15,7 +15,7 @@ use tracing::{info, warn};
 const AGGREGATOR: &str = "logaggregator";
 const GC_INTERVAL: Duration = Duration::from_secs(600);
 /// How long an aggregator that is no longer registered is kept: its cursor saves it a replay when it comes back.
-const AGGREGATOR_GRACE: Duration = Duration::from_secs(1);
+const AGGREGATOR_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Begins both, until `stop`.
 pub(super) fn begin(client: &Client, logs: &LogMux, volumes: &VolumeManager, stop: &CancellationToken) {
@@ -33,7 +33,7 @@ async fn feed_aggregators(client: Client, logs: LogMux) {
         if !complete {
             continue;
         }
-        while let Ok(event) = tokio::time::timeout(AGGREGATOR_GRACE, watch.next()).await {
+        while let Ok(event) = tokio::time::timeout(AGGREGATOR_GRACE_PERIOD, watch.next()).await {
             drop(event); // only what is there in the end counts
         }
         let wanted: BTreeSet<String> = watch.view().instances.values().map(|instance| instance.addr.clone()).collect();

@@ -30,9 +30,9 @@ use crate::wire::Peer;
 use job::{Job, Streams};
 
 /// How long withdrawing the services may take before we go on without.
-const WITHDRAW_PATIENCE: Duration = Duration::from_secs(5);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the monitor may take to read our last words.
-const LAST_WORDS_PATIENCE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 const SIGINT: i32 = 2;
 const SIGKILL: i32 = 9;
@@ -312,7 +312,7 @@ impl Init {
     /// Begins to withdraw the services, for good.
     fn withdraw(&mut self) {
         if self.withdraw_until.is_none() {
-            self.withdraw_until = Some(Instant::now() + WITHDRAW_PATIENCE);
+            self.withdraw_until = Some(Instant::now() + DEREGISTER_TIMEOUT);
             if let Some(services) = &self.services {
                 services.withdraw();
             }
@@ -376,7 +376,7 @@ impl Init {
             _ => EXIT_INTERNAL,
         };
         self.tell(&FromInit::State(state));
-        let until = Instant::now() + LAST_WORDS_PATIENCE;
+        let until = Instant::now() + FLUSH_TIMEOUT;
         while self.control.flush().is_ok() && self.control.has_output() {
             let left = until.saturating_duration_since(Instant::now());
             let mut fds = [PollFd::from_borrowed_fd(self.control.fd(), PollFlags::OUT)];

@@ -23,11 +23,11 @@ use crate::{log, sys};
 /// Stands for us among the daemons that call init. Their generations begin with 1.
 const OURSELVES: u64 = 0;
 /// Between SIGTERM and SIGKILL for a job whose client is gone.
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// How long the first connection may take. Whoever does not come by then never heard of the job.
-const FIRST: Duration = Duration::from_secs(30);
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a job may go on that has let go of its terminal: mostly it is ending.
-const HANG_UP_PATIENCE: Duration = Duration::from_secs(1);
+const HANG_UP_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Bytes that are read at once.
 const CHUNK: usize = 64 << 10;
 
@@ -116,7 +116,7 @@ impl Client {
 
     /// How long it may be away now.
     fn patience(&self) -> Duration {
-        if self.has_come { self.absence } else { self.absence.min(FIRST) }
+        if self.has_come { self.absence } else { self.absence.min(FIRST_CONNECT_TIMEOUT) }
     }
 
     /// When it will have been away for too long.
@@ -318,7 +318,7 @@ impl Monitor {
                 // The last process that had it is gone, or has closed it.
                 Ok(0) | Err(_) => {
                     self.reads_terminal = false;
-                    self.stop_at = Some(Instant::now() + HANG_UP_PATIENCE);
+                    self.stop_at = Some(Instant::now() + HANG_UP_GRACE_PERIOD);
                     return;
                 }
             }
@@ -331,7 +331,7 @@ impl Monitor {
         if self.process.ended().is_none() {
             self.call_init(OURSELVES, ToInit::Stop { id: 0 });
             self.kill_requested = true;
-            self.kill_no_later_than(STOP_PATIENCE);
+            self.kill_no_later_than(STOP_GRACE_PERIOD);
         }
     }
 }
@@ -415,7 +415,7 @@ mod tests {
     #[test]
     fn who_comes_back_gets_the_rest_and_how_it_ended() {
         let (mut client, reader) = client(Duration::from_secs(60));
-        assert_eq!(client.patience(), FIRST);
+        assert_eq!(client.patience(), FIRST_CONNECT_TIMEOUT);
         let mut peer = Peer::default();
         peer.connect(&mut client);
         peer.talk(&mut client);

@@ -41,13 +41,13 @@ use spool::{Record, Spool};
 /// Set by the supervisor: the container's process 1.
 const CONTAINER_PID_VARIABLE: &str = "FLYNN_CONTAINER_PID";
 /// How long init may take to end after it said that the job did.
-const END_PATIENCE: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long init may take to end after it was told to kill the job.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long streams may stay open after the container's end: somebody else holds them then.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often is looked again at what gives no notice.
-const RETRY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often in a row a stream is read before others have their turn.
 const READS_PER_TURN: usize = 8;
 /// In the spool's numbering, by place in [`Monitor::streams`].
@@ -250,7 +250,7 @@ impl Monitor {
         let impatient = ending || self.oom.is_looking() || self.spool.is_behind();
         let next = [self.kill_at, self.stop_at, self.client.as_ref().and_then(Client::deadline)];
         let left = next.into_iter().flatten().min().map(|at| at.saturating_duration_since(Instant::now()));
-        if impatient { Some(left.map_or(RETRY, |left| left.min(RETRY))) } else { left }
+        if impatient { Some(left.map_or(POLL_INTERVAL, |left| left.min(POLL_INTERVAL))) } else { left }
     }
 
     fn process_ended(&mut self) {
@@ -296,7 +296,7 @@ impl Monitor {
         match event {
             FromInit::State(state) => {
                 if matches!(state, InitState::Exited { .. } | InitState::Failed { .. }) {
-                    self.kill_no_later_than(END_PATIENCE);
+                    self.kill_no_later_than(EXIT_TIMEOUT);
                 }
                 self.heard = true;
                 self.state = state.clone();
@@ -325,7 +325,7 @@ impl Monitor {
     fn call_init(&mut self, generation: u64, call: ToInit) {
         if matches!(call, ToInit::Kill { .. }) {
             self.kill_requested = true;
-            self.kill_no_later_than(KILL_PATIENCE);
+            self.kill_no_later_than(KILL_TIMEOUT);
         }
         let id = calls::id(&call);
         let Some(init) = &mut self.init else {
@@ -362,7 +362,7 @@ impl Monitor {
         }
         if self.kill_at.is_some_and(|at| at <= Instant::now()) {
             self.process.kill();
-            self.kill_at = Some(Instant::now() + RETRY);
+            self.kill_at = Some(Instant::now() + POLL_INTERVAL);
         }
     }
 
@@ -421,7 +421,7 @@ impl Monitor {
         let silent = self.streams.iter().all(Option::is_none) && terminal.is_none();
         let drained = (self.is_unlogged() && self.client.is_none()) || (silent && !self.spool.is_behind());
         let alone = self.process.kill_rest();
-        if !(drained && alone) && at.elapsed() < DRAIN_PATIENCE {
+        if !(drained && alone) && at.elapsed() < DRAIN_TIMEOUT {
             return;
         }
         self.oom.look_now();

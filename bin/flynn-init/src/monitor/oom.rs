@@ -16,7 +16,7 @@ pub(super) const LINE: &str =
     "lvl=crit msg=\"FATAL: a container process was killed due to lack of available memory\" component=flynn-host\n";
 
 /// How long after an announcement the count may lag behind.
-const LAG: Duration = Duration::from_secs(1);
+const COUNTER_UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct OomWatch {
@@ -57,7 +57,7 @@ impl OomWatch {
                 self.events = None;
             }
         }
-        self.look_until = Some(Instant::now() + LAG);
+        self.look_until = Some(Instant::now() + COUNTER_UPDATE_TIMEOUT);
         self.look_now();
     }
 

@@ -15,7 +15,7 @@ use crate::log::{self, Level};
 /// Variables of the job that become metadata of its instances.
 const META: [&str; 5] = ["FLYNN_APP_ID", "FLYNN_APP_NAME", "FLYNN_RELEASE_ID", "FLYNN_PROCESS_TYPE", "FLYNN_JOB_ID"];
 /// Between a failed registration, creation or withdrawal and the next attempt.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Instance {
     service: String,
@@ -78,7 +78,7 @@ impl Instance {
                 }
             }
             while self.known && !*up.borrow() && !self.withdraw().await {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -90,7 +90,7 @@ impl Instance {
                 Ok(()) => self.create = false,
                 Err(err) => {
                     self.complain("cannot be created", &err);
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -141,7 +141,7 @@ impl Instance {
 fn pause(registered: bool, failing: bool, dice: u8) -> Duration {
     let part = u32::from(dice);
     match (registered, failing) {
-        (false, _) => RETRY,
+        (false, _) => RETRY_DELAY,
         (true, true) => Duration::from_millis(200) + Duration::from_millis(200) * part / 255,
         (true, false) => Duration::from_secs(5) - Duration::from_secs(2) * part / 255,
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::log::{self, Level};
 
 /// Most servers listen where they shall within this time from their start.
-const START: Duration = Duration::from_secs(4);
+const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(4);
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// A job that changes its mind again and again is not reported for ever.
 const MAX_REPORTS: usize = 5;
@@ -22,7 +22,7 @@ pub(super) struct Diagnosis {
 
 impl Diagnosis {
     pub(super) fn new(port: u16) -> Self {
-        Self { port, next_look: Instant::now() + START, reported: Vec::new() }
+        Self { port, next_look: Instant::now() + STARTUP_GRACE_PERIOD, reported: Vec::new() }
     }
 
     /// The port has just failed its check, as always until now.

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 /// How long the controller's certificates are waited for when its routes are there, or it does not answer.
-const CERTIFICATES_LIMIT: Duration = Duration::from_secs(1);
+const CERTIFICATES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options of automatic certificates; what they leave open, variables of the same names in capitals say.
 #[derive(Args, Debug)]
@@ -198,7 +198,7 @@ impl Certificates {
         match self.controller.clone() {
             Some(controller) => {
                 // The controller has just told the routes, or does not answer: then what was kept is all there is.
-                let _ = tokio::time::timeout(CERTIFICATES_LIMIT, controller.ready()).await;
+                let _ = tokio::time::timeout(CERTIFICATES_TIMEOUT, controller.ready()).await;
                 self.tell(router).await?;
                 sources.spawn(follow_config(controller, self.settings, wish));
             }

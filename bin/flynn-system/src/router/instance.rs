@@ -17,7 +17,7 @@ use super::acme::{self, Certificates};
 use super::{Options, Vars, registration, routes};
 
 /// How long the backends of all services are waited for. Without them a router that was alone would answer 503 anyway.
-const BACKENDS_LIMIT: Duration = Duration::from_secs(5);
+const BACKENDS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Instance {
     pub(super) serving: Serving,
@@ -72,7 +72,7 @@ impl Instance {
             None => None,
         };
         routes::start(origin, endpoints, &router, &mut sources).await?;
-        if discovery.is_some() && tokio::time::timeout(BACKENDS_LIMIT, router.complete()).await.is_err() {
+        if discovery.is_some() && tokio::time::timeout(BACKENDS_TIMEOUT, router.complete()).await.is_err() {
             warn!("discoverd does not tell the backends of all services, serving without them");
         }
         let engine = match certificates {

@@ -29,10 +29,10 @@ use super::{Options, Vars};
 use crate::supervise::{self, Replacement, signal_children};
 
 /// Pause after a failure to take a new process in, for example for want of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Pause after a failure to replace this process because it stands still.
-const REPLACE_PAUSE: Duration = Duration::from_secs(10);
+const REPLACE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// How a process's work ends.
 pub(super) enum End {
@@ -176,7 +176,7 @@ async fn serve(
     loop {
         let successor = tokio::select! {
             () = async { stalled.cancelled().await; tokio::time::sleep_until(next_try).await } => {
-                next_try = Instant::now() + REPLACE_PAUSE;
+                next_try = Instant::now() + REPLACE_RETRY_DELAY;
                 Successor::spawn(program)
             }
             order = signals.next() => match order {
@@ -214,7 +214,7 @@ async fn meet(point: Option<&MeetingPoint>) -> Successor {
             Ok(control) => return Successor { control, child: None },
             Err(err) => warn!(%err, "cannot take in the process that shall replace this one"),
         }
-        tokio::time::sleep(ACCEPT_PAUSE).await;
+        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
     }
 }
 

@@ -17,7 +17,7 @@ use tracing::{error, info, warn};
 use super::Vars;
 
 /// How long a router that knows its last routes waits for the present ones, before it serves with those.
-const CONTROLLER_LIMIT: Duration = Duration::from_secs(3);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Options of where routes come from; what they leave open, variables say.
 #[derive(Args, Debug)]
@@ -115,7 +115,7 @@ pub(super) async fn start(
             let endpoints = endpoints.context("routes come from controllers")?;
             let contact = router.contact();
             sources.spawn(follow(endpoints, router.changes(), kept, Arc::clone(&contact)));
-            if is_known && tokio::time::timeout(CONTROLLER_LIMIT, contact.first()).await.is_err() {
+            if is_known && tokio::time::timeout(CONTROLLER_TIMEOUT, contact.first()).await.is_err() {
                 warn!("no controller answers, serving with the routes that were known last");
             }
         }

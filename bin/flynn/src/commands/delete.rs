@@ -21,7 +21,7 @@ Options:
 ";
 
 /// Between signs of life of a long deletion.
-const SILENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let name = context.app()?;
@@ -35,7 +35,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     controller.delete_app(&app.id).await?;
     let mut events = controller.events(&format!("object_types=app_deletion&object_id={}", app.id), Some(newest));
     let deletion = loop {
-        let Ok(event) = tokio::time::timeout(SILENCE, events.next()).await else {
+        let Ok(event) = tokio::time::timeout(IDLE_TIMEOUT, events.next()).await else {
             output::say(&format!("{} is still being deleted", app.name));
             continue;
         };

@@ -108,7 +108,7 @@ async fn people_log_in_and_stay_so_until_they_are_refused() {
     let front = Front::before(&url, "login.localhost").await;
     let url = format!("https://login.localhost:{}", front.port);
     let authority = Authority::default();
-    let key = TokenKey::parse(&authority.public_key(), TokenKey::MAX_VALIDITY).unwrap();
+    let key = TokenKey::parse(&authority.public_key(), TokenKey::DEFAULT_MAX_LIFETIME).unwrap();
     let mut issuer = Issuer { authority, url, cluster: String::new(), refuses: AtomicBool::new(false) };
     let rig = Rig::start_with(|config| config.tokens = Some(key)).await;
     rig.app("shop").await;

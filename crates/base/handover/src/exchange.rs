@@ -28,9 +28,9 @@ const RELEASED: &[u8] = b"released ";
 const DONE: &[u8] = b"done";
 
 /// How long the new process may take until it serves.
-const SERVE_LIMIT: Duration = Duration::from_secs(120);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the other may take to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why sockets were not handed over.
 #[derive(Debug, thiserror::Error)]
@@ -53,13 +53,13 @@ pub enum HandoverError {
 /// # Errors
 /// When the new process ends or takes too long: then everything is as before.
 pub async fn offer(control: &Control, sockets: &[OwnedFd]) -> Result<(), HandoverError> {
-    expect(control, "take", TAKE, SERVE_LIMIT).await?;
+    expect(control, "take", TAKE, SERVE_TIMEOUT).await?;
     for some in sockets.chunks(MAX_DESCRIPTORS) {
         let some: Vec<BorrowedFd<'_>> = some.iter().map(OwnedFd::as_fd).collect();
         control.send(SOCKETS, &some).await?;
     }
     control.send(END, &[]).await?;
-    expect(control, "serving", SERVING, SERVE_LIMIT).await?;
+    expect(control, "serving", SERVING, SERVE_TIMEOUT).await?;
     Ok(())
 }
 
@@ -132,7 +132,7 @@ pub async fn take(control: Control) -> Result<(Vec<OwnedFd>, Predecessor), Hando
     control.send(TAKE, &[]).await?;
     let mut sockets = Vec::new();
     loop {
-        let (said, mut passed) = hear(&control, "sockets", ANSWER_LIMIT).await?;
+        let (said, mut passed) = hear(&control, "sockets", ANSWER_TIMEOUT).await?;
         match said.as_slice() {
             SOCKETS => sockets.append(&mut passed),
             END => return Ok((sockets, Predecessor(control))),
@@ -150,7 +150,7 @@ impl Predecessor {
     pub async fn serving(self) -> (Control, Result<(), HandoverError>) {
         let told = async {
             self.0.send(SERVING, &[]).await?;
-            expect(&self.0, "yours", YOURS, ANSWER_LIMIT).await
+            expect(&self.0, "yours", YOURS, ANSWER_TIMEOUT).await
         };
         let told = told.await;
         (self.0, told)

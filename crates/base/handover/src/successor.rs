@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How long a child may take to end.
-const PATIENCE: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends a signal to a process; one that has ended gets none.
 pub fn signal_to(pid: u32, signal: Signal) {
@@ -22,11 +22,11 @@ pub fn end(child: &mut Child) -> String {
         return described(status);
     }
     signal_to(child.id(), Signal::TERM);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     while Instant::now() < deadline {
         match child.try_wait() {
             Ok(Some(status)) => return described(status),
-            Ok(None) => std::thread::sleep(POLL),
+            Ok(None) => std::thread::sleep(POLL_INTERVAL),
             Err(err) => return format!("cannot be waited for: {err}"),
         }
     }

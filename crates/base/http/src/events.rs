@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
 
 /// Silence after which a keep-alive is sent.
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Whether the client asks for an event stream.
 pub fn wants_events(headers: &HeaderMap) -> bool {
@@ -52,7 +52,7 @@ where
     T: Serialize + 'static,
     E: Display + 'static,
 {
-    respond(items, KEEP_ALIVE)
+    respond(items, KEEP_ALIVE_INTERVAL)
 }
 
 fn respond<T, E>(items: impl Stream<Item = Result<Item<T>, E>> + Send + 'static, keep_alive: Duration) -> Response
@@ -115,7 +115,7 @@ mod tests {
     async fn a_stream_has_exactly_the_bytes_that_clients_expect() {
         let item = |id: Option<&str>, data| Item { id: id.map(str::to_owned), data };
         let items = [Ok(item(None, 1)), Ok(item(Some("7\n"), 2)), Err("no\nmore"), Ok(item(None, 3))];
-        let bytes: Vec<Bytes> = frames(futures_util::stream::iter(items), KEEP_ALIVE).collect().await;
+        let bytes: Vec<Bytes> = frames(futures_util::stream::iter(items), KEEP_ALIVE_INTERVAL).collect().await;
         assert_eq!(bytes.concat(), b"data: 1\n\nid: 7\ndata: 2\n\nevent: error\ndata: no more\n\n");
         let silent = futures_util::stream::pending::<Result<Item<u8>, String>>();
         let first = Box::pin(frames(silent, Duration::from_millis(1))).next().await.unwrap();

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 /// `tcp_wmem` are 6 and 4 MiB at most), so that who ends after a refusal gets the answer.
 const DRAINED: usize = 16 << 20;
 /// Longest that such a body is waited for.
-const PATIENCE: Duration = Duration::from_secs(2);
+const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Shared = Arc<Mutex<Option<Incoming>>>;
 
@@ -50,7 +50,7 @@ impl Rest {
                 read += frame.data_ref().map_or(0, Bytes::len);
             }
         };
-        let _ = tokio::time::timeout(PATIENCE, reading).await; // then the client loses the answer
+        let _ = tokio::time::timeout(BODY_TIMEOUT, reading).await; // then the client loses the answer
     }
 }
 

@@ -62,9 +62,9 @@ impl Default for ServerOptions {
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// How long a new connection's first request is waited for after shutdown was asked for.
-const FIRST_REQUEST: Duration = Duration::from_secs(1);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause after a failed accept, for example for want of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves until `shutdown` is cancelled; then ends event streams, and finishes running requests for at most the grace
 /// time. Connections that were upgraded no longer belong to the server.
@@ -87,7 +87,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(err) => {
                 warn!(%err, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -147,7 +147,7 @@ async fn serve_connection(
         ended = connection.as_mut() => ended,
         () = shutdown.cancelled() => {
             // The first request of a new connection may be on its way: closing now would lose it.
-            let first = tokio::time::timeout(FIRST_REQUEST, begun.cancelled());
+            let first = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, begun.cancelled());
             tokio::select! {
                 ended = connection.as_mut() => ended,
                 _ = first => {

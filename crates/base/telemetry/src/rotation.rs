@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::LogFile;
 
 /// Pause after a failed open or rotation.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Takes whole lines. Nothing here fails: what cannot be written is counted.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ impl RotatingFile {
             // The current file goes on growing meanwhile: better than no log.
             Err(err) => {
                 self.reason = err.to_string();
-                self.retry_at = Some(Instant::now() + RETRY);
+                self.retry_at = Some(Instant::now() + RETRY_DELAY);
             }
         }
     }

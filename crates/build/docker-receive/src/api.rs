@@ -28,7 +28,7 @@ use crate::layers::Layers;
 use crate::{fetch, image};
 
 /// For uploads that are under way when the service is replaced.
-const GRACE: Duration = Duration::from_secs(300);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(300);
 /// No artifact has it: whoever may ask for it gets "not found".
 const NO_ARTIFACT: &str = "/artifacts/00000000-0000-0000-0000-000000000000";
 
@@ -66,7 +66,7 @@ pub async fn serve(config: Config, listener: TcpListener, shutdown: Cancellation
         .layer(middleware::from_fn_with_state(Arc::clone(&shared), authorize))
         .route("/.well-known/status", get(status))
         .with_state(shared);
-    let options = ServerOptions { grace: GRACE, ..ServerOptions::default() };
+    let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, ..ServerOptions::default() };
     flynn_http::serve(listener, router, shutdown, options).await
 }
 

@@ -32,9 +32,9 @@ use crate::stack::{Stack, Stacks, UnknownStack};
 /// Where the blob store has manifests of slugs (spec build-and-deploy section 8.4).
 const MANIFESTS: &str = "/slugs/images";
 /// A build that says nothing for so long hangs.
-const SILENCE: Duration = Duration::from_secs(3600);
+const BUILD_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Migrations of a database may take as long as they need.
-const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
+const RELEASE_COMMAND_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Bytes for what a build installs, where the app says nothing else: other jobs have much less.
 const DISK: i64 = 16 << 30;
 
@@ -283,7 +283,7 @@ pub(crate) async fn run(
         partition: "background".to_owned(),
         ..job
     };
-    match job::run(&config.controller, &app.id, &job, SILENCE, out).await.map_err(ReceiveError::Job)? {
+    match job::run(&config.controller, &app.id, &job, BUILD_IDLE_TIMEOUT, out).await.map_err(ReceiveError::Job)? {
         0 => Ok(desk.result()),
         status => Err(ReceiveError::Build(status)),
     }
@@ -345,7 +345,7 @@ async fn prepare(config: &Config, app: &App, release: &Release, out: &Output) ->
         resources: process.resources.clone(),
         ..NewJob::default()
     };
-    match job::run(&config.controller, &app.id, &job, FOREVER, out).await.map_err(ReceiveError::Job)? {
+    match job::run(&config.controller, &app.id, &job, RELEASE_COMMAND_TIMEOUT, out).await.map_err(ReceiveError::Job)? {
         0 => Ok(()),
         status => Err(ReceiveError::ReleasePhase(status)),
     }

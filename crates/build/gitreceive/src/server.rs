@@ -23,7 +23,7 @@ use crate::repositories::Repositories;
 use crate::turns::{Peers, Turns};
 
 /// How long requests may go on at the end: a deployment that has begun shall end.
-const GRACE: std::time::Duration = std::time::Duration::from_secs(300);
+const SHUTDOWN_GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(300);
 /// Git shows this to whoever pushes.
 const BROKEN: &str =
     "Internal server error: the controller or the blob store does not answer. The app goes on as it is. Push again.";
@@ -81,7 +81,7 @@ pub async fn serve(config: ServerConfig, listener: TcpListener, shutdown: Cancel
         version: config.version,
     };
     let router = Router::new().route("/.well-known/status", get(status)).fallback(answer).with_state(Arc::new(shared));
-    let options = ServerOptions { grace: GRACE, log_requests: true, ..ServerOptions::default() };
+    let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
     Ok(flynn_http::serve(listener, router, shutdown, options).await?)
 }
 

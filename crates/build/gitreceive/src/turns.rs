@@ -13,8 +13,8 @@ pub(crate) const SERVICE: &str = "gitreceive";
 const JOB_ID: &str = "FLYNN_JOB_ID";
 /// How long a turn is waited for. Whoever has it may have told its client the end already, and only tidies up: git asks twice
 /// for a large push, and people push again at once.
-const PATIENCE: Duration = Duration::from_secs(3);
-const LOOK: Duration = Duration::from_millis(50);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What other instances are told.
 #[derive(Clone, Debug)]
@@ -45,13 +45,13 @@ impl Turns {
 
     /// `None` while somebody else goes on having it. Without discovery only this process is asked.
     pub(crate) async fn take(&self, app_id: &str) -> Option<Turn> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + LOCK_TIMEOUT;
         loop {
             let turn = self.try_take(app_id).await;
             if turn.is_some() || Instant::now() >= end {
                 return turn;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -148,7 +148,7 @@ mod tests {
         assert!(turns.take("b").await.is_some());
         assert!(turns.take("a").await.is_none());
         let (next, ()) = tokio::join!(turns.take("a"), async {
-            tokio::time::sleep(2 * LOOK).await; // it tidies up
+            tokio::time::sleep(2 * POLL_INTERVAL).await; // it tidies up
             first.end().await;
         });
         assert!(next.is_some());

@@ -25,11 +25,11 @@ use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
 /// A build that nobody waits for is noticed by the end of a silent answer: silence means that all is well.
-const SILENCE: Duration = Duration::from_secs(30 * 24 * 3600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Of the receiver, while a layer is packed and stored.
-const STALL_LIMIT: Duration = Duration::from_secs(1800);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long a layer is sent again that cannot be stored: longer than a failover of the database takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const UPLOAD_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes that are read from a file at once.
 const PIECE: usize = 1 << 18;
 
@@ -77,7 +77,7 @@ pub struct Receiver(Client);
 impl Receiver {
     /// At the address in [`BUILD_URL`](flynn_types::build::BUILD_URL).
     pub fn new(url: &str) -> Self {
-        Self(Client::new(url).with_connect_patience(Duration::from_secs(10)).with_stall_limit(STALL_LIMIT))
+        Self(Client::new(url).with_connect_patience(Duration::from_secs(10)).with_stall_limit(STALL_TIMEOUT))
     }
 
     /// Does the work of a build; `None` when nobody waits for it any more.
@@ -89,7 +89,7 @@ impl Receiver {
     }
 
     async fn left(&self) {
-        let patient = self.0.clone().with_stall_limit(SILENCE);
+        let patient = self.0.clone().with_stall_limit(IDLE_TIMEOUT);
         if let Ok(mut answer) = patient.open("/alive", &HeaderMap::new()).await {
             while let Some(Ok(_)) = answer.bytes.next().await {}
         }
@@ -155,7 +155,7 @@ impl Receiver {
             sent.map_err(ReceiverError::request("upload the slug"))
         };
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-        retry(backoff, PATIENCE, &CancellationToken::new(), may_pass, send).await
+        retry(backoff, UPLOAD_RETRY_TIMEOUT, &CancellationToken::new(), may_pass, send).await
     }
 }
 

@@ -14,7 +14,7 @@ const ADDRESS: &str = "127.0.0.1:8085";
 /// Longest head of a request in bytes.
 const MAX_HEAD: usize = 16 * 1024;
 /// Longest time for a browser to send one.
-const HEAD_LIMIT: Duration = Duration::from_secs(10);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits for a browser on this machine.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Callback {
     pub async fn code(self, state: &str) -> Result<String, OauthError> {
         loop {
             let Ok((mut browser, _)) = self.0.accept().await else { continue };
-            let Ok(Ok(asked)) = tokio::time::timeout(HEAD_LIMIT, head(&mut browser)).await else { continue };
+            let Ok(Ok(asked)) = tokio::time::timeout(HEAD_TIMEOUT, head(&mut browser)).await else { continue };
             let found = code(&asked, state);
             let text = match &found {
                 Some(Ok(_)) => "You are logged in, and may close this page.",

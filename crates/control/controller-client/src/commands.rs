@@ -19,16 +19,16 @@ use crate::Client;
 use crate::client::optional;
 
 /// Longest time until an attached job runs: its host may have to fetch the image.
-const START_LIMIT: Duration = Duration::from_secs(660);
+const START_TIMEOUT: Duration = Duration::from_secs(660);
 
 /// Longest time until a client is joined with its job again; then it tries anew.
-const REJOIN_LIMIT: Duration = Duration::from_secs(30);
+const REATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a job is asked for whose beginning was lost on the way.
 const STARTS: u32 = 5;
 
 /// Silence after which a log that is followed counts as broken. Apps may say nothing, but something on the way may have
 /// forgotten the connection.
-const LOG_SILENCE: Duration = Duration::from_secs(600);
+const LOG_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The path of something that belongs to an app.
 fn of_app(app: &str, rest: &[&str]) -> String {
@@ -88,7 +88,7 @@ impl Client {
         let connection = self.start_joined(app, job).await?;
         let id = connection.header(lasting::JOB_HEADER).filter(|_| connection.speaks(lasting::PROTOCOL));
         let Some(id) = id else { return Ok(Attachment::plain(connection)) };
-        let (http, path) = (self.http.clone().with_timeout(REJOIN_LIMIT), of_app(app, &["jobs", id, "attach"]));
+        let (http, path) = (self.http.clone().with_timeout(REATTACH_TIMEOUT), of_app(app, &["jobs", id, "attach"]));
         let again = move || -> Pin<Box<dyn Future<Output = Result<Hijacked, ClientError>> + Send>> {
             let (http, path) = (http.clone(), path.clone());
             Box::pin(async move { http.upgrade(&path, &(), lasting::PROTOCOL).await })
@@ -99,7 +99,7 @@ impl Client {
     /// A job that lasts does not begin before its client has come. So one of which we never heard does nothing, and another
     /// one does no harm.
     async fn start_joined(&self, app: &str, job: &NewJob) -> Result<Hijacked, ClientError> {
-        let http = self.http.clone().with_timeout(START_LIMIT);
+        let http = self.http.clone().with_timeout(START_TIMEOUT);
         let path = of_app(app, &["jobs"]);
         let mut starts = 1;
         loop {
@@ -121,7 +121,7 @@ impl Client {
 
     /// The log of an app, a JSON object for each message. `query` has the parameters, encoded.
     pub async fn log(&self, app: &str, query: &str) -> Result<Download, ClientError> {
-        let http = self.http.clone().with_stall_limit(LOG_SILENCE);
+        let http = self.http.clone().with_stall_limit(LOG_IDLE_TIMEOUT);
         http.open(&format!("{}?{query}", of_app(app, &["log"])), &HeaderMap::new()).await
     }
 

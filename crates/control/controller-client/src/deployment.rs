@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::Client;
 
 /// Between looks at a deployment that tells no events.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a release does not run.
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +59,7 @@ impl Client {
             if let Some(ended) = outcome(now.status, String::new()) {
                 return ended;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

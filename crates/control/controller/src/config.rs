@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::auth::{Keys, TokenError, TokenKey};
 
 /// Longer than what the database may take for a statement.
-const REQUEST_LIMIT: Duration = Duration::from_secs(90);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// What the API needs to know besides its database.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ impl Config {
             host_key: None,
             log_aggregator: "http://logaggregator.discoverd".into(),
             version: "dev".into(),
-            request_limit: REQUEST_LIMIT,
+            request_limit: REQUEST_TIMEOUT,
         }
     }
 
@@ -107,7 +107,7 @@ impl Config {
             return Err(ConfigError::NoKey);
         }
         let max_validity = match var(vars::ACCESS_TOKEN_MAX_VALIDITY) {
-            text if text.is_empty() => TokenKey::MAX_VALIDITY,
+            text if text.is_empty() => TokenKey::DEFAULT_MAX_LIFETIME,
             text => Duration::from_secs(text.parse().map_err(|_| ConfigError::MaxValidity(text))?),
         };
         let tokens = match var(vars::ACCESS_TOKEN_KEY) {

@@ -19,7 +19,7 @@ use crate::shared::Shared;
 use crate::{api, store};
 
 /// How long running requests may go on at the end.
-const GRACE: Duration = Duration::from_secs(20);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 /// Why the API does not run.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,8 @@ pub async fn serve(
     let registration = discovery.map(|discovery| register(&discovery, address));
     info!(%address, "listening");
     let heartbeats = &["/acme/lease"];
-    let options = ServerOptions { grace: GRACE, log_requests: true, heartbeats, ..ServerOptions::default() };
+    let options =
+        ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, heartbeats, ..ServerOptions::default() };
     let serving = flynn_http::serve(listener, router, shutdown.clone(), options);
     let leaving = async {
         shutdown.cancelled().await;
@@ -81,7 +82,7 @@ pub async fn serve(
     };
     let (served, ()) = tokio::join!(serving, leaving);
     shared.tasks.close();
-    if tokio::time::timeout(GRACE, shared.tasks.wait()).await.is_err() {
+    if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, shared.tasks.wait()).await.is_err() {
         warn!(tasks = shared.tasks.len(), "cutting off work that outlasts the grace time");
     }
     pool.close().await;

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 /// Connections at once (spec controller-api section 1.3).
 const MAX_CONNECTIONS: u32 = 20;
 /// Longest wait for a free one, and so for the end of a failover.
-const ACQUIRE_PATIENCE: Duration = Duration::from_secs(25);
+const TOTAL_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(25);
 /// Longest try to get one. A server whose host lost its power refuses nobody: who has begun to connect to it would wait for
 /// the operating system's patience, long after the service's name leads to another server.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -24,7 +24,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// are given out in turn, so as many stay open as there are requests within this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the database may take to be there and writable at the start.
-const PATIENCE: Duration = Duration::from_secs(300);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A pool for the component `application`, under which the server lists its connections.
 pub fn pool(options: PgConnectOptions, application: &str) -> PgPool {
@@ -131,14 +131,14 @@ where
     let cancel = CancellationToken::new(); // the caller drops this future instead
     let backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
     let may_pass = |err: &sqlx::Error| matches!(err, sqlx::Error::PoolTimedOut | sqlx::Error::Io(_));
-    flynn_http::retry(backoff, ACQUIRE_PATIENCE, &cancel, may_pass, connect).await
+    flynn_http::retry(backoff, TOTAL_ACQUIRE_TIMEOUT, &cancel, may_pass, connect).await
 }
 
 /// Waits up to five minutes until the database takes writes.
 pub async fn wait_writable(pool: &PgPool) -> Result<PoolConnection<Postgres>, sqlx::Error> {
     let cancel = CancellationToken::new(); // the caller drops this future instead
     let backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
-    flynn_http::retry(backoff, PATIENCE, &cancel, |_| true, || pool.acquire()).await
+    flynn_http::retry(backoff, STARTUP_TIMEOUT, &cancel, |_| true, || pool.acquire()).await
 }
 
 async fn check(connection: &mut PgConnection) -> Result<(), sqlx::Error> {

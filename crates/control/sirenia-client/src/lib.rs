@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// Longest time for one request: stopping a database takes its time.
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Between two looks at a status that is waited for.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a peer gave no result.
 #[derive(Debug, thiserror::Error)]
@@ -103,7 +103,7 @@ impl Client {
             match tokio::time::timeout(left, self.status()).await {
                 Ok(Ok(status)) if expected(&status) => return Ok(()),
                 Ok(Err(PeerError::Request(err))) if err.status().is_some() => return Err(err.into()),
-                Ok(_) if Instant::now() + POLL < deadline => tokio::time::sleep(POLL).await,
+                Ok(_) if Instant::now() + POLL_INTERVAL < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 Ok(_) | Err(_) => return Err(PeerError::Timeout),
             }
         }

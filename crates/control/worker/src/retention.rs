@@ -12,7 +12,7 @@ use uuid::Uuid;
 /// From one time to the next.
 const PERIOD: Duration = Duration::from_secs(600);
 /// Between two steps.
-const PAUSE: Duration = Duration::from_millis(50);
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// What is kept.
 #[derive(Clone, Copy, Debug)]
@@ -76,22 +76,22 @@ pub async fn prune(pool: &PgPool, keep: Keep) -> Result<u64, sqlx::Error> {
     let mut rows = 0;
     while let deleted @ 1.. = jobs(&mut sql, keep).await? {
         rows += deleted;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_DELAY).await;
     }
     while let deleted @ 1.. = deployments(&mut sql, keep).await? {
         rows += deleted;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_DELAY).await;
     }
     while let deleted @ 1.. = requests(&mut sql, keep).await? {
         rows += deleted;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_DELAY).await;
     }
     let mut after = Some(0);
     while let Some(id) = after {
         let deleted;
         (after, deleted) = events(&mut sql, keep, id).await?;
         rows += deleted;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BATCH_DELAY).await;
     }
     Ok(rows)
 }

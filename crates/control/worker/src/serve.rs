@@ -30,12 +30,12 @@ const LIMITS: [(&str, usize); 1] = [("app_deletion", SLOTS / 2)];
 /// The controller's migration that this version needs.
 const SCHEMA: i64 = 1003;
 /// How often it is looked whether the controller has migrated the database.
-const SCHEMA_POLL: Duration = Duration::from_secs(1);
+const SCHEMA_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the database may take to say that it is there.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the blob store may be away before a job fails, and is tried again later.
-const FILES_AWAY: Duration = Duration::from_secs(30);
+const BLOBSTORE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a worker needs to know besides its database.
 #[derive(Clone, Debug)]
@@ -70,7 +70,8 @@ pub enum ServeError {
 
 /// A client of the blob store, which comes up after the workers when a cluster had no power.
 fn files(url: &str, key: Option<&str>) -> flynn_http::Client {
-    let client = flynn_http::Client::new(url).with_connect_patience(FILES_AWAY).with_timeout(FILES_AWAY * 2);
+    let client =
+        flynn_http::Client::new(url).with_connect_patience(BLOBSTORE_TIMEOUT).with_timeout(BLOBSTORE_TIMEOUT * 2);
     key.into_iter().fold(client, |client, key| client.with_basic_auth(key))
 }
 
@@ -143,7 +144,7 @@ async fn ready(pool: &PgPool) -> Result<(), sqlx::Error> {
         if !std::mem::replace(&mut told, true) {
             info!(migration = SCHEMA, "waiting for the controller to migrate the database");
         }
-        tokio::time::sleep(SCHEMA_POLL).await;
+        tokio::time::sleep(SCHEMA_POLL_INTERVAL).await;
     }
 }
 

@@ -28,16 +28,16 @@ use crate::sql::{Sql, options};
 use crate::tunables;
 
 /// Longest time for the processes of a volume's last server to end: those of a server that was killed notice soon.
-const VOLUME_LIMIT: Duration = Duration::from_secs(30);
+const VOLUME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest time until a running server has read its files again.
-const RELOAD_LIMIT: Duration = Duration::from_secs(15);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the limits of the primary may change in the log that a standby replays until it accepts connections.
 const LIMITS_TRIES: u32 = 10;
 /// Settings of connections that administer the own server.
 const ADMINISTRATOR: [(&str, &str); 3] =
     [("default_transaction_read_only", "off"), ("synchronous_commit", "local"), ("statement_timeout", "120s")];
 /// Between two looks at what is waited for.
-pub(crate) const LOOK: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Where and as whom a server runs.
 #[derive(Clone)]
@@ -98,10 +98,10 @@ impl Postgres {
     /// # Errors
     /// When the volume is in use or PostgreSQL is missing.
     pub async fn open(settings: Settings, id: PeerId, key: IdKey) -> Result<Self, PostgresError> {
-        let deadline = Instant::now() + VOLUME_LIMIT;
+        let deadline = Instant::now() + VOLUME_TIMEOUT;
         let folder = loop {
             match Folder::open(&settings.volume, settings.account) {
-                Err(FolderError::Busy { .. }) if Instant::now() < deadline => tokio::time::sleep(LOOK).await,
+                Err(FolderError::Busy { .. }) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 other => break other?,
             }
         };
@@ -260,13 +260,13 @@ impl Postgres {
         self.write_configuration(work, mode)?;
         let mut sql = self.sql().await?;
         let wanted = work.edition.to_string();
-        let deadline = Instant::now() + RELOAD_LIMIT;
+        let deadline = Instant::now() + RELOAD_TIMEOUT;
         sql.execute("SELECT pg_reload_conf()").await?;
         while sql.text("SHOW flynn.edition").await?.as_ref() != Some(&wanted) {
             if Instant::now() > deadline {
                 return Err(PostgresError::Settings);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         sql.close().await;
         (work.mode, work.tuned) = (Some(mode.clone()), false);

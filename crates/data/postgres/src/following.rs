@@ -10,22 +10,22 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::configuration::{Mode, Source};
-use crate::database::{LOOK, Postgres, Work};
+use crate::database::{POLL_INTERVAL, Postgres, Work};
 use crate::error::PostgresError;
 use crate::judgement::{Verdict, judge};
 use crate::lsn::{At, Lsn};
 use crate::sql::{History, Sql, options};
 
 /// Between two looks at a standby that is not attached to its upstream.
-const ATTEND: Duration = Duration::from_secs(1);
+const DETACHED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// So many looks at one that is, but receives nothing, until its log is compared with the upstream's again.
 const SILENT_LOOKS: u32 = 15;
 /// How long the start of a standby waits for its upstream. Without it, it starts too.
-const UPSTREAM_LIMIT: Duration = Duration::from_secs(5);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
 /// What has to be free on a standby's volume: three files of log.
 const MIN_SPACE: u64 = 48 << 20;
 /// How long a process that receives the log may take to end by itself.
-const RECEIVER_LIMIT: Duration = Duration::from_millis(500);
+const RECEIVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Postgres {
     pub(crate) async fn follow(&self, work: &mut Work, config: &Config) -> Result<(), PostgresError> {
@@ -44,7 +44,7 @@ impl Postgres {
         }
         self.start_standby(work).await?;
         self.serve_downstream(config).await?;
-        let attached = tokio::time::timeout(UPSTREAM_LIMIT, self.look_and_attach(work, config)).await;
+        let attached = tokio::time::timeout(UPSTREAM_TIMEOUT, self.look_and_attach(work, config)).await;
         let reason = match attached {
             Ok(Ok(Verdict::Follow)) => return Ok(()),
             // Not limited: it may take hours.
@@ -54,7 +54,7 @@ impl Postgres {
             }
             Ok(Ok(Verdict::Wait(reason))) => reason,
             Ok(Err(err)) => with_causes(&err),
-            Err(_) => format!("no answer in {} s", UPSTREAM_LIMIT.as_secs()),
+            Err(_) => format!("no answer in {} s", UPSTREAM_TIMEOUT.as_secs()),
         };
         // A sync has to be there although its upstream is gone; `attend` goes on trying.
         info!(reason, "the upstream cannot be followed yet");
@@ -163,18 +163,18 @@ impl Postgres {
         while let Some(pid) =
             sql.text("SELECT pid::text FROM pg_stat_activity WHERE backend_type = 'walreceiver'").await?
         {
-            if begin.elapsed() > RECEIVER_LIMIT
+            if begin.elapsed() > RECEIVER_TIMEOUT
                 && let Some(pid) = pid.parse().ok().and_then(Pid::from_raw)
             {
                 let _ = kill_process(pid, Signal::TERM); // an error: it is gone
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.round_of_replay(sql).await?;
         let idle = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND \
                     wait_event = 'RecoveryRetrieveRetryInterval')";
         while !sql.truth(idle).await? {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Postgres {
     async fn round_of_replay(&self, sql: &mut Sql) -> Result<(), PostgresError> {
         sql.execute("SELECT pg_wal_replay_pause()").await?;
         while sql.text("SELECT pg_get_wal_replay_pause_state()").await?.as_deref() != Some("paused") {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         sql.execute("SELECT pg_wal_replay_resume()").await?;
         Ok(())
@@ -208,7 +208,7 @@ impl Postgres {
     pub(crate) async fn attend(&self) -> PostgresError {
         let mut silent = 0;
         loop {
-            tokio::time::sleep(ATTEND).await;
+            tokio::time::sleep(DETACHED_POLL_INTERVAL).await;
             let Ok(mut work) = self.work.try_lock() else { continue };
             // Whoever else wants the server has precedence, also over a copy that is under way.
             let attended = tokio::select! {

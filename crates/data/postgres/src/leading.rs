@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::configuration::{Acknowledged, Mode};
-use crate::database::{LOOK, Postgres, Work};
+use crate::database::{POLL_INTERVAL, Postgres, Work};
 use crate::error::PostgresError;
 use crate::lsn::At;
 use crate::programs::ProgramError;
@@ -17,9 +17,9 @@ use crate::setup;
 use crate::sql::{Sql, SqlError};
 
 /// Between two looks at how far the downstream is.
-const CATCH_UP_LOOK: Duration = Duration::from_millis(100);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest time for a commit of ours to get to its wait, which shows that a fence holds.
-const PROBE_LIMIT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Postgres {
     pub(crate) async fn lead(&self, work: &mut Work, config: &Config) -> Result<(), PostgresError> {
@@ -161,7 +161,7 @@ impl Postgres {
              AND flush_lsn >= '{target}')"
         );
         while !sql.truth(&reached).await? {
-            tokio::time::sleep(CATCH_UP_LOOK).await;
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
         }
         sql.close().await;
         Ok(())
@@ -201,7 +201,7 @@ impl Postgres {
     /// Sees a commit wait that began after the change of settings: until the server's processes know of it, commits may
     /// still be acknowledged as before.
     async fn prove_silence(&self, sql: &mut Sql) -> Result<(), PostgresError> {
-        let deadline = Instant::now() + PROBE_LIMIT;
+        let deadline = Instant::now() + PROBE_TIMEOUT;
         while Instant::now() < deadline {
             let mut probe = self.sql().await?;
             probe.execute("SET synchronous_commit = on").await?;
@@ -211,7 +211,7 @@ impl Postgres {
             let commit = probe.execute("SELECT pg_logical_emit_message(true, 'flynn', 'fence')");
             let waiting = async {
                 while !sql.truth(&waits).await? {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 Ok::<_, SqlError>(())
             };

@@ -24,7 +24,7 @@ use crate::tunables;
 const ID_KEY: &str = "POSTGRES_ID";
 
 /// Longest time for the end: of the server, and of the registration.
-const LEAVE_LIMIT: Duration = Duration::from_secs(75);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// How a peer is set up.
 pub struct PeerConfig {
@@ -103,8 +103,8 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
         if let Err(err) = &ended {
             error!(err = err as &dyn std::error::Error, "the peer leaves its cluster");
         }
-        if tokio::time::timeout(LEAVE_LIMIT, handle.stop()).await.is_err() {
-            error!(limit_s = LEAVE_LIMIT.as_secs(), "the peer could not leave in time: its registration will expire");
+        if tokio::time::timeout(LEAVE_TIMEOUT, handle.stop()).await.is_err() {
+            error!(limit_s = LEAVE_TIMEOUT.as_secs(), "the peer could not leave in time: its registration will expire");
         }
         stop_serving.cancel();
         ended

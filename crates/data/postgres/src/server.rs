@@ -19,9 +19,9 @@ use crate::folder::Folder;
 use crate::programs::Programs;
 
 /// Longest time until a server that starts accepts connections: it may have much of its log to go through.
-const START_LIMIT: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// Between two looks at how far it is.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// What is tried to end a server, each with the time that it may take: without new connections, as after a crash, at
 /// once. The last one cannot be refused.
 const ENDING: [(Signal, Duration); 3] = [
@@ -39,7 +39,7 @@ pub enum ServerError {
     Spawn(#[source] io::Error),
     #[error("the server ended with {0} while it started: its log says why")]
     Ended(ExitStatus),
-    #[error("the server accepts no connections after {} s: its log says why", START_LIMIT.as_secs())]
+    #[error("the server accepts no connections after {} s: its log says why", START_TIMEOUT.as_secs())]
     Late,
     #[error("the server does not end, not even when it is killed")]
     Immortal,
@@ -92,7 +92,7 @@ impl Server {
 
     /// Waits until it accepts connections. From then on its end is a crash.
     pub(crate) async fn ready(&self) -> Result<(), ServerError> {
-        let deadline = Instant::now() + START_LIMIT;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let ended = *self.ended.borrow();
             if let Some(status) = ended {
@@ -107,7 +107,7 @@ impl Server {
             if Instant::now() > deadline {
                 return Err(ServerError::Late);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

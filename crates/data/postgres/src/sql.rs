@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, P
 use crate::lsn::{At, Lsn};
 
 /// Longest time for a connection: servers are near.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// What generations are called among the names of replication origins, before their number and `:` and their begin.
 const GENERATION: &str = "flynn:";
 /// So many generations stay known.
@@ -18,7 +18,7 @@ const KEPT_GENERATIONS: usize = 100;
 /// Why a server gave no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum SqlError {
-    #[error("the server does not take a connection in {} s", CONNECT_LIMIT.as_secs())]
+    #[error("the server does not take a connection in {} s", CONNECT_TIMEOUT.as_secs())]
     Late,
     #[error(transparent)]
     Sql(#[from] sqlx::Error),
@@ -57,11 +57,11 @@ pub(crate) fn options(host: &str, port: u16) -> PgConnectOptions {
 impl Sql {
     pub(crate) async fn connect(options: &PgConnectOptions) -> Result<Self, SqlError> {
         let connecting = PgConnection::connect_with(options);
-        Ok(Self(tokio::time::timeout(CONNECT_LIMIT, connecting).await.map_err(|_| SqlError::Late)??))
+        Ok(Self(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| SqlError::Late)??))
     }
 
     pub(crate) async fn close(self) {
-        let _ = tokio::time::timeout(CONNECT_LIMIT, self.0.close()).await; // a courtesy
+        let _ = tokio::time::timeout(CONNECT_TIMEOUT, self.0.close()).await; // a courtesy
     }
 
     pub(crate) async fn execute(&mut self, sql: impl Into<String>) -> Result<(), SqlError> {

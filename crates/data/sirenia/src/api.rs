@@ -17,9 +17,9 @@ use crate::driver::{Database, Handle};
 use crate::health;
 
 /// Longest time that the database may take to say how it is.
-const INFO_LIMIT: Duration = Duration::from_secs(5);
+const INFO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time until new tunables are in the cluster's state.
-const TUNE_LIMIT: Duration = Duration::from_secs(15);
+const TUNE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What the API tells about.
 pub struct Api<P> {
@@ -47,7 +47,7 @@ pub fn router<P: crate::Position>(api: Api<P>) -> Router {
 impl<P: crate::Position> Api<P> {
     async fn status(&self) -> Status {
         let known = self.peer.known();
-        let info = tokio::time::timeout(INFO_LIMIT, self.database.info()).await;
+        let info = tokio::time::timeout(INFO_TIMEOUT, self.database.info()).await;
         let info = info.unwrap_or_default(); // what is not known keeps its zero
         let database = DatabaseInfo { config: known.config, synced_downstream: known.synced_downstream, ..info };
         Status { peer: Some(known.peer), database: Some(database) }
@@ -109,7 +109,7 @@ async fn tune<P: crate::Position>(
     let mut watch = api.peer.watch();
     let in_force = watch
         .wait_for(|known| known.peer.state.as_ref().is_some_and(|cluster| cluster.tunables.as_ref() == Some(&wanted)));
-    match tokio::time::timeout(TUNE_LIMIT, in_force).await {
+    match tokio::time::timeout(TUNE_TIMEOUT, in_force).await {
         Ok(Ok(_)) => Ok(Json(wanted)),
         _ => Err(ApiError::unavailable("the tunables could not be written yet; look at them, then try again").into()),
     }

@@ -51,4 +51,4 @@ pub use state::{Me, State, Volume};
 pub use volume::{VolumeError, VolumeFiles};
 
 /// Pause before what failed is tried again (spec section 3.2).
-pub const RETRY: Duration = Duration::from_secs(1);
+pub const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use crate::driver::{Discovery, Views};
 use crate::{View, WriteFailure};
 
 /// Longest time for a write: a database is fenced meanwhile.
-const WRITE_PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The service that a peer is part of.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl Service {
     pub async fn join(client: &Client, name: &str, instance: Instance) -> Result<Self, DiscoverdError> {
         client.add_service(name, &ServiceConfig { leader_type: LeaderType::Manual }).await?;
         let registration = Mutex::new(Some(client.register(name, instance)));
-        let client = client.clone().with_patience(WRITE_PATIENCE);
+        let client = client.clone().with_patience(WRITE_TIMEOUT);
         Ok(Self { client, name: name.to_owned(), registration })
     }
 

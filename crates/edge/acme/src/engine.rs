@@ -22,15 +22,15 @@ use crate::domain::Domain;
 use crate::metrics::AcmeMetrics;
 use crate::next::{Action, next};
 use crate::settings::Settings;
-use crate::store::{Contents, Lease, Store, StoreError, WANT_AGAIN};
+use crate::store::{ANNOUNCE_INTERVAL, Contents, Lease, Store, StoreError};
 use crate::view::View;
 
 /// Pause after the store did not answer.
-const STORE_AGAIN: Duration = Duration::from_secs(2);
+const STORE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How often a process asks for the lease that another one has.
-const LEAD_AGAIN: Duration = Duration::from_secs(5);
+const LEASE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Longest sleep: a clock that was set is noticed after this time.
-const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+const MAX_SLEEP_DURATION: Duration = Duration::from_secs(60);
 
 /// The domains that routes name, as they are written there.
 pub type Names = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
@@ -124,7 +124,7 @@ impl Loop {
                     error!(err = %with_causes(&err), "the store of automatic certificates does not answer");
                     tokio::select! {
                         () = stop.cancelled() => break,
-                        () = tokio::time::sleep(STORE_AGAIN) => continue,
+                        () = tokio::time::sleep(STORE_RETRY_DELAY) => continue,
                     }
                 }
             };
@@ -206,7 +206,7 @@ impl Loop {
 
     /// Looks once at everything. Gives how long nothing more is to be done.
     async fn round(&mut self) -> Result<Duration, StoreError> {
-        if self.told_at.is_none_or(|told| told.elapsed() >= WANT_AGAIN) {
+        if self.told_at.is_none_or(|told| told.elapsed() >= ANNOUNCE_INTERVAL) {
             self.store.want(&self.wanted).await?;
             self.told_at = Some(tokio::time::Instant::now());
         }
@@ -220,11 +220,11 @@ impl Loop {
             differ
         });
         self.metrics.tell(&self.contents, &self.wanted);
-        let Some(orders) = self.orders.clone() else { return Ok(LONGEST_SLEEP) };
+        let Some(orders) = self.orders.clone() else { return Ok(MAX_SLEEP_DURATION) };
         self.keep_lease().await?;
         match self.lease.clone() {
             Some(lease) => self.lead(&orders, &lease).await,
-            None => Ok(LEAD_AGAIN),
+            None => Ok(LEASE_RETRY_DELAY),
         }
     }
 
@@ -249,7 +249,7 @@ impl Loop {
     /// Does what is to be done for each domain.
     async fn lead(&mut self, orders: &Arc<Orders>, lease: &Arc<dyn Lease>) -> Result<Duration, StoreError> {
         let now = Utc::now();
-        let mut sleep = LONGEST_SLEEP;
+        let mut sleep = MAX_SLEEP_DURATION;
         let wanted: BTreeSet<Domain> = self.contents.wanted.union(&self.wanted).cloned().collect();
         let known: BTreeSet<Domain> = self.contents.certificates.keys().cloned().collect();
         for domain in wanted.union(&known).filter(|domain| !self.running.contains(*domain)).cloned().collect::<Vec<_>>()

@@ -23,7 +23,7 @@ use tokio_util::io::ReaderStream;
 /// Where the blob store of a cluster is, as seen from its jobs.
 pub const DISCOVERED: &str = "http://blobstore.discoverd";
 /// How long requests are repeated while the blob store or its database is away: longer than a failover takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pieces in which files are read.
 const PIECE: usize = 256 << 10;
 
@@ -45,8 +45,10 @@ pub struct Blobstore {
 impl Blobstore {
     /// The blob store at `base`, such as [`DISCOVERED`], and the key for writing; the first one of a list with commas.
     pub fn new(base: &str, key: Option<&str>) -> Self {
-        let http =
-            Client::new(base).with_connect_patience(PATIENCE).with_retry_patience(PATIENCE).with_timeout(PATIENCE);
+        let http = Client::new(base)
+            .with_connect_patience(RETRY_TIMEOUT)
+            .with_retry_patience(RETRY_TIMEOUT)
+            .with_timeout(RETRY_TIMEOUT);
         let key = key.and_then(|keys| keys.split(',').map(str::trim).find(|key| !key.is_empty()));
         Self { http: key.map_or_else(|| http.clone(), |key| http.clone().with_basic_auth(key)) }
     }
@@ -123,7 +125,7 @@ impl Blobstore {
         F: Future<Output = Result<S, E>>,
         E: From<ClientError>,
     {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         loop {
             match self.http.upload(Method::PUT, &escaped(name), headers, content().await?).await {

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::files::Measured;
 
 /// Longest silence of a client.
-const SILENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pieces that may wait to be measured: about two MiB.
 const WAITING: usize = 8;
 
@@ -44,8 +44,8 @@ impl Incoming {
     /// The next piece, or nothing at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         while !self.ended && self.large.is_empty() && self.gathered.len() < PIECE {
-            let next = tokio::time::timeout(SILENCE, self.body.next()).await;
-            match next.map_err(|_| Error::Silent(SILENCE.as_secs()))? {
+            let next = tokio::time::timeout(IDLE_TIMEOUT, self.body.next()).await;
+            match next.map_err(|_| Error::Silent(IDLE_TIMEOUT.as_secs()))? {
                 Some(Ok(bytes)) if bytes.len() >= PIECE / 2 => self.large = bytes,
                 Some(Ok(bytes)) => self.gathered.extend_from_slice(&bytes),
                 Some(Err(err)) => return Err(Error::Body(err)),

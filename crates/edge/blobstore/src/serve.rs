@@ -24,9 +24,9 @@ use crate::store::Store;
 use crate::{api, backup};
 
 /// How long uploads and downloads may go on at the end.
-const GRACE: Duration = Duration::from_secs(60);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Time between two looks for contents without names: a bucket that was away when something was to be removed may be back.
-const CLEAN_UP: Duration = Duration::from_secs(60);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const SERVICE: &str = "blobstore";
 
 /// What a blob store is told.
@@ -97,7 +97,7 @@ pub async fn serve(
     }
     info!(address = %listener.local_addr()?, "listening");
     let registration = discovery.map(|discovery| discovery.client.register(SERVICE, discovery.instance));
-    let options = ServerOptions { grace: GRACE, log_requests: true, ..ServerOptions::default() };
+    let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
     let router = api::router(store.clone(), config.keys, config.version);
     let serving = flynn_http::serve(listener, router, shutdown.clone(), options);
     let leaving = async {
@@ -138,7 +138,7 @@ fn member(listener: &TcpListener, discovery: Option<&Discovery>) -> io::Result<M
 
 /// Removes from time to time what could not be removed at once.
 async fn clean_up(store: &Store) {
-    let mut interval = tokio::time::interval(CLEAN_UP);
+    let mut interval = tokio::time::interval(CLEANUP_INTERVAL);
     loop {
         interval.tick().await;
         if let Err(err) = store.refresh_backends().await {

@@ -23,9 +23,9 @@ const CONNECTIONS: usize = 4096;
 /// Most bytes that are read at once; longer than the longest frame.
 const BUFFER: usize = 64 * 1024;
 /// Hosts say nothing while nothing is logged; whether they still live is found out this way.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause after a failed accept, for example for want of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Takes messages in until `stop` is cancelled.
 pub(crate) async fn listen(listener: TcpListener, store: Arc<Store>, stop: CancellationToken) {
@@ -37,7 +37,7 @@ pub(crate) async fn listen(listener: TcpListener, store: Arc<Store>, stop: Cance
                 Ok(accepted) => accepted,
                 Err(err) => {
                     warn!(%err, "cannot accept a connection of a host");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
             };
@@ -57,7 +57,7 @@ pub(crate) async fn listen(listener: TcpListener, store: Arc<Store>, stop: Cance
 async fn connection(stream: TcpStream, peer: SocketAddr, store: Arc<Store>) {
     debug!(%peer, "a host sends its logs");
     // Without it, dead hosts keep their slots.
-    let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
+    let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL));
     match read(stream, peer, &store).await {
         Ok(()) => debug!(%peer, "a host has ended its logs"),
         Err(err) => info!(%peer, %err, "logs of a host have broken off"),

@@ -16,7 +16,7 @@ use crate::serve::{Config, Discovery};
 use crate::store::Store;
 
 /// Longest silence of the leader.
-const SILENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 enum SnapshotError {
@@ -56,7 +56,7 @@ async fn load_leaders(
     // At our own address is what was here before us.
     let Some(leader) = leader.filter(|leader| leader.addr != discovery.instance.addr) else { return Ok(None) };
     let Some((host, _)) = leader.addr.rsplit_once(':') else { return Ok(None) };
-    let client = Client::new(&format!("http://{host}:{}", config.peer_api_port)).with_stall_limit(SILENCE);
+    let client = Client::new(&format!("http://{host}:{}", config.peer_api_port)).with_stall_limit(IDLE_TIMEOUT);
     let mut download = client.open("/snapshot", &HeaderMap::new()).await?;
     let (mut frames, mut messages) = (Frames::default(), 0);
     while let Some(bytes) = download.bytes.next().await {

@@ -10,7 +10,7 @@ use crate::store::{BATCH, Store, Taken};
 
 /// New messages are gathered for so long (spec operations section 11.2: flushed every 50 ms), unless there are enough for a
 /// batch before: in this time a busy app logs more than is kept.
-const GATHER: Duration = Duration::from_millis(50);
+const BATCH_WINDOW: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reader {
     store: Arc<Store>,
@@ -43,7 +43,7 @@ impl Reader {
             {
                 changed.changed().await.ok()?;
                 let enough = changed.wait_for(|now| *now >= arrived + BATCH as u64);
-                let _ = tokio::time::timeout(GATHER, enough).await;
+                let _ = tokio::time::timeout(BATCH_WINDOW, enough).await;
             }
         }
         None

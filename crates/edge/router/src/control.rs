@@ -26,7 +26,7 @@ const BATCH: usize = 256;
 /// Changes after which the certificates are looked through for such as no route uses.
 const CERTIFICATES_LEFT: u32 = 1000;
 /// How long changes are applied without letting other tasks run.
-const LONGEST_BREATH: Duration = Duration::from_millis(5);
+const YIELD_INTERVAL: Duration = Duration::from_millis(5);
 /// The state behind the snapshots.
 pub(crate) struct Control {
     shared: Arc<Shared>,
@@ -385,7 +385,7 @@ impl Default for Breath {
 
 impl Breath {
     async fn take(&mut self) {
-        if self.last.elapsed() >= LONGEST_BREATH {
+        if self.last.elapsed() >= YIELD_INTERVAL {
             tokio::task::yield_now().await;
             self.last = Instant::now();
         }

@@ -18,7 +18,7 @@ use crate::service::{Backend, Members};
 /// Events that a subscriber may be behind; who is further behind is disconnected and has to begin anew.
 const BACKLOG: usize = 4096;
 /// Requests that chose a backend in the moment of its end count themselves within this time.
-const SETTLE: Duration = Duration::from_millis(20);
+const SETTLE_DELAY: Duration = Duration::from_millis(20);
 
 /// Publishes events of services whose routes drain their backends.
 pub(crate) struct Events {
@@ -116,7 +116,7 @@ impl Events {
     fn tell_when_drained(self: &Arc<Self>, service: Arc<str>, backend: Arc<Backend>) {
         let events = Arc::clone(self);
         self.drains.spawn(async move {
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(SETTLE_DELAY).await;
             backend.drained().await;
             if let Some(former) = events.former.get() {
                 former.has_released(&name(&backend.address.to_string(), &backend.instance.job_id)).await;

@@ -22,9 +22,9 @@ use crate::watchdog::Activity;
 use crate::worker::Worker;
 
 /// Pause after a failed accept, for example for want of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Silence after which the kernel asks whether a peer is still there.
-const KEEP_ALIVE: Duration = Duration::from_secs(180);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(180);
 
 /// A port of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ where
             }
             Err(err) => {
                 warn!(%err, port, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -83,7 +83,7 @@ async fn accept(worker: &Worker, listener: &TcpListener) -> io::Result<Accepted>
     let slot = Arc::clone(&worker.slots).acquire_owned().await.map_err(io::Error::other)?;
     let (stream, peer) = listener.accept().await?;
     let _ = stream.set_nodelay(true); // only slower without
-    let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE));
+    let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL));
     Ok(Accepted { stream, peer, _slot: slot })
 }
 

@@ -34,9 +34,9 @@ use crate::watchdog::{Pulse, Watchdog};
 use crate::worker;
 
 /// How long workers may take to notice that they were cut off.
-const LAST_WORDS: Duration = Duration::from_secs(3);
+const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a connection may still bring a request when there is no other process: who started us waits for our end.
-const LAST_REQUESTS: Duration = Duration::from_secs(1);
+const LAST_REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a router cannot listen.
 #[derive(Debug, thiserror::Error)]
@@ -275,7 +275,7 @@ impl Serving {
     /// closes what is left.
     pub fn drain(self) -> impl Future<Output = ()> {
         let busy = self.router.shared.settings.limits.drain;
-        self.end(Drain { handed_over: false, idle: LAST_REQUESTS, busy })
+        self.end(Drain { handed_over: false, idle: LAST_REQUEST_GRACE_PERIOD, busy })
     }
 
     /// Begins at once, whether or not the future is polled.
@@ -304,7 +304,7 @@ impl Serving {
             if !matches!(in_time, Some(Ok(_))) {
                 info!("closing connections that outlast the drain");
                 shared.cut_off.cancel();
-                if tokio::time::timeout(LAST_WORDS, joined).await.is_err() {
+                if tokio::time::timeout(WORKER_EXIT_TIMEOUT, joined).await.is_err() {
                     warn!("a worker does not end");
                 }
             }

@@ -17,7 +17,7 @@ use crate::source::Instance;
 /// Failures in a row, with a connection at hand, until a backend is ejected; one failure to connect is enough.
 const PATIENCE: u32 = 3;
 /// Longest time that a backend is passed over.
-const LONGEST_EJECTION: Duration = Duration::from_secs(30);
+const MAX_EJECTION_DURATION: Duration = Duration::from_secs(30);
 
 /// An address that answers requests of a service.
 #[derive(Debug)]
@@ -174,7 +174,7 @@ impl Drop for Probing<'_> {
 
 /// How long a backend is passed over after so many failures in a row.
 fn ejection(failures: u32) -> Duration {
-    Duration::from_millis(500).saturating_mul(1 << failures.saturating_sub(1).min(10)).min(LONGEST_EJECTION)
+    Duration::from_millis(500).saturating_mul(1 << failures.saturating_sub(1).min(10)).min(MAX_EJECTION_DURATION)
 }
 
 /// Milliseconds since the process first asked.

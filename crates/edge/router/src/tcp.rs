@@ -25,7 +25,7 @@ use crate::watchdog::Activity;
 use crate::worker::Worker;
 
 /// Pause before a port that could not be bound is tried again.
-const BIND_PAUSE: Duration = Duration::from_millis(500);
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Keeps the listeners of this worker's TCP routes as the routes are, until the router drains.
 pub(crate) async fn serve_routes(worker: Rc<Worker>, mut changed: watch::Receiver<()>, share: (usize, usize)) {
@@ -78,7 +78,7 @@ async fn bind(worker: &Worker, port: u16) -> Vec<TcpListener> {
             Ok((_, shares)) => return shares.into_iter().flatten().collect(),
             Err(err) => warn!(port, %err, "error binding to port (check if another service is listening on it)"),
         }
-        tokio::time::sleep(BIND_PAUSE).await;
+        tokio::time::sleep(BIND_RETRY_DELAY).await;
     }
 }
 

@@ -12,7 +12,7 @@ use http::HeaderMap;
 /// Longest page in bytes; what is longer is cut off (spec router section 2.3).
 const LONGEST: usize = 1_000_000;
 /// The router waits with its start for so long.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A page of HTML.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub enum PageError {
     Fetch { url: String, source: ClientError },
     #[error("{url} answers {status}, not 200")]
     Status { url: String, status: u16 },
-    #[error("{url} takes longer than {PATIENCE:?}")]
+    #[error("{url} takes longer than {FETCH_TIMEOUT:?}")]
     Slow { url: String },
     #[error("read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
@@ -44,7 +44,7 @@ impl Page {
     /// # Errors
     /// When the answer is other than 200, or does not come in time.
     pub async fn fetch(url: &str) -> Result<Self, PageError> {
-        let fetched = tokio::time::timeout(PATIENCE, download(url)).await;
+        let fetched = tokio::time::timeout(FETCH_TIMEOUT, download(url)).await;
         fetched.unwrap_or_else(|_| Err(PageError::Slow { url: url.to_owned() }))
     }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 /// Pause between two beats.
-pub(crate) const BEAT: Duration = Duration::from_millis(250);
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What a worker noted last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Pulse {
     /// Beats for as long as this thread's runtime goes on.
     pub(crate) async fn beat(&self) {
         self.thread.store(rustix::thread::gettid().as_raw_nonzero().get(), Ordering::Relaxed);
-        let mut times = tokio::time::interval(BEAT);
+        let mut times = tokio::time::interval(HEARTBEAT_INTERVAL);
         times.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             times.tick().await;
@@ -123,7 +123,7 @@ impl Watchdog {
 }
 
 fn watch(workers: &[Arc<Pulse>], limit: Duration, stopped: &mpsc::Receiver<()>, stalled: &CancellationToken) {
-    let pause = (limit / 4).clamp(BEAT, Duration::from_secs(1));
+    let pause = (limit / 4).clamp(HEARTBEAT_INTERVAL, Duration::from_secs(1));
     let mut looks: Vec<Look> = workers.iter().map(|_| Look::default()).collect();
     let mut last = Instant::now();
     while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(pause) {

@@ -23,7 +23,7 @@ use crate::tcp;
 use crate::watchdog::Pulse;
 
 /// Pause between looks for idle connections that are too old.
-const SWEEP: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the tasks of one thread share.
 pub(crate) struct Worker {
@@ -95,7 +95,7 @@ async fn run(start: Start) {
 
 /// Closes connections to backends that are too old, or whose backend is gone.
 async fn sweep(worker: Rc<Worker>, mut changed: watch::Receiver<()>) {
-    let mut pause = tokio::time::interval(SWEEP);
+    let mut pause = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         tokio::select! {
             _ = pause.tick() => {}

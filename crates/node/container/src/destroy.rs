@@ -10,10 +10,10 @@ use crate::profile;
 use crate::runtime::Runtime;
 
 /// How long processes may take to die and their cgroups to empty.
-const PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a monitor may take to end by itself after its container has.
-const MONITOR_PATIENCE: Duration = Duration::from_millis(100);
-const RETRY: Duration = Duration::from_millis(2);
+const MONITOR_EXIT_TIMEOUT: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(2);
 
 impl Runtime {
     /// Kills what still runs of the container of `run_dir`, its monitor included, and removes its cgroups and the files
@@ -32,10 +32,10 @@ impl Runtime {
             self.empty_cgroup(&cgroup).await;
         }
         if let Some(monitor) = monitor
-            && tokio::time::timeout(MONITOR_PATIENCE, monitor.ended()).await.is_err()
+            && tokio::time::timeout(MONITOR_EXIT_TIMEOUT, monitor.ended()).await.is_err()
         {
             monitor.kill();
-            let _ = tokio::time::timeout(PATIENCE, monitor.ended()).await;
+            let _ = tokio::time::timeout(KILL_TIMEOUT, monitor.ended()).await;
         }
         if let Ok(mut cpu_before) = self.inner.cpu_before.lock() {
             cpu_before.remove(run_dir);
@@ -48,7 +48,7 @@ impl Runtime {
     }
 
     async fn empty_cgroup(&self, cgroup: &str) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + KILL_TIMEOUT;
         loop {
             let (cgroups, path) = (self.inner.cgroups.clone(), cgroup.to_owned());
             // Reading and removing cgroups waits for kernel locks: not on the daemon's threads.
@@ -68,7 +68,7 @@ impl Runtime {
                     return;
                 }
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::client::Container;
 use crate::runtime::Runtime;
 
 /// Longest wait for a monitor that lives but does not answer yet: its container may just be in the making.
-const PATIENCE: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(20);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// What has become of a container.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub enum Reconnect {
 impl Runtime {
     /// Connects to the monitor of `run_dir`, or finds out how its container ended.
     pub async fn reconnect(&self, run_dir: &Path) -> Reconnect {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + RECONNECT_TIMEOUT;
         loop {
             // Asked before the connection attempt: a monitor that ends in between has written its record by then.
             let monitor = MonitorProcess::find(run_dir);
@@ -46,7 +46,7 @@ impl Runtime {
                     }
                 }
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 const LOCAL: &str = "http://127.0.0.1:1111";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long all servers are tried in turn (spec discoverd-and-network section 9.1).
-const PATIENCE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Why discovery gave no result.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +78,7 @@ impl Client {
         if servers.is_empty() {
             return Err(DiscoverdError::Url(list.to_owned()));
         }
-        Ok(Self { servers: servers.into(), preferred: Arc::default(), patience: PATIENCE })
+        Ok(Self { servers: servers.into(), preferred: Arc::default(), patience: RETRY_TIMEOUT })
     }
 
     /// How long a request goes on trying before it fails.
@@ -115,10 +115,10 @@ impl Client {
                     Err(err) => return Err(err.into()),
                 }
             }
-            if Instant::now() + PAUSE >= deadline {
+            if Instant::now() + RETRY_DELAY >= deadline {
                 return Err(DiscoverdError::Unreachable(errors.join("; ")));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 

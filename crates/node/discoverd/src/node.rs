@@ -23,13 +23,13 @@ use crate::replica::Replica;
 /// A write is passed on to the leader with this limit, below the 5 s that clients wait.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(4500);
 /// After a write through the leader, the own replica gets so long to see it.
-const ECHO: Duration = Duration::from_secs(1);
+const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// What another node said about the leader is believed for so long.
-const HEARSAY: Duration = Duration::from_secs(3);
+const LEADER_HINT_TTL: Duration = Duration::from_secs(3);
 /// A leader that has not answered for so long is asked through another node.
-const SILENT: Duration = Duration::from_secs(2);
+const RELAY_THRESHOLD: Duration = Duration::from_secs(2);
 /// How often the status is looked at when nothing seems to change.
-const GLANCE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Node {
     pub(crate) config: Config,
@@ -164,13 +164,13 @@ impl Node {
             let status = self.status.borrow();
             (status.leader, status.view.leads)
         };
-        leader.or_else(|| if leads { None } else { self.contacts.hearsay(HEARSAY) })
+        leader.or_else(|| if leads { None } else { self.contacts.hearsay(LEADER_HINT_TTL) })
     }
 
     /// Waits until `condition` may hold, or a moment.
     async fn glance(&self, deadline: Instant) {
         let mut status = self.status.subscribe();
-        let _ = tokio::time::timeout_at(deadline.min(Instant::now() + GLANCE), status.changed()).await;
+        let _ = tokio::time::timeout_at(deadline.min(Instant::now() + POLL_INTERVAL), status.changed()).await;
     }
 
     fn no_leader(&self) -> ApiError {
@@ -206,7 +206,7 @@ impl Node {
                     };
                     match self.unless_deposed(id, call).await {
                         WriteReply::Decided { index, outcome } => {
-                            self.await_applied(index, ECHO).await;
+                            self.await_applied(index, LOCAL_APPLY_TIMEOUT).await;
                             return Ok(outcome);
                         }
                         WriteReply::NotLeader => None,
@@ -384,12 +384,12 @@ impl Node {
         request: Request,
         timeout: Duration,
     ) -> Result<Reply, CallError> {
-        let go_between = self.contacts.go_between(leader, HEARSAY);
+        let go_between = self.contacts.go_between(leader, LEADER_HINT_TTL);
         let relayed = |through| {
             let message = Message::Relay { leader, request: request.clone() };
             self.transport.call(0, through, message, timeout)
         };
-        let silent = self.contacts.last_answered(leader).is_some_and(|at| at.elapsed() >= SILENT);
+        let silent = self.contacts.last_answered(leader).is_some_and(|at| at.elapsed() >= RELAY_THRESHOLD);
         match go_between {
             Some(through) if silent => return relayed(through).await,
             _ => {}

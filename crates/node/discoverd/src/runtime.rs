@@ -23,10 +23,10 @@ use crate::replica::RegistryHandle;
 /// The service under which nodes register.
 const SELF: &str = "discoverd";
 /// Pause between two attempts to open a store that failed.
-const REOPEN: Duration = Duration::from_secs(1);
-const GLANCE: Duration = Duration::from_millis(50);
+const REOPEN_RETRY_DELAY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long connections may take to end at shutdown.
-const GRACE: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A running node. Clones are the same node; it runs until [`Discoverd::shutdown`].
 #[derive(Clone)]
@@ -149,7 +149,7 @@ impl Discoverd {
         self.node.replica.close();
         self.stop.cancel();
         self.tasks.close();
-        if tokio::time::timeout(GRACE + Duration::from_secs(20), self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD + Duration::from_secs(20), self.tasks.wait()).await.is_err() {
             tracing::error!(tasks = self.tasks.len(), "some tasks of discoverd do not end");
         }
     }
@@ -195,7 +195,7 @@ async fn keep(node: Arc<Node>, mut first: Option<Arc<Consensus>>, stop: Cancella
             }
         }
         if !stopping() {
-            let _ = tokio::time::timeout(REOPEN, stop.cancelled()).await;
+            let _ = tokio::time::timeout(REOPEN_RETRY_DELAY, stop.cancelled()).await;
         }
     }
     node.replica.close();
@@ -219,7 +219,7 @@ async fn watch_over(node: &Node, consensus: &Consensus, stop: &CancellationToken
                 node.refresh(None);
                 return Some(node.status.borrow().view.failure.clone().unwrap_or_else(|| "the raft core ended".to_owned()));
             },
-            () = tokio::time::sleep(GLANCE), if !alone => {}
+            () = tokio::time::sleep(POLL_INTERVAL), if !alone => {}
             () = stop.cancelled() => {}
             () = node.accepting.cancelled() => {}
         }

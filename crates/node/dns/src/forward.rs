@@ -22,9 +22,9 @@ const CONCURRENCY: usize = 1024;
 /// How long one upstream may take (spec discoverd-and-network 8.4).
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Silence after which the next upstream is asked, too.
-const STAGGER: Duration = Duration::from_millis(500);
+const STAGGER_DELAY: Duration = Duration::from_millis(500);
 /// How long an upstream that answered in another's place is asked first.
-const PREFERENCE: Duration = Duration::from_secs(30);
+const PREFERENCE_TTL: Duration = Duration::from_secs(30);
 
 pub(crate) struct Forwarder {
     upstreams: Mutex<Upstreams>,
@@ -113,7 +113,7 @@ impl Forwarder {
                         let exchange = exchange::ask(*upstream, query.packet, query.question_end, transport);
                         waiting.push(async move { (*upstream, timeout(UPSTREAM_TIMEOUT, exchange).await) });
                     }
-                    next_at = Instant::now() + STAGGER;
+                    next_at = Instant::now() + STAGGER_DELAY;
                 }
                 Some((upstream, Ok(Ok((packet, response))))) => {
                     if matches!(response.code, rcode::SERVFAIL | rcode::REFUSED) {
@@ -157,7 +157,7 @@ impl Forwarder {
         let upstreams = lock(&self.upstreams);
         let mut order = upstreams.addresses.to_vec();
         if let Some((preferred, since)) = upstreams.preferred
-            && since.elapsed() < PREFERENCE
+            && since.elapsed() < PREFERENCE_TTL
             && let Some(at) = order.iter().position(|address| *address == preferred)
         {
             order[..=at].rotate_right(1);
@@ -167,8 +167,9 @@ impl Forwarder {
 
     fn prefer(&self, upstream: SocketAddr) {
         let mut upstreams = lock(&self.upstreams);
-        let fresh =
-            upstreams.preferred.is_some_and(|(preferred, since)| preferred == upstream && since.elapsed() < PREFERENCE);
+        let fresh = upstreams
+            .preferred
+            .is_some_and(|(preferred, since)| preferred == upstream && since.elapsed() < PREFERENCE_TTL);
         if !fresh {
             upstreams.preferred = Some((upstream, Instant::now()));
         }

@@ -20,7 +20,7 @@ use crate::{tcp, udp};
 /// Receive buffer of the UDP socket in bytes: a burst of thousands of queries while the loop is busy.
 const RECEIVE_BUFFER: usize = 1 << 20;
 /// How long queries that were taken may go on when the server ends.
-const GRACE: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Ports tried until one is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 20;
 
@@ -173,7 +173,7 @@ impl DnsServer {
     pub async fn shutdown(self) {
         self.ends.stop.cancel();
         self.tasks.close();
-        if tokio::time::timeout(GRACE, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, self.tasks.wait()).await.is_err() {
             self.ends.cut.cancel();
             self.tasks.wait().await;
         }

@@ -18,11 +18,11 @@ use crate::zone::{Scratch, Transport};
 /// Connections at once; more wait in the listener's queue.
 const CONNECTIONS: usize = 256;
 /// Time in which a whole query must arrive, or an answer be taken.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an open connection may still bring a query when the server is about to end.
-const LAST_CALL: Duration = Duration::from_millis(500);
+const LAST_QUERY_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// Pause after a failed accept, for example when descriptors are used up.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) async fn serve(shared: Arc<Shared>, listener: Arc<TcpListener>, tasks: TaskTracker, ends: Ends) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS));
@@ -33,7 +33,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: Arc<TcpListener>, tasks
                 Ok((stream, _)) => stream,
                 Err(err) => {
                     tracing::warn!(%err, "DNS connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     continue;
                 }
             };
@@ -58,9 +58,9 @@ async fn connection(shared: &Shared, stream: TcpStream, stop: &CancellationToken
         let read = {
             let mut reading = pin!(read(&mut stream, &mut packet));
             tokio::select! {
-                read = timeout(IDLE, &mut reading) => read,
+                read = timeout(IDLE_TIMEOUT, &mut reading) => read,
                 // A query may be on its way: closing now would lose it.
-                () = stop.cancelled() => timeout(LAST_CALL, reading).await,
+                () = stop.cancelled() => timeout(LAST_QUERY_GRACE_PERIOD, reading).await,
             }
         };
         match read {
@@ -76,7 +76,7 @@ async fn connection(shared: &Shared, stream: TcpStream, stop: &CancellationToken
         }
         let length = u16::try_from(answer.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
         answer.splice(0..0, length.to_be_bytes());
-        timeout(IDLE, stream.write_all(&answer)).await??;
+        timeout(IDLE_TIMEOUT, stream.write_all(&answer)).await??;
     }
 }
 

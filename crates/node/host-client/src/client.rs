@@ -15,9 +15,9 @@ use http::{HeaderMap, HeaderValue, Method, header};
 use serde_json::Value;
 
 /// Longest a stop, a replacement or an operation on volumes may take to be answered.
-const SLOW: Duration = Duration::from_secs(300);
+const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Longest that a volume may take from host to host. A host that lost its power is noticed much sooner.
-const TRANSFER: Duration = Duration::from_secs(24 * 3600);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// A client of one host. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ impl Client {
     }
 
     fn slow(&self) -> flynn_http::Client {
-        self.http.clone().with_timeout(SLOW)
+        self.http.clone().with_timeout(SLOW_REQUEST_TIMEOUT)
     }
 
     /// Jobs by id; with `active` only starting and running ones.
@@ -201,7 +201,7 @@ impl Client {
 
     /// Fetches a snapshot of another host into the volume.
     pub async fn pull_snapshot(&self, id: &str, from: &PullCoordinate) -> Result<VolumeInfo, ClientError> {
-        let client = self.http.clone().with_timeout(TRANSFER);
+        let client = self.http.clone().with_timeout(TRANSFER_TIMEOUT);
         client.send_json(Method::POST, &volume_path(id, "/pull_snapshot"), from).await
     }
 

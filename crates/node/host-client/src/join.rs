@@ -11,7 +11,7 @@ use flynn_types::host::{AttachRequest, Job, lasting};
 use crate::{AttachError, Client};
 
 /// How long a host may take to find a job again, for which its daemon may have to start.
-const REJOIN_LIMIT: Duration = Duration::from_secs(30);
+const REATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
     /// Starts a job and joins it with the caller, whose terminal has so many lines and columns, or none. That goes on over
@@ -48,7 +48,7 @@ impl Client {
             receiver.attached().await?;
             Ok(receiver.into_connection(sender))
         };
-        let error = match tokio::time::timeout(REJOIN_LIMIT, found).await {
+        let error = match tokio::time::timeout(REATTACH_TIMEOUT, found).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(AttachError::Request(err))) => return Err(err),
             Ok(Err(AttachError::Refused(reason))) => ApiError::object_not_found(reason),

@@ -19,9 +19,9 @@ use crate::host::Host;
 const QUEUE: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRIES: u32 = 2;
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long the daemon's end may be delayed by telling of it.
-const FAREWELL: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Sees every event from its beginning on.
 pub(crate) struct Hooks {
@@ -44,7 +44,7 @@ impl Hooks {
         let deliver = deliver_all(Arc::clone(&host), receiver);
         stop.run_until_cancelled(async { tokio::join!(deliver, self.collect(sender)) }).await;
         let farewell = of_daemon(&host, "D11", "daemon ends");
-        let _ = tokio::time::timeout(FAREWELL, deliver_once(&host, &farewell)).await; // who does not listen now is not waited for
+        let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, deliver_once(&host, &farewell)).await; // who does not listen now is not waited for
     }
 
     async fn collect(mut self, queue: mpsc::Sender<WebhookEvent>) {
@@ -95,7 +95,7 @@ async fn deliver(webhook: &Webhook, event: &WebhookEvent) {
             debug!(webhook_id = webhook.id, %err, "webhook was not delivered");
             return;
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

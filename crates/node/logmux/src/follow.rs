@@ -25,10 +25,10 @@ const BATCH_LEN: usize = 1 << 20;
 /// Smallest advance that is acknowledged before the end.
 const ACK_STEP: u64 = SEGMENT_LEN / 4;
 /// Pauses between tries while the log cannot be written.
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long a progress channel that was closed without the streams' end is taken for a daemon that is leaving.
-const LEAVING: Duration = Duration::from_secs(2);
+const DAEMON_EXIT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// What a follower needs and tells.
 pub(crate) struct Follow {
@@ -48,12 +48,12 @@ impl Follow {
     /// follower.
     pub(crate) async fn run(mut self) {
         let mut steps = self.begin().await;
-        let (mut pause, mut left) = (RETRY_FIRST, false);
+        let (mut pause, mut left) = (MIN_RETRY_DELAY, false);
         loop {
             let mut seen = *self.progress.borrow_and_update();
             if self.progress.has_changed().is_err() && !seen.closed {
                 if !left {
-                    tokio::time::sleep(LEAVING).await;
+                    tokio::time::sleep(DAEMON_EXIT_GRACE_PERIOD).await;
                 }
                 left = true;
                 seen.closed = true;
@@ -78,7 +78,7 @@ impl Follow {
                     if steps.failing {
                         tracing::info!(job_id = %self.info.job_id, "the job's log is written again");
                     }
-                    (steps.failing, pause) = (false, RETRY_FIRST);
+                    (steps.failing, pause) = (false, MIN_RETRY_DELAY);
                     let needed = steps.cursor.needed_from();
                     if needed >= *self.acked.borrow() + ACK_STEP || steps.cursor.closed {
                         self.acked.send_replace(needed);
@@ -99,7 +99,7 @@ impl Follow {
                     }
                     steps.failing = true;
                     tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(RETRY_MAX);
+                    pause = (pause * 2).min(MAX_RETRY_DELAY);
                 }
             }
         }
@@ -121,7 +121,7 @@ impl Follow {
                         tracing::warn!(job_id = %self.info.job_id, %err, "the job's log cannot be opened");
                     }
                     failing = true;
-                    tokio::time::sleep(RETRY_MAX).await;
+                    tokio::time::sleep(MAX_RETRY_DELAY).await;
                 }
             }
         }

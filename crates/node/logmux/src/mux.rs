@@ -32,8 +32,8 @@ const WORKERS: u32 = 4;
 /// Jobs remembered after their end for the sake of sinks that replay their lines.
 const REMEMBERED_JOBS: usize = 1000;
 /// How often files are looked through for those that are too old.
-const SWEEP: Duration = Duration::from_secs(3600);
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// All job logs of a host. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -288,7 +288,7 @@ impl JobLog {
 
 async fn sweep(writer: Arc<Writer>) {
     loop {
-        tokio::time::sleep(SWEEP).await;
+        tokio::time::sleep(SWEEP_INTERVAL).await;
         let writer = Arc::clone(&writer);
         let _ = tokio::task::spawn_blocking(move || writer.delete_expired()).await;
     }
@@ -310,7 +310,7 @@ async fn lock(config: &MuxConfig) -> Result<File, OpenError> {
         match file.try_lock() {
             Ok(()) => return Ok(file),
             Err(fs::TryLockError::WouldBlock) if tokio::time::Instant::now() < deadline => {
-                tokio::time::sleep(LOCK_PAUSE).await;
+                tokio::time::sleep(LOCK_RETRY_DELAY).await;
             }
             Err(fs::TryLockError::WouldBlock) => return Err(OpenError::Locked { path }),
             Err(fs::TryLockError::Error(err)) => return Err(io("lock", &path)(err)),

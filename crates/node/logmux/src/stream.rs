@@ -21,7 +21,7 @@ use crate::tail::{Position, Read, Tail};
 const CHUNK: usize = 128 * 1024;
 /// Looks at a log whose announced files are not there, before giving up, and the pause between them.
 const ATTEMPTS: u32 = 100;
-const PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// A reader between two items.
 pub(crate) struct Reader {
@@ -131,7 +131,7 @@ impl Reader {
                 Read::End => return Ok(false),
                 // The announcement follows a rotation at once.
                 Read::Again if self.end.has_changed().unwrap_or(false) => return Ok(true),
-                Read::Again => tokio::time::sleep(PAUSE).await,
+                Read::Again => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
         Err(io::Error::new(io::ErrorKind::NotFound, "the file is not where it was when it was written last"))

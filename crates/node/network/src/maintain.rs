@@ -24,7 +24,7 @@ use crate::{FirewallError, KernelError, bridge, firewall, overlay, proc_sys};
 /// Time between looks at things that give no sign: the firewall, forwarding entries, the lease document.
 const PERIOD: Duration = Duration::from_secs(5);
 /// After a sign from the kernel: more are on their way.
-const SETTLE: Duration = Duration::from_millis(50);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
 /// Longest attempt at the lease document.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Rules that the kernel says nobody has changed are looked at rarely: that costs a process.
@@ -131,7 +131,7 @@ impl Maintainer {
                         read_document = true;
                     }
                     Some(()) = self.signs.changed.recv() => {
-                        tokio::time::sleep(SETTLE).await;
+                        tokio::time::sleep(DEBOUNCE_DELAY).await;
                         let _ = self.signs.changed.try_recv();
                         full = false;
                     }

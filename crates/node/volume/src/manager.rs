@@ -34,7 +34,7 @@ const EVENTS: usize = 256;
 const OPERATIONS: usize = 16;
 const TRANSFERS: usize = 8;
 /// How long the folder's lock is waited for: an old daemon may be about to end.
-const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Scratch size that is made ready at start: the default `temp_disk` limit.
 const DEFAULT_SCRATCH_BYTES: u64 = 100 << 20;
 
@@ -640,7 +640,7 @@ fn take_lock(root: &Path) -> Result<File, VolumeError> {
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            Err(fs::TryLockError::WouldBlock) if start.elapsed() < LOCK_PATIENCE => {
+            Err(fs::TryLockError::WouldBlock) if start.elapsed() < LOCK_TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(20));
             }
             Err(fs::TryLockError::WouldBlock) => return Err(VolumeError::Locked { root: root.to_owned() }),

@@ -21,7 +21,7 @@ const MAX_FSCONFIG_LEN: usize = 255;
 /// Longest option string of mount(2): a page, without its end.
 const MAX_OPTIONS_LEN: usize = 4095;
 /// How long a busy mount is asked again before it is detached: containers end a little later than their processes.
-const UNMOUNT_PATIENCE: Duration = Duration::from_millis(100);
+const UNMOUNT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Why something could not be mounted: the call's error and the kernel's own words, if it had any.
 #[derive(Debug)]
@@ -188,7 +188,7 @@ pub(crate) fn release(target: &Path) -> io::Result<()> {
         match unmount(target, UnmountFlags::NOFOLLOW) {
             Ok(()) => {}
             Err(Errno::INVAL | Errno::NOENT) => return Ok(()),
-            Err(Errno::BUSY) if start.elapsed() < UNMOUNT_PATIENCE => std::thread::sleep(Duration::from_millis(5)),
+            Err(Errno::BUSY) if start.elapsed() < UNMOUNT_TIMEOUT => std::thread::sleep(Duration::from_millis(5)),
             Err(Errno::BUSY) => unmount(target, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?,
             Err(err) => return Err(err.into()),
         }

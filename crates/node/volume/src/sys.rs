@@ -17,7 +17,7 @@ const LO_FLAGS_DIRECT_IO: u32 = 16;
 const LOOP_MAJOR: u32 = 7;
 
 /// Other processes take free devices too: how long we go on asking for one.
-const LOOP_PATIENCE: Duration = Duration::from_secs(10);
+const LOOP_DEVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `struct loop_info64`
 #[repr(C)]
@@ -101,7 +101,7 @@ impl LoopDevice {
             });
             match tried {
                 Ok(device) => return Ok(Self { path, _device: device }),
-                Err(err) if taken_meanwhile(&err) && start.elapsed() < LOOP_PATIENCE => {
+                Err(err) if taken_meanwhile(&err) && start.elapsed() < LOOP_DEVICE_TIMEOUT => {
                     std::thread::sleep(Duration::from_micros(200));
                 }
                 Err(err) => return Err(err),

@@ -14,9 +14,9 @@ use crate::Options;
 use crate::error::{Doing as _, Result, words, wrong};
 
 /// Pause between two looks at something that is not there yet.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause between two rounds of asking hosts that are not there yet.
-const ROUND: Duration = Duration::from_secs(1);
+const HOST_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DISCOVERD_PORT: u16 = 1111;
 
 /// A host that answers.
@@ -49,14 +49,14 @@ impl Cluster {
             if found.len() >= options.min_hosts {
                 break found;
             }
-            if Instant::now() + ROUND >= deadline {
+            if Instant::now() + HOST_POLL_INTERVAL >= deadline {
                 let (wanted, online) = (options.min_hosts, found.len());
                 let mut text =
                     format!("timed out waiting for {wanted} hosts to come online (currently {online} online)");
                 missing.iter().for_each(|line| text += &format!("\n{line}"));
                 return Err(wrong(text));
             }
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(HOST_POLL_INTERVAL).await;
         };
         let servers: Vec<_> = hosts.iter().map(|host| format!("http://{}:{DISCOVERD_PORT}", host.ip)).collect();
         let discoverd = Discoverd::from_list(&servers.join(",")).doing(|| "use discovery".into())?;
@@ -143,10 +143,10 @@ pub(crate) async fn wait<T, F: Future<Output = Result<T>>>(limit: Duration, mut 
     loop {
         match look().await {
             Ok(found) => return Ok(found),
-            Err(err) if Instant::now() + PAUSE >= deadline => {
+            Err(err) if Instant::now() + POLL_INTERVAL >= deadline => {
                 return Err(err).doing(|| format!("waited {} s", limit.as_secs()));
             }
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::template::Renderer;
 use crate::{Error, Options};
 
 /// How long a controller may take to be found again.
-const CONTROLLER_LIMIT: Duration = Duration::from_secs(30);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Steps of this action make the keys of the controller, when they say so.
 const KEY_ACTION: &str = "gen-random";
 
@@ -143,7 +143,7 @@ impl Run {
 
     pub(crate) async fn controller(&self) -> Result<Controller> {
         let key = self.controller_key()?;
-        let base = self.cluster.resolved("http://controller.discoverd", CONTROLLER_LIMIT).await?;
+        let base = self.cluster.resolved("http://controller.discoverd", CONTROLLER_TIMEOUT).await?;
         Ok(Controller::new(&base, &key))
     }
 }

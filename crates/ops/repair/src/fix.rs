@@ -11,8 +11,8 @@ use crate::patience::{Circumstances, Patience};
 use crate::plan::missing;
 
 /// Longest until everything runs: what the databases need, and the controller after them (spec flynn-host section 14).
-const LIMIT: Duration = Duration::from_secs(300);
-const PAUSE: Duration = Duration::from_secs(1);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How to fix a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ pub struct Fix {
 /// # Errors
 /// Too few hosts, parts that no host remembers, or not well within five minutes; says what is missing.
 pub async fn fix(cluster: &Cluster, options: Fix, mut tell: impl FnMut(&str)) -> Result<()> {
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + REPAIR_TIMEOUT;
     let mut patience = Patience::default();
     let mut said = String::new();
     loop {
@@ -71,9 +71,9 @@ pub async fn fix(cluster: &Cluster, options: Fix, mut tell: impl FnMut(&str)) ->
             tell(&now);
             said.clone_from(&now);
         }
-        if Instant::now() + PAUSE >= deadline {
-            return Err(Error::Wrong(format!("not well after {} s: still {now}", LIMIT.as_secs())));
+        if Instant::now() + POLL_INTERVAL >= deadline {
+            return Err(Error::Wrong(format!("not well after {} s: still {now}", REPAIR_TIMEOUT.as_secs())));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -19,7 +19,7 @@ use crate::plan::missing;
 /// Service of the monitors; its metadata, which bootstrap writes, says whether they repair (spec flynn-host 13.3).
 pub const SERVICE: &str = "cluster-monitor";
 /// From one look at a cluster that is not well to the next.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Metadata of [`SERVICE`].
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -38,7 +38,7 @@ pub async fn monitor(cluster: Cluster, own: Instance) {
     }
     let _registration = cluster.discoverd().register(SERVICE, own.clone());
     let (mut led, mut patience) = (false, Patience::default());
-    let mut looks = tokio::time::interval(LOOK);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let (settings, leads) = (heard.settings(), heard.leader() == Some(&own.id));

@@ -8,16 +8,16 @@ use tokio::time::Instant;
 use crate::plan::{Missing, Part, Start};
 
 /// How long a part is away before it is started: whoever else restarts it has its chance before.
-const ALONE: Duration = Duration::from_secs(3);
+const RESTART_DELAY: Duration = Duration::from_secs(3);
 /// The same while a scheduler leads, who restarts what it knows of.
-const SCHEDULED: Duration = Duration::from_secs(30);
+const SCHEDULED_RESTART_DELAY: Duration = Duration::from_secs(30);
 /// The same while hosts are away: they may bring what is missing.
-const INCOMPLETE: Duration = Duration::from_secs(15);
+const MISSING_HOSTS_RESTART_DELAY: Duration = Duration::from_secs(15);
 /// From one start to the next, doubled each time.
-const PAUSE: Duration = Duration::from_secs(5);
-const PAUSE_MOST: Duration = Duration::from_secs(60);
+const MIN_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// A part that was there for so long starts from the shortest pause again.
-const SETTLED: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Remembers how long parts are missing, and how often they were started.
 #[derive(Debug, Default)]
@@ -53,15 +53,16 @@ impl Patience {
                 fault.since = None;
             }
         }
-        self.faults.retain(|_, fault| fault.since.is_some() || now.duration_since(fault.seen) < SETTLED);
+        self.faults
+            .retain(|_, fault| fault.since.is_some() || now.duration_since(fault.seen) < BACKOFF_RESET_THRESHOLD);
         let patience = if seen.now {
             Duration::ZERO
         } else if seen.scheduler {
-            SCHEDULED
+            SCHEDULED_RESTART_DELAY
         } else if seen.incomplete {
-            INCOMPLETE
+            MISSING_HOSTS_RESTART_DELAY
         } else {
-            ALONE
+            RESTART_DELAY
         };
         let mut due = Vec::new();
         for Missing { part, mut candidates } in missing {
@@ -72,7 +73,7 @@ impl Patience {
             if now.duration_since(since) < patience || now < fault.not_before {
                 continue;
             }
-            fault.not_before = now + PAUSE.saturating_mul(1 << fault.tries.min(8)).min(PAUSE_MOST);
+            fault.not_before = now + MIN_BACKOFF.saturating_mul(1 << fault.tries.min(8)).min(MAX_BACKOFF);
             let turn = fault.tries as usize % candidates.len().max(1);
             let candidate = (!candidates.is_empty()).then(|| candidates.swap_remove(turn));
             fault.tries = fault.tries.saturating_add(1);

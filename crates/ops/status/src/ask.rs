@@ -17,7 +17,7 @@ use tracing::debug;
 use crate::components::{Component, Who};
 
 /// How long a component may take, and discovery in front of it (spec operations section 13.1).
-const PATIENCE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most instances of a component that are asked.
 const INSTANCES: usize = 5;
 /// Longest answer in bytes.
@@ -37,7 +37,7 @@ pub(crate) async fn cluster(components: &'static [Component], discoverd: &Discov
 
 /// A healthy answer, or else any, or else that there is none.
 async fn ask(component: Component, discoverd: Discoverd) -> Status {
-    let found = tokio::time::timeout(PATIENCE, instances(component, &discoverd)).await;
+    let found = tokio::time::timeout(STATUS_TIMEOUT, instances(component, &discoverd)).await;
     let instances = match found {
         Ok(Ok(instances)) => instances,
         Ok(Err(err)) => {
@@ -74,7 +74,7 @@ async fn ask_instance(component: Component, instance: Instance) -> Option<Status
         let encoded = base64::prelude::BASE64_STANDARD.encode(format!(":{key}"));
         request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
     }
-    let client = Client::new(&base).with_timeout(PATIENCE).with_connect_patience(Duration::ZERO);
+    let client = Client::new(&base).with_timeout(STATUS_TIMEOUT).with_connect_patience(Duration::ZERO);
     let answer = client.send_as_is(request.body(Bytes::new()).ok()?, ANSWER).await;
     let answer =
         answer.inspect_err(|err| debug!(component = component.name, %err, "a component does not answer")).ok()?;

@@ -19,7 +19,7 @@ const CHANGES: usize = 40;
 /// A change is to be served within so many milliseconds.
 const GOAL_MS: f64 = 50.0;
 /// Pause between changes under load.
-const PAUSE: Duration = Duration::from_millis(100);
+const CHANGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Changes a route again and again, and asks until the answer is the new one.
 pub(crate) fn visible(table: &mut Table) -> anyhow::Result<()> {
@@ -77,7 +77,7 @@ pub(crate) fn under_load(peers: &Peers, table: &mut Table) -> anyhow::Result<()>
             while !stop.load(Ordering::Relaxed) {
                 round += 1;
                 peers.change_routes(&others(1000 + round % 2))?;
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(CHANGE_INTERVAL);
             }
             anyhow::Ok(())
         });

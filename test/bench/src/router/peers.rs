@@ -13,7 +13,7 @@ use flynn_harness::wait_until;
 const HEADERS: &str = "proxy_set_header Host $host; proxy_set_header X-Request-Id $request_id;
     proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for; proxy_set_header X-Forwarded-Proto $scheme;
     proxy_set_header X-Forwarded-Port $server_port; proxy_set_header X-Request-Start $msec;";
-const START: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// 32 bytes of 7.
 const COOKIE_KEY: &str = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
 
@@ -102,7 +102,7 @@ impl Peers {
         this.proxies = vec![this.nginx()?, this.haproxy()?, Proxy::ours(&this.folder, &this.routes)?];
         let ports = this.proxies.iter().flat_map(|proxy| [proxy.http, proxy.https]).chain([backend, websockets]);
         for port in ports {
-            wait_until(START, &format!("port {port} is open"), || TcpStream::connect(("127.0.0.1", port)))
+            wait_until(START_TIMEOUT, &format!("port {port} is open"), || TcpStream::connect(("127.0.0.1", port)))
                 .with_context(|| std::fs::read_to_string(this.folder.join("log")).unwrap_or_default())?;
         }
         Ok(this)

@@ -22,7 +22,7 @@ const GOAL: f64 = 0.95;
 const LOADS: [(&str, Load, bool); 2] =
     [("HTTP", Load::KeepAlive, false), ("new TLS connections", Load::NewConnections, true)];
 const CHANGES: usize = 10;
-const START: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Site {
     proxy: Proxy,
@@ -44,7 +44,7 @@ impl Site {
         write(&file, &routes, peers.backend)?;
         let proxy = Proxy::ours(&peers.folder, &file)?;
         let this = Self { proxy, file, routes };
-        wait_until(START, "the routes are served", || this.status().map_err(|err| err.to_string()))?;
+        wait_until(START_TIMEOUT, "the routes are served", || this.status().map_err(|err| err.to_string()))?;
         Ok(this)
     }
 
@@ -68,7 +68,7 @@ impl Site {
             write(&self.file, &self.routes, peers.backend)?;
             let begin = Instant::now();
             while self.status().is_ok() != is_there {
-                ensure!(begin.elapsed() < START, "change {round} is not served");
+                ensure!(begin.elapsed() < START_TIMEOUT, "change {round} is not served");
                 std::thread::sleep(Duration::from_millis(1));
             }
             times.push_ms(begin.elapsed());

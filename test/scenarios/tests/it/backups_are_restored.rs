@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Person, Platform, Printed};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, Printed};
 use http::Method;
 use serde_json::Value;
 
@@ -30,7 +30,7 @@ fn answer(platform: &Platform, domain: &str) -> Result<String, String> {
 }
 
 fn answers(platform: &Platform, domain: &str, text: &str) {
-    wait_until(CHANGE, &format!("{domain} answers {text}"), || match answer(platform, domain) {
+    wait_until(CHANGE_TIMEOUT, &format!("{domain} answers {text}"), || match answer(platform, domain) {
         Ok(answer) if answer == text => Ok(()),
         other => Err(other),
     })
@@ -66,7 +66,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     let site = Repository::new(&platform, &person, "site");
     site.commit("index.html", "before\n");
     site.run("flynn create site; git push -q flynn main");
-    platform.wait_answer("site", "before", CHANGE).unwrap();
+    platform.wait_answer("site", "before", CHANGE_TIMEOUT).unwrap();
     succeeds(&person, &["-a", "site", "resource", "add", "postgres"]);
     succeeds(&person, &["-a", "site", "env", "set", "COLOUR=red"]);
     site.run("flynn pg psql -- -qc 'CREATE TABLE fish AS SELECT generate_series(1, 100) n'");
@@ -89,7 +89,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     // The repository is that of the backup: what was pushed since comes again.
     site.commit("index.html", "after\n");
     site.run("git push -q flynn main");
-    platform.wait_answer("site", "after", CHANGE).unwrap();
+    platform.wait_answer("site", "after", CHANGE_TIMEOUT).unwrap();
 
     into_another_cluster(&backup, &site);
 }
@@ -130,7 +130,7 @@ fn nothing_changes_without_an_answer(platform: &Platform, person: &Person<'_>, b
 fn a_restore_is_interrupted(platform: &Platform, person: &Person<'_>, backup: &Path) {
     let mut restore = person.command(["cluster", "restore", "-q", "-y", "--file", backup.to_str().unwrap()]).unwrap();
     let restore = restore.stderr(Stdio::piped()).spawn().unwrap();
-    wait_until(CHANGE, "the app is being replaced", || {
+    wait_until(CHANGE_TIMEOUT, "the app is being replaced", || {
         let app = platform.call(Method::GET, "/apps/site", Value::Null).map_err(|err| format!("{err:#}"))?;
         if app["meta"]["flynn-restore-unfinished"].is_string() { Ok(()) } else { Err(app.to_string()) }
     })

@@ -10,9 +10,9 @@ use flynn_types::host::JobStatus;
 use rand::{Rng as _, RngCore as _};
 
 /// For what deserves no answer.
-const MOMENT: Duration = Duration::from_millis(200);
+const NO_ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
 /// Longest that a server may take for an answer, or to close a connection.
-const ANSWER: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends bytes, and gives what comes back until the server closes the connection, or for so long.
 fn send(node: Node<'_>, port: u16, bytes: &[u8], patience: Duration) -> Vec<u8> {
@@ -27,7 +27,7 @@ fn send(node: Node<'_>, port: u16, bytes: &[u8], patience: Duration) -> Vec<u8> 
 fn head_of_answer(node: Node<'_>, port: u16, bytes: &[u8]) -> String {
     let mut stream = connect(node, port, bytes);
     let mut answer = Vec::new();
-    while !answer.windows(4).any(|end| end == b"\r\n\r\n") && read_more(&mut stream, &mut answer, ANSWER) {}
+    while !answer.windows(4).any(|end| end == b"\r\n\r\n") && read_more(&mut stream, &mut answer, ANSWER_TIMEOUT) {}
     String::from_utf8_lossy(&answer).into_owned()
 }
 
@@ -53,7 +53,7 @@ fn request(node: Node<'_>, port: u16, method: &str, path: &str, kind: &str, body
         "{method} {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
-    let answer = send(node, port, &[head.as_bytes(), body].concat(), ANSWER);
+    let answer = send(node, port, &[head.as_bytes(), body].concat(), ANSWER_TIMEOUT);
     let answer = String::from_utf8_lossy(&answer).into_owned();
     let status = answer.get(9..12).and_then(|status| status.parse().ok()).unwrap_or_default();
     (status, answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned()).unwrap_or_default())
@@ -149,8 +149,8 @@ fn garbage_on_any_port_harms_nobody() {
             let mut bytes = vec![0; random.random_range(1..4000)];
             random.fill_bytes(&mut bytes);
             for port in [1111, 1113, 5002] {
-                send(node, port, &bytes, MOMENT);
-                send(node, port, b"GET /host/status HTTP/1.1\r\nX: ", MOMENT);
+                send(node, port, &bytes, NO_ANSWER_TIMEOUT);
+                send(node, port, b"GET /host/status HTTP/1.1\r\nX: ", NO_ANSWER_TIMEOUT);
             }
             node.host
                 .in_network(|| {

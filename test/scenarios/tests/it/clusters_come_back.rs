@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, repeats};
-use flynn_scenarios::{CHANGE, Load, Platform, Written, seeded, server, under_load_by, while_writing};
+use flynn_scenarios::{CHANGE_TIMEOUT, Load, Platform, Written, seeded, server, under_load_by, while_writing};
 use flynn_types::controller::App;
 use http::Method;
 use rand::seq::SliceRandom as _;
@@ -15,11 +15,11 @@ use serde_json::Value;
 /// Longest without acknowledged writes when a host is lost. It is 10 s as a rule, and 30 when discovery was led from there,
 /// too: its new leader first gives every instance 20 s to be heard. A busy machine takes several times as long for the
 /// rest; what it was is printed.
-const WRITE_OUTAGE: Duration = Duration::from_secs(120);
+const WRITE_OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Longest until everything is as it was, after the host's return.
-const RETURN: Duration = Duration::from_secs(120);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(120);
 /// The same after all hosts were without power.
-const COLD_START: Duration = Duration::from_secs(240);
+const COLD_START_TIMEOUT: Duration = Duration::from_secs(240);
 /// Of a thousand requests to an app, so many may fail while a host is lost.
 const FAILURES: usize = 1;
 /// Size of each host's own disk, which loses with power what was not synced.
@@ -35,9 +35,9 @@ fn three_hosts() -> (Platform, App) {
     platform.scale(&app, &release, "web", 3).unwrap();
     for host in 0..3 {
         platform.enter_by(host);
-        platform.wait_answer("shop", "one", CHANGE).unwrap();
+        platform.wait_answer("shop", "one", CHANGE_TIMEOUT).unwrap();
     }
-    platform.wait_whole(CHANGE).unwrap();
+    platform.wait_whole(CHANGE_TIMEOUT).unwrap();
     (platform, app)
 }
 
@@ -63,7 +63,7 @@ fn disturbed(
         load.outage()
     );
     assert_eq!(written.lost(platform, app).unwrap(), [0; 0], "{what}: acknowledged writes are lost");
-    assert!(written.longest_pause < WRITE_OUTAGE, "{what}: no write for {:?}", written.longest_pause);
+    assert!(written.longest_pause < WRITE_OUTAGE_TIMEOUT, "{what}: no write for {:?}", written.longest_pause);
     let allowed = (load.answered * FAILURES).div_ceil(1000);
     assert!(load.failed.len() <= allowed, "{what}: {:?}", &load.failed[..load.failed.len().min(5)]);
 }
@@ -75,7 +75,7 @@ fn disturbed(
 fn each_host_in_turn_loses_its_power_and_all_is_whole_when_it_is_back_and_when_it_never_is() {
     let (platform, app) = three_hosts();
     crate::people_push_code::a_build_loses_its_host(&platform);
-    platform.wait_whole(RETURN).unwrap();
+    platform.wait_whole(RETURN_TIMEOUT).unwrap();
     let turns = 3 * repeats().div_ceil(10);
     for turn in 1..=turns {
         let lost = platform.host_of(&platform.database().unwrap().primary.unwrap());
@@ -83,14 +83,14 @@ fn each_host_in_turn_loses_its_power_and_all_is_whole_when_it_is_back_and_when_i
         let what = format!("turn {turn}, {}", host.id());
         disturbed(&platform, &app, lost, &what, |writer| {
             let fails = |err: anyhow::Error| panic!("{what}: {err:#}\n{}", platform.cluster.logs());
-            writer.wait_more(CHANGE).unwrap_or_else(fails);
+            writer.wait_more(CHANGE_TIMEOUT).unwrap_or_else(fails);
             host.lose_power().unwrap();
-            writer.wait_more(WRITE_OUTAGE).unwrap_or_else(fails);
+            writer.wait_more(WRITE_OUTAGE_TIMEOUT).unwrap_or_else(fails);
             let begin = Instant::now();
             if turn < turns {
                 host.start().unwrap();
             }
-            platform.wait_whole(RETURN).unwrap_or_else(fails);
+            platform.wait_whole(RETURN_TIMEOUT).unwrap_or_else(fails);
             eprintln!("{what}: whole after {:.1?}", begin.elapsed());
         });
     }
@@ -103,7 +103,7 @@ fn all_hosts_without_power_come_back_in_any_order_at_other_addresses_with_all_ap
     let (platform, app) = three_hosts();
     for round in 1..=repeats().div_ceil(10) {
         let ((), written) = while_writing(&platform, &app, &[0, 1, 2], |writer| {
-            writer.wait_more(CHANGE).unwrap();
+            writer.wait_more(CHANGE_TIMEOUT).unwrap();
             std::thread::scope(|scope| {
                 platform.cluster.hosts().for_each(|host| {
                     scope.spawn(move || host.lose_power().unwrap());
@@ -116,7 +116,7 @@ fn all_hosts_without_power_come_back_in_any_order_at_other_addresses_with_all_ap
         order.shuffle(&mut random);
         let begin = Instant::now();
         platform.cluster.start_in_order(&order).unwrap();
-        let left = || COLD_START.saturating_sub(begin.elapsed());
+        let left = || COLD_START_TIMEOUT.saturating_sub(begin.elapsed());
         let fails = |err: anyhow::Error| panic!("{err:#}\n{}", platform.cluster.logs());
         platform.wait_answer("shop", "one", left()).unwrap_or_else(fails);
         let answered = begin.elapsed();
@@ -176,9 +176,9 @@ fn a_primary_that_hears_nobody_acknowledges_nothing_that_is_lost_and_joins_again
                     numbers.filter(|n| old.ask(&format!("INSERT INTO probe VALUES ({n})")).is_some()).collect()
                 });
                 host.cut().unwrap();
-                let replaced = writer.wait_more(WRITE_OUTAGE);
+                let replaced = writer.wait_more(WRITE_OUTAGE_TIMEOUT);
                 host.heal().unwrap();
-                let whole = platform.wait_whole(RETURN);
+                let whole = platform.wait_whole(RETURN_TIMEOUT);
                 healed.store(true, Ordering::Relaxed);
                 acknowledged = inside.join().unwrap();
                 replaced.and(whole).unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));

@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Node, Platform, block_on, busybox, server, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on, busybox, server, under_load};
 use flynn_types::controller::{App, Job, JobState, Release};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 fn deploy(platform: &Platform, app: &App, release: &Release) {
     let (status, load) = under_load(platform, &app.name, || {
         let begun = platform.begin_deploy(app, release).unwrap();
-        platform.wait_deployed(&begun, CHANGE * 2).unwrap()
+        platform.wait_deployed(&begun, CHANGE_TIMEOUT * 2).unwrap()
     });
     assert_eq!(status, "complete");
     assert!(load.answered > 10 && load.failed.is_empty(), "{load:?}");
@@ -38,7 +38,7 @@ fn work_in_a_terminal(platform: &Platform, app: &App, release: &Release) -> anyh
     terminal.press("stty size; touch /data/file && echo $((40 + 2))\r")?;
     terminal.wait_for("50 132\r\n42\r\n")?;
     let one_off = |job: &Job| job.kind.is_empty();
-    wait_until(CHANGE, "the controller knows the job", || {
+    wait_until(CHANGE_TIMEOUT, "the controller knows the job", || {
         let jobs = platform.jobs(app).map_err(|err| format!("{err:#}"))?;
         let up = jobs.iter().any(|job| one_off(job) && job.state == Some(JobState::Up));
         if up { Ok(()) } else { Err(format!("{jobs:?}")) }
@@ -51,7 +51,7 @@ fn work_in_a_terminal(platform: &Platform, app: &App, release: &Release) -> anyh
     terminal.wait_for("status 130\r\n")?;
     terminal.press("exit 7\r")?;
     assert_eq!(terminal.wait_exit()?, 7);
-    wait_until(CHANGE, "the controller knows the job's end", || {
+    wait_until(CHANGE_TIMEOUT, "the controller knows the job's end", || {
         let jobs = platform.jobs(app).map_err(|err| format!("{err:#}"))?;
         let ended = jobs.iter().find(|job| one_off(job) && job.exit_status == Some(7));
         ended.map(drop).ok_or_else(|| format!("{jobs:?}"))
@@ -93,19 +93,19 @@ fn one_node_is_bootstrapped_and_runs_an_app_from_its_first_release_to_its_end() 
     let (kept, held) = (platform.settled_belongings().unwrap(), node.baseline().unwrap());
     let (app, one) = create_with_curl(&platform).unwrap();
     platform.scale(&app, &one, "web", 1).unwrap();
-    platform.wait_answer("shop", "one", CHANGE).unwrap();
+    platform.wait_answer("shop", "one", CHANGE_TIMEOUT).unwrap();
     platform.scale(&app, &one, "web", 3).unwrap();
     assert_eq!(platform.up_jobs(&app, &one).unwrap(), 3);
 
     let two = platform.release(&app, &server("two")).unwrap();
     deploy(&platform, &app, &two);
-    platform.wait_answer("shop", "two", CHANGE).unwrap();
+    platform.wait_answer("shop", "two", CHANGE_TIMEOUT).unwrap();
     let up = |release| platform.up_jobs(&app, release).unwrap();
     assert_eq!((up(&one), up(&two)), (0, 3));
 
     // Back.
     deploy(&platform, &app, &one);
-    platform.wait_answer("shop", "one", CHANGE).unwrap();
+    platform.wait_answer("shop", "one", CHANGE_TIMEOUT).unwrap();
 
     let log = platform.api(Method::GET, &format!("/apps/{}/log?lines=100", app.id), None).unwrap();
     assert_eq!(log.status, StatusCode::OK);

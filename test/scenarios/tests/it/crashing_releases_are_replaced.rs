@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Dependency, Person, Platform, Printed, busybox, server, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Dependency, Person, Platform, Printed, busybox, server, under_load};
 use flynn_types::controller::{App, Release};
 use http::{Method, StatusCode};
 use serde_json::json;
@@ -19,7 +19,7 @@ others() { wget -q -O - "$DISCOVERD/services/$FLYNN_APP_NAME-web/instances" | gr
 mkdir /www; echo lonely >/www/index.html; exec httpd -f -p 8080 -h /www"#;
 
 /// Between two requests to an app.
-const PAUSE: Duration = Duration::from_millis(50);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 
 const STRATEGIES: [&str; 4] = ["one-by-one", "all-at-once", "one-down-one-up", "in-batches"];
 
@@ -34,7 +34,7 @@ fn app(platform: &Platform, strategy: &str, name: &str) -> App {
 
 fn deploy(platform: &Platform, app: &App, release: &Release) {
     let deployment = platform.begin_deploy(app, release).unwrap();
-    assert_eq!(platform.wait_deployed(&deployment, CHANGE).unwrap(), "complete");
+    assert_eq!(platform.wait_deployed(&deployment, CHANGE_TIMEOUT).unwrap(), "complete");
 }
 
 fn succeeds(person: &Person<'_>, words: &[&str]) {
@@ -56,12 +56,12 @@ fn answers_from_then_on(platform: &Platform, name: &str, work: impl FnOnce() + S
                     Ok(StatusCode::OK) => answered += 1,
                     bad => assert_eq!(answered, 0, "{name} answered well before {bad:?}"),
                 }
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(REQUEST_INTERVAL);
             }
             answered
         });
         work();
-        platform.wait_answer(name, "replaced", CHANGE).unwrap();
+        platform.wait_answer(name, "replaced", CHANGE_TIMEOUT).unwrap();
         ended.store(true, Ordering::Relaxed);
         assert_ne!(asking.join().unwrap(), 0, "{name}");
     });
@@ -106,7 +106,7 @@ fn a_release_that_runs_in_part_is_replaced_without_a_failed_request() {
         let lonely = platform.release(&app, LONELY).unwrap();
         deploy(&platform, &app, &lonely);
         platform.scale(&app, &lonely, "web", 1).unwrap();
-        platform.wait_answer(&app.name, "lonely", CHANGE).unwrap();
+        platform.wait_answer(&app.name, "lonely", CHANGE_TIMEOUT).unwrap();
         let scaled = person.flynn(["-a", strategy, "scale", "web=2"]).unwrap();
         assert_ne!(scaled.status, 0, "{scaled:?}");
         let ((), load) = under_load(&platform, &app.name, || {
@@ -140,7 +140,7 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
         let release = platform.release(&app, &format!("{CRASHES}{}", server("well"))).unwrap();
         platform.set_release(&app, &release).unwrap();
         platform.scale(&app, &release, "web", 1).unwrap();
-        platform.wait_answer(name, "well", CHANGE).unwrap();
+        platform.wait_answer(name, "well", CHANGE_TIMEOUT).unwrap();
         app
     };
     std::thread::scope(|scope| {
@@ -149,7 +149,7 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
             let release = platform.release(&app, "echo cannot find the configuration; exit 3").unwrap();
             platform.set_release(&app, &release).unwrap();
             is_told(person, &["-a", "crashing", "scale", "web=2"], (0, 30), CRASHED);
-            wait_until(CHANGE, "the jobs are listed with the reason", || {
+            wait_until(CHANGE_TIMEOUT, "the jobs are listed with the reason", || {
                 let jobs = person.flynn(["-a", "crashing", "ps"]).map_err(|err| err.to_string())?.text();
                 if jobs.contains("REASON") && jobs.contains("exit status 3") { Ok(()) } else { Err(jobs) }
             })
@@ -171,14 +171,14 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
             let greedy = platform.release_of(&app, busybox(), web).unwrap();
             let reason = "it requests 1PB of memory, and the largest host, host1, has ";
             is_told(person, &["-a", "greedy", "release", "rollback", "--yes", &greedy.id], (28, 50), &[reason]);
-            platform.wait_answer("greedy", "well", CHANGE).unwrap();
+            platform.wait_answer("greedy", "well", CHANGE_TIMEOUT).unwrap();
             platform.set_release(&app, &greedy).unwrap();
             is_told(person, &["-a", "greedy", "scale", "web=1"], (28, 50), &[reason]);
         });
         scope.spawn(|| {
             running("configured");
             is_told(person, &["-a", "configured", "env", "set", "BROKEN=yes"], (0, 40), CRASHED);
-            platform.wait_answer("configured", "well", CHANGE).unwrap();
+            platform.wait_answer("configured", "well", CHANGE_TIMEOUT).unwrap();
         });
         scope.spawn(|| {
             let site = Repository::new(platform, person, "pushed");
@@ -186,7 +186,7 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
             site.run("flynn create pushed; git push flynn main");
             site.commit("Procfile", "web: echo cannot find the configuration; exit 3\n");
             assert_contains(&site.refused("git push flynn main"), CRASHED);
-            platform.wait_answer("pushed", "one", CHANGE).unwrap();
+            platform.wait_answer("pushed", "one", CHANGE_TIMEOUT).unwrap();
         });
         scope.spawn(|| {
             let folder = platform.cluster.dir().join("image");
@@ -202,7 +202,7 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
                 tar -cf broken.tar manifest.json config.json one.tar two.tar; flynn -a image docker push broken.tar");
             assert_eq!(broken.status.code(), Some(1), "{broken:?}");
             assert_contains(&String::from_utf8_lossy(&broken.stdout), &["app job failed to start: exit status 3"]);
-            platform.wait_answer("image", "second", CHANGE).unwrap();
+            platform.wait_answer("image", "second", CHANGE_TIMEOUT).unwrap();
         });
     });
 }

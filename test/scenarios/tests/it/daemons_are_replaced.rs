@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, Daemon, repeats, wait_until};
 use flynn_host_client::Client;
-use flynn_scenarios::{Audit, Node, SETTLING, block_on, cluster, counting, numbered, with_service};
+use flynn_scenarios::{Audit, Node, SETTLE_TIMEOUT, block_on, cluster, counting, numbered, with_service};
 use flynn_types::host::{Command, JobStatus};
 
 /// Requests of one client until it is told to stop: how many were answered with 200, and everything else that happened.
@@ -103,7 +103,7 @@ fn no_request_notices_that_the_daemon_is_another() {
     let mut job = with_service(counting(node.host, 1_000_000, "0.02", 0), "scenario-replaced", 8080);
     job.config.args[2].insert_str(0, "mkdir /www; httpd -p 8080 -h /www; ");
     let running = node.run(&job).unwrap();
-    block_on(node.discoverd().wait_for_instances("scenario-replaced", 1, SETTLING)).unwrap();
+    block_on(node.discoverd().wait_for_instances("scenario-replaced", 1, SETTLE_TIMEOUT)).unwrap();
     let audit = Audit::of("scenario-replaced", [node]);
     let (load, address) = (Load::default(), node.host.address(1113).unwrap());
     let command = itself(node);
@@ -113,7 +113,7 @@ fn no_request_notices_that_the_daemon_is_another() {
             for round in 0..repeats() {
                 let old = node.status().unwrap();
                 let answer = block_on(node.api().update(&command)).unwrap();
-                wait_until(SETTLING, "the new daemon answers", || match node.status() {
+                wait_until(SETTLE_TIMEOUT, "the new daemon answers", || match node.status() {
                     Ok(status) if status.pid == answer.pid => Ok(()),
                     other => Err(format!("{other:?}")),
                 })
@@ -126,7 +126,7 @@ fn no_request_notices_that_the_daemon_is_another() {
                 );
                 let now = node.job(&running.job.id).unwrap();
                 assert_eq!((now.status, now.pid), (JobStatus::Running, running.pid), "round {round}");
-                wait_until(SETTLING, "the old daemon is gone", || {
+                wait_until(SETTLE_TIMEOUT, "the old daemon is gone", || {
                     let state = node.host.state();
                     if matches!(&state, flynn_harness::HostState::Running(pids) if pids.len() == 1) {
                         Ok(())
@@ -203,7 +203,7 @@ fn the_key_of_a_host_is_shown_nowhere_and_outlives_its_daemon() {
     assert_eq!(block_on(node.api().jobs(false)).unwrap_err().status(), Some(401));
 
     let answer = block_on(with_key().update(&itself(node))).unwrap();
-    wait_until(SETTLING, "the new daemon answers", || match node.status() {
+    wait_until(SETTLE_TIMEOUT, "the new daemon answers", || match node.status() {
         Ok(status) if status.pid == answer.pid => Ok(()),
         other => Err(format!("{other:?}")),
     })
@@ -228,7 +228,7 @@ fn the_key_of_a_host_is_shown_nowhere_and_outlives_its_daemon() {
 }
 
 fn networked(node: Node<'_>) {
-    wait_until(SETTLING, "the daemon has its network again", || match node.status() {
+    wait_until(SETTLE_TIMEOUT, "the daemon has its network again", || match node.status() {
         Ok(status) if status.network.is_some() => Ok(()),
         other => Err(format!("{other:?}")),
     })

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, repeats};
-use flynn_scenarios::{Node, SETTLING, block_on, cluster, counting, numbered, seeded};
+use flynn_scenarios::{Node, SETTLE_TIMEOUT, block_on, cluster, counting, numbered, seeded};
 use flynn_types::host::JobStatus;
 use rand::Rng as _;
 
@@ -48,7 +48,7 @@ fn jobs_and_their_output_outlive_a_daemon_that_dies_at_any_moment() {
         for (job, accepted) in std::iter::once(&ending).chain(&late).zip(&answers) {
             assert!(!accepted || listed.contains_key(&job.id), "round {round}: accepted job {} is lost", job.id);
             if listed.contains_key(&job.id) {
-                let ended = node.wait_end(&job.id, SETTLING).unwrap();
+                let ended = node.wait_end(&job.id, SETTLE_TIMEOUT).unwrap();
                 assert_eq!(
                     (ended.status, ended.exit_status),
                     (JobStatus::Crashed, Some(5)),

@@ -1,7 +1,7 @@
 //! The disk of the daemon's state and volumes is full (goal G17).
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
-use flynn_scenarios::{Node, SETTLING, block_on, cluster, counting, numbered, shell};
+use flynn_scenarios::{Node, SETTLE_TIMEOUT, block_on, cluster, counting, numbered, shell};
 use flynn_types::host::JobStatus;
 
 const DISK: u64 = 256 << 20;
@@ -29,7 +29,7 @@ fn a_full_disk_stops_new_work_only_and_is_over_when_there_is_space() {
             let job = shell(node.host, "dd if=/dev/zero of=/file bs=1M count=1");
             match block_on(node.api().add_job(&job)) {
                 Ok(()) => {
-                    let ended = node.wait_end(&job.id, SETTLING).unwrap();
+                    let ended = node.wait_end(&job.id, SETTLE_TIMEOUT).unwrap();
                     if ended.status != JobStatus::Done {
                         refusals.push(ended.error.unwrap_or_else(|| format!("exit status {:?}", ended.exit_status)));
                     }
@@ -48,13 +48,13 @@ fn a_full_disk_stops_new_work_only_and_is_over_when_there_is_space() {
         assert_eq!((now.status, now.pid), (JobStatus::Running, running.pid), "round {round}");
         node.host.output(["rm", &format!("{state}/fill"), &format!("{state}/fill2")]).unwrap();
         // Its output waited for space in the spool.
-        wait_until(SETTLING, "the running job goes on", || {
+        wait_until(SETTLE_TIMEOUT, "the running job goes on", || {
             let now = numbered(&node.output(id).map_err(|err| err.to_string())?.stdout)?;
             if now > seen + 20 { Ok(()) } else { Err(format!("{now} after {seen}")) }
         })
         .unwrap();
 
-        wait_until(SETTLING, "new work is done again", || {
+        wait_until(SETTLE_TIMEOUT, "new work is done again", || {
             let (ended, output) = node.run_to_end(&shell(node.host, "echo after")).map_err(|err| format!("{err:#}"))?;
             if output.stdout == ["after"] { Ok(()) } else { Err(format!("{:?}", ended.error)) }
         })
@@ -83,7 +83,7 @@ fn a_daemon_starts_on_a_full_disk() {
     let now = node.job(&running.job.id).unwrap();
     assert_eq!((now.status, now.pid), (JobStatus::Running, running.pid));
     node.host.output(["rm", &format!("{state}/fill"), &format!("{state}/fill2")]).unwrap();
-    wait_until(SETTLING, "new work is done again", || {
+    wait_until(SETTLE_TIMEOUT, "new work is done again", || {
         let (ended, output) = node.run_to_end(&shell(node.host, "echo after")).map_err(|err| format!("{err:#}"))?;
         if output.stdout == ["after"] { Ok(()) } else { Err(format!("{:?}", ended.error)) }
     })

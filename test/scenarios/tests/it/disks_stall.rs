@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, Effect, Host, Tampering, repeats, wait_until};
-use flynn_scenarios::{Node, SETTLING, cluster, formed, hold, raft_leader, writing};
+use flynn_scenarios::{Node, SETTLE_TIMEOUT, cluster, formed, hold, raft_leader, writing};
 
 /// What every sync takes while the disk stalls.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_DURATION: Duration = Duration::from_secs(30);
 /// Longest until a leader whose disk stalls is replaced.
-const REPLACED: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest that the majority may take to acknowledge the next write.
-const PROGRESS: Duration = Duration::from_secs(5);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn leads(leader: &str, host: Host<'_>) -> bool {
     leader.trim_start_matches("http://") == format!("{}:1111", host.ip())
@@ -24,7 +24,7 @@ fn a_node_whose_disk_stalls_does_not_lead_and_stops_nobody() {
     let stall = Tampering {
         calls: ["fsync", "fdatasync", "syncfs"].map(str::to_owned).into(),
         file: None,
-        effect: Effect::Delay(STALL),
+        effect: Effect::Delay(STALL_DURATION),
         nth: None,
     };
     let history = writing(&cluster, |history| {
@@ -35,7 +35,7 @@ fn a_node_whose_disk_stalls_does_not_lead_and_stops_nobody() {
             let others: Vec<_> = cluster.hosts().filter(|host| host.id() != stalled.id()).map(Node::of).collect();
             let tampered = stalled.tamper(&stall).unwrap();
             let begin = Instant::now();
-            let agreed = wait_until(REPLACED, "the others agree on a leader whose disk works", || {
+            let agreed = wait_until(ELECTION_TIMEOUT, "the others agree on a leader whose disk works", || {
                 let views: Vec<_> = others.iter().map(|node| raft_leader(*node)).collect();
                 match &views[..] {
                     [Ok(one), Ok(other)] if one == other && !leads(one, stalled) => Ok(one.clone()),
@@ -45,9 +45,10 @@ fn a_node_whose_disk_stalls_does_not_lead_and_stops_nobody() {
             .unwrap();
             let replaced = begin.elapsed();
             let since = Instant::now();
-            let outage = wait_until(PROGRESS, "a write is acknowledged", || history.first_after(since).ok_or("none"));
+            let outage =
+                wait_until(PROGRESS_TIMEOUT, "a write is acknowledged", || history.first_after(since).ok_or("none"));
             let outage = outage.unwrap();
-            wait_until(REPLACED, "the stalled node does not think that it leads", || {
+            wait_until(ELECTION_TIMEOUT, "the stalled node does not think that it leads", || {
                 match raft_leader(Node::of(stalled)) {
                     Ok(leader) if leads(&leader, stalled) => Err(leader),
                     _ => Ok(()),
@@ -61,7 +62,7 @@ fn a_node_whose_disk_stalls_does_not_lead_and_stops_nobody() {
             .unwrap();
             drop(tampered);
             let end = Instant::now();
-            formed(&cluster, 3, SETTLING).unwrap();
+            formed(&cluster, 3, SETTLE_TIMEOUT).unwrap();
             eprintln!(
                 "round {round}: {} ({}) stalls, leader {agreed} after {replaced:.1?}, next write after {outage:.1?}, \
                  whole again {:.1?} after the stall",

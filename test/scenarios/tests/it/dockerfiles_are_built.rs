@@ -1,6 +1,6 @@
 //! People push code with a Dockerfile, on an image of a registry that knows its users.
 
-use flynn_scenarios::{CHANGE, Person, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform};
 
 use crate::people_push_code::{Repository, assert_contains};
 
@@ -93,8 +93,8 @@ pub(crate) fn a_dockerfile_is_built(platform: &Platform, person: &Person<'_>) {
     assert_contains(second, &["were done by an earlier build", "-----> COPY pages", "Application deployed"]);
     assert!(!second.contains("installing") && !said.contains("hidden") && !said.contains("tr0ub4dor"), "{said}");
     assert_contains(pulled, &["fetching image", "Docker image deployed"]);
-    platform.wait_answer("shop", "another page built once by 0, blue hidden", CHANGE).unwrap();
-    platform.wait_answer("pulled", "second", CHANGE).unwrap();
+    platform.wait_answer("shop", "another page built once by 0, blue hidden", CHANGE_TIMEOUT).unwrap();
+    platform.wait_answer("pulled", "second", CHANGE_TIMEOUT).unwrap();
     // What belongs to the builds, jobs of the app do not have.
     let inside = shop.run("flynn run sh -c 'ls; echo \"${DOCKER_AUTH_CONFIG-none}\"'");
     assert_eq!(inside, "index.html\nnone\n");

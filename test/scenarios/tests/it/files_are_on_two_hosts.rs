@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Node, Person, Platform, block_on};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Person, Platform, block_on};
 
 use crate::people_push_code::{Repository, assert_contains};
 
@@ -14,14 +14,14 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 fn three_hosts() -> Platform {
     let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    platform.wait_whole(CHANGE).unwrap();
+    platform.wait_whole(CHANGE_TIMEOUT).unwrap();
     platform
 }
 
 fn push(platform: &Platform, site: &Repository<'_>, content: &str) {
     site.commit("index.html", &format!("{content}\n"));
     assert_contains(&site.run("git push flynn main"), &["Application deployed"]);
-    platform.wait_answer("site", content, CHANGE).unwrap();
+    platform.wait_answer("site", content, CHANGE_TIMEOUT).unwrap();
 }
 
 /// Runs a query in the blob store's database and returns the distinct rows.
@@ -55,7 +55,7 @@ fn a_file_outlives_the_host_that_took_it() {
     platform.cluster.host(lost).kill().unwrap();
     for other in (0..3).filter(|host| *host != lost) {
         platform.enter_by(other);
-        wait_until(CHANGE, "the file is served", || {
+        wait_until(CHANGE_TIMEOUT, "the file is served", || {
             let served = platform.files_of(other, &[], "/new").map_err(|err| format!("{err:#}"))?;
             if served == "acknowledged" { Ok(()) } else { Err(served) }
         })
@@ -82,7 +82,7 @@ fn people_push_while_an_operator_deploys_the_blob_store_with_good_and_bad_settin
                 assert_eq!(succeeded, is_good, "{output}");
                 assert!(is_good || output.contains(r#"unknown backend "tape""#), "{output}");
             });
-            platform.wait_whole(CHANGE).unwrap();
+            platform.wait_whole(CHANGE_TIMEOUT).unwrap();
         });
         assert_eq!(fewest, 2, "{setting}: one host at a time");
     }
@@ -112,7 +112,7 @@ fn an_operator_restores_a_backup_on_new_hosts_and_people_push_again() {
     let platform = Platform::hosts(ClusterOptions::default()).unwrap();
     let restored = platform.bootstrap_command().unwrap().arg("--from-backup").arg(&backup).output().unwrap();
     assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-    platform.wait_answer("site", "before", CHANGE).unwrap();
+    platform.wait_answer("site", "before", CHANGE_TIMEOUT).unwrap();
     let person = Person::at(&platform).unwrap();
     let site = Repository::new(&platform, &person, "site");
     assert_contains(&site.run("flynn -a site remote add -y; git pull -q flynn main; cat index.html"), &["before"]);

@@ -5,13 +5,13 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, Host, wait_until};
-use flynn_scenarios::{CHANGE, Person, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform};
 use flynn_test_buckets::{Bucket, Language};
 
 use crate::people_push_code::{Repository, assert_contains};
 
 /// Longest until all files are in another backend: they begin to move after a minute.
-const MOVE: Duration = Duration::from_secs(240);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Makes a server on this machine's loopback interface reachable at a port of a host; 0 is any free one. Ends with the test's
 /// process.
@@ -66,7 +66,7 @@ fn people_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
     let deploy = |content: &str| {
         site.commit("index.html", &format!("{content}\n"));
         assert_contains(&site.run("git push flynn main"), &["Application deployed"]);
-        platform.wait_answer("site", content, CHANGE).unwrap();
+        platform.wait_answer("site", content, CHANGE_TIMEOUT).unwrap();
     };
     site.run("flynn create site");
     deploy("on a volume");
@@ -90,11 +90,11 @@ fn people_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
     site.run("flynn -a blobstore env set BACKEND=postgres");
     deploy("back");
     let count = "SELECT count(*) FROM files WHERE deleted_at IS NULL AND backend <> 'postgres'";
-    wait_until(MOVE, "all files are in the database", || {
+    wait_until(MOVE_TIMEOUT, "all files are in the database", || {
         let left = site.run(&format!("flynn -a blobstore pg psql -- -Atc \"{count}\""));
         if left.trim() == "0" { Ok(()) } else { Err(left) }
     })
     .unwrap();
     site.run("flynn -a site scale web=0; flynn -a site scale web=1");
-    platform.wait_answer("site", "back", CHANGE).unwrap();
+    platform.wait_answer("site", "back", CHANGE_TIMEOUT).unwrap();
 }

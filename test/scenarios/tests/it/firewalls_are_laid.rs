@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use flynn_harness::{ClusterOptions, Host};
-use flynn_scenarios::{CHANGE, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform};
 use http::StatusCode;
 
 /// What the guide allows from outside and between hosts; a host's own containers are not outside. What comes to other ports
@@ -79,7 +79,7 @@ fn deployments_cut_no_slow_request_behind_the_guides_firewall() {
         host.output(["nft", GUIDE]).unwrap();
     }
     platform.bootstrap().unwrap();
-    platform.wait_healthy(CHANGE).unwrap();
+    platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
     for host in platform.cluster.hosts() {
         // Bootstrap and the status page ask all routers at once, and are content with the one that answers.
         let refused = refused(&host);
@@ -90,12 +90,12 @@ fn deployments_cut_no_slow_request_behind_the_guides_firewall() {
     let first = platform.release(&app, &slow_server("release 0")).unwrap();
     platform.set_release(&app, &first).unwrap();
     platform.scale(&app, &first, "web", 3).unwrap();
-    platform.wait_answer("shop", "release 0", CHANGE).unwrap();
+    platform.wait_answer("shop", "release 0", CHANGE_TIMEOUT).unwrap();
     let (answered, cut) = under_slow_requests(&platform, || {
         for number in 1..=2 {
             let next = platform.release(&app, &slow_server(&format!("release {number}"))).unwrap();
             let deployment = platform.begin_deploy(&app, &next).unwrap();
-            assert_eq!(platform.wait_deployed(&deployment, CHANGE).unwrap(), "complete");
+            assert_eq!(platform.wait_deployed(&deployment, CHANGE_TIMEOUT).unwrap(), "complete");
         }
     });
     assert!(answered > 20 && cut.is_empty(), "{answered} answered, cut: {cut:#?}");

@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
-use flynn_scenarios::{Audit, Node, SETTLING, cluster, elections, formed, hold, raft_leader, seeded, writing};
+use flynn_scenarios::{Audit, Node, SETTLE_TIMEOUT, cluster, elections, formed, hold, raft_leader, seeded, writing};
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 
 /// An instance that is not heard of for so long has expired, also when the leader has just changed (spec
 /// discoverd-and-network C2).
-const EXPIRY: Duration = Duration::from_secs(23);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(23);
 /// Longest that the majority may take to acknowledge the next write.
-const PROGRESS: Duration = Duration::from_secs(5);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Each host in turn is cut off in both directions: no acknowledged write is lost, no index is replaced twice, the other
 /// two go on within seconds under a leader of theirs, and the lone one does not think it leads.
@@ -25,12 +25,13 @@ fn the_majority_goes_on_without_a_host_and_nothing_is_lost() {
             let (own, led) = (format!("{}:1111", cluster.host(alone).ip()), raft_leader(rest[0]));
             cluster.host(alone).cut().unwrap();
             let cut = Instant::now();
-            let outage =
-                wait_until(PROGRESS, "the majority acknowledges a write", || history.first_after(cut).ok_or("none"))
-                    .unwrap();
+            let outage = wait_until(PROGRESS_TIMEOUT, "the majority acknowledges a write", || {
+                history.first_after(cut).ok_or("none")
+            })
+            .unwrap();
             let leads =
                 |node: Node<'_>| raft_leader(node).map(|leader| leader.trim_start_matches("http://").to_owned());
-            let agreed = wait_until(PROGRESS, "the majority agrees on a leader among itself", || {
+            let agreed = wait_until(PROGRESS_TIMEOUT, "the majority agrees on a leader among itself", || {
                 let views = rest.map(leads);
                 match &views {
                     [Ok(one), Ok(other)] if one == other && *one != own => Ok(one.clone()),
@@ -38,7 +39,7 @@ fn the_majority_goes_on_without_a_host_and_nothing_is_lost() {
                 }
             })
             .unwrap();
-            wait_until(PROGRESS, "the lone host does not think that it leads", || {
+            wait_until(PROGRESS_TIMEOUT, "the lone host does not think that it leads", || {
                 match leads(Node::of(cluster.host(alone))) {
                     Ok(leader) if leader == own => Err(leader),
                     _ => Ok(()),
@@ -73,7 +74,8 @@ fn a_one_way_cut_stops_nobody_for_long_and_loses_nothing() {
     let history = writing(&cluster, |history| {
         for round in 0..repeats().max(pairs.len() + 1) {
             // The one that was cut off may have stood for election, and then deposes the leader when that hears of it.
-            let leader = wait_until(PROGRESS, "a leader is known", || raft_leader(Node::of(cluster.host(0)))).unwrap();
+            let leader =
+                wait_until(PROGRESS_TIMEOUT, "a leader is known", || raft_leader(Node::of(cluster.host(0)))).unwrap();
             let elected = elections(&cluster);
             // Longer than silent instances live, in a direction that matters.
             let long = round % 20 == 6;
@@ -85,11 +87,12 @@ fn a_one_way_cut_stops_nobody_for_long_and_loses_nothing() {
             cluster.cut_one_way(from, to).unwrap();
             let cut = Instant::now();
             let outage =
-                wait_until(PROGRESS, "a write is acknowledged", || history.first_after(cut).ok_or("none")).unwrap();
+                wait_until(PROGRESS_TIMEOUT, "a write is acknowledged", || history.first_after(cut).ok_or("none"))
+                    .unwrap();
             // More than an election timeout.
-            let lasting = if long { EXPIRY } else { Duration::from_secs(2) };
+            let lasting = if long { EXPIRY_TIMEOUT } else { Duration::from_secs(2) };
             hold(lasting, "writes go on, nothing is down", || {
-                let (recent, downs) = (history.first_after(Instant::now() - PROGRESS), audit.downs());
+                let (recent, downs) = (history.first_after(Instant::now() - PROGRESS_TIMEOUT), audit.downs());
                 if recent.is_some() && downs.is_empty() { Ok(()) } else { Err(format!("{recent:?}, {downs:?}")) }
             })
             .map_err(|err| format!("round {round}, from {from} to {to}, leader was {leader}: {err}"))
@@ -120,10 +123,11 @@ fn a_dead_leader_is_replaced_within_seconds() {
             leader.kill_daemon().unwrap();
             let killed = Instant::now();
             outages.push(
-                wait_until(PROGRESS, "a write is acknowledged", || history.first_after(killed).ok_or("none")).unwrap(),
+                wait_until(PROGRESS_TIMEOUT, "a write is acknowledged", || history.first_after(killed).ok_or("none"))
+                    .unwrap(),
             );
             leader.start_daemon().unwrap();
-            formed(&cluster, 3, SETTLING).unwrap();
+            formed(&cluster, 3, SETTLE_TIMEOUT).unwrap();
         }
     });
     outages.sort();

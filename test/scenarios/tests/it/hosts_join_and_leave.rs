@@ -7,12 +7,12 @@ use flynn_scenarios::{Node, block_on, cluster, counting, formed, hold, networked
 use flynn_types::host::JobStatus;
 
 /// Longest until a voter whose host has come back as another node is no voter any more.
-const FORMER_SELF: Duration = Duration::from_secs(4);
-const REJOIN: Duration = Duration::from_secs(60);
+const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(4);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Silence in seconds after which a voter is replaced; in earnest it is a minute.
 const PATIENCE: &str = "8";
 /// Longest until a voter that does not return is replaced.
-const REPLACEMENT: Duration = Duration::from_secs(30);
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A host that comes back with an empty disk is a full member again, and works.
 #[test]
@@ -28,18 +28,18 @@ fn a_host_with_an_empty_disk_joins_again() {
         std::fs::create_dir(&state).unwrap();
         let begin = Instant::now();
         host.start().unwrap();
-        formed(&cluster, 3, REJOIN).unwrap();
-        networked(&cluster, REJOIN).unwrap();
+        formed(&cluster, 3, REJOIN_TIMEOUT).unwrap();
+        networked(&cluster, REJOIN_TIMEOUT).unwrap();
         eprintln!("{} is a member again after {:.1?}", host.id(), begin.elapsed());
         // Its former self, of the same address, is known to have gone 2 s after its last word.
-        hold(FORMER_SELF, "the consensus is whole", || {
+        hold(SUPERSEDE_TIMEOUT, "the consensus is whole", || {
             formed(&cluster, 3, Duration::ZERO).map_err(|err| format!("{err:#}"))
         })
         .unwrap();
         let node = Node::of(host);
         let (ended, output) = node.run_to_end(&counting(host, 10, "", 0)).unwrap();
         assert_eq!((ended.status, numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
-        wait_until(REJOIN, "its subnet is the one that it had", || {
+        wait_until(REJOIN_TIMEOUT, "its subnet is the one that it had", || {
             let now = subnets(node).map_err(|err| err.to_string())?;
             if now == leases { Ok(()) } else { Err(format!("{now:?} instead of {leases:?}")) }
         })
@@ -74,7 +74,7 @@ fn a_dead_voter_is_replaced_by_a_spare_host() {
             .unwrap();
         victim.kill().unwrap();
         let begin = Instant::now();
-        formed(&cluster, 3, REPLACEMENT).unwrap();
+        formed(&cluster, 3, REPLACEMENT_TIMEOUT).unwrap();
         eprintln!(
             "{} ({}) was replaced after {:.1?}",
             victim.id(),
@@ -82,8 +82,8 @@ fn a_dead_voter_is_replaced_by_a_spare_host() {
             begin.elapsed()
         );
         victim.start().unwrap();
-        formed(&cluster, 3, REJOIN).unwrap();
-        networked(&cluster, REJOIN).unwrap();
+        formed(&cluster, 3, REJOIN_TIMEOUT).unwrap();
+        networked(&cluster, REJOIN_TIMEOUT).unwrap();
         let (ended, output) = Node::of(victim).run_to_end(&counting(victim, 10, "", 0)).unwrap();
         assert_eq!((ended.status, numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
     }

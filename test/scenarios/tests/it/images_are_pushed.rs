@@ -1,6 +1,6 @@
 //! People deploy container images (spec build-and-deploy sections 14.K and 15.3, spec cli section 13).
 
-use flynn_scenarios::{CHANGE, Person, Platform, Printed};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, Printed};
 
 /// What the archive of an app has whose image has two layers, in this order.
 const MEMBERS: &str = "app.json routes.json release.json artifacts.json layer layer formation.json ";
@@ -43,7 +43,7 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, person: &Person<'_>) {
     assert_eq!(flynn(&["create", "image"]).status, 0);
     assert_eq!(push("image"), 2);
     assert_eq!(flynn(&["-a", "image", "scale", "app=1"]).status, 0);
-    platform.wait_answer("image", "second", CHANGE).unwrap();
+    platform.wait_answer("image", "second", CHANGE_TIMEOUT).unwrap();
 
     // K3, K5, K6, H3
     let look = ["-a", "image", "run", "sh", "-c", "id -u; id -g; pwd; ls /old /gone 2>&1; echo \"$TAB $COLOUR\""];
@@ -71,5 +71,5 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, person: &Person<'_>) {
     assert_eq!(flynn(&["-a", "image2", "delete", "-y"]).status, 0);
     let imported = flynn(&["import", "-n", "image3", "-f", &saved]);
     assert_eq!(imported.text(), "Imported image3 (added 1 routes, provisioned 0 resources)\n", "{imported:?}");
-    platform.wait_answer("image3", "second", CHANGE).unwrap();
+    platform.wait_answer("image3", "second", CHANGE_TIMEOUT).unwrap();
 }

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::Stdio;
 
 use flynn_harness::{Cluster, ClusterOptions, wait_until};
-use flynn_scenarios::{Node, SETTLING, block_on, busybox_file, cluster, shell, with_volume};
+use flynn_scenarios::{Node, SETTLE_TIMEOUT, block_on, busybox_file, cluster, shell, with_volume};
 use flynn_types::host::{JobEventKind, JobStatus};
 use futures_util::StreamExt as _;
 
@@ -28,7 +28,7 @@ fn a_job_runs_and_everything_about_it_is_told() {
     let kinds = block_on(async {
         let mut kinds = Vec::new();
         while kinds.last() != Some(&JobEventKind::Cleanup) {
-            let event = tokio::time::timeout(SETTLING * flynn_patience::factor(), events.next())
+            let event = tokio::time::timeout(SETTLE_TIMEOUT * flynn_patience::factor(), events.next())
                 .await
                 .unwrap()
                 .unwrap()
@@ -80,7 +80,7 @@ fn a_running_job_is_listed_signalled_and_stopped() {
     let told = node.host.output(["flynn-host", "stop", &sleeper.id, &job.id]).unwrap();
     assert_eq!(told, format!("{} stopped\n{} stopped\n", sleeper.id, job.id));
     for id in [&sleeper.id, &job.id] {
-        let ended = node.wait_end(id, SETTLING).unwrap();
+        let ended = node.wait_end(id, SETTLE_TIMEOUT).unwrap();
         assert_ne!(ended.status, JobStatus::Failed, "{:?}", ended.error);
     }
     let again = node.host.exec(["flynn-host", "stop", &sleeper.id]).unwrap();
@@ -137,7 +137,7 @@ fn volumes_and_tags_live_as_long_as_they_should() {
     node.host.output(["flynn-host", "tags", "del", &node.host.id(), "rack"]).unwrap();
     node.host.restart_daemon().unwrap();
     assert_eq!(node.status().unwrap().tags.into_iter().collect::<Vec<_>>(), [("disk".to_owned(), "ssd".to_owned())]);
-    wait_until(SETTLING, "the tag is published", || {
+    wait_until(SETTLE_TIMEOUT, "the tag is published", || {
         let tags = node.host.output(["flynn-host", "tags"]).map_err(|err| format!("{err:#}"))?;
         if tags.contains("disk=ssd") && !tags.contains("rack") { Ok(()) } else { Err(tags) }
     })
@@ -177,7 +177,7 @@ fn a_job_that_cannot_run_says_why() {
         (partition, &["invalid job partition \"nonexistent\""]),
     ] {
         node.add(&job).unwrap();
-        let ended = node.wait_end(&job.id, SETTLING).unwrap();
+        let ended = node.wait_end(&job.id, SETTLE_TIMEOUT).unwrap();
         let reason = ended.error.unwrap_or_default();
         assert_eq!(ended.status, JobStatus::Failed, "{words:?}");
         assert!(words.iter().all(|word| reason.contains(word)), "{reason:?} lacks {words:?}");

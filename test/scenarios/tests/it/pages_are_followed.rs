@@ -28,7 +28,7 @@ const ENDLESS: &str = "flynn log -f";
 const LOOKS: [&str; 4] = ["curl ", "flynn log", "flynn ps", "flynn volume"];
 
 /// What people would call slow.
-const SLOW: Duration = Duration::from_secs(3);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// A folder with what readers have of their own: a name, an archive of an image, an image that hosts have.
 pub(crate) fn prepare(platform: &Platform, person: &Person<'_>, folder: &Path) {
@@ -68,7 +68,7 @@ pub(crate) fn commands_print_what_is_shown(
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        if begin.elapsed() > SLOW {
+        if begin.elapsed() > SLOW_THRESHOLD {
             eprintln!("{:.1} s: {command}", begin.elapsed().as_secs_f64());
         }
     }

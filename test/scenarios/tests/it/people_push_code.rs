@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
-use flynn_scenarios::{CHANGE, Person, Platform, seeded, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, seeded, under_load};
 use flynn_test_tokens::Authority;
 use flynn_types::controller::{App, JobState};
 use http::{Method, StatusCode};
@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::platforms_survive::{Victim, kill};
 
 /// Longest until a host without power is noticed, and others do what it did.
-const FAILOVER: Duration = Duration::from_secs(120);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// What a build finds that asks hosts, discovery, and the blob store for what is not its own; then it never ends.
 const NOSY: &str = r#"
 ask() { curl -s -m 3 -o /dev/null -w "%{http_code} " "$2" >"$TMPDIR/$1"; }
@@ -175,7 +175,7 @@ fn a_push_makes_an_app_that_answers() {
         "* [new branch]      main -> main",
     ];
     assert_contains(&site.run("git push flynn main"), &steps);
-    platform.wait_answer("site", "one", CHANGE).unwrap();
+    platform.wait_answer("site", "one", CHANGE_TIMEOUT).unwrap();
     site.run("git tag one");
 
     // What must be done before a release runs decides whether it does.
@@ -205,7 +205,7 @@ fn a_push_makes_an_app_that_answers() {
 /// P11
 fn a_deployment_goes_on_without_its_push(platform: &Platform, site: &Repository<'_>) {
     site.push_until("migrated", "");
-    platform.wait_answer("site", "two", CHANGE).unwrap();
+    platform.wait_answer("site", "two", CHANGE_TIMEOUT).unwrap();
     site.run("timeout 30 sh -c 'until git ls-remote flynn main | grep $(git rev-parse main); do sleep 0.1; done'");
 }
 
@@ -240,7 +240,7 @@ fn tokens_push_where_they_may(platform: &Platform, site: &Repository<'_>) {
     assert_contains(&site.run(&format!("git push {} main one", remote("app:deploy"))), &["Application deployed"]);
     // P3
     assert_contains(&site.run("git ls-remote flynn"), &["refs/heads/main", "refs/tags/one"]);
-    platform.wait_answer("site", "by token", CHANGE).unwrap();
+    platform.wait_answer("site", "by token", CHANGE_TIMEOUT).unwrap();
 }
 
 /// One of them, or more with `FLYNN_TEST_REPEAT`: the app answers, who pushes is told the end, and the next push works.
@@ -252,7 +252,7 @@ fn parts_of_the_platform_die_under_pushes(platform: &Platform, site: &Repository
         let ((succeeded, said), load) = under_load(platform, "site", || {
             std::thread::scope(|scope| {
                 let pushed = scope.spawn(|| site.attempt("git push flynn main"));
-                wait_until(CHANGE, "the build has begun", || match no_build(platform) {
+                wait_until(CHANGE_TIMEOUT, "the build has begun", || match no_build(platform) {
                     Ok(()) => Err("there is none".to_owned()),
                     Err(_) => Ok(()),
                 })
@@ -264,13 +264,13 @@ fn parts_of_the_platform_die_under_pushes(platform: &Platform, site: &Repository
         assert!(load.failed.is_empty(), "{app}: {:?}", load.failed);
         if !succeeded {
             assert_told(&said);
-            wait_until(CHANGE, "the next push works", || match site.attempt("git push flynn main") {
+            wait_until(CHANGE_TIMEOUT, "the next push works", || match site.attempt("git push flynn main") {
                 (true, _) => Ok(()),
                 (false, said) => Err(said),
             })
             .unwrap();
         }
-        platform.wait_answer("site", &format!("without {app}"), CHANGE).unwrap();
+        platform.wait_answer("site", &format!("without {app}"), CHANGE_TIMEOUT).unwrap();
     }
 }
 
@@ -314,28 +314,28 @@ pub(crate) fn a_build_loses_its_host(platform: &Platform) {
     site.commit("index.html", "two\n");
     let host = loop {
         site.run("setsid sh -c 'echo $$ >../pid; git push flynn main; echo ended $?' >../push 2>&1 </dev/null &");
-        let host = wait_until(CHANGE, "the build has begun", || host_of_build(platform)).unwrap();
+        let host = wait_until(CHANGE_TIMEOUT, "the build has begun", || host_of_build(platform)).unwrap();
         if host > 0 {
             break platform.cluster.host(host);
         }
         site.run("kill -- -$(cat ../pid)");
-        wait_until(CHANGE, "the build's job is down", || no_build(platform)).unwrap();
+        wait_until(CHANGE_TIMEOUT, "the build's job is down", || no_build(platform)).unwrap();
     };
     host.lose_power().unwrap();
-    platform.wait_answer("site", "one", FAILOVER).unwrap();
-    let said = wait_until(FAILOVER, "the push has ended", || {
+    platform.wait_answer("site", "one", FAILOVER_TIMEOUT).unwrap();
+    let said = wait_until(FAILOVER_TIMEOUT, "the push has ended", || {
         let said = site.run("cat ../push");
         if said.contains("\nended ") { Ok(said) } else { Err(said) }
     });
     assert_told(&said.unwrap());
-    wait_until(FAILOVER, "the next push works", || {
+    wait_until(FAILOVER_TIMEOUT, "the next push works", || {
         match site.attempt("flynn env unset BUILDPACK_URL; git push flynn main") {
             (true, _) => Ok(()),
             (false, said) => Err(said),
         }
     })
     .unwrap();
-    platform.wait_answer("site", "two", CHANGE).unwrap();
+    platform.wait_answer("site", "two", CHANGE_TIMEOUT).unwrap();
     site.run("flynn delete --yes");
     host.start().unwrap();
 }
@@ -364,7 +364,7 @@ fn a_greedy_build_ends(platform: &Platform, site: &Repository<'_>) {
     assert_contains(&kept, &["bytes are left out", reasons[0], reasons[1]]);
     assert_eq!(platform.get("site", "/").unwrap().status, StatusCode::OK);
     // Also those whose end nobody could be told, as the controller was away: they are compared every 30 s.
-    wait_until(CHANGE, "every build's job is down", || match states_of_builds(platform)? {
+    wait_until(CHANGE_TIMEOUT, "every build's job is down", || match states_of_builds(platform)? {
         states if states.iter().all(|state| *state == Some(JobState::Down)) => Ok(()),
         states => Err(format!("{states:?}")),
     })

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Person, Platform, Printed, block_on};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, Printed, block_on};
 use futures_util::StreamExt as _;
 use http::{HeaderMap, HeaderValue, Method, header};
 use serde_json::{Value, json};
@@ -83,14 +83,14 @@ fn exit_status_and_pipes_are_exact(person: &Person<'_>) {
         "{detached:?}"
     );
     // T19, T20
-    wait_until(CHANGE, "the detached job's output is in the log", || {
+    wait_until(CHANGE_TIMEOUT, "the detached job's output is in the log", || {
         let log = person.flynn(["-a", "shop", "log", "-r", "-n", "1", "-t", ""]).map_err(|err| err.to_string())?;
         if log == printed(0, "hello world\n", "") { Ok(()) } else { Err(format!("{log:?}")) }
     })
     .unwrap();
     // T21
     assert_eq!(run(&["-l", "sh", "-c", "echo to split >&2"]), printed(0, "", "to split\n"));
-    wait_until(CHANGE, "errors are told from the rest of the log", || {
+    wait_until(CHANGE_TIMEOUT, "errors are told from the rest of the log", || {
         let log =
             person.flynn(["-a", "shop", "log", "-r", "-s", "-n", "1", "-t", ""]).map_err(|err| err.to_string())?;
         if log == printed(0, "", "to split\n") { Ok(()) } else { Err(format!("{log:?}")) }
@@ -113,7 +113,7 @@ fn a_job_is_killed(person: &Person<'_>) {
     let started = person.flynn(["-a", "shop", "run", "-d", "sleep", "1000"]).unwrap();
     let job = started.stderr.trim();
     assert_eq!(person.flynn(["-a", "shop", "kill", job]).unwrap(), printed(0, "", &format!("Job {job} killed.\n")));
-    wait_until(CHANGE, "the job is down", || {
+    wait_until(CHANGE_TIMEOUT, "the job is down", || {
         let jobs = person.flynn(["-a", "shop", "ps", "-a"]).map_err(|err| err.to_string())?.text();
         let row = jobs.lines().find(|line| line.starts_with(job)).unwrap_or_default();
         if row.split_whitespace().any(|word| word == "down") { Ok(()) } else { Err(jobs) }
@@ -181,7 +181,7 @@ fn logs_go_on(person: &Person<'_>, meanwhile: impl FnOnce()) {
 
 /// What the app that was exported and imported answers, and what is in its database.
 fn has_its_data(platform: &Platform, person: &Person<'_>) {
-    platform.wait_answer("shop2", "Fresh fish", CHANGE).unwrap();
+    platform.wait_answer("shop2", "Fresh fish", CHANGE_TIMEOUT).unwrap();
     let count = person.flynn(["-a", "shop2", "pg", "psql", "--", "-qAtc", "SELECT count(*) FROM fish"]).unwrap();
     assert_eq!(count, printed(0, "2\n", ""));
 }
@@ -222,18 +222,23 @@ fn half_a_backup_is_none(person: &Person<'_>, folder: &Path) {
     assert_eq!([lock.line().unwrap(), lock.line().unwrap()], ["BEGIN", "LOCK TABLE"]);
     let file = folder.join("half.tar").display().to_string();
     let backup = person.start(["cluster", "backup", "--file", &file]).unwrap();
-    wait_until(CHANGE, "the backup has begun", || if parts() > 0 { Ok(()) } else { Err("there is no file") }).unwrap();
+    wait_until(CHANGE_TIMEOUT, "the backup has begun", || if parts() > 0 { Ok(()) } else { Err("there is no file") })
+        .unwrap();
     backup.signal("INT").unwrap();
     assert_ne!(backup.end().unwrap(), Some(0));
     assert_eq!(parts(), 0);
 
     let jobs = || person.flynn(["-a", "postgres", "ps", "-q", "-t", "run"]).unwrap().text();
-    wait_until(CHANGE, "the interrupted dump has ended", || if jobs().is_empty() { Ok(()) } else { Err(jobs()) })
-        .unwrap();
+    wait_until(
+        CHANGE_TIMEOUT,
+        "the interrupted dump has ended",
+        || if jobs().is_empty() { Ok(()) } else { Err(jobs()) },
+    )
+    .unwrap();
     let mut backup = person.command(["cluster", "backup", "--file", &file]).unwrap();
     let backup = backup.stderr(Stdio::piped()).spawn().unwrap();
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pg_dump'";
-    wait_until(CHANGE, "there is a dump to end", || {
+    wait_until(CHANGE_TIMEOUT, "there is a dump to end", || {
         let ended = person.flynn(["-a", "postgres", "run", "psql", "-d", "postgres", "-Atc", end]).unwrap();
         if ended == printed(0, "t\n", "") { Ok(()) } else { Err(format!("{ended:?}")) }
     })
@@ -275,5 +280,5 @@ fn a_backup_becomes_a_cluster(backup: &Path, routes: &Printed) {
     assert_eq!(platform.files(&[], "/kept").unwrap(), "a file");
     platform.files(&PUT, "/new").unwrap();
     assert_eq!(person.flynn(["-a", "shop2", "route"]).unwrap(), *routes);
-    platform.wait_healthy(CHANGE).unwrap();
+    platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
 }

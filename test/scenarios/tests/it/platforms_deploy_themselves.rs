@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Node, Platform, block_on, server, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on, server, under_load};
 use flynn_types::controller::{App, DeploymentEvent, Event, Release};
 use flynn_types::host::{ActiveJob, metadata};
 use http::Method;
 use serde_json::{Value, json};
 
 /// Longest that a deployment of a part of the platform may take.
-const DEPLOYMENT: Duration = Duration::from_secs(240);
+const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(240);
 
 fn read<T: serde::de::DeserializeOwned>(platform: &Platform, path: &str) -> T {
     serde_json::from_value(platform.call(Method::GET, path, Value::Null).unwrap()).unwrap()
@@ -42,7 +42,7 @@ fn jobs(platform: &Platform, app: &str) -> BTreeMap<String, Vec<(String, String)
 
 /// Waits until an app has these numbers of jobs, all of one release.
 fn wait_jobs(platform: &Platform, app: &App, release: &str, counts: &BTreeMap<String, usize>) {
-    wait_until(CHANGE, &format!("{} runs release {release} alone", app.name), || {
+    wait_until(CHANGE_TIMEOUT, &format!("{} runs release {release} alone", app.name), || {
         let now = jobs(platform, &app.name);
         let is_ours = now.values().flatten().all(|(_, of)| of == release);
         let numbers: BTreeMap<_, _> = now.iter().map(|(kind, jobs)| (kind.clone(), jobs.len())).collect();
@@ -55,7 +55,7 @@ fn wait_jobs(platform: &Platform, app: &App, release: &str, counts: &BTreeMap<St
 fn deploy(platform: &Platform, app: &App, release: &Release, middle: impl FnOnce()) -> DeploymentEvent {
     let begun = platform.begin_deploy(app, release).unwrap();
     middle();
-    let status = platform.wait_deployed(&begun, DEPLOYMENT);
+    let status = platform.wait_deployed(&begun, DEPLOYMENT_TIMEOUT);
     let status = status.unwrap_or_else(|err| panic!("{}: {err:#}\n{}", app.name, platform.cluster.logs()));
     let events: Vec<Event> = read(platform, &format!("/events?object_types=deployment&object_id={}", begun.id));
     let last: DeploymentEvent = serde_json::from_str(events[0].data.as_ref().unwrap().get()).unwrap();
@@ -71,7 +71,7 @@ fn the_controller_and_its_database_get_new_releases_while_apps_answer() {
     let one = platform.release(&shop, &server("one")).unwrap();
     platform.set_release(&shop, &one).unwrap();
     platform.scale(&shop, &one, "web", 2).unwrap();
-    platform.wait_answer("shop", "one", CHANGE).unwrap();
+    platform.wait_answer("shop", "one", CHANGE_TIMEOUT).unwrap();
     let ((), load) = under_load(&platform, "shop", || {
         for name in ["postgres", "controller"] {
             let app: App = read(&platform, &format!("/apps/{name}"));
@@ -87,7 +87,7 @@ fn the_controller_and_its_database_get_new_releases_while_apps_answer() {
             eprintln!("{name}: {:?} after {:?}", end.status, begin.elapsed());
             assert_eq!((end.status.unwrap().as_str(), end.error.as_str()), ("complete", ""));
             wait_jobs(&platform, &app, &release.id, &counts);
-            platform.wait_healthy(CHANGE).unwrap();
+            platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
         }
 
         // T26

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
-use flynn_scenarios::{CHANGE, Node, Platform, block_on, seeded, server, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on, seeded, server, under_load};
 use flynn_types::controller::{App, JobState, Release};
 use flynn_types::host::{ActiveJob, metadata};
 use http::Method;
@@ -13,11 +13,11 @@ use rand::seq::IteratorRandom as _;
 use serde_json::{Value, json};
 
 /// Longest until everything is back after a power cut (issue: 60 s).
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest that a deployment may take in whose middle something is killed.
-const DEPLOYMENT: Duration = Duration::from_secs(180);
+const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Longest without a router after it was killed.
-const ROUTER_OUTAGE: Duration = Duration::from_secs(3);
+const ROUTER_OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size of the host's own disk, which loses with power what was not synced.
 const DISK: u64 = 6 << 30;
 
@@ -27,7 +27,7 @@ fn app(platform: &Platform, name: &str, text: &str, jobs: usize) -> (App, Releas
     let release = platform.release(&app, &server(text)).unwrap();
     platform.set_release(&app, &release).unwrap();
     platform.scale(&app, &release, "web", jobs).unwrap();
-    platform.wait_answer(name, text, CHANGE).unwrap();
+    platform.wait_answer(name, text, CHANGE_TIMEOUT).unwrap();
     (app, release)
 }
 
@@ -68,7 +68,7 @@ fn a_node_without_power_comes_back_with_its_apps_and_all_that_was_acknowledged()
         });
         let begin = Instant::now();
         host.start().unwrap();
-        let left = || RECOVERY.saturating_sub(begin.elapsed());
+        let left = || RECOVERY_TIMEOUT.saturating_sub(begin.elapsed());
         platform
             .wait_answer("shop", "one", left())
             .unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
@@ -151,20 +151,20 @@ fn any_process_of_the_platform_may_be_killed_in_the_middle_of_a_deployment() {
             let deployment = platform.begin_deploy(&app, &next).unwrap();
             std::thread::sleep(moment); // the moment is random, nothing is waited for
             kill(&platform, victim, &mut random);
-            platform.wait_deployed(&deployment, DEPLOYMENT)
+            platform.wait_deployed(&deployment, DEPLOYMENT_TIMEOUT)
         });
         let status =
             status.unwrap_or_else(|err| panic!("{victim:?} at {moment:?}: {err:#}\n{}", platform.cluster.logs()));
         eprintln!("{victim:?} at {moment:?}: {status} after {:?}, {} requests", begin.elapsed(), load.answered);
         // There is one router: until it is started again nobody listens.
-        let outage = if matches!(victim, Victim::Job("router", _)) { ROUTER_OUTAGE } else { Duration::ZERO };
+        let outage = if matches!(victim, Victim::Job("router", _)) { ROUTER_OUTAGE_TIMEOUT } else { Duration::ZERO };
         let fine = load.failed.is_empty() || load.outage() < outage;
         assert!(fine, "{victim:?} at {moment:?}, for {:?}: {:?}", load.outage(), load.failed);
         if status == "complete" {
             current = next;
         }
         let up = |release: &Release| platform.up_jobs(&app, release).map_err(|err| format!("{err:#}"));
-        wait_until(CHANGE, "the release that the deployment ended with runs, and no other", || {
+        wait_until(CHANGE_TIMEOUT, "the release that the deployment ended with runs, and no other", || {
             let jobs = platform.jobs(&app).map_err(|err| format!("{err:#}"))?;
             let others = jobs.iter().filter(|job| job.release_id != current.id && is_live(job.state)).count();
             match (up(&current)?, others) {
@@ -174,7 +174,7 @@ fn any_process_of_the_platform_may_be_killed_in_the_middle_of_a_deployment() {
         })
         .unwrap();
         platform
-            .wait_healthy(RECOVERY)
+            .wait_healthy(RECOVERY_TIMEOUT)
             .unwrap_or_else(|err| panic!("{victim:?}: {err:#}\n{}", platform.cluster.logs()));
     }
 }
@@ -198,8 +198,8 @@ fn g1_without_scheduler_controller_and_database_the_monitor_starts_all_three() {
         let begin = Instant::now();
         let answer = platform.api(Method::GET, "/apps", None).map(|answer| answer.status);
         assert!(answer.as_ref().map_or(true, |status| !status.is_success()), "the controller is gone: {answer:?}");
-        platform.wait_healthy(RECOVERY).unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
-        wait_until(RECOVERY, "the API answers", || {
+        platform.wait_healthy(RECOVERY_TIMEOUT).unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
+        wait_until(RECOVERY_TIMEOUT, "the API answers", || {
             let answer = platform.call(Method::GET, "/apps/shop", Value::Null);
             answer.map(drop).map_err(|err| format!("{err:#}"))
         })

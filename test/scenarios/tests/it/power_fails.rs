@@ -11,7 +11,7 @@ use flynn_types::host::{ActiveJob, Job};
 use rand::seq::SliceRandom as _;
 
 /// Longest until a cluster without power is whole again.
-const RECOVERY: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const DOCUMENT: &str = "before-the-power-cut";
 
 /// Writes the document from inside a host, as a client there would.
@@ -103,18 +103,18 @@ fn three_hosts_come_back_from_a_power_cut_alone() {
         let begin = Instant::now();
         cluster.start_in_order(&order).unwrap();
         let answering = begin.elapsed();
-        formed(&cluster, 3, RECOVERY.saturating_sub(begin.elapsed())).unwrap();
+        formed(&cluster, 3, RECOVERY_TIMEOUT.saturating_sub(begin.elapsed())).unwrap();
         let led = begin.elapsed();
         assert_eq!(read(nodes[order[0]]).unwrap(), Some(written.clone()), "round {round}, order {order:?}");
         let next = written.value + 1;
         written = write(hosts[order[1]], &hosts, written.index, next).unwrap();
-        networked(&cluster, RECOVERY.saturating_sub(begin.elapsed())).unwrap();
+        networked(&cluster, RECOVERY_TIMEOUT.saturating_sub(begin.elapsed())).unwrap();
         for (node, subnet) in nodes.iter().zip(&own) {
             assert_eq!(node.status().unwrap().network.unwrap().subnet, *subnet, "round {round}");
         }
         for node in &nodes {
             wait_until(
-                RECOVERY.saturating_sub(begin.elapsed()),
+                RECOVERY_TIMEOUT.saturating_sub(begin.elapsed()),
                 "everybody sees the new document and the same leases",
                 || {
                     let (document, seen) = (read(*node)?, subnets(*node).map_err(|err| err.to_string())?);
@@ -128,10 +128,10 @@ fn three_hosts_come_back_from_a_power_cut_alone() {
             .unwrap();
         }
         for (node, job) in nodes.iter().zip(&jobs) {
-            let (limit, volume) = (RECOVERY.saturating_sub(begin.elapsed()), &job.config.volumes[0].volume);
+            let (limit, volume) = (RECOVERY_TIMEOUT.saturating_sub(begin.elapsed()), &job.config.volumes[0].volume);
             wait_until(limit, "the job runs again with its volume", || resurrected(*node, volume, round + 1)).unwrap();
         }
-        wait_until(RECOVERY.saturating_sub(begin.elapsed()), "containers' networks are joined", || {
+        wait_until(RECOVERY_TIMEOUT.saturating_sub(begin.elapsed()), "containers' networks are joined", || {
             overlay_works(&cluster)
         })
         .unwrap();
@@ -163,14 +163,15 @@ fn one_host_comes_back_from_many_power_cuts() {
     for round in 1..=repeats() {
         cluster.kill_all().unwrap();
         cluster.start_in_order(&[0]).unwrap();
-        formed(&cluster, 1, RECOVERY).unwrap();
-        networked(&cluster, RECOVERY).unwrap();
+        formed(&cluster, 1, RECOVERY_TIMEOUT).unwrap();
+        networked(&cluster, RECOVERY_TIMEOUT).unwrap();
         assert_eq!(read(node).unwrap(), Some(written.clone()), "round {round}");
         assert_eq!(node.status().unwrap().network.unwrap().subnet, subnet, "round {round}");
         let (index, next) = (written.index, written.value + 1);
         written = write(node.host, &[], index, next).unwrap();
         let volume = &job.config.volumes[0].volume;
-        wait_until(RECOVERY, "the job runs again with its volume", || resurrected(node, volume, round + 1)).unwrap();
+        wait_until(RECOVERY_TIMEOUT, "the job runs again with its volume", || resurrected(node, volume, round + 1))
+            .unwrap();
     }
     cluster.down().unwrap();
 }

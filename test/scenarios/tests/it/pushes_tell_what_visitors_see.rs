@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Person, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform};
 
 use crate::people_push_code::{Repository, assert_contains};
 
@@ -52,15 +52,15 @@ fn an_app_that_listens_at_home_is_told_within_seconds(platform: &Platform, perso
     let begin = Instant::now();
     let said = app.push_until("'It must listen on'", "");
     assert_contains(&said, &["the app listens on 127.0.0.1:8080. It must listen on 0.0.0.0"]);
-    assert!(begin.elapsed() < CHANGE / 2, "{:?}", begin.elapsed());
+    assert!(begin.elapsed() < CHANGE_TIMEOUT / 2, "{:?}", begin.elapsed());
     // Whoever has read that interrupts the push, mends the code and pushes again.
     app.commit("Procfile", "web: /runner/static .\n");
-    let said = wait_until(CHANGE / 2, "the next push is taken", || match app.attempt("git push flynn main") {
+    let said = wait_until(CHANGE_TIMEOUT / 2, "the next push is taken", || match app.attempt("git push flynn main") {
         (true, said) => Ok(said),
         (false, said) => Err(said),
     });
     assert_contains(&said.unwrap(), &["Application deployed"]);
-    platform.wait_answer("home", "hello", CHANGE).unwrap();
+    platform.wait_answer("home", "hello", CHANGE_TIMEOUT).unwrap();
 }
 
 fn a_procfile_from_windows_is_read(platform: &Platform, site: &Repository<'_>) {
@@ -68,7 +68,7 @@ fn a_procfile_from_windows_is_read(platform: &Platform, site: &Repository<'_>) {
     site.write("Procfile", &utf16("web: /runner/static site\r\n"));
     site.commit("site/index.html", "as the Procfile says\n");
     assert_contains(&site.run("git push flynn main"), &["Procfile declares types -> web", "Application deployed"]);
-    platform.wait_answer("shop", "as the Procfile says", CHANGE).unwrap();
+    platform.wait_answer("shop", "as the Procfile says", CHANGE_TIMEOUT).unwrap();
 }
 
 fn a_push_never_removes_the_site(platform: &Platform, site: &Repository<'_>) {
@@ -89,7 +89,7 @@ fn a_push_never_removes_the_site(platform: &Platform, site: &Repository<'_>) {
     site.commit("Procfile", "web: /runner/static site\n");
     let said = site.run("git push flynn main; flynn scale web=1");
     assert_contains(&said, &["The new code has no process type `worker`: what runs of it stops (1)"]);
-    platform.wait_answer("shop", "as the Procfile says", CHANGE).unwrap();
+    platform.wait_answer("shop", "as the Procfile says", CHANGE_TIMEOUT).unwrap();
 }
 
 fn what_is_set_during_a_build_stays(site: &Repository<'_>) {
@@ -106,7 +106,7 @@ fn what_is_set_during_a_build_stays(site: &Repository<'_>) {
 }
 
 fn a_push_that_git_would_refuse_deploys_nothing(platform: &Platform, site: &Repository<'_>) {
-    platform.wait_answer("shop", "one", CHANGE).unwrap();
+    platform.wait_answer("shop", "one", CHANGE_TIMEOUT).unwrap();
     site.run("git clone -q $(git remote get-url flynn) ../colleague; git switch -qc work");
     site.commit("site/index.html", "two\n");
     site.run("git tag -am second v2");
@@ -126,7 +126,7 @@ fn a_push_that_git_would_refuse_deploys_nothing(platform: &Platform, site: &Repo
 
     let said = site.run("git push -f flynn 'v2^{commit}:main' v2");
     assert_contains(&said, &["Application deployed", "[new tag]"]);
-    platform.wait_answer("shop", "two", CHANGE).unwrap();
+    platform.wait_answer("shop", "two", CHANGE_TIMEOUT).unwrap();
     assert_contains(&site.run("git push flynn 'v2^{commit}:main' v2"), &["Everything up-to-date"]);
 }
 

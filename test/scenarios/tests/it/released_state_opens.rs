@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use flynn_harness::{Cluster, ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE, Node, Person, Platform, SETTLING, block_on, formed, networked, subnets};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Person, Platform, SETTLE_TIMEOUT, block_on, formed, networked, subnets};
 use flynn_types::host::{ActiveJob, JobStatus, metadata};
 use flynn_types::id::JobId;
 
 /// Longest until a database that lost its power takes queries.
-const DATABASE_RECOVERY: Duration = Duration::from_secs(60);
+const DATABASE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn released(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/c1e8124").join(file)
@@ -41,8 +41,8 @@ fn a_host_finds_what_c1e8124_left_on_its_disk() {
     let cluster = host_with_released_state();
     let node = Node::of(cluster.host(0));
     node.host.start_daemon().unwrap();
-    networked(&cluster, SETTLING).unwrap();
-    formed(&cluster, 1, SETTLING).unwrap();
+    networked(&cluster, SETTLE_TIMEOUT).unwrap();
+    formed(&cluster, 1, SETTLE_TIMEOUT).unwrap();
 
     let jobs = block_on(node.api().jobs(false)).unwrap();
     assert_eq!(interrupted(&jobs, "shop", "web").len(), 2, "{jobs:?}");
@@ -70,14 +70,14 @@ fn database_goes_on(node: Node<'_>, old: &ActiveJob) {
     let mut job = old.again(&id);
     job.mountspecs = Platform::image("postgres").unwrap().mountspecs();
     node.add(&job).unwrap();
-    let running = node.wait_status(&job.id, JobStatus::Running, SETTLING).unwrap();
+    let running = node.wait_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT).unwrap();
     let password = &job.config.env["PGPASSWORD"];
     let query = |database: &str, statement: &str| {
         let address = format!("host={} user=flynn password={password} dbname={database}", running.internal_ip);
         node.host.output(["psql", "-XAtc", statement, &address]).map_err(|err| format!("{err:#}"))
     };
     let names = "SELECT datname FROM pg_database WHERE NOT datistemplate";
-    let databases = wait_until(DATABASE_RECOVERY, "the database answers", || query("postgres", names)).unwrap();
+    let databases = wait_until(DATABASE_RECOVERY_TIMEOUT, "the database answers", || query("postgres", names)).unwrap();
     let has_orders = |name: &&str| query(name, "SELECT to_regclass('orders') IS NOT NULL").unwrap().trim() == "t";
     let shop = databases.lines().find(has_orders).expect("a database has the table orders");
     assert_eq!(query(shop, "SELECT count(*) FROM orders").unwrap().trim(), "1000");
@@ -93,7 +93,7 @@ pub(crate) fn what_c1e8124_exported_is_imported(platform: &Platform, person: &Pe
     };
     let count = "flynn -a exported pg psql -- -Atc 'SELECT count(*) FROM orders'";
     run("flynn import --quiet --name exported --file shop.tar");
-    platform.wait_answer("exported", "written by c1e8124", CHANGE).unwrap();
+    platform.wait_answer("exported", "written by c1e8124", CHANGE_TIMEOUT).unwrap();
     assert_eq!(run(count).trim(), "1000");
     assert_eq!(run("flynn -a exported env get COLOUR").trim(), "red");
     run("flynn -a exported pg psql -- -qc 'DROP TABLE orders'");

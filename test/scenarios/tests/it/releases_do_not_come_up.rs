@@ -1,7 +1,7 @@
 //! Releases that are no good: each deployment fails with a reason in words, and what ran before goes on.
 
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{CHANGE, Platform, busybox, server};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, busybox, server};
 use flynn_types::controller::{App, Release};
 use flynn_types::image::Artifact;
 use http::Method;
@@ -17,20 +17,20 @@ fn app(platform: &Platform, name: &str) -> App {
     let good = platform.release(&app, &server("good")).unwrap();
     platform.set_release(&app, &good).unwrap();
     platform.scale(&app, &good, "web", 1).unwrap();
-    platform.wait_answer(name, "good", CHANGE).unwrap();
+    platform.wait_answer(name, "good", CHANGE_TIMEOUT).unwrap();
     app
 }
 
 /// Deploys a release that fails; gives the reason that the deployment's last event tells.
 fn reason(platform: &Platform, app: &App, bad: &Release) -> String {
     let deployment = platform.begin_deploy(app, bad).unwrap();
-    let status = platform.wait_deployed(&deployment, CHANGE * 2).unwrap();
+    let status = platform.wait_deployed(&deployment, CHANGE_TIMEOUT * 2).unwrap();
     let path = format!("/events?app_id={}&object_types=deployment&object_id={}", app.id, deployment.id);
     let events = platform.call(Method::GET, &path, Value::Null).unwrap();
     let errors = events.as_array().unwrap().iter().filter_map(|event| event["data"]["error"].as_str());
     let errors: Vec<_> = errors.filter(|error| !error.is_empty()).collect();
     assert_eq!((status.as_str(), errors.len()), ("failed", 1), "{events}");
-    platform.wait_answer(&app.name, "good", CHANGE).unwrap();
+    platform.wait_answer(&app.name, "good", CHANGE_TIMEOUT).unwrap();
     errors[0].to_owned()
 }
 

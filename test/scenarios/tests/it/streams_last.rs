@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use flynn_harness::wait_until;
-use flynn_scenarios::{CHANGE, Person, Platform, seeded};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, seeded};
 use flynn_types::host::lasting::WINDOW;
 
 use crate::platforms_survive::{Victim, kill};
@@ -86,7 +86,7 @@ pub(crate) fn jobs_go_on_over_lost_connections(platform: &Platform, person: &Per
         let goes_on = |what: &str| {
             // More than was under way in both directions.
             let enough = returned.load(Ordering::Relaxed) + (2 * WINDOW / BLOCK) as u64;
-            wait_until(CHANGE, what, || match returned.load(Ordering::Relaxed) {
+            wait_until(CHANGE_TIMEOUT, what, || match returned.load(Ordering::Relaxed) {
                 now if now > enough => Ok(()),
                 now => Err(format!("{now} blocks came back, and not yet {enough}")),
             })
@@ -95,7 +95,7 @@ pub(crate) fn jobs_go_on_over_lost_connections(platform: &Platform, person: &Per
             kill(platform, victim, &mut random);
             goes_on(&format!("the job goes on after the end of {victim:?}"))
         };
-        let went_on = wait_until(CHANGE, "a build has begun", || {
+        let went_on = wait_until(CHANGE_TIMEOUT, "a build has begun", || {
             if builds.load(Ordering::Relaxed) { Ok(()) } else { Err("it says nothing") }
         });
         let went_on = went_on.and_then(|()| VICTIMS.into_iter().try_for_each(&mut goes_on_without));

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use flynn_documents::blocks;
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{CHANGE, Person, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform};
 use flynn_test_buckets::{Bucket, Language};
 
 use crate::files_move_to_buckets::offer;
@@ -61,13 +61,13 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
         host.output(["nft", GUIDE]).unwrap();
     }
     platform.bootstrap().unwrap();
-    platform.wait_healthy(CHANGE).unwrap();
+    platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
     let person = Person::at(&platform).unwrap();
     let app = Repository::new(&platform, &person, "my-app");
     let deploy = |content: &str| {
         app.commit("index.html", &format!("{content}\n"));
         assert_contains(&app.run("git push flynn main"), &["Application deployed"]);
-        platform.wait_answer("my-app", content, CHANGE).unwrap();
+        platform.wait_answer("my-app", content, CHANGE_TIMEOUT).unwrap();
     };
     app.run("flynn create my-app; flynn resource add postgres; flynn pg psql -- -c 'CREATE TABLE orders (id int)'");
     deploy("first");
@@ -86,7 +86,7 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
         } else if command.starts_with("flynn cluster restore") {
             app.run("cd /; flynn create made-later");
             app.run(&format!("{command} -y"));
-            platform.wait_answer("my-app", "in Azure", CHANGE).unwrap();
+            platform.wait_answer("my-app", "in Azure", CHANGE_TIMEOUT).unwrap();
             assert_contains(&app.run("flynn apps"), &["made-later"]);
             deploy("restored");
         } else if command.ends_with("log -f") {

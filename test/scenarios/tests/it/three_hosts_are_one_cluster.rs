@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{Audit, Node, SETTLING, block_on, cluster, counting, numbered, shell, with_service};
+use flynn_scenarios::{Audit, Node, SETTLE_TIMEOUT, block_on, cluster, counting, numbered, shell, with_service};
 use flynn_types::host::JobStatus;
 
 /// A service on one host is found by name from a container on another, and answers; the daemon's death is not noticed.
@@ -13,7 +13,7 @@ fn a_service_is_found_by_name_on_another_host_and_outlives_its_daemon() {
     let nodes: Vec<_> = cluster.hosts().map(Node::of).collect();
     let before = nodes[0].baseline().unwrap();
     for node in &nodes {
-        wait_until(SETTLING, "the list shows three hosts and one leader", || {
+        wait_until(SETTLE_TIMEOUT, "the list shows three hosts and one leader", || {
             let list = node.host.output(["flynn-host", "list"]).map_err(|err| format!("{err:#}"))?;
             let count = |word: &str| list.lines().skip(1).filter(|line| line.contains(word)).count();
             if (count("host"), count("peer"), count("leader")) == (3, 3, 1) { Ok(()) } else { Err(list) }
@@ -24,7 +24,7 @@ fn a_service_is_found_by_name_on_another_host_and_outlives_its_daemon() {
     let script = "mkdir -p /www && echo hello from afar > /www/index.html && exec httpd -f -p 8080 -h /www";
     let web = with_service(shell(nodes[0].host, script), "scenario-web", 8080);
     let running = nodes[0].run(&web).unwrap();
-    let found = block_on(nodes[1].discoverd().wait_for_instances("scenario-web", 1, SETTLING)).unwrap();
+    let found = block_on(nodes[1].discoverd().wait_for_instances("scenario-web", 1, SETTLE_TIMEOUT)).unwrap();
     assert_eq!(found[0].addr, format!("{}:8080", running.internal_ip));
     let fetch = |node: Node<'_>| {
         // (`wget -T` of Debian's static busybox crashes.)
@@ -49,7 +49,7 @@ fn a_service_is_found_by_name_on_another_host_and_outlives_its_daemon() {
     assert_eq!(fetch(nodes[1]).1.stdout, ["hello from afar"]);
     assert_eq!(audit.downs(), Vec::<String>::new());
     nodes[0].stop(&web.id).unwrap();
-    wait_until(SETTLING, "the service has no instance", || {
+    wait_until(SETTLE_TIMEOUT, "the service has no instance", || {
         let left = block_on(nodes[2].discoverd().instances("scenario-web")).map_err(|err| err.to_string())?;
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
     })
@@ -77,7 +77,7 @@ fn a_log_is_followed_from_another_host() {
     near.wait_line(&job.id, "its tenth line", |line| line == "line 10").unwrap();
     near.host.kill_daemon().unwrap();
     near.host.start_daemon().unwrap();
-    let ended = near.wait_end(&job.id, SETTLING).unwrap();
+    let ended = near.wait_end(&job.id, SETTLE_TIMEOUT).unwrap();
     assert_eq!((ended.status, ended.exit_status, ended.job.id), (JobStatus::Done, Some(0), running.job.id));
     assert_eq!(numbered(&near.output(&job.id).unwrap().stdout), Ok(150));
     cluster.down().unwrap();

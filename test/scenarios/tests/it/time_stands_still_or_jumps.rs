@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use flynn_harness::{Cluster, ClusterOptions, repeats, wait_until};
 use flynn_scenarios::{
-    Audit, Node, SETTLING, cluster, counting, formed, hold, numbered, seeded, subnets, with_service,
+    Audit, Node, SETTLE_TIMEOUT, cluster, counting, formed, hold, numbered, seeded, subnets, with_service,
 };
 use flynn_types::host::{ActiveJob, JobStatus};
 use rand::Rng as _;
 
 const SERVICE: &str = "scenario-steady";
 /// An instance that is not heard of for so long has expired (spec discoverd-and-network C2).
-const EXPIRY: Duration = Duration::from_secs(13);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(13);
 /// Longest of most freezes, in seconds.
 const SHORT_FREEZE: u64 = 5;
 /// Longest that a daemon may take to be well again after it was frozen.
-const THAW: Duration = Duration::from_secs(10);
+const THAW_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A cluster with a registered, counting job on each host.
 struct Steady<'a> {
@@ -36,7 +36,7 @@ impl<'a> Steady<'a> {
         };
         let jobs = nodes.iter().map(start).collect();
         for node in &nodes {
-            wait_until(SETTLING, "all instances are there", || {
+            wait_until(SETTLE_TIMEOUT, "all instances are there", || {
                 let found =
                     flynn_scenarios::block_on(node.discoverd().instances(SERVICE)).map_err(|err| err.to_string())?;
                 if found.len() == nodes.len() { Ok(()) } else { Err(format!("{found:?}")) }
@@ -80,15 +80,15 @@ fn a_frozen_daemon_costs_no_instance_and_no_job() {
         let held = hold(Duration::from_secs(seconds), "no instance is down", || steady.undisturbed());
         frozen.thaw().unwrap();
         held.map_err(|err| format!("round {round}, {} frozen for {seconds} s: {err}", frozen.id())).unwrap();
-        formed(&cluster, 3, THAW).unwrap();
+        formed(&cluster, 3, THAW_TIMEOUT).unwrap();
     }
     // All at once: nobody is there to say who is down.
     cluster.hosts().try_for_each(|host| host.freeze()).unwrap();
-    let held = hold(EXPIRY, "no instance is down", || steady.undisturbed());
+    let held = hold(EXPIRY_TIMEOUT, "no instance is down", || steady.undisturbed());
     cluster.hosts().try_for_each(|host| host.thaw()).unwrap();
     held.unwrap();
-    formed(&cluster, 3, THAW).unwrap();
-    hold(EXPIRY, "no instance is down", || steady.undisturbed()).unwrap();
+    formed(&cluster, 3, THAW_TIMEOUT).unwrap();
+    hold(EXPIRY_TIMEOUT, "no instance is down", || steady.undisturbed()).unwrap();
     steady.end();
     cluster.down().unwrap();
 }
@@ -105,8 +105,8 @@ fn a_wall_clock_that_jumps_is_not_noticed() {
         cluster.hosts().try_for_each(|host| host.shift_clock(seconds)).unwrap();
         hold(Duration::from_secs(3), "no instance is down", || steady.undisturbed()).unwrap();
     }
-    hold(EXPIRY, "no instance is down", || steady.undisturbed()).unwrap();
-    formed(&cluster, 3, THAW).unwrap();
+    hold(EXPIRY_TIMEOUT, "no instance is down", || steady.undisturbed()).unwrap();
+    formed(&cluster, 3, THAW_TIMEOUT).unwrap();
     // New work in the new time, and a daemon that starts in it.
     cluster.host(2).restart_daemon().unwrap();
     let node = Node::of(cluster.host(2));

@@ -9,7 +9,7 @@ use flynn_discoverd_client::Revision;
 use flynn_harness::leaks::Inventory;
 use flynn_harness::{Call, Cluster, ClusterOptions, Effect, HostState, Tampered, Tampering, repeats, wait_until};
 use flynn_scenarios::{
-    Node, SETTLING, block_on, cluster, counting, formed, networked, numbered, registers, seeded, with_volume,
+    Node, SETTLE_TIMEOUT, block_on, cluster, counting, formed, networked, numbered, registers, seeded, with_volume,
 };
 use flynn_types::discoverd::ServiceConfig;
 use flynn_types::host::{Job, JobStatus, VolumeType};
@@ -102,7 +102,7 @@ impl<'a> Routine<'a> {
 
     /// Waits for something of the daemon; `None` when it ends before.
     fn unless_dead<T>(&self, what: &str, mut look: impl FnMut() -> Result<T, String>) -> Option<T> {
-        wait_until(SETTLING * 2, what, || match look() {
+        wait_until(SETTLE_TIMEOUT * 2, what, || match look() {
             Ok(found) => Ok(Some(found)),
             Err(_) if self.is_dead() => Ok(None),
             Err(err) => Err(err),
@@ -184,8 +184,8 @@ impl<'a> Routine<'a> {
             node.host.boot().unwrap();
         }
         node.host.start_daemon().unwrap();
-        formed(self.cluster, 1, SETTLING).unwrap();
-        networked(self.cluster, SETTLING).unwrap();
+        formed(self.cluster, 1, SETTLE_TIMEOUT).unwrap();
+        networked(self.cluster, SETTLE_TIMEOUT).unwrap();
         let volumes: BTreeSet<_> =
             block_on(node.api().volumes()).unwrap().into_iter().map(|volume| volume.id).collect();
         assert!(volumes.is_superset(&told.volumes), "volumes are lost: {volumes:?} of {:?}", told.volumes);
@@ -219,8 +219,10 @@ impl<'a> Routine<'a> {
         }
         for volume in block_on(node.api().volumes()).unwrap() {
             if volume.kind == VolumeType::Data {
-                wait_until(SETTLING, "the volume is destroyed", || block_on(node.api().destroy_volume(&volume.id)))
-                    .unwrap();
+                wait_until(SETTLE_TIMEOUT, "the volume is destroyed", || {
+                    block_on(node.api().destroy_volume(&volume.id))
+                })
+                .unwrap();
             }
         }
         self.told = Told { document: self.told.document.take(), ..Told::default() };
@@ -357,7 +359,8 @@ fn a_sync_that_fails_is_told_and_never_taken_for_a_success() {
         let works = |routine: &mut Routine<'_>| if routine.is_dead() { Ok(()) } else { routine.work() };
         // Else the next sync that works could hide that one was taken for a success.
         if round % 2 == 0 {
-            wait_until(SETTLING, "everything works again, or the daemon has ended", || works(&mut routine)).unwrap();
+            wait_until(SETTLE_TIMEOUT, "everything works again, or the daemon has ended", || works(&mut routine))
+                .unwrap();
         }
         routine.check(Before::PowerCut);
         routine.clean_up();

@@ -12,9 +12,9 @@ use crate::failure::Failure;
 use crate::{deploy, output, prompt};
 
 /// Longest wait for the new domain.
-const LIMIT: Duration = Duration::from_secs(120);
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between looks at it.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let (controller, cluster) = (context.controller().await?, context.cluster()?.clone());
@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let newest = controller.newest_event().await?;
     let wanted = DomainMigration { old_domain: old.clone(), domain: domain.to_owned(), ..DomainMigration::default() };
     let id = controller.migrate_domain(&wanted).await?.id;
-    let migrated = tokio::time::timeout(LIMIT, end(&controller, newest, &id)).await;
+    let migrated = tokio::time::timeout(MIGRATION_TIMEOUT, end(&controller, newest, &id)).await;
     let migrated = migrated.map_err(|_| Failure::new("timed out waiting for domain migration to complete"))??;
     output::print_line(&format!("Changed cluster domain from {old:?} to {domain:?}"))?;
 
@@ -73,6 +73,6 @@ async fn end(controller: &Client, mut after: i64, id: &str) -> Result<DomainMigr
                 return Ok(migration);
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

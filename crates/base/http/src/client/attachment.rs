@@ -18,11 +18,11 @@ use crate::Backoff;
 /// Bytes that are read at once.
 const CHUNK: usize = 64 << 10;
 /// How long a connection may be away before people are told.
-const NOTICE: Duration = Duration::from_secs(2);
+const DISCONNECT_NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// Frames that wait for the caller before a connection that cannot be opened again is left to wait.
 const UNFINISHED: u64 = 64;
 /// Longest time for the last words.
-const LEAVE_LIMIT: Duration = Duration::from_secs(1);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What happens at an [`Attachment`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,7 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
                     }
                 }
                 Line::Opening(opening) => {
-                    let notice_at = self.lost_since.map_or_else(Instant::now, |since| since + NOTICE);
+                    let notice_at = self.lost_since.map_or_else(Instant::now, |since| since + DISCONNECT_NOTICE_DELAY);
                     tokio::select! {
                         opened = opening => match opened {
                             Ok(connection) => self.line = Line::Open(connection),
@@ -211,7 +211,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
             while hears_more && connection.read(&mut buffer).await? > 0 {}
             io::Result::Ok(())
         };
-        if let Ok(Err(err)) = tokio::time::timeout(LEAVE_LIMIT, parting).await {
+        if let Ok(Err(err)) = tokio::time::timeout(DETACH_TIMEOUT, parting).await {
             debug!(%err, "the job's host could not be told that its client leaves");
         }
     }
@@ -288,7 +288,7 @@ mod tests {
         };
         let mut job = Attachment::lasting(duplex(1).0, open);
         job.lose(Detached::Ended).unwrap();
-        job.lost_since = Instant::now().checked_sub(NOTICE);
+        job.lost_since = Instant::now().checked_sub(DISCONNECT_NOTICE_DELAY);
         assert_eq!(job.next().await.unwrap(), Attached::Away);
         let (connection, mut server) = duplex(1 << 16);
         let mut host = Link::default();

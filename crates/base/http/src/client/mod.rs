@@ -43,9 +43,9 @@ pub use trust::{AnyCertificate, certificate_of};
 /// Longest wait for an answer's headers where the caller sets none.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest silence within a download.
-const STALL_LIMIT: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between requests that a server refuses for now.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 const REDIRECTS: u32 = 10;
 /// Longest JSON answer in bytes.
 const MAX_ANSWER: usize = 256 << 20;
@@ -113,7 +113,7 @@ impl Client {
             authorization: None,
             headers: HeaderMap::new(),
             timeout: REQUEST_TIMEOUT,
-            stall_limit: STALL_LIMIT,
+            stall_limit: STALL_TIMEOUT,
             connect_patience: Duration::ZERO,
             retry_patience: Duration::ZERO,
         }
@@ -270,10 +270,10 @@ impl Client {
         let deadline = Instant::now() + self.retry_patience;
         loop {
             match request().await {
-                Err(err) if err.may_be_repeated(method) && Instant::now() + RETRY_PAUSE < deadline => {}
+                Err(err) if err.may_be_repeated(method) && Instant::now() + RETRY_DELAY < deadline => {}
                 answer => return answer,
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 

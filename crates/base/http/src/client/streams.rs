@@ -20,7 +20,7 @@ use crate::Item;
 use crate::parser::{EventParser, RawEvent};
 
 /// Silence after which an event stream counts as broken: servers send something every 30 s.
-const EVENT_SILENCE: Duration = Duration::from_secs(75);
+const EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 pub(super) type RawEvents = Pin<Box<dyn Stream<Item = Result<RawEvent, ClientError>> + Send>>;
 
@@ -83,7 +83,7 @@ impl Client {
             let reason = format!("content type {kind:?} where an event stream was expected");
             return Err(ClientError::Decode { url: url.to_owned(), reason });
         }
-        Ok(Box::pin(parse(body(response, url, EVENT_SILENCE), url.to_owned())))
+        Ok(Box::pin(parse(body(response, url, EVENT_IDLE_TIMEOUT), url.to_owned())))
     }
 
     /// Opens a download: its length, if the server says it, and its bytes.

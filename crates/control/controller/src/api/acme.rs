@@ -21,7 +21,7 @@ use crate::shared::Shared;
 use crate::store;
 
 /// How long a lease is kept for a router that says nothing.
-const LEASE: Duration = Duration::from_secs(15);
+const LEASE_TTL: Duration = Duration::from_secs(15);
 /// Records in one answer.
 const PAGE: usize = 500;
 
@@ -92,7 +92,7 @@ fn superseded() -> Error {
 async fn take_lease(State(shared): State<Shared>, Input(sent): Input<AcmeLease>) -> Result<Json<AcmeLease>> {
     let holder = sent.holder.parse().map_err(|_| invalid("holder", "must be a UUID"))?;
     let mut sql = shared.sql().await?;
-    let term = store::acme::take_lease(&mut sql, holder, LEASE.as_secs_f64()).await?.ok_or_else(superseded)?;
+    let term = store::acme::take_lease(&mut sql, holder, LEASE_TTL.as_secs_f64()).await?.ok_or_else(superseded)?;
     Ok(Json(AcmeLease { holder: sent.holder, term }))
 }
 

@@ -17,7 +17,7 @@ use crate::shared::Shared;
 const IDENTITY_HEADERS: [&str; 2] = ["flynn-auth-id", "flynn-auth-user"];
 
 /// For requests that hosts, providers and stores of images have a part in.
-const LONG_LIMIT: Duration = Duration::from_secs(900);
+const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
 
 pub(super) async fn enter(State(shared): State<Shared>, mut request: Request, next: Next) -> Response {
     if shared.shutdown.is_cancelled() {
@@ -62,5 +62,9 @@ pub(super) async fn enter(State(shared): State<Shared>, mut request: Request, ne
 fn limit(shared: &Shared, method: &Method, path: &str) -> Duration {
     let waits_for_others = ["/jobs", "/artifacts", "/resources"].iter().any(|end| path.ends_with(end));
     let deletes = *method == Method::DELETE && (path.contains("/resources/") || path.contains("/jobs/"));
-    if (waits_for_others && *method == Method::POST) || deletes { LONG_LIMIT } else { shared.config.request_limit }
+    if (waits_for_others && *method == Method::POST) || deletes {
+        LONG_REQUEST_TIMEOUT
+    } else {
+        shared.config.request_limit
+    }
 }

@@ -28,7 +28,7 @@ const OUTPUT: &str = "stdout,stderr";
 /// Longest line in bytes.
 const MAX_LINE: usize = 1 << 20;
 /// Apps may say nothing for as long as they like.
-const SILENCE: Duration = Duration::from_secs(365 * 24 * 3600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new().get("/apps/{app}/log", "Log of an app as lines or as a stream", log)
@@ -56,7 +56,7 @@ async fn log(
     passed.retain(|name, value| PARAMETERS.contains(&name.as_str()) && (name != STREAMS || !value.is_empty()));
     passed.entry(STREAMS.to_owned()).or_insert_with(|| OUTPUT.to_owned());
     let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(passed).finish();
-    let client = Client::new(&shared.config.log_aggregator).with_stall_limit(SILENCE);
+    let client = Client::new(&shared.config.log_aggregator).with_stall_limit(IDLE_TIMEOUT);
     let opened = client.open(&format!("/log/{}?{query}", app.id), &HeaderMap::new()).await;
     let download = opened.map_err(|err| unavailable(&err))?;
     if flynn_http::wants_events(&headers) {

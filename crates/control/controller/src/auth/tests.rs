@@ -37,7 +37,7 @@ impl Authority {
     fn key(&self) -> TokenKey {
         let prefix = hex::decode("3059301306072a8648ce3d020106082a8648ce3d030107034200").unwrap();
         let pkix = [&prefix, self.0.public_key().as_ref()].concat();
-        TokenKey::parse(&BASE64_URL_SAFE.encode(pkix), TokenKey::MAX_VALIDITY).unwrap()
+        TokenKey::parse(&BASE64_URL_SAFE.encode(pkix), TokenKey::DEFAULT_MAX_LIFETIME).unwrap()
     }
 
     fn sign(&self, content: &[Vec<u8>]) -> String {
@@ -78,7 +78,7 @@ fn a8_to_a11_tokens_are_checked() {
     ] {
         assert_eq!(key.verify(&text, now()), Err(expected), "{name}");
     }
-    assert_eq!(TokenKey::parse("AAAA", TokenKey::MAX_VALIDITY).unwrap_err(), TokenError::Key);
+    assert_eq!(TokenKey::parse("AAAA", TokenKey::DEFAULT_MAX_LIFETIME).unwrap_err(), TokenError::Key);
 }
 
 #[test]

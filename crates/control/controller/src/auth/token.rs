@@ -59,7 +59,7 @@ pub(crate) struct Token {
 
 impl TokenKey {
     /// Longest validity of a token unless it is set.
-    pub const MAX_VALIDITY: Duration = Duration::from_secs(3600);
+    pub const DEFAULT_MAX_LIFETIME: Duration = Duration::from_secs(3600);
 
     /// From base64url of the PKIX form.
     pub fn parse(text: &str, max_validity: Duration) -> Result<Self, TokenError> {

@@ -21,15 +21,15 @@ const BUFFER: usize = 1000;
 /// Events read at once.
 const BATCH: i64 = 500;
 /// A notification that was lost is made up for after this long.
-const POLL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a read may take: the server's host may be gone without a word.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Notifications that come within this after a first one are heard together.
-const TOGETHER: Duration = Duration::from_millis(2);
+const BATCH_WINDOW: Duration = Duration::from_millis(2);
 /// Channel on which migrations are told of.
 const SCHEMA: &str = "schema_migrations";
 /// How long streams live on while the database cannot be read (S10): a failover is shorter, and nothing is lost by it.
-const BLIND_LIMIT: Duration = Duration::from_secs(15);
+const DATABASE_OUTAGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a stream ended before its reader did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -111,7 +111,7 @@ async fn read(
         if blind_since.is_none() {
             warn!(%err, "events cannot be read");
         }
-        if blind_since.get_or_insert_with(Instant::now).elapsed() > BLIND_LIMIT {
+        if blind_since.get_or_insert_with(Instant::now).elapsed() > DATABASE_OUTAGE_TIMEOUT {
             end_all(&subscribers, Ended::Blind);
         }
         if shutdown.run_until_cancelled(tokio::time::sleep(backoff.pause())).await.is_none() {
@@ -143,7 +143,7 @@ async fn follow(
             deliver(subscribers, events);
         }
         // Many may be told of at once, and one look is enough for all.
-        let mut until = Instant::now() + POLL;
+        let mut until = Instant::now() + POLL_INTERVAL;
         let mut alone = true;
         while let Ok(heard) = tokio::time::timeout_at(until, listener.try_recv()).await {
             let lost = || sqlx::Error::Protocol("the connection that listens is lost".into());
@@ -151,7 +151,7 @@ async fn follow(
                 changes.happened();
             }
             if std::mem::take(&mut alone) {
-                until = Instant::now() + TOGETHER;
+                until = Instant::now() + BATCH_WINDOW;
             }
         }
     }

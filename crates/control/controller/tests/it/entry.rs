@@ -54,7 +54,7 @@ async fn load_balancers_ask_for_the_health_without_a_key() {
 #[tokio::test]
 async fn who_has_one_app_does_not_get_the_cluster() {
     let authority = Authority::default();
-    let key = TokenKey::parse(&authority.public_key(), TokenKey::MAX_VALIDITY).unwrap();
+    let key = TokenKey::parse(&authority.public_key(), TokenKey::DEFAULT_MAX_LIFETIME).unwrap();
     let controller = Controller::start_with(|config| config.tokens = Some(key)).await;
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;

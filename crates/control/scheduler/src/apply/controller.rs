@@ -13,7 +13,7 @@ use crate::time::Time;
 use crate::world::{Fetch, Formation, FormationIndex, FormationKey, PLACE_TIMEOUT, Phase, Telling, Timer, World};
 
 /// After a question or a word to the controller that failed.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl World {
     pub(crate) fn insert_formation(&mut self, formation: Formation) -> FormationIndex {
@@ -106,7 +106,7 @@ impl World {
             }
             Fetched::Failed => {
                 self.formations[index].fetch = Fetch::Due;
-                self.wake(now + AGAIN, Timer::Fetch(index));
+                self.wake(now + RETRY_DELAY, Timer::Fetch(index));
             }
         }
     }
@@ -118,8 +118,8 @@ impl World {
         match outcome {
             Write::Done | Write::Refused => known.scale = None,
             Write::Failed => {
-                scale.told = Telling::Again(now + AGAIN);
-                self.wake(now + AGAIN, Timer::Formation(index));
+                scale.told = Telling::Again(now + RETRY_DELAY);
+                self.wake(now + RETRY_DELAY, Timer::Formation(index));
             }
         }
     }
@@ -130,9 +130,9 @@ impl World {
         let Some(scale) = known.filter(|scale| scale.id == request) else { return };
         scale.explained = match outcome {
             Write::Done | Write::Refused => Telling::Done,
-            Write::Failed => Telling::Again(now + AGAIN),
+            Write::Failed => Telling::Again(now + RETRY_DELAY),
         };
-        self.wake(now + AGAIN, Timer::Formation(index));
+        self.wake(now + RETRY_DELAY, Timer::Formation(index));
     }
 
     /// Compares the controller's active jobs with ours (spec J19, J20).

@@ -10,7 +10,7 @@ use crate::world::{CHECK_INTERVAL, Check, Host, HostIndex, Listing, Phase, Timer
 /// From one listing of a host to the next (spec section 5, job sync).
 const LIST_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 /// After a listing that failed.
-const LIST_AGAIN: std::time::Duration = std::time::Duration::from_secs(1);
+const LIST_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 /// From one look at the jobs of a draining host to the next.
 const DRAIN_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -147,8 +147,8 @@ impl World {
     ) {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         let Some(listing) = listing else {
-            self.hosts[index].listing = Listing::Due(now + LIST_AGAIN);
-            self.wake(now + LIST_AGAIN, Timer::Host(index));
+            self.hosts[index].listing = Listing::Due(now + LIST_RETRY_DELAY);
+            self.wake(now + LIST_RETRY_DELAY, Timer::Host(index));
             return;
         };
         for report in &listing.jobs {

@@ -10,20 +10,20 @@ use crate::event::{LookUp, Report, Start};
 use crate::reason::{Reason, host_error};
 use crate::time::Time;
 use crate::world::{
-    COOLING, Exit, Fetch, Formation, FormationKey, HostIndex, Job, JobIndex, Phase, ROUTER_PATIENCE, Save, Stop, Timer,
-    World,
+    COOLDOWN_PERIOD, Exit, Fetch, Formation, FormationKey, HostIndex, Job, JobIndex, Phase, ROUTER_TIMEOUT, Save, Stop,
+    Timer, World,
 };
 
 /// After it ran so long, a job that ends is restarted as if it were the first time (spec J23).
-const RAN_LONG: Duration = Duration::from_secs(300);
+const BACKOFF_RESET_THRESHOLD: Duration = Duration::from_secs(300);
 /// Between two tries to start a job, times the tries so far; at most 30 s (spec section 5).
-const START_AGAIN: Duration = Duration::from_millis(500);
-const START_AGAIN_MOST: Duration = Duration::from_secs(30);
+const START_RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_START_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Between two tries at a host that starts as many jobs as it can.
-const BUSY_AGAIN: Duration = Duration::from_millis(500);
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// After a stop that was asked for or failed, until it is asked for again (spec J20).
-const STOP_AGAIN: Duration = Duration::from_secs(30);
-const STOP_FAILED_AGAIN: Duration = Duration::from_secs(1);
+const STOP_REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+const STOP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl World {
     pub(super) fn host_job(&mut self, id: &HostId, report: &Report, now: Time) {
@@ -179,7 +179,7 @@ impl World {
         let wanted = job.phase.is_live();
         let said = |error: String| job.ended_on.as_ref().map_or_else(|| error.clone(), |host| host_error(host, &error));
         (job.exit_status, job.host_error) = (status, error.map(said));
-        let long = matches!(job.phase, Phase::Running { since, .. } if now.since(since) > RAN_LONG);
+        let long = matches!(job.phase, Phase::Running { since, .. } if now.since(since) > BACKOFF_RESET_THRESHOLD);
         let restarts = if long { 0 } else { job.restarts };
         let (uuid, formation, kind) = (job.uuid, job.formation, job.kind.clone());
         let exit = Exit::of(job, restarts, now);
@@ -226,7 +226,7 @@ impl World {
             Start::Busy => {
                 // No failure: the next try waits no longer than this one did.
                 let reason = Reason::Busy { host: id.to_string() };
-                return self.start_again(index, reason, now + BUSY_AGAIN);
+                return self.start_again(index, reason, now + BUSY_RETRY_DELAY);
             }
             Start::Refused(error) => {
                 job.avoid(id);
@@ -234,7 +234,7 @@ impl World {
             }
             Start::Unknown(error) => {
                 job.avoid(id);
-                self.hosts[host].cooling_until = now + COOLING;
+                self.hosts[host].cooling_until = now + COOLDOWN_PERIOD;
                 Reason::StartFailed { host: id.to_string(), error }
             }
         };
@@ -244,7 +244,7 @@ impl World {
     fn start_failed(&mut self, index: JobIndex, reason: Reason, now: Time) {
         let job = &mut self.jobs[index];
         job.attempts = job.attempts.saturating_add(1);
-        let not_before = now + START_AGAIN.saturating_mul(job.attempts).min(START_AGAIN_MOST);
+        let not_before = now + START_RETRY_DELAY.saturating_mul(job.attempts).min(MAX_START_RETRY_DELAY);
         self.start_again(index, reason, not_before);
     }
 
@@ -281,7 +281,7 @@ impl World {
         let Some(index) = self.uuids.get(&uuid).copied() else { return };
         let Phase::Stopping { host, step: Stop::Withdrawing } = self.jobs[index].phase else { return };
         if done && self.routing.is_backend(uuid) {
-            let until = now + ROUTER_PATIENCE;
+            let until = now + ROUTER_TIMEOUT;
             self.set_phase(index, Phase::Stopping { host, step: Stop::Draining { until } });
             self.wake(until, Timer::Stop(index));
         } else {
@@ -292,7 +292,7 @@ impl World {
     pub(super) fn ended(&mut self, uuid: Uuid, done: bool, now: Time) {
         let Some(index) = self.uuids.get(&uuid).copied() else { return };
         let Phase::Stopping { host, step: Stop::Ending } = self.jobs[index].phase else { return };
-        let again = now + if done { STOP_AGAIN } else { STOP_FAILED_AGAIN };
+        let again = now + if done { STOP_REPEAT_INTERVAL } else { STOP_RETRY_DELAY };
         self.set_phase(index, Phase::Stopping { host, step: Stop::Asked { again } });
         self.wake(again, Timer::Stop(index));
     }

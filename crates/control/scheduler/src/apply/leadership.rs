@@ -1,7 +1,7 @@
 //! Taking over and stepping down.
 
 use crate::time::Time;
-use crate::world::{Listing, Orphan, Phase, Role, Save, TAKE_OVER_PATIENCE, Timer, World};
+use crate::world::{Listing, Orphan, Phase, Role, Save, TAKE_OVER_TIMEOUT, Timer, World};
 
 impl World {
     /// Discovery names the leader. Older news than known ones change nothing.
@@ -47,7 +47,7 @@ impl World {
         self.role = Role::Leader { term, since: now };
         // No comparison shows which of these the leader before could not write.
         self.save_volumes_again();
-        self.wake(now + TAKE_OVER_PATIENCE, Timer::TakeOver);
+        self.wake(now + TAKE_OVER_TIMEOUT, Timer::TakeOver);
         self.mark_all();
     }
 

@@ -10,11 +10,11 @@ use super::clock::Clock;
 use crate::Event;
 
 /// From one comparison to the next (spec section 5).
-const JOBS: Duration = Duration::from_secs(30);
+const JOB_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// After a comparison that failed.
-const AGAIN: Duration = Duration::from_secs(1);
-const FORMATIONS: Duration = Duration::from_secs(60);
-const SINKS_AND_VOLUMES: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const FORMATION_SYNC_INTERVAL: Duration = Duration::from_secs(60);
+const SINK_AND_VOLUME_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Follows formations and volumes, and compares everything from time to time.
 pub(super) fn follow(inbox: &Inbox, client: &Client, clock: Clock) {
@@ -39,14 +39,14 @@ pub(super) fn follow(inbox: &Inbox, client: &Client, clock: Clock) {
         }
     });
     follow_sinks(inbox, client);
-    every(inbox, JOBS, client, move |to, client| async move { jobs(&to, &client, clock).await });
-    every(inbox, FORMATIONS, client, move |to, client| async move {
+    every(inbox, JOB_SYNC_INTERVAL, client, move |to, client| async move { jobs(&to, &client, clock).await });
+    every(inbox, FORMATION_SYNC_INTERVAL, client, move |to, client| async move {
         let asked = clock.now();
         let formations = client.active_formations().await?;
         to.put(Event::ActiveFormations { asked, formations }).await;
         Ok(())
     });
-    every(inbox, SINKS_AND_VOLUMES, client, move |to, client| async move {
+    every(inbox, SINK_AND_VOLUME_SYNC_INTERVAL, client, move |to, client| async move {
         for volume in client.volume_list().await? {
             to.put(Event::Volume(Box::new(volume))).await;
         }
@@ -86,7 +86,7 @@ where
                 Ok(()) => pause,
                 Err(err) => {
                     debug!(%err, "the controller cannot be compared with");
-                    AGAIN
+                    RETRY_DELAY
                 }
             };
             tokio::time::sleep(pause).await;

@@ -13,13 +13,13 @@ use crate::event::HostNews;
 
 pub(super) const HOSTS: &str = "flynn-host";
 /// From one comparison of all hosts to the next (spec section 5, host sync).
-const COMPARE: Duration = Duration::from_secs(10);
+const HOST_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Follows the hosts of the cluster.
 pub(super) fn watch_hosts(inbox: &Inbox, discoverd: &Client) {
     let (inbox, mut watch) = (inbox.clone(), discoverd.watch(HOSTS));
     inbox.clone().spawn(async move {
-        let mut compare = tokio::time::interval(COMPARE);
+        let mut compare = tokio::time::interval(HOST_SYNC_INTERVAL);
         let mut current = false;
         loop {
             let event = tokio::select! {

@@ -22,7 +22,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
-use crate::world::TAKE_OVER_PATIENCE;
+use crate::world::TAKE_OVER_TIMEOUT;
 use crate::{Event, World, plan};
 use clock::Clock;
 use effects::Effects;
@@ -180,7 +180,9 @@ impl Driver {
             self.decide();
             self.streams.follow(&self.world);
             self.watch_services();
-            if self.registration.is_none() && (self.knows_all() || now >= begun + TAKE_OVER_PATIENCE + LONG) {
+            if self.registration.is_none()
+                && (self.knows_all() || now >= begun + TAKE_OVER_TIMEOUT + CONTROLLER_TIMEOUT)
+            {
                 self.register();
             }
         }
@@ -243,7 +245,7 @@ impl Driver {
 }
 
 /// A controller that is away must not keep the only scheduler from looking after hosts.
-const LONG: Duration = Duration::from_secs(5 * 60);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// A client of the host's API.
 fn host_client(addr: &str, key: Option<&str>) -> Option<flynn_host_client::Client> {

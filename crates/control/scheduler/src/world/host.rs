@@ -22,7 +22,7 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// ten quick ones take.
 const FEW_CHECKS: u32 = 3;
 /// How long a host that did not answer a start is the last choice for all jobs.
-pub const COOLING: Duration = Duration::from_secs(30);
+pub const COOLDOWN_PERIOD: Duration = Duration::from_secs(30);
 
 /// What a host of unknown size counts as.
 const USUAL: Needs = Needs { memory: 16 << 30, cpu: 4000 };

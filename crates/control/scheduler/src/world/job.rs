@@ -21,8 +21,8 @@ pub type JobIndex = Index<Job>;
 /// Most failures that are remembered of a job.
 const MAX_AVOIDED: usize = 64;
 /// Before a failed write is repeated the first time, and at most.
-const SAVE_AGAIN: Duration = Duration::from_millis(50);
-const SAVE_AGAIN_MOST: Duration = Duration::from_secs(10);
+const SAVE_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// A job.
 #[derive(Clone)]
@@ -211,7 +211,7 @@ impl Save {
             }
             Write::Failed => {
                 self.failures = self.failures.saturating_add(1);
-                Some(SAVE_AGAIN.saturating_mul(1 << self.failures.min(9)).min(SAVE_AGAIN_MOST))
+                Some(SAVE_RETRY_DELAY.saturating_mul(1 << self.failures.min(9)).min(MAX_SAVE_RETRY_DELAY))
             }
         }
     }

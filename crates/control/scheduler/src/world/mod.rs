@@ -17,9 +17,9 @@ use flynn_types::id::HostId;
 use uuid::Uuid;
 
 pub use formation::{Formation, FormationIndex, FormationKey, Known, Needs};
-pub use host::{CHECK_INTERVAL, COOLING, Host, HostIndex};
+pub use host::{CHECK_INTERVAL, COOLDOWN_PERIOD, Host, HostIndex};
 pub use job::{Found, Job, JobIndex, Mounted, Phase, Stop};
-pub use routing::ROUTER_PATIENCE;
+pub use routing::ROUTER_TIMEOUT;
 pub use volume::Volume;
 
 pub(crate) use formation::{Exit, Fetch, TypeState};
@@ -36,7 +36,7 @@ use routing::Routing;
 use volume::Volumes;
 
 /// Longest that a new leader waits for hosts to say what they run.
-pub const TAKE_OVER_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+pub const TAKE_OVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Whether this scheduler decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +138,7 @@ impl World {
     /// Whether jobs may be started and stopped: everything that runs is known.
     pub fn decides(&self, now: Time) -> bool {
         let Role::Leader { since, .. } = self.role else { return false };
-        let heard = self.todo.unheard.is_empty() || now >= since + TAKE_OVER_PATIENCE;
+        let heard = self.todo.unheard.is_empty() || now >= since + TAKE_OVER_TIMEOUT;
         heard && self.formations_current && self.volumes_current
     }
 

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::time::Time;
 
 /// Longest wait for routers to take a backend up, and to drain one (spec section 5).
-pub const ROUTER_PATIENCE: Duration = Duration::from_secs(10);
+pub const ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Services, their jobs, and what routers know of both.
 #[derive(Clone, Default)]
@@ -101,7 +101,7 @@ impl Routing {
         let since = *self.up.get(&job).ok_or(None)?;
         let mut with_route = self.routers.values().filter(|router| router.routes.values().any(|name| name == service));
         let all_up = with_route.all(|router| router.backends.get(&job) == Some(&Backend::Up));
-        let limit = since + ROUTER_PATIENCE;
+        let limit = since + ROUTER_TIMEOUT;
         if all_up || now >= limit { Ok(()) } else { Err(Some(limit)) }
     }
 

@@ -15,11 +15,11 @@ use crate::events::{self, NewEvent};
 use crate::queue::{Ended, Job, Lease};
 
 /// How long the files of the app's releases are waited for; what takes longer is deleted all the same.
-const FILES: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(200);
+const FILE_DELETION_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Service of the log aggregators, and how long each may take to answer.
 const LOG_AGGREGATOR: &str = "logaggregator";
-const LOGS: Duration = Duration::from_secs(5);
+const LOG_DELETION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> Ended {
     let app = match serde_json::from_str::<App>(&job.args) {
@@ -102,7 +102,7 @@ async fn forget_logs(context: &Context, app: &str) {
     for aggregator in aggregators {
         // Registered is the port that takes the lines (spec operations section 11).
         let host = aggregator.addr.rsplit_once(':').map_or(&*aggregator.addr, |(host, _)| host);
-        let client = Client::new(&format!("http://{host}")).with_timeout(LOGS);
+        let client = Client::new(&format!("http://{host}")).with_timeout(LOG_DELETION_TIMEOUT);
         if let Err(err) = client.send(http::Method::DELETE, &format!("/log/{app}")).await {
             tracing::warn!(app, aggregator = aggregator.addr, %err, "a log aggregator keeps the log of an app that is gone");
         }
@@ -116,11 +116,11 @@ async fn unset_release(pool: &PgPool, app: Uuid) -> Result<(), sqlx::Error> {
 
 /// Waits for the jobs which delete what only the app's releases used.
 async fn files_deleted(pool: &PgPool, app: &str) -> Result<(), Failure> {
-    let until = Instant::now() + FILES;
+    let until = Instant::now() + FILE_DELETION_TIMEOUT;
     let left = "SELECT EXISTS (SELECT FROM que_jobs WHERE job_class = 'release_cleanup' AND error_count = 0
         AND args->>'AppID' = $1)";
     while sqlx::query_scalar::<_, bool>(left).bind(app).fetch_one(pool).await? && Instant::now() < until {
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

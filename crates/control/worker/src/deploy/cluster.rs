@@ -15,7 +15,7 @@ use super::next::Release;
 use super::peers::{Data, Database, Peer, Peers};
 
 /// Longest time for a peer to say how it is.
-const STATUS: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// What an instance says of its job.
 const RELEASE: &str = "FLYNN_RELEASE_ID";
 const JOB: &str = "FLYNN_JOB_ID";
@@ -74,7 +74,7 @@ impl Cluster {
         let known = self.known().await?;
         let statuses = join_all(known.instances.iter().map(async |instance| {
             let client = PeerClient::of(instance).ok()?;
-            let status = tokio::time::timeout(STATUS, client.status()).await.ok()?.ok()?;
+            let status = tokio::time::timeout(STATUS_TIMEOUT, client.status()).await.ok()?.ok()?;
             Some((self.key.peer(instance), status))
         }));
         let statuses = statuses.await.into_iter().flatten().collect();
@@ -100,7 +100,7 @@ impl Cluster {
         let known = self.known().await?;
         let Some(peer) = known.instances.iter().find(|instance| says(instance, JOB) == job) else { return Ok(false) };
         let status = async { PeerClient::of(peer)?.status().await };
-        Ok(matches!(tokio::time::timeout(STATUS, status).await, Ok(Ok(_))))
+        Ok(matches!(tokio::time::timeout(STATUS_TIMEOUT, status).await, Ok(Ok(_))))
     }
 
     /// Has peers leave that are one-off jobs.

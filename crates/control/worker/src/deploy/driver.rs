@@ -22,16 +22,16 @@ use crate::queue::{Ear, Heard, Lease, LeaseError, QUERY_TIMEOUT};
 /// How long old jobs may take to come back before the new ones go (B1).
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often it is looked whether what is waited for has come, when nothing is heard of.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The same of a database's peers.
-const PEERS_POLL: Duration = Duration::from_millis(250);
+const PEERS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a database's peers may take to have everything, at least: a large one takes as long as its app's deployments
 /// may.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The same while a peer gets a copy of all data.
 const COPY_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 /// How long the controller or the database may be away within a step; then the job is tried again later.
-const PATIENCE: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Why a deployment is not over, and goes on later.
 #[derive(Debug, thiserror::Error)]
@@ -169,7 +169,7 @@ impl Driver {
             wait.until += now - std::mem::replace(&mut wait.looked, now);
         }
         wait.looked = now;
-        if self.stop.run_until_cancelled(tokio::time::sleep(PEERS_POLL)).await.is_none() {
+        if self.stop.run_until_cancelled(tokio::time::sleep(PEERS_POLL_INTERVAL)).await.is_none() {
             return Err(Paused::Stopped);
         }
         self.lease.ensure().await?;
@@ -317,7 +317,7 @@ impl Driver {
             if Instant::now() >= wait.until {
                 return Ok(Event::TimedOut(self.length(wait.limit).as_secs()));
             }
-            let pause = POLL.min(wait.until.saturating_duration_since(Instant::now()));
+            let pause = POLL_INTERVAL.min(wait.until.saturating_duration_since(Instant::now()));
             tokio::select! {
                 () = self.stop.cancelled() => {}
                 () = self.ear.wait(|heard| heard == Heard::Event(app) || heard == Heard::Jobs) => {}
@@ -381,6 +381,6 @@ impl Driver {
         F: Future<Output = Result<T, E>>,
     {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-        flynn_http::retry(backoff, PATIENCE, &self.stop, may_pass, work).await
+        flynn_http::retry(backoff, RETRY_TIMEOUT, &self.stop, may_pass, work).await
     }
 }

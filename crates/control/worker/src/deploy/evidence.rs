@@ -9,7 +9,7 @@ use super::store;
 const UNREGISTERED: &str =
     "it is not registered with its service; does it listen on its port, and pass its health check?";
 /// What is not known within this is left out.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Adds to a reason what is known of the job that went down, or of those that did not come up.
 pub(super) async fn with(driver: &Driver, reason: String, culprit: Option<&Down>) -> String {
@@ -20,7 +20,7 @@ pub(super) async fn with(driver: &Driver, reason: String, culprit: Option<&Down>
             None => Vec::new(),
         }
     };
-    let known = tokio::time::timeout(PATIENCE, known).await.unwrap_or_default();
+    let known = tokio::time::timeout(LOOKUP_TIMEOUT, known).await.unwrap_or_default();
     std::iter::once(reason).chain(known).collect::<Vec<_>>().join("\n")
 }
 

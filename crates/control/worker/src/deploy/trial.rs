@@ -15,7 +15,7 @@ use super::step::Limit;
 use super::store;
 
 /// From one look whether it has registered to the next.
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Gives the reason when it does not start.
 pub(super) async fn run(driver: &Driver, cluster: &Cluster, database: &Database) -> Result<Result<(), String>, Paused> {
@@ -58,7 +58,7 @@ async fn registers(driver: &Driver, cluster: &Cluster, job: &str) -> Result<Resu
             let seconds = limit.as_secs();
             return Ok(Err(format!("the new release does not start: it has not registered within {seconds} seconds")));
         }
-        if driver.stop.run_until_cancelled(tokio::time::sleep(POLL)).await.is_none() {
+        if driver.stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
             cluster.end_trials().await.map_err(Paused::Peers)?;
             return Err(Paused::Stopped);
         }

@@ -12,12 +12,12 @@ use uuid::Uuid;
 use super::{Failure, Working};
 
 /// How long a deployment may take that somebody else ordered.
-const OTHERS: Duration = Duration::from_secs(120);
+const OTHER_DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long our own may take.
-const OWN: Duration = Duration::from_secs(300);
+const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the controller may be away, which is one of those apps.
-const PATIENCE: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(500);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Variables that an app is to have.
 pub(super) struct Change {
@@ -60,7 +60,7 @@ impl Working<'_> {
         };
         // Also one that was ordered by a worker before.
         if let Some(last) = self.unfinished_deployment(&app.id).await? {
-            self.end_of(change.app, last, OTHERS).await?;
+            self.end_of(change.app, last, OTHER_DEPLOYMENT_TIMEOUT).await?;
         }
         let current = match self.patiently(async || controller.current_release(&app.id).await).await {
             Ok(release) => release,
@@ -84,7 +84,7 @@ impl Working<'_> {
             },
         };
         let Some(deployment) = deployment else { return Ok(()) };
-        match self.end_of(change.app, deployment, OWN).await? {
+        match self.end_of(change.app, deployment, DEPLOYMENT_TIMEOUT).await? {
             Some(reason) => Err(Failure::Deployment { app: change.app, reason }),
             None => Ok(()),
         }
@@ -132,7 +132,7 @@ impl Working<'_> {
             if Instant::now() >= until {
                 return Err(Failure::Slow { app });
             }
-            let _ = self.stop.run_until_cancelled(tokio::time::sleep(POLL)).await;
+            let _ = self.stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await;
         }
     }
 
@@ -150,6 +150,6 @@ impl Working<'_> {
         F: Future<Output = Result<T, ClientError>>,
     {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-        Ok(flynn_http::retry(backoff, PATIENCE, self.stop, ClientError::is_retryable, request).await?)
+        Ok(flynn_http::retry(backoff, CONTROLLER_TIMEOUT, self.stop, ClientError::is_retryable, request).await?)
     }
 }

@@ -17,11 +17,11 @@ use super::wake::{Heard, Wake};
 use super::{Job, Lease, LeaseError};
 
 /// How often the queue is looked at when nothing is heard of: jobs to be tried again are not told of.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest pause after the database failed.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long the end of a job may take to be recorded; then its lease ends it.
-const RECORDING: Duration = Duration::from_secs(60);
+const RECORDING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How work on a job ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,10 +57,10 @@ impl Dispatch {
         let mut session = Session::new(self.pool.clone());
         let mut running = Running::default();
         let mut ear = wake.subscribe();
-        let mut backoff = Backoff::new(Duration::from_millis(100), LONGEST_PAUSE);
+        let mut backoff = Backoff::new(Duration::from_millis(100), MAX_RETRY_DELAY);
         let mut failed = false;
         loop {
-            let mut pause = POLL;
+            let mut pause = POLL_INTERVAL;
             while !self.shutdown.is_cancelled() && running.tasks.len() < self.slots {
                 let asked = Instant::now();
                 match session.take(&running.full(self.limits)).await {
@@ -145,14 +145,14 @@ async fn supervised(job: Job, lease: Arc<Lease>, work: impl Future<Output = Ende
         Ended::Failed(err) => warn!(job = job.id, class = job.class, err, "job failed, and is tried again later"),
         ended => info!(job = job.id, class = job.class, ?ended, "job ended"),
     }
-    if tokio::time::timeout(RECORDING, record(&lease, &ended)).await.is_err() {
+    if tokio::time::timeout(RECORDING_TIMEOUT, record(&lease, &ended)).await.is_err() {
         warn!(job = job.id, "the end of a job is not recorded: its lease ends it");
     }
 }
 
 async fn record(lease: &Lease, ended: &Ended) {
     let cancel = CancellationToken::new(); // the caller drops this future instead
-    let backoff = Backoff::new(Duration::from_millis(100), LONGEST_PAUSE);
+    let backoff = Backoff::new(Duration::from_millis(100), MAX_RETRY_DELAY);
     let attempt = || async {
         match ended {
             Ended::Recorded | Ended::Lost => Ok(()),
@@ -164,5 +164,5 @@ async fn record(lease: &Lease, ended: &Ended) {
             Ended::Failed(err) => lease.give_up(Some(err)).await,
         }
     };
-    let _ = flynn_http::retry(backoff, RECORDING, &cancel, |_| true, attempt).await; // its lease ends it, then
+    let _ = flynn_http::retry(backoff, RECORDING_TIMEOUT, &cancel, |_| true, attempt).await; // its lease ends it, then
 }

@@ -14,7 +14,7 @@ use flynn_http::Backoff;
 /// How long a lease lasts (Q2).
 pub(crate) const LEASE_SECONDS: f64 = 10.0;
 /// How often it is moved on (Q2).
-const RENEWAL: Duration = Duration::from_secs(3);
+const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// What must be left of a lease for something to be done under it.
 const MARGIN: Duration = Duration::from_secs(2);
 /// Longest wait for the database within one attempt.
@@ -64,13 +64,13 @@ impl Lease {
 
     /// Moves the lease on for as long as it is not lost.
     pub(crate) async fn keep(&self) {
-        let mut backoff = Backoff::new(Duration::from_millis(100), RENEWAL);
-        let mut pause = RENEWAL;
+        let mut backoff = Backoff::new(Duration::from_millis(100), RENEW_INTERVAL);
+        let mut pause = RENEW_INTERVAL;
         while self.lost.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
             match self.renew().await {
                 Ok(()) => {
                     backoff.reset();
-                    pause = RENEWAL;
+                    pause = RENEW_INTERVAL;
                 }
                 Err(LeaseError::Lost) => break,
                 Err(err) => {

@@ -18,7 +18,7 @@ const JOBS: &str = "que_jobs";
 /// Channel of events; the payload is `<id>` or `<id>:<app>`.
 const EVENTS: &str = "events";
 /// After so long without a word it is asked whether the server is still there.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
@@ -79,7 +79,7 @@ async fn follow(pool: &PgPool, heard: &broadcast::Sender<Heard>, mut works: impl
         works();
         let _ = heard.send(Heard::Anything); // nobody may want to know
         loop {
-            let Ok(received) = tokio::time::timeout(SILENCE, listener.try_recv()).await else {
+            let Ok(received) = tokio::time::timeout(IDLE_TIMEOUT, listener.try_recv()).await else {
                 // The server's host may be gone without a word.
                 let answer = tokio::time::timeout(QUERY_TIMEOUT, sqlx::query("SELECT 1").execute(&mut listener));
                 answer.await.unwrap_or(Err(sqlx::Error::PoolTimedOut))?;

@@ -21,7 +21,7 @@ use crate::peers::{BROKEN, Hosts, KIND, Machines};
 /// Longest that clients may not be able to write: a primary is replaced by its sync.
 const OUTAGE: u64 = 15;
 /// Longest time for one commit; after it, the connection is given up.
-const COMMIT: Duration = Duration::from_secs(3);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Writes one row after another, and remembers what was acknowledged and when.
 struct Writer {
@@ -65,7 +65,7 @@ impl Writer {
 async fn write(leader: PgConnectOptions, acknowledged: Arc<Mutex<Vec<(i64, Instant)>>>) {
     let mut number = 0;
     loop {
-        let connecting = tokio::time::timeout(COMMIT, PgConnection::connect_with(&leader)).await;
+        let connecting = tokio::time::timeout(COMMIT_TIMEOUT, PgConnection::connect_with(&leader)).await;
         let Ok(Ok(mut connection)) = connecting else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
@@ -73,7 +73,7 @@ async fn write(leader: PgConnectOptions, acknowledged: Arc<Mutex<Vec<(i64, Insta
         loop {
             number += 1;
             let commit = sqlx::query("INSERT INTO written VALUES ($1)").bind(number).execute(&mut connection);
-            match tokio::time::timeout(COMMIT, commit).await {
+            match tokio::time::timeout(COMMIT_TIMEOUT, commit).await {
                 Ok(Ok(_)) => acknowledged.lock().expect("no panic").push((number, Instant::now())),
                 _ => break,
             }

@@ -20,7 +20,7 @@ use tracing::info;
 use crate::sql::{Sql, SqlError, options};
 
 /// Longest time to ask who leads.
-const LEADER_LIMIT: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How the provider is set up.
 pub struct ProviderConfig {
@@ -58,7 +58,7 @@ pub async fn run(config: ProviderConfig, listener: TcpListener, shutdown: Cancel
     let database = Arc::new(Database {
         service: config.service,
         password: config.password,
-        discovery: config.discovery.clone().with_patience(LEADER_LIMIT),
+        discovery: config.discovery.clone().with_patience(LEADER_TIMEOUT),
     });
     let serving =
         flynn_http::serve(listener, api::router(database.clone()), shutdown.clone(), ServerOptions::default());

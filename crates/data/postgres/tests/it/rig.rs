@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const SERVICE: &str = "postgres";
 /// With what a careless quotation would break on.
 pub(crate) const PASSWORD: &str = r"pass'word\ x";
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// What a peer waits that was taken out of its cluster.
-const LINGER: Duration = Duration::from_millis(500);
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) fn limit() -> Duration {
     flynn_patience::seconds(60)
@@ -115,7 +115,7 @@ impl Cluster {
             discovery: self.client.clone(),
             instance: instance.clone(),
             version: "v20261125.0".to_owned(),
-            linger: LINGER,
+            linger: LINGER_TIMEOUT,
         };
         let listener = TcpListener::bind((ip, 5433)).await.unwrap();
         let stop = CancellationToken::new();
@@ -150,7 +150,7 @@ impl Node {
                 if let Some(status) = last.as_ref().filter(|status| wanted(status)) {
                     return status.clone();
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         match tokio::time::timeout(limit(), waiting).await {

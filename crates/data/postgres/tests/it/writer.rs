@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use crate::rig::limit;
 
 /// Longest time for one commit; after it, the connection is given up, and whether it happened is unknown.
-const COMMIT_LIMIT: Duration = Duration::from_secs(3);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Writer {
     acknowledged: Arc<Mutex<Vec<i64>>>,
@@ -52,7 +52,7 @@ impl Writer {
 async fn write(servers: Vec<PgConnectOptions>, acknowledged: Arc<Mutex<Vec<i64>>>) {
     let mut number = 0;
     for options in servers.iter().cycle() {
-        let connecting = tokio::time::timeout(COMMIT_LIMIT, PgConnection::connect_with(options)).await;
+        let connecting = tokio::time::timeout(COMMIT_TIMEOUT, PgConnection::connect_with(options)).await;
         let Ok(Ok(mut connection)) = connecting else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
@@ -60,7 +60,7 @@ async fn write(servers: Vec<PgConnectOptions>, acknowledged: Arc<Mutex<Vec<i64>>
         loop {
             number += 1;
             let commit = sqlx::query("INSERT INTO written VALUES ($1)").bind(number).execute(&mut connection);
-            match tokio::time::timeout(COMMIT_LIMIT, commit).await {
+            match tokio::time::timeout(COMMIT_TIMEOUT, commit).await {
                 Ok(Ok(_)) => acknowledged.lock().unwrap().push(number),
                 _ => break,
             }

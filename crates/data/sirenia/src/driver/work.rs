@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::{Memory, World};
-use crate::{Effect, Event, FenceFailure, Position, RETRY};
+use crate::{Effect, Event, FenceFailure, Position, RETRY_DELAY};
 
 /// Longest time for a fence: writes wait for it.
-const FENCE_LIMIT: Duration = Duration::from_secs(30);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Operation<P> = Pin<Box<dyn Future<Output = Event<P>> + Send>>;
 
@@ -51,8 +51,8 @@ impl<P: Position> Work<P> {
                 self.close();
                 let database = self.world.database.clone();
                 self.operation = Some(Box::pin(async move {
-                    let fence = tokio::time::timeout(FENCE_LIMIT, database.fence(&at_least)).await;
-                    let late = |_| Err(FenceFailure::Failed(format!("no answer in {} s", FENCE_LIMIT.as_secs())));
+                    let fence = tokio::time::timeout(FENCE_TIMEOUT, database.fence(&at_least)).await;
+                    let late = |_| Err(FenceFailure::Failed(format!("no answer in {} s", FENCE_TIMEOUT.as_secs())));
                     Event::Fenced(ticket, fence.unwrap_or_else(late))
                 }));
             }
@@ -70,7 +70,7 @@ impl<P: Position> Work<P> {
                 self.operation =
                     Some(Box::pin(async move { Event::Configured(ticket, database.configure(&config).await) }));
             }
-            Effect::Retry => self.timer = Some(Instant::now() + RETRY),
+            Effect::Retry => self.timer = Some(Instant::now() + RETRY_DELAY),
             Effect::Withdraw => self.world.discovery.withdraw().await,
             Effect::Fail(reason) => return Some(reason),
         }
@@ -122,7 +122,7 @@ impl<P: Position> Work<P> {
                 };
                 let Err(reason) = done else { return };
                 debug!(reason, "the downstream is not caught up yet");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }))
     }
@@ -140,6 +140,6 @@ async fn ready<T>(future: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) 
 async fn remember(memory: Arc<dyn Memory>, generation: u64) {
     while let Err(err) = memory.remember(generation).await {
         warn!(generation, %err, "the volume cannot be written, nothing goes on without it");
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

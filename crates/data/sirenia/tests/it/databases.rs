@@ -14,7 +14,7 @@ use crate::rig::KEY;
 use crate::sim::database::{At, Database, Mode};
 
 /// Between two steps of replication.
-pub(crate) const STEP: Duration = Duration::from_millis(20);
+pub(crate) const REPLICATION_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(crate) struct Databases {
@@ -106,7 +106,7 @@ impl flynn_sirenia::Database<At> for One {
     async fn caught_up(&self, config: &Config) -> Result<(), String> {
         let downstream = config.downstream.as_ref().map(|downstream| downstream.meta[KEY].clone()).unwrap();
         while !self.with(|database| database.is_with(&downstream)) {
-            tokio::time::sleep(STEP).await;
+            tokio::time::sleep(REPLICATION_INTERVAL).await;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use crate::databases::{Databases, One, STEP, Shared, Stubborn, name};
+use crate::databases::{Databases, One, REPLICATION_INTERVAL, Shared, Stubborn, name};
 use crate::rig::{KEY, at, text};
 use crate::sim::database::{At, Mode};
 use crate::sim::discovery;
@@ -44,7 +44,7 @@ impl Views for Looks {
                 self.1 = view.clone();
                 return view;
             }
-            tokio::time::sleep(STEP).await;
+            tokio::time::sleep(REPLICATION_INTERVAL).await;
         }
     }
 }
@@ -109,7 +109,7 @@ impl Rig {
     }
 
     async fn step(&self) {
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(REPLICATION_INTERVAL).await;
         let now = u64::try_from(self.begin.elapsed().as_millis()).unwrap();
         let mut discovery = self.discovery.lock().unwrap();
         for (number, beats) in self.beats.lock().unwrap().iter().enumerate() {
@@ -193,7 +193,7 @@ async fn nothing_goes_on_before_the_volume_has_the_generation() {
         assert_eq!(rig.mode(0), Mode::Off);
         rig.step().await;
     }
-    assert!(rig.begin.elapsed() > flynn_sirenia::RETRY, "it was tried again");
+    assert!(rig.begin.elapsed() > flynn_sirenia::RETRY_DELAY, "it was tried again");
     rig.until("it leads", |rig| rig.databases.lock().unwrap().of(0).writable).await;
 }
 

@@ -13,7 +13,7 @@ use flynn_types::sirenia::{IdKey, PeerId, Role, Tunables};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::databases::{Databases, One, STEP, Shared, name};
+use crate::databases::{Databases, One, REPLICATION_INTERVAL, Shared, name};
 use crate::rig::KEY;
 use crate::sim::database::At;
 
@@ -105,7 +105,7 @@ impl Cluster {
     async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let replicate = async {
             loop {
-                tokio::time::sleep(STEP).await;
+                tokio::time::sleep(REPLICATION_INTERVAL).await;
                 self.databases.lock().unwrap().step();
             }
         };

@@ -12,8 +12,8 @@ use crate::chain;
 use crate::managed::{Issued, RenewalWindow};
 
 /// Shortest and longest time between two questions about a certificate, whatever the authority says (RFC 9773 section 4.3).
-const SHORTEST: Duration = Duration::from_secs(60);
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Asks when a certificate is to be renewed, and gives with it how long not to ask again. `None` where the authority does
 /// not say.
@@ -22,10 +22,10 @@ pub(crate) async fn renewal_window(
     transport: &Transport,
     issued: &Issued,
 ) -> Result<(Option<RenewalWindow>, Duration), OrderError> {
-    let Some(certificate) = chain::identifier(&issued.chain) else { return Ok((None, LONGEST)) };
+    let Some(certificate) = chain::identifier(&issued.chain) else { return Ok((None, MAX_POLL_INTERVAL)) };
     match account(context, transport).await?.renewal_info(&certificate).await {
-        Ok((info, pause)) => Ok((window(info), pause.clamp(SHORTEST, LONGEST))),
-        Err(Error::Unsupported(_)) => Ok((None, LONGEST)),
+        Ok((info, pause)) => Ok((window(info), pause.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))),
+        Err(Error::Unsupported(_)) => Ok((None, MAX_POLL_INTERVAL)),
         Err(err) => Err(OrderError::at("tell when to renew a certificate", &issued.directory, err)),
     }
 }

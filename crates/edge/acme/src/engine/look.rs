@@ -12,7 +12,7 @@ use crate::managed::Managed;
 use crate::store::Lease;
 
 /// Pause after an authority or a store did not answer.
-const AGAIN: Duration = Duration::from_secs(3600);
+const RETRY_DELAY: Duration = Duration::from_secs(3600);
 
 pub(super) struct Look {
     pub(super) orders: Arc<Orders>,
@@ -25,13 +25,13 @@ impl Look {
     pub(super) async fn run(self) -> Ended {
         let pause = self.ask().await.unwrap_or_else(|err| {
             debug!(domain = %self.managed.domain, %err, "the authority does not say when to renew a certificate");
-            AGAIN
+            RETRY_DELAY
         });
         Ended { domain: self.managed.domain.clone(), outcome: Outcome::Looked { again_at: Utc::now() + pause } }
     }
 
     async fn ask(&self) -> Result<Duration, OrderError> {
-        let Managed { domain, issued: Some(issued), renewal, .. } = &*self.managed else { return Ok(AGAIN) };
+        let Managed { domain, issued: Some(issued), renewal, .. } = &*self.managed else { return Ok(RETRY_DELAY) };
         let transport = self.orders.transport.for_order();
         let (window, pause) = renewal_window(&self.orders.context(&self.lease), &transport, issued).await?;
         if window != *renewal {

@@ -33,11 +33,11 @@ use crate::settings::LETS_ENCRYPT;
 use crate::view::View;
 
 /// How long an answer may take: a controller whose host is gone says nothing.
-const LATE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often everything is read again without a change: nobody tells that the database was taken back to an older state.
-const LOOK_AGAIN: Duration = Duration::from_secs(300);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// Within this time all routers that hear a controller answer a challenge.
-const PROPAGATION: Duration = Duration::from_secs(1);
+const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 /// The records of the cluster's controller.
 pub struct ControllerStore {
@@ -180,7 +180,7 @@ impl Store for ControllerStore {
 
     async fn lead(&self) -> Result<Option<Arc<dyn Lease>>, StoreError> {
         // While nobody can be asked, nobody begins to order.
-        let taken = tokio::time::timeout(LATE, ControllerLease::take(&self.shared)).await;
+        let taken = tokio::time::timeout(REQUEST_TIMEOUT, ControllerLease::take(&self.shared)).await;
         match taken.unwrap_or(Ok(None)) {
             Ok(lease) => Ok(lease.map(|lease| Arc::new(lease) as Arc<dyn Lease>)),
             Err(err) if err.is_retryable() => {
@@ -192,7 +192,7 @@ impl Store for ControllerStore {
     }
 
     fn propagation(&self) -> Duration {
-        PROPAGATION
+        PROPAGATION_DELAY
     }
 }
 
@@ -222,13 +222,13 @@ impl Shared {
     /// Learns of changes as long as this controller tells them.
     async fn follow(&self, client: &Client, mut works: impl FnMut()) -> Result<(), ClientError> {
         // Before anything is read: nothing falls between.
-        let Ok(changes) = tokio::time::timeout(LATE, client.acme_changes()).await else { return Ok(()) };
+        let Ok(changes) = tokio::time::timeout(REQUEST_TIMEOUT, client.acme_changes()).await else { return Ok(()) };
         let mut changes = changes?;
         loop {
-            let Ok(learnt) = tokio::time::timeout(LATE, self.learn(client)).await else { return Ok(()) };
+            let Ok(learnt) = tokio::time::timeout(REQUEST_TIMEOUT, self.learn(client)).await else { return Ok(()) };
             learnt?;
             works();
-            match tokio::time::timeout(LOOK_AGAIN, changes.next()).await {
+            match tokio::time::timeout(RESYNC_INTERVAL, changes.next()).await {
                 Ok(Some(change)) => change?,
                 Ok(None) => return Ok(()),
                 Err(_) => {}

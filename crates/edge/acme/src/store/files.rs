@@ -13,9 +13,9 @@ use serde::de::DeserializeOwned;
 use tracing::error;
 
 /// Time stamps are coarser than changes: what changed so lately may change again without showing it.
-const YOUNG: Duration = Duration::from_millis(500);
+const MTIME_MARGIN: Duration = Duration::from_millis(500);
 /// A file that was not finished in this time never will be.
-const LEFT_OVER: Duration = Duration::from_secs(3600);
+const TEMP_FILE_MAX_AGE: Duration = Duration::from_secs(3600);
 /// Longest file in bytes; a chain with its key has a few thousand.
 const MAX_BYTES: u64 = 4 << 20;
 
@@ -47,7 +47,7 @@ impl From<&fs::Metadata> for Stamp {
             bytes: metadata.len(),
             modified: (metadata.mtime(), metadata.mtime_nsec()),
             // Also what comes from a clock that is ahead.
-            young: !matches!(age, Some(Ok(age)) if age > YOUNG),
+            young: !matches!(age, Some(Ok(age)) if age > MTIME_MARGIN),
         }
     }
 }
@@ -174,7 +174,7 @@ pub(super) fn remove_leftovers(folders: impl IntoIterator<Item = PathBuf>, of_pr
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let unfinished = entry.file_name().to_str().is_some_and(|name| name.starts_with('.'));
             let age = entry.metadata().and_then(|metadata| metadata.modified()).map(|time| time.elapsed());
-            if (unfinished || of_processes) && matches!(age, Ok(Ok(age)) if age > LEFT_OVER) {
+            if (unfinished || of_processes) && matches!(age, Ok(Ok(age)) if age > TEMP_FILE_MAX_AGE) {
                 let _ = fs::remove_file(entry.path()); // or the next leader does
             }
         }

@@ -23,15 +23,15 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::files::{self, Cache, Stamp};
-use super::{Account, Contents, ExternalAccount, Lease, Store, StoreError, WANT_AGAIN, blocking};
+use super::{ANNOUNCE_INTERVAL, Account, Contents, ExternalAccount, Lease, Store, StoreError, blocking};
 use crate::challenge::Challenge;
 use crate::domain::Domain;
 use crate::managed::Managed;
 
 /// Pause between looks at the folders.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Several looks, and the time that a router takes to publish what it saw.
-const PROPAGATION: Duration = Duration::from_secs(1);
+const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 const ACCOUNTS: &str = "accounts";
 const CERTIFICATES: &str = "certificates";
@@ -111,7 +111,7 @@ impl Store for FolderStore {
 
     async fn changed(&self) {
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let (folder, seen) = (self.folder.clone(), Arc::clone(&self.seen));
             let now = blocking(move || {
                 let before = seen.lock().unwrap_or_else(PoisonError::into_inner).stamps;
@@ -149,7 +149,7 @@ impl Store for FolderStore {
     }
 
     fn propagation(&self) -> Duration {
-        PROPAGATION
+        PROPAGATION_DELAY
     }
 }
 
@@ -159,7 +159,7 @@ impl Seen {
         self.stamps = Some(stamps(folder)?);
         let certificates = self.certificates.read(&folder.join(CERTIFICATES))?;
         let challenges = self.challenges.read(&folder.join(CHALLENGES))?;
-        let old = Utc::now() - TimeDelta::from_std(WANT_AGAIN * 3).unwrap_or_default();
+        let old = Utc::now() - TimeDelta::from_std(ANNOUNCE_INTERVAL * 3).unwrap_or_default();
         let wanted = self.wanted.read(&folder.join(WANTED))?;
         let wanted = wanted.iter().filter(|wanted| wanted.told_at >= old);
         Ok(Contents {

@@ -94,7 +94,7 @@ pub trait Store: Send + Sync {
     /// Waits until something may have changed since the last [`Store::read`] began.
     async fn changed(&self);
 
-    /// Tells which domains the routes of this process name. To be told again before [`WANT_AGAIN`] has passed.
+    /// Tells which domains the routes of this process name. To be told again before [`ANNOUNCE_INTERVAL`] has passed.
     async fn want(&self, domains: &BTreeSet<Domain>) -> Result<(), StoreError>;
 
     /// Takes the lease, unless another process has it. It ends when it is dropped, and when the process does.
@@ -105,7 +105,7 @@ pub trait Store: Send + Sync {
 }
 
 /// How often a process tells what it wants.
-pub const WANT_AGAIN: Duration = Duration::from_secs(10 * 60);
+pub const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The right to order and to write.
 #[async_trait]

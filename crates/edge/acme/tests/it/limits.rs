@@ -12,12 +12,12 @@ use tokio::sync::watch;
 
 use crate::authority::{Authority, PAUSE};
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits until the last order of a domain has failed.
 async fn failure(store: &FolderStore, domain: &str) -> Failure {
     let domain = domain.parse().expect("a domain");
-    let deadline = tokio::time::Instant::now() + LIMIT;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let contents = store.read().await.expect("the folder is ours");
         if let Some(failure) = contents.certificates.get(&domain).and_then(|managed| managed.failure.clone()) {

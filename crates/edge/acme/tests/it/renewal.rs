@@ -12,7 +12,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 use tokio::sync::watch;
 
 use crate::authority::Authority;
-use crate::limits::LIMIT;
+use crate::limits::WAIT_TIMEOUT;
 
 const DOMAIN: &str = "a.example.com";
 
@@ -38,7 +38,7 @@ fn fresh(directory: &str) -> Managed {
 }
 
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + LIMIT;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(found) = look().await {
             return found;

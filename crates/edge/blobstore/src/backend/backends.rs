@@ -118,7 +118,7 @@ impl Backends {
     /// For so long do clients come for a content that was moved away: with addresses that they were given.
     pub(crate) fn grace(&self, name: &str) -> Duration {
         match self.opened.read().unwrap_or_else(PoisonError::into_inner).get(name) {
-            Some(Backend::Bucket(_)) => bucket::SIGNED + bucket::SIGNED / 10,
+            Some(Backend::Bucket(_)) => bucket::SIGNED_URL_TTL + bucket::SIGNED_URL_TTL / 10,
             Some(Backend::Local(_) | Backend::Volumes(_)) | None => Duration::ZERO,
         }
     }

@@ -2,7 +2,7 @@
 //! who we are there; all else is the same for the three.
 //!
 //! What is written is sent in parts while it comes; the object is there when its last part is confirmed, and not before.
-//! Short failures of the store are its client's to try again ([`RETRY`]).
+//! Short failures of the store are its client's to try again ([`RETRY_TIMEOUT`]).
 //!
 //! Parts of a process that ended in the middle stay at the store, unseen: Azure removes them after a week, elsewhere a rule of
 //! the bucket's life cycle does.
@@ -44,12 +44,12 @@ const PART: usize = 8 * 1024 * 1024;
 /// Parts of an upload that are on their way at once: three parts are in memory at most.
 const PARTS_AT_ONCE: usize = 2;
 /// For so long can a content be fetched with an address that was given away (spec build-and-deploy section 13).
-pub(crate) const SIGNED: Duration = Duration::from_secs(600);
+pub(crate) const SIGNED_URL_TTL: Duration = Duration::from_secs(600);
 /// Longest silence of the store, also while a part is sent: 8 MiB need 2.2 Mbit/s.
-const SILENCE: Duration = Duration::from_secs(30);
-const CONNECT: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// No request is tried again after so long. Clients of ours wait for a minute or more.
-const RETRY: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Characters of what a store says that are shown.
 const MAX_REASON: usize = 300;
 /// Nothing has names like this.
@@ -227,7 +227,7 @@ impl Bucket {
     pub(crate) async fn address(&self, object: Uuid) -> Result<Option<Url>, Error> {
         let Some(signer) = &self.signer else { return Ok(None) };
         self.ensure_available().await?;
-        let signed = signer.signed_url(Method::GET, &path(object), SIGNED).await;
+        let signed = signer.signed_url(Method::GET, &path(object), SIGNED_URL_TTL).await;
         signed.map(Some).map_err(|err| failed(object, err))
     }
 
@@ -299,7 +299,7 @@ impl Writing {
         let there = self.bucket.store.head(&path);
         if let Err(err) = ended {
             // It may have, and only its answer was lost. A store that does not answer has had its minute.
-            let there = tokio::time::timeout(CONNECT, there).await;
+            let there = tokio::time::timeout(CONNECT_TIMEOUT, there).await;
             if !matches!(there, Ok(Ok(there)) if there.size == size) {
                 return Err(Error::Content { object: object.to_string(), err });
             }
@@ -397,14 +397,14 @@ async fn in_time<T>(limit: Duration, asking: impl Future<Output = object_store::
 }
 
 fn retry() -> RetryConfig {
-    RetryConfig { retry_timeout: RETRY, ..RetryConfig::default() }
+    RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() }
 }
 
 fn client(endpoint: Option<&Url>) -> ClientOptions {
     let insecure = endpoint.is_some_and(|endpoint| endpoint.scheme() == "http");
     // Contents may be large: what is limited is silence.
-    let options = ClientOptions::new().with_timeout_disabled().with_read_timeout(SILENCE);
-    options.with_connect_timeout(CONNECT).with_allow_http(insecure)
+    let options = ClientOptions::new().with_timeout_disabled().with_read_timeout(IDLE_TIMEOUT);
+    options.with_connect_timeout(CONNECT_TIMEOUT).with_allow_http(insecure)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use crate::http::LocalExecutor;
 
 /// A silent backend is asked by the kernel after this pause whether it is still there, and is taken for gone when it does not
 /// answer for as long again: its host may have lost its power, and somebody waits.
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_TRIES: u32 = 3;
 /// Header fields of one response over HTTP/2 in bytes.
 const MAX_HTTP2_FIELDS: u32 = 256 * 1024;
@@ -28,8 +28,8 @@ pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<Tcp
     let connected = tokio::time::timeout(limit, TcpStream::connect(address)).await;
     let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let _ = stream.set_nodelay(true); // only slower without
-    let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE);
-    let keep_alive = keep_alive.with_interval(KEEP_ALIVE / KEEP_ALIVE_TRIES).with_retries(KEEP_ALIVE_TRIES);
+    let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL);
+    let keep_alive = keep_alive.with_interval(KEEP_ALIVE_INTERVAL / KEEP_ALIVE_TRIES).with_retries(KEEP_ALIVE_TRIES);
     let _ = SockRef::from(&stream).set_tcp_keepalive(&keep_alive);
     Ok(stream)
 }

@@ -16,6 +16,6 @@ pub(crate) use http1::read;
 pub(crate) use http1::{Home, Tunnel};
 pub(crate) use lease::{BackendBody, Lease, NoAnswer};
 pub(crate) use pool::Pool;
-pub(crate) use probe::{LOOK, hangs, pass_over};
-pub(crate) use reach::{QUIET, is_away};
+pub(crate) use probe::{POLL_INTERVAL, hangs, pass_over};
+pub(crate) use reach::{IDLE_THRESHOLD, is_away};
 pub(crate) use upload::{Upload, UploadBody, UploadFailure};

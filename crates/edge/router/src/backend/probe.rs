@@ -15,12 +15,12 @@ use crate::service::Backend;
 use crate::settings::Limits;
 
 /// How long an answer may take.
-const ANSWER: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause of those who wait for what another request learns.
-pub(crate) const LOOK: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pauses between probes of a backend that hangs.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Ends when the backend is found to hang, for a request that has waited there for a while.
 pub(crate) async fn hangs(backend: &Arc<Backend>, limits: &Limits) {
@@ -31,7 +31,7 @@ pub(crate) async fn hangs(backend: &Arc<Backend>, limits: &Limits) {
             continue;
         }
         let Some(_probing) = backend.begin_probe() else {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
         if answers(backend, limits).await {
@@ -53,10 +53,10 @@ pub(crate) fn pass_over(backend: &Arc<Backend>, limits: &Limits) {
 
 /// Probes a backend that hangs until it answers, or is none any more.
 async fn watch(backend: Weak<Backend>, limits: Limits) {
-    let mut pause = FIRST_PAUSE;
+    let mut pause = MIN_PROBE_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_PROBE_INTERVAL);
         let Some(backend) = backend.upgrade() else { return };
         if !backend.is_stuck() {
             return;
@@ -75,7 +75,7 @@ async fn answers(backend: &Backend, limits: &Limits) -> bool {
         stream.write_all(request.as_bytes()).await?;
         stream.read(&mut [0]).await
     };
-    match tokio::time::timeout(ANSWER, ask).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, ask).await {
         Ok(Err(err)) => err.kind() != std::io::ErrorKind::TimedOut,
         Ok(Ok(_)) => true,
         Err(_) => false,

@@ -9,23 +9,23 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use super::{LOOK, dial};
+use super::{POLL_INTERVAL, dial};
 use crate::service::Backend;
 use crate::settings::Limits;
 
 /// A backend that was not heard for so long is worth a question.
-pub(crate) const QUIET: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Ends when nobody was there for `how_long`, for a request that waits there.
 pub(crate) async fn is_away(backend: &Arc<Backend>, limits: &Limits, how_long: Duration) {
     while backend.away_for().is_none_or(|away| away < how_long) {
-        let pause = backend.due_in(QUIET);
+        let pause = backend.due_in(IDLE_THRESHOLD);
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
             continue;
         }
         let Some(_probing) = backend.begin_probe() else {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
         let is_there = takes_connections(&dial(backend.address, limits.dial).await);

@@ -10,7 +10,7 @@ use tokio::time::Sleep;
 
 /// Bytes that are read and thrown away, and for how long.
 const BYTES: usize = 4 << 20;
-const TIME: Duration = Duration::from_secs(5);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Closes our side first and throws away what the client sends until it closes, too. Closing all at once would make the
 /// kernel reset the connection, and the client would never read the last answer.
@@ -33,7 +33,7 @@ impl Linger {
         if self.until.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(cx))?;
         }
-        let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(TIME)));
+        let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(LINGER_TIMEOUT)));
         let mut space = [0; 8 * 1024];
         loop {
             let mut waste = ReadBuf::new(&mut space);

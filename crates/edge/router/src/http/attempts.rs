@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::backend::{
-    BackendBody, Home, LOOK, Lease, NoAnswer, QUIET, Upload, UploadFailure, hangs, is_away, pass_over,
+    BackendBody, Home, IDLE_THRESHOLD, Lease, NoAnswer, POLL_INTERVAL, Upload, UploadFailure, hangs, is_away, pass_over,
 };
 use crate::http::page::Reason;
 use crate::http::record::Record;
@@ -74,7 +74,10 @@ impl Attempts<'_> {
                 Lease::pooled(self.worker, &backend, self.route.protocol, !head.method.is_safe())
             };
             // What must not be sent twice waits for nobody: a new connection shows that the host is there, an old one does not.
-            if self.route.protocol == BackendProtocol::Http1 && !head.method.is_safe() && backend.quiet_for() >= QUIET {
+            if self.route.protocol == BackendProtocol::Http1
+                && !head.method.is_safe()
+                && backend.quiet_for() >= IDLE_THRESHOLD
+            {
                 pooled = None;
             }
             let reused = pooled.is_some();
@@ -193,7 +196,7 @@ impl Attempts<'_> {
         let home = (self.route.keep_alive && !self.upgrade).then(home);
         let mut response = pin!(lease.send(head, self.upload, home));
         // One alarm for nearly all, which are answered by then.
-        let first = QUIET.min(limits.response_head).min(silence.unwrap_or(QUIET));
+        let first = IDLE_THRESHOLD.min(limits.response_head).min(silence.unwrap_or(IDLE_THRESHOLD));
         let response = match tokio::time::timeout(first, response.as_mut()).await {
             Ok(response) => response,
             Err(_) => tokio::select! {
@@ -237,7 +240,7 @@ impl Attempts<'_> {
             if self.route.service.has_other(self.route.leader, tried, backend.id) {
                 return NoResponse::Stuck;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -21,7 +21,7 @@ use crate::http::stalls::Stalls;
 use crate::worker::Worker;
 
 /// How long an HTTP/2 client without requests may take to say good-bye.
-const GOOD_BYE: Duration = Duration::from_secs(5);
+const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Streams of one HTTP/2 client at once.
 const MAX_STREAMS: u32 = 250;
 
@@ -112,7 +112,7 @@ where
 /// Waits until there are no requests and the client was given time to close.
 async fn unanswered(conversation: &Conversation) {
     loop {
-        tokio::time::sleep(GOOD_BYE).await;
+        tokio::time::sleep(GOAWAY_TIMEOUT).await;
         if conversation.is_idle() {
             return;
         }

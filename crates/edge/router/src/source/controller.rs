@@ -26,10 +26,10 @@ pub use kept::{Kept, KeptError};
 use super::{Change, Changes};
 
 /// Longest time between two lists; a random part of it is taken off, so that routers do not ask all at once.
-const LIST_AGAIN: Duration = Duration::from_secs(300);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// Pauses after a failure: random up to a bound that doubles between these.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Tells the controller's routes until nobody listens. They are also kept on disk where that is wished.
 pub async fn follow(endpoints: Endpoints, changes: Changes, kept: Option<Kept>, contact: Arc<Contact>) {
@@ -69,7 +69,7 @@ enum Ended {
 
 impl Follower {
     async fn run(mut self) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut is_told = false;
         let contact = Arc::clone(&self.contact);
         let mut last: Option<Endpoint> = None;
@@ -149,7 +149,7 @@ impl Follower {
             keeper.all(&routes);
         }
         self.tell(Change::Routes(routes)).await?;
-        let pause = LIST_AGAIN.mul_f64(rand::rng().random_range(0.5..=1.0));
+        let pause = RESYNC_INTERVAL.mul_f64(rand::rng().random_range(0.5..=1.0));
         self.list_at = Instant::now() + pause;
         Ok(())
     }

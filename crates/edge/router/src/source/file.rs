@@ -32,9 +32,9 @@ use tracing::{error, info};
 use super::{Change, Changes, Instance, Membership};
 
 /// Pause between looks at the file: a part of the 50 ms within which a change shall be served.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// For so long after a change the content is read at each look: time stamps are coarser than changes.
-const SETTLE: Duration = Duration::from_millis(200);
+const MTIME_MARGIN: Duration = Duration::from_millis(200);
 
 /// Why a file says nothing.
 #[derive(Debug, thiserror::Error)]
@@ -150,7 +150,7 @@ fn named(mut route: Route) -> Route {
 /// Tells what a file says, at first and whenever it changes, until nobody listens.
 pub async fn follow(path: PathBuf, changes: Changes) {
     let (mut reader, mut stamp, mut content, mut settled) = (Reader::default(), None, None, Instant::now());
-    let mut looks = tokio::time::interval(LOOK);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
@@ -159,7 +159,7 @@ pub async fn follow(path: PathBuf, changes: Changes) {
             continue;
         }
         if stamp.as_ref() != Some(&seen) {
-            settled = Instant::now() + SETTLE;
+            settled = Instant::now() + MTIME_MARGIN;
         }
         stamp = Some(seen);
         let read = bytes(&path).await;

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::backend::Backend;
-use crate::rig::{LIMIT, Refusing, Rig, members, route, within};
+use crate::rig::{Refusing, Rig, WAIT_TIMEOUT, members, route, within};
 use crate::tls::Trust;
 
 const DOMAIN: &str = "shop.example.com";
@@ -85,7 +85,7 @@ fn trust(pebble: &Pebble) -> Trust {
 
 /// Waits until this is so.
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + LIMIT * flynn_patience::factor() * 2;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT * flynn_patience::factor() * 2;
     loop {
         if let Some(seen) = look().await {
             return seen;

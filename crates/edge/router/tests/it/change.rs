@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::backend::Backend;
 use crate::client::Client;
-use crate::rig::{LIMIT, Rig, everything, members, route};
+use crate::rig::{Rig, WAIT_TIMEOUT, everything, members, route};
 
 /// Rounds of change; in each one backend dies with its connections, and another one comes.
 const ROUNDS: usize = 100;
@@ -44,7 +44,7 @@ async fn requests_survive_backends_that_die_and_routes_that_change() {
         let (begin, before) = (std::time::Instant::now(), answered());
         while answered().iter().zip(before).any(|(now, before)| *now == before) {
             assert!(clients.try_join_next().is_none(), "a client failed, see above");
-            assert!(begin.elapsed() < LIMIT, "requests go on");
+            assert!(begin.elapsed() < WAIT_TIMEOUT, "requests go on");
             tokio::task::yield_now().await;
         }
         others.push(Backend::named("ok").await);

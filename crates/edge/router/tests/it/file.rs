@@ -35,7 +35,7 @@ async fn served_after(
     }
     let begin = Instant::now();
     while ask().await != answer {
-        assert!(begin.elapsed() < crate::rig::LIMIT, "{answer} is never served");
+        assert!(begin.elapsed() < crate::rig::WAIT_TIMEOUT, "{answer} is never served");
     }
     begin.elapsed()
 }

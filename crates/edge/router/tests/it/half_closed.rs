@@ -11,7 +11,7 @@ use crate::rig::{Rig, eventually, members, route, settings, within};
 use crate::tls::{Authority, with_certificate};
 
 /// Longer than the router needs to see the client's end.
-const SLOW: Duration = Duration::from_millis(300);
+const SLOW_RESPONSE_DELAY: Duration = Duration::from_millis(300);
 
 /// Answers each request with its body, `-` where it has none, and takes its time.
 async fn slow_echo() -> Backend {
@@ -32,7 +32,7 @@ async fn slow_echo() -> Backend {
                 }
                 None => b"-".to_vec(),
             };
-            tokio::time::sleep(SLOW).await;
+            tokio::time::sleep(SLOW_RESPONSE_DELAY).await;
             backend.send(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len())).await;
             backend.send(body).await;
         }
@@ -85,7 +85,7 @@ async fn a_client_that_has_nothing_more_to_say_gets_its_answer() {
 async fn an_upgrade_passes_on_an_end_that_came_before_it() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
-        tokio::time::sleep(SLOW).await;
+        tokio::time::sleep(SLOW_RESPONSE_DELAY).await;
         backend.send("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n").await;
         let said = backend.rest().await;
         backend.send(said.to_ascii_uppercase()).await;

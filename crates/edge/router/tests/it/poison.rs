@@ -20,7 +20,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use crate::backend::Backend;
 use crate::client::Client;
-use crate::rig::{LIMIT, led, members, route, settings, within};
+use crate::rig::{WAIT_TIMEOUT, led, members, route, settings, within};
 use crate::tls::{Authority, Pair, with_certificate};
 
 const SERVICES: usize = 8;
@@ -234,7 +234,7 @@ async fn only_the_poisoned_route_is_lost_in_a_random_history() {
             probe(probe_stop, probe_longest).await;
         });
     });
-    let (changes, serving) = receiver.recv_timeout(LIMIT).expect("the router begins");
+    let (changes, serving) = receiver.recv_timeout(WAIT_TIMEOUT).expect("the router begins");
     let length = ROUND.max(events / 200);
     for round in 0..events.div_ceil(length) {
         for _ in 0..length {

@@ -12,7 +12,7 @@ use flynn_types::router::{Route, RouteKind};
 use crate::client::Client;
 
 /// Longest time that anything may take in a test.
-pub(crate) const LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -75,7 +75,7 @@ impl Rig {
         let changes = router.changes();
         changes.send(everything(routes, services)).await.expect("the router takes changes");
         // Ten thousand certificates are read slowly by a debug build on a busy machine.
-        tokio::time::timeout(6 * LIMIT, router.synced()).await.expect("the router takes the routes in");
+        tokio::time::timeout(6 * WAIT_TIMEOUT, router.synced()).await.expect("the router takes the routes in");
         let serving = router.listen("v1", Sockets::default()).expect("loopback has free ports");
         Self { serving, changes, metrics }
     }
@@ -184,7 +184,7 @@ impl Refusing {
 
 /// The result, or a failed test when it takes too long.
 pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, work).await.expect("this takes too long")
+    tokio::time::timeout(WAIT_TIMEOUT, work).await.expect("this takes too long")
 }
 
 /// Asks again until the answer is as expected.
@@ -193,7 +193,7 @@ where
     T: PartialEq + std::fmt::Debug,
     F: Future<Output = T>,
 {
-    let deadline = tokio::time::Instant::now() + LIMIT;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let last = ask().await;
         if last == expected {

@@ -17,9 +17,9 @@ use crate::peer::{Announce, Hello, Message, Reply};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a node that has all it needs looks whether that is still so.
-const CALM: Duration = Duration::from_secs(1);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A call is remembered by the leader for so long.
-const CALL_MEMORY: Duration = Duration::from_secs(5);
+const JOIN_REQUEST_TTL: Duration = Duration::from_secs(5);
 /// More than any cluster has nodes.
 const MAX_CALLS: usize = 1024;
 
@@ -38,7 +38,7 @@ impl Roster {
     fn note(&self, node: u64, member: Member) {
         let mut calls = self.lock();
         // Of several nodes at one address only the last one is real.
-        calls.retain(|id, (other, at)| at.elapsed() < CALL_MEMORY && (*id == node || other.addr != member.addr));
+        calls.retain(|id, (other, at)| at.elapsed() < JOIN_REQUEST_TTL && (*id == node || other.addr != member.addr));
         if calls.len() < MAX_CALLS {
             calls.insert(node, (member, Instant::now()));
         }
@@ -52,7 +52,7 @@ impl Roster {
 
     pub(crate) fn calls(&self) -> BTreeMap<u64, Member> {
         let calls = self.lock();
-        let recent = calls.iter().filter(|(_, (_, at))| at.elapsed() < CALL_MEMORY);
+        let recent = calls.iter().filter(|(_, (_, at))| at.elapsed() < JOIN_REQUEST_TTL);
         recent.map(|(id, (member, _))| (*id, member.clone())).collect()
     }
 }
@@ -108,7 +108,7 @@ pub(crate) async fn join(node: Arc<Node>) {
         remember(&node, &consensus, &mut remembered).await;
         if settled {
             let mut status = node.status.subscribe();
-            let _ = tokio::time::timeout(CALM, status.wait_for(|s| s.leader.is_none())).await;
+            let _ = tokio::time::timeout(IDLE_POLL_INTERVAL, status.wait_for(|s| s.leader.is_none())).await;
             continue;
         }
         let answers = call_all(&node).await;

@@ -11,9 +11,9 @@ use crate::consensus::Member;
 use crate::registry::Pin;
 
 /// A node that answered within this time is alive; heartbeats go every tenth of a second.
-pub(crate) const ALIVE: Duration = Duration::from_secs(2);
+pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// An old node of a host that joins anew must have been silent for so long, or have lost its address to the new one.
-const SUPERSEDED_AFTER: Duration = Duration::from_secs(5);
+const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(5);
 /// More voters only slow writes down (spec section 6.5).
 const MOST_VOTERS: usize = 5;
 
@@ -67,7 +67,7 @@ impl World {
     fn joining(&self) -> Option<Change> {
         let welcome = |call: &Member| {
             self.same_host(&call.host)
-                .all(|(id, old)| id != self.me && (old.silence >= SUPERSEDED_AFTER || (old.member.addr == call.addr)))
+                .all(|(id, old)| id != self.me && (old.silence >= SUPERSEDE_TIMEOUT || (old.member.addr == call.addr)))
         };
         let (id, call) = self.calls.iter().find(|(id, call)| !self.members.contains_key(id) && welcome(call))?;
         Some(Change::Add(*id, call.clone()))
@@ -131,7 +131,7 @@ impl World {
     }
 
     fn is_alive(&self, id: u64) -> bool {
-        id == self.me || self.members.get(&id).is_some_and(|n| n.silence < ALIVE && !self.is_replaced(id, n))
+        id == self.me || self.members.get(&id).is_some_and(|n| n.silence < LIVENESS_TIMEOUT && !self.is_replaced(id, n))
     }
 
     /// Its host calls from its address as another node: its disk was wiped, however lately it answered.

@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::registry::Command;
 
 /// Longest pause of a leader that has nobody to care for.
-const CALM: Duration = Duration::from_secs(2);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs on every node, acts on the leader, until it is cancelled.
 pub(crate) async fn steward(node: Arc<Node>) {
@@ -34,7 +34,7 @@ pub(crate) async fn steward(node: Arc<Node>) {
         since = Some((term, leading_since));
         let Some(consensus) = node.consensus() else { continue };
         if is_settled(&node) {
-            let _ = tokio::time::timeout(CALM, node.roster.called()).await; // also when there was none
+            let _ = tokio::time::timeout(IDLE_POLL_INTERVAL, node.roster.called()).await; // also when there was none
             continue;
         }
         name_cluster(&node, &consensus).await;

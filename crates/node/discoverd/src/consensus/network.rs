@@ -53,7 +53,7 @@ impl RpcReply {
 }
 
 /// How long a stream to a node that cannot be reached rests.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Makes streams to other nodes.
 #[derive(Clone)]
@@ -87,7 +87,7 @@ struct Silence {
 }
 
 /// Longest silence of which the log is not told.
-const PAUSE: Duration = Duration::from_secs(1);
+const OUTAGE_LOG_THRESHOLD: Duration = Duration::from_secs(1);
 
 type Failed<E> = RPCError<u64, Member, RaftError<u64, E>>;
 
@@ -108,7 +108,7 @@ impl Line {
             }
             (Some(_), None) => self.silence.since = Some(Instant::now()),
             (Some(err), Some(since)) => {
-                if !self.silence.told && since.elapsed() >= PAUSE {
+                if !self.silence.told && since.elapsed() >= OUTAGE_LOG_THRESHOLD {
                     tracing::warn!(node = self.target, addr = ?self.addr(), %err, "a node does not follow");
                     self.silence.told = true;
                 }
@@ -173,6 +173,6 @@ impl RaftNetwork<TypeConfig> for Line {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY))
+        Backoff::new(std::iter::repeat(RETRY_DELAY))
     }
 }

@@ -15,7 +15,7 @@ pub(super) const MAX_BODY: usize = 1 << 20;
 pub(super) const MAX_META: usize = 512 << 10;
 /// Longest message of another node in bytes.
 pub(super) const MAX_MESSAGE: usize = 64 << 20;
-const PATIENCE: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn check_content_type(headers: &HeaderMap) -> Result<(), ApiError> {
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
@@ -26,7 +26,7 @@ pub(super) fn check_content_type(headers: &HeaderMap) -> Result<(), ApiError> {
 }
 
 pub(super) async fn read(body: Incoming, limit: usize) -> Result<Bytes, ApiError> {
-    match tokio::time::timeout(PATIENCE, Limited::new(body, limit).collect()).await {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, limit).collect()).await {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(err)) if err.is::<LengthLimitError>() => {
             let message = format!("the request body is longer than {limit} bytes");

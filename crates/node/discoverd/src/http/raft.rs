@@ -18,9 +18,9 @@ use crate::registry::{Command, Pin};
 use crate::runtime;
 
 /// A change of the voters that another node has to be part of is waited for so long, below the clients' 5 s.
-const CHANGE: Duration = Duration::from_secs(4);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a node may take to become a voter.
-const PROMOTION: Duration = Duration::from_secs(60);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn message(exchange: &Exchange, request: Request<Incoming>) -> Answer {
     let bytes = body::read(request.into_body(), body::MAX_MESSAGE).await?;
@@ -73,7 +73,7 @@ pub(super) async fn add_peer(exchange: &Exchange, peer: &str) -> Answer {
     };
     if !node.status.borrow().view.voters.contains(&id) {
         write(exchange, Command::Pin { host, pin: Some(Pin::Voter) }).await?;
-        await_voter(node, id, true, CHANGE).await?;
+        await_voter(node, id, true, MEMBERSHIP_CHANGE_TIMEOUT).await?;
     }
     answer::json(&LastIndex { last_index: node.replica.applied_index() })
 }
@@ -94,7 +94,7 @@ async fn invite(node: &Node, peer: &str) -> Result<(), ApiError> {
     call.map_err(|err| ApiError::unavailable(format!("discoverd: {err}")))?;
     let mut status = node.status.subscribe();
     let joined = status.wait_for(|s| s.view.members.values().any(|m| m.addr == peer));
-    let _ = tokio::time::timeout(CHANGE, joined).await;
+    let _ = tokio::time::timeout(MEMBERSHIP_CHANGE_TIMEOUT, joined).await;
     Ok(())
 }
 
@@ -120,7 +120,7 @@ async fn stop_voting(exchange: &Exchange, id: u64, host: String) -> Result<(), A
         return Err(ApiError::conflict("discoverd: the last peer cannot be removed"));
     }
     write(exchange, Command::Pin { host: host.clone(), pin: Some(Pin::Learner) }).await?;
-    if let Err(err) = await_voter(node, id, false, CHANGE).await {
+    if let Err(err) = await_voter(node, id, false, MEMBERSHIP_CHANGE_TIMEOUT).await {
         write(exchange, Command::Pin { host, pin: None }).await?;
         return Err(err);
     }
@@ -145,7 +145,7 @@ pub(super) async fn promote(exchange: &Exchange) -> Answer {
     let votes = node.status.borrow().view.voters.contains(&id);
     if !votes {
         write(exchange, Command::Pin { host: node.config.host_id.clone(), pin: Some(Pin::Voter) }).await?;
-        await_voter(node, id, true, PROMOTION).await?;
+        await_voter(node, id, true, PROMOTION_TIMEOUT).await?;
     }
     Ok(answer::done())
 }

@@ -24,14 +24,14 @@ use super::{raft, services};
 use crate::node::Node;
 
 /// A connection that says nothing at first is closed (spec section 2.3).
-const FIRST_BYTE: Duration = Duration::from_secs(30);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest pause between two requests.
-const IDLE: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause after a failed accept, for example for want of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_CONNECTIONS: usize = 16_384;
 /// Running requests may go on for so long after the end was asked for.
-const GRACE: Duration = Duration::from_millis(500);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Serves a listener until the node ends.
 pub(crate) async fn serve(node: Arc<Node>, listener: TcpListener, stop: CancellationToken, tasks: TaskTracker) {
@@ -53,7 +53,7 @@ pub(crate) async fn serve(node: Arc<Node>, listener: TcpListener, stop: Cancella
             }
             Err(err) => {
                 tracing::warn!(%err, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -96,14 +96,14 @@ async fn serve_connection(
         async move { Ok::<_, Infallible>(exchange.answer(request).await) }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE);
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = cut.cancelled() => return tracing::debug!(%peer, "a slow reader was cut off"),
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            match tokio::time::timeout(GRACE, connection).await {
+            match tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, connection).await {
                 Ok(ended) => ended,
                 Err(_) => return,
             }
@@ -118,7 +118,7 @@ async fn serve_connection(
 async fn speaks_http(stream: &TcpStream, stop: &CancellationToken) -> bool {
     let mut first = [0];
     let peeked = tokio::select! {
-        peeked = tokio::time::timeout(FIRST_BYTE, stream.peek(&mut first)) => peeked,
+        peeked = tokio::time::timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)) => peeked,
         () = stop.cancelled() => return false,
     };
     matches!(peeked, Ok(Ok(1))) && b"CDGHOPT".contains(&first[0])

@@ -19,7 +19,7 @@ use crate::peer::Beat;
 use crate::registry::{Applied, Command, Refusal};
 
 /// How long a plain read waits for a node that has just started.
-const FRESH_READ: Duration = Duration::from_secs(1);
+const FRESH_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Requested = Request<Incoming>;
 
@@ -165,7 +165,7 @@ async fn before_read(exchange: &Exchange, consistent: bool) -> Result<(), ApiErr
     if consistent {
         return node.linearize().await;
     }
-    if node.await_ready(FRESH_READ).await || node.replica.with(|s| s.last_applied.is_some()) {
+    if node.await_ready(FRESH_READ_TIMEOUT).await || node.replica.with(|s| s.last_applied.is_some()) {
         return Ok(());
     }
     Err(ApiError::unavailable("discoverd: no known leader"))

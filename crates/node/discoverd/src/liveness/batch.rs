@@ -12,7 +12,7 @@ use crate::peer::{Beat, BeatOutcome, Reply, Request};
 const QUEUE: usize = 8192;
 const BATCH: usize = 1024;
 /// How long the first one waits for company.
-const GATHER: Duration = Duration::from_millis(20);
+const BATCH_WINDOW: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A heartbeat and who waits for its outcome; dropped without one when the leader does not answer.
@@ -45,7 +45,7 @@ impl Batcher {
         let mut batch = Vec::new();
         while queue.recv_many(&mut batch, BATCH).await > 0 {
             if batch.len() < BATCH {
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(BATCH_WINDOW).await;
                 while batch.len() < BATCH
                     && let Ok(beat) = queue.try_recv()
                 {

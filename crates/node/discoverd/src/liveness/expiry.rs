@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::node::Node;
 use crate::registry::Command;
 
-const LONG_WRITE: Duration = Duration::from_secs(1);
+const SLOW_WRITE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Looks for leases that have run out, until it is cancelled.
 pub(crate) async fn expire(node: Arc<Node>) {
@@ -55,7 +55,7 @@ pub(crate) async fn expire(node: Arc<Node>) {
             node.leases().keep(&ended);
         }
         // Heartbeats were heard while it was written, unless it took so long that we may have been stopped.
-        if now.elapsed() < LONG_WRITE {
+        if now.elapsed() < SLOW_WRITE_THRESHOLD {
             leading = Some((term, Instant::now()));
         }
     }

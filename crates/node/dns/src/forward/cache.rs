@@ -14,7 +14,7 @@ const ANSWER_LEN: usize = 4096;
 /// An answer is never kept longer, whatever it says.
 const LIFE_MAX: u32 = 3600;
 /// How long an outdated answer may still be given when no upstream answers (RFC 8767).
-const STALE: Duration = Duration::from_secs(24 * 3600);
+const MAX_STALE_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Time to live of an outdated answer, in seconds (RFC 8767 section 4).
 const STALE_TTL: u32 = 30;
 
@@ -106,7 +106,7 @@ impl Cache {
         out: &mut Vec<u8>,
     ) -> bool {
         let Some(entry) = self.entries.get(key) else { return false };
-        now.duration_since(entry.stored) < entry.life + STALE
+        now.duration_since(entry.stored) < entry.life + MAX_STALE_AGE
             && entry.write(query, limit, out, |ttl| ttl.min(STALE_TTL))
     }
 }

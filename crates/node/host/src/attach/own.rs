@@ -18,9 +18,9 @@ use super::{Gone, Point, Session};
 use crate::jobs::{Live, Runner};
 
 /// Between two looks for the monitor of a job that has ended.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a daemon that has just started may take to find it again.
-const FIND_LIMIT: Duration = Duration::from_secs(30);
+const FIND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Joins a job's own client with the job's monitor, until either ends the connection.
 pub(crate) async fn serve_own<S>(runner: Arc<Runner>, request: AttachRequest, stream: S)
@@ -99,10 +99,10 @@ impl Session {
                 if live.is_some() || !run_dir.exists() {
                     return live;
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(FIND_LIMIT, found).await.ok().flatten()
+        tokio::time::timeout(FIND_TIMEOUT, found).await.ok().flatten()
     }
 }
 

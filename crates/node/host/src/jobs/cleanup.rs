@@ -13,15 +13,15 @@ use tracing::warn;
 use super::runner::{Live, Runner, remove_tree};
 
 /// How long the end of a job's output may take to reach its log, for example while the disk is full.
-const LOG_PATIENCE: Duration = Duration::from_secs(60);
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between tries to write the end of a job, or to release what is busy.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 const RETRIES: u32 = 20;
 
 /// Waits until an ended job's output is in its log, for a limited time.
 pub(super) async fn logged(id: &JobId, log: Option<&JobLog>) {
     if let Some(log) = log
-        && tokio::time::timeout(LOG_PATIENCE, log.finished()).await.is_err()
+        && tokio::time::timeout(LOG_FLUSH_TIMEOUT, log.finished()).await.is_err()
     {
         warn!(job_id = %id, "the job's last output could not be logged in time and is dropped");
     }
@@ -54,7 +54,7 @@ impl Runner {
     pub(super) async fn recorded(&self) {
         while let Err(err) = self.book.persister().synced().await {
             warn!(err = with_causes(err.as_ref()), "the job's end is not recorded yet");
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -106,7 +106,7 @@ impl Runner {
                 Err(err) if attempt == RETRIES => {
                     warn!(what, err = with_causes(&err), "cannot be released, leaving it behind")
                 }
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }

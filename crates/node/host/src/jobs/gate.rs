@@ -8,7 +8,7 @@ use flynn_types::id::JobId;
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a job waits for those who want to attach before it starts without them.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Held by an attacher while it attaches; the job starts when all are dropped.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl Gate {
             }
         }
         drop(turn);
-        if tokio::time::timeout(PATIENCE, done.recv()).await.is_err() {
+        if tokio::time::timeout(ATTACH_TIMEOUT, done.recv()).await.is_err() {
             tracing::warn!(job_id = %id, "a client that wanted to attach is too slow, starting the job without it");
         }
     }

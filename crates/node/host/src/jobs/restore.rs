@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::book::RecordError;
-use super::cleanup::{RETRY_PAUSE, logged};
+use super::cleanup::{RETRY_DELAY, logged};
 use super::runner::{Live, Runner};
 
 /// Reconnects that run at once.
@@ -79,7 +79,7 @@ impl Runner {
                     let info = runner.log_info(&id, &job);
                     while let Err(err) = runner.logs.forget_job(&info).await {
                         warn!(job_id = %id, err = with_causes(&err), "the job's log cannot be made ready for another start");
-                        tokio::time::sleep(RETRY_PAUSE).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                     runner.spawn(id, None);
                 };

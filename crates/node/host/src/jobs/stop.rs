@@ -15,7 +15,7 @@ use super::{StopError, StopTarget};
 /// Time between SIGTERM and SIGKILL of jobs that name none.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a killed job may take to be gone.
-const KILL_PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bounds of what a job may ask for.
 const STOP_TIMEOUT_RANGE: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
 
@@ -86,7 +86,7 @@ impl Runner {
         // Who asked for the stop does not wait for the rest; the job's task does not either.
         let (runner, run_dir) = (Arc::clone(self), self.run_dir(id));
         self.tasks.spawn(self.leaving.clone().run_until_cancelled_owned(async move {
-            if tokio::time::timeout(KILL_PATIENCE, exit_record(&mut exit)).await.is_err() {
+            if tokio::time::timeout(KILL_TIMEOUT, exit_record(&mut exit)).await.is_err() {
                 warn!(run_dir = %run_dir.display(), "killed job does not end, killing all of its processes");
                 runner.runtime.destroy(&run_dir).await;
             }

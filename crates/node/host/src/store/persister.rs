@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use super::database::{Changes, Database, StoreError};
 
 /// Pause before a failed write is tried again, for example because the disk was full.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Gives the newest version of a job; `None` when there is nothing (more) to write of it.
 type Snapshot = Box<dyn Fn(&JobId) -> Option<Vec<u8>> + Send>;
@@ -151,5 +151,5 @@ fn give_back(shared: &Shared, taken: Pending, err: StoreError) {
     pending.failing = true;
     pending.jobs.extend(taken.jobs);
     // Waiters that come during the pause are answered by the next try.
-    drop(shared.wake.wait_timeout(pending, RETRY_PAUSE).unwrap_or_else(PoisonError::into_inner));
+    drop(shared.wake.wait_timeout(pending, RETRY_DELAY).unwrap_or_else(PoisonError::into_inner));
 }

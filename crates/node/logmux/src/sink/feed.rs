@@ -22,10 +22,10 @@ use crate::writer::Writer;
 /// Most bytes that are sent at once.
 const BATCH_LEN: usize = 64 * 1024;
 /// Lines that come one after the other are gathered for so long.
-const GATHER: Duration = Duration::from_millis(5);
-const RETRY_FIRST: Duration = Duration::from_millis(250);
+const BATCH_WINDOW: Duration = Duration::from_millis(5);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A connection that lasted so long is not counted as a failed attempt when it ends.
-const LASTING: Duration = Duration::from_secs(5);
+const BACKOFF_RESET_THRESHOLD: Duration = Duration::from_secs(5);
 
 pub(super) struct Feed {
     id: String,
@@ -64,14 +64,14 @@ impl Feed {
                     self.report(Connection::Connected, None);
                     let since = Instant::now();
                     let err = self.pump(wire, merger).await;
-                    if since.elapsed() >= LASTING {
+                    if since.elapsed() >= BACKOFF_RESET_THRESHOLD {
                         failures = 0;
                     }
                     err
                 }
                 Err(err) => err,
             };
-            let pause = (RETRY_FIRST * 2u32.saturating_pow(failures)).min(self.limits.retry_max);
+            let pause = (MIN_RETRY_DELAY * 2u32.saturating_pow(failures)).min(self.limits.retry_max);
             let pause = pause.mul_f64(rand::rng().random_range(0.5..1.0));
             failures += 1;
             if failures == 1 {
@@ -138,7 +138,7 @@ impl Feed {
                         std::future::pending::<()>().await;
                     },
                 }
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(BATCH_WINDOW).await;
             }
         }
     }

@@ -23,7 +23,7 @@ const ATTEMPTS: u32 = 5;
 /// Wait before another attempt; doubled each time.
 const BACKOFF: Duration = Duration::from_millis(200);
 /// A source that sends nothing for so long is asked again.
-const STALL: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Pulls the layer of `spec` unless it is stored meanwhile.
@@ -249,8 +249,8 @@ enum Broken {
 }
 
 async fn stalling<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    match tokio::time::timeout(STALL, work).await {
+    match tokio::time::timeout(STALL_TIMEOUT, work).await {
         Ok(result) => result,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("nothing came for {STALL:?}"))),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("nothing came for {STALL_TIMEOUT:?}"))),
     }
 }

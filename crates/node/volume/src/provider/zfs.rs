@@ -25,10 +25,10 @@ use crate::record::{SnapshotOf, VolumeRecord};
 /// User property that holds a record as JSON.
 const RECORD_PROPERTY: &str = "flynn:record";
 /// Longest time for one command; transfers have none.
-const COMMAND_LIMIT: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// A dataset that is busy is tried again (spec 11.2).
 const BUSY_ATTEMPTS: u32 = 5;
-const BUSY_WAIT: Duration = Duration::from_secs(1);
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Size of a new pool's file when that of the file system is not known (spec 11.1).
 const FALLBACK_POOL_BYTES: u64 = 100_000_000_000;
 const COPY_BUFFER_BYTES: usize = 256 << 10;
@@ -246,7 +246,7 @@ impl Provider for ZfsProvider {
                     Class::Missing => break,
                     Class::Busy if attempt < BUSY_ATTEMPTS => {
                         attempt += 1;
-                        std::thread::sleep(BUSY_WAIT);
+                        std::thread::sleep(BUSY_RETRY_DELAY);
                     }
                     Class::Busy => {
                         let (id, operation) = (record.info.id.clone(), "somebody uses its files".to_owned());
@@ -398,7 +398,7 @@ fn run<A: AsRef<OsStr>>(program: &'static str, args: impl IntoIterator<Item = A>
     let args: Vec<_> = args.into_iter().map(|a| a.as_ref().to_owned()).collect();
     let mut transfer = Transfer::start(program, &args, Stdio::null(), Stdio::piped())?;
     let stdout = transfer.child.stdout.take().map(reader);
-    let ended = transfer.end_within(COMMAND_LIMIT);
+    let ended = transfer.end_within(COMMAND_TIMEOUT);
     let output = stdout.and_then(|thread| thread.join().ok()).unwrap_or_default();
     ended.map(|()| output)
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json, value::RawValue};
 use tokio::time::Instant;
 
 use super::Outcome;
-use crate::cluster::PAUSE;
+use crate::cluster::POLL_INTERVAL;
 use crate::error::{Doing as _, Result, words, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
@@ -79,17 +79,17 @@ impl StatusCheck {
                 Ok(unhealthy) => format!("unhealthy services: {}", unhealthy.join(", ")),
                 Err(err) => words(&err),
             };
-            if Instant::now() + PAUSE >= deadline {
+            if Instant::now() + POLL_INTERVAL >= deadline {
                 run.info(step, &unhealthy);
                 return Ok(Outcome::nothing());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Names of the services that are not healthy.
     async fn look(&self, run: &Run) -> Result<Vec<String>> {
-        let url = run.cluster.resolved(&self.url, PAUSE).await?;
+        let url = run.cluster.resolved(&self.url, POLL_INTERVAL).await?;
         let client = flynn_http::Client::new(&url);
         let request = http::Request::get(&url).body(bytes::Bytes::new()).doing(|| format!("ask {url}"))?;
         let answer = client.send_as_is(request, 1 << 20).await.doing(|| format!("ask {url}"))?;

@@ -11,13 +11,13 @@ use super::Outcome;
 use super::app;
 use super::jobs::{Known, Parts};
 use super::resource;
-use crate::cluster::PAUSE;
+use crate::cluster::POLL_INTERVAL;
 use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
 
 /// How long the scheduler may take (spec operations section 4.3).
-const SCALE_LIMIT: Duration = Duration::from_secs(300);
+const SCALE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Creates an app and starts it.
 #[derive(Deserialize)]
@@ -91,22 +91,22 @@ async fn scale(known: &Known, processes: Processes, controller: &Controller) -> 
     }
     put(known, processes, controller).await?;
     let (app, name) = (&known.app.id, &known.app.name);
-    let deadline = Instant::now() + SCALE_LIMIT;
+    let deadline = Instant::now() + SCALE_TIMEOUT;
     loop {
         let formation = controller.formation(app, &known.release.id).await;
         let formation = formation.doing(|| format!("ask for the formation of app {name}"));
         match formation {
             Ok(Some(formation)) if formation.pending_scale_request.is_none() => return Ok(()),
             Ok(None) => return Err(wrong(format!("the formation of app {name} is gone"))),
-            Ok(Some(_)) if Instant::now() + PAUSE >= deadline => {
+            Ok(Some(_)) if Instant::now() + POLL_INTERVAL >= deadline => {
                 let jobs = controller.jobs(app).await.unwrap_or_default();
                 let states: Vec<_> = jobs.iter().map(state).collect();
-                let limit = SCALE_LIMIT.as_secs();
+                let limit = SCALE_TIMEOUT.as_secs();
                 return Err(wrong(format!("app {name} is not up after {limit} s: {}", states.join("; "))));
             }
-            Err(err) if Instant::now() + PAUSE >= deadline => return Err(err),
+            Err(err) if Instant::now() + POLL_INTERVAL >= deadline => return Err(err),
             // A controller that is away comes back.
-            Ok(Some(_)) | Err(_) => tokio::time::sleep(PAUSE).await,
+            Ok(Some(_)) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::Outcome;
 use super::resource::{self, Provisioned};
-use crate::cluster::{Host, PAUSE};
+use crate::cluster::{Host, POLL_INTERVAL};
 use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
@@ -261,7 +261,7 @@ async fn running(host: &Host, id: &str, what: &str, deadline: Instant) -> Result
         let job = host.client.job(id).await.doing(|| format!("ask host {} for job {id}", host.id))?;
         match job.status {
             JobStatus::Running => return Ok(()),
-            JobStatus::Starting if Instant::now() + PAUSE < deadline => {}
+            JobStatus::Starting if Instant::now() + POLL_INTERVAL < deadline => {}
             status => {
                 let reason = job.error.or(job.waiting_for).unwrap_or_default();
                 let exit = job.exit_status.map(|code| format!(", exit status {code}")).unwrap_or_default();

@@ -13,15 +13,15 @@ use uuid::Uuid;
 
 use super::jobs::Known;
 use super::{Outcome, key};
-use crate::cluster::{self, PAUSE};
+use crate::cluster::{self, POLL_INTERVAL};
 use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
 
 /// How long a provider may take to be there, and then to make something.
-const PROVIDER_LIMIT: Duration = Duration::from_secs(120);
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the controller may take to be there again.
-const CONTROLLER_LIMIT: Duration = Duration::from_secs(10);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A resource, made or about to be.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -53,9 +53,9 @@ pub(crate) async fn provision(known: &mut Known, step: &Step, run: &mut Run) -> 
     for index in 0..known.resources.len() {
         if known.resources[index].resource.external_id.is_empty() {
             let Provider { name, url, .. } = known.resources[index].provider.clone();
-            let made = cluster::wait(PROVIDER_LIMIT, || async {
-                let address = run.cluster.resolved(&url, PAUSE).await?;
-                let client = flynn_http::Client::new(&address).with_timeout(PROVIDER_LIMIT);
+            let made = cluster::wait(PROVIDER_TIMEOUT, || async {
+                let address = run.cluster.resolved(&url, POLL_INTERVAL).await?;
+                let client = flynn_http::Client::new(&address).with_timeout(PROVIDER_TIMEOUT);
                 let made = client.send_json::<_, Answer>(Method::POST, "", &json!({})).await;
                 made.doing(|| format!("ask the provider at {url}"))
             });
@@ -132,7 +132,7 @@ impl AddRoute {
             route.certificate = Some(Certificate { cert: made.cert, key: made.key, ..Certificate::default() });
         }
         let run = &*run;
-        let added = cluster::wait(CONTROLLER_LIMIT, || async {
+        let added = cluster::wait(CONTROLLER_TIMEOUT, || async {
             let controller = run.controller().await?;
             let routes = controller.app_routes(&known.app.id).await.doing(|| "list routes".into())?;
             let same = |it: &Route| it.kind == route.kind && it.domain == route.domain && it.service == route.service;

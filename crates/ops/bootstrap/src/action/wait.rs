@@ -6,13 +6,13 @@ use flynn_sirenia_client::Client as Peer;
 use serde::Deserialize;
 
 use super::Outcome;
-use crate::cluster::{self, PAUSE};
+use crate::cluster::{self, POLL_INTERVAL};
 use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
 
 /// How long a service may take (spec section 4.3).
-const LIMIT: Duration = Duration::from_secs(300);
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Waits for an answer.
 #[derive(Deserialize)]
@@ -31,7 +31,7 @@ pub(crate) struct Wait {
 
 impl Wait {
     pub(super) async fn run(self, _: &Step, run: &mut Run) -> Result<Outcome> {
-        let limit = self.timeout.map_or(LIMIT, Duration::from_secs);
+        let limit = self.timeout.map_or(SERVICE_TIMEOUT, Duration::from_secs);
         let url = &self.url;
         cluster::wait(limit, || self.look(run)).await.doing(|| format!("wait for {url}"))?;
         Ok(Outcome::nothing())
@@ -39,7 +39,7 @@ impl Wait {
 
     async fn look(&self, run: &Run) -> Result<()> {
         // Of several instances, a firewall may hide those on other hosts.
-        let urls = run.cluster.all_resolved(&self.url, PAUSE).await?;
+        let urls = run.cluster.all_resolved(&self.url, POLL_INTERVAL).await?;
         let asked = urls.iter().map(|url| Box::pin(self.ask(url)));
         futures_util::future::select_ok(asked).await.map(drop)
     }
@@ -74,13 +74,13 @@ impl SireniaWait {
 
     pub(super) async fn run(self, _: &Step, run: &mut Run) -> Result<Outcome> {
         let service = &self.service;
-        let leader = cluster::wait(LIMIT, || async {
+        let leader = cluster::wait(SERVICE_TIMEOUT, || async {
             let leader =
                 run.cluster.discoverd.leader(service).await.doing(|| format!("ask discovery for {service}"))?;
             leader.ok_or_else(|| wrong(format!("{service} has no primary yet")))
         });
         let peer = Peer::of(&leader.await?).doing(|| format!("use the primary of {service}"))?;
-        peer.wait_for_read_write(LIMIT).await.doing(|| format!("wait until {service} takes writes"))?;
+        peer.wait_for_read_write(SERVICE_TIMEOUT).await.doing(|| format!("wait until {service} takes writes"))?;
         Ok(Outcome::nothing())
     }
 }

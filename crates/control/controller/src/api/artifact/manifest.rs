@@ -9,7 +9,7 @@ use http::HeaderMap;
 use sha2::{Digest as _, Sha256, Sha512, Sha512_256};
 
 /// Longest wait for the answer, and for more of it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest manifest in bytes; those of real images have some thousand.
 const MAX_SIZE: usize = 64 << 20;
 
@@ -43,7 +43,7 @@ pub(super) async fn download(artifact: &Artifact) -> Result<ImageManifest, Manif
     if !HASHES.iter().any(|(name, _)| artifact.hashes.contains_key(*name)) {
         return Err(ManifestError::NoHashes);
     }
-    let client = Client::new(&artifact.uri).with_timeout(PATIENCE).with_stall_limit(PATIENCE);
+    let client = Client::new(&artifact.uri).with_timeout(FETCH_TIMEOUT).with_stall_limit(FETCH_TIMEOUT);
     let mut download = client.open("", &HeaderMap::new()).await?;
     let mut bytes = Vec::with_capacity(size);
     while bytes.len() < size {

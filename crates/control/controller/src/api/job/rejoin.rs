@@ -17,7 +17,7 @@ use crate::shared::Shared;
 use crate::store;
 
 /// How long a host may take to find the job, which its daemon may have to do first.
-const LIMIT: Duration = Duration::from_secs(10);
+const REATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// By the id that the answer to the job's request named. Where the job and its client were is between them.
 pub(super) async fn rejoin(
@@ -36,7 +36,7 @@ pub(super) async fn rejoin(
     let Some(host) = host_of(&shared, &app, &id).await? else { return Err(without_host(&shared, &app, &id).await?) };
     let request = AttachRequest { job_id: id.clone(), ..AttachRequest::default() };
     let (sender, mut receiver) = host.client.attach_for_client(&request).await.map_err(of_host)?;
-    match tokio::time::timeout(LIMIT, receiver.attached()).await {
+    match tokio::time::timeout(REATTACH_TIMEOUT, receiver.attached()).await {
         Ok(Ok(())) => Ok(attach::switch(&shared, &id, (sender, receiver), upgrade)),
         Ok(Err(AttachError::Refused(reason))) => Err(ApiError::object_not_found(reason).into()),
         Ok(Err(err)) => Err(ApiError::unavailable(err.to_string()).into()),

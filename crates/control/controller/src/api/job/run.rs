@@ -29,9 +29,9 @@ use crate::shared::Shared;
 use crate::store;
 
 /// How long hosts are asked before it is said that none takes the job.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest time from the host's acceptance until the job's process is about to run: layers are fetched in it.
-const START_LIMIT: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// Provider of volumes on every host.
 const VOLUMES: &str = "default";
 
@@ -122,7 +122,7 @@ impl Plan {
     /// On the first host that takes it: those that end or do not answer are passed over (J9, J13).
     async fn start_anywhere(&self, shared: &Shared, audience: Audience) -> Result<(Job, Option<Connection>)> {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + PLACEMENT_TIMEOUT;
         loop {
             let mut refused = ApiError::unavailable("there is no host to run the job");
             for host in hosts::all(shared).await? {
@@ -190,9 +190,9 @@ impl Plan {
 
 /// Waits until the host says that the job is about to run.
 async fn running(receiver: &mut AttachReceiver) -> Result<()> {
-    let limit = START_LIMIT.as_secs();
+    let limit = START_TIMEOUT.as_secs();
     let late = |_| Error::from(ApiError::internal(format!("the job did not start within {limit} s")));
-    let attached = tokio::time::timeout(START_LIMIT, receiver.attached()).await.map_err(late)?;
+    let attached = tokio::time::timeout(START_TIMEOUT, receiver.attached()).await.map_err(late)?;
     Ok(attached.map_err(|err| match err {
         AttachError::Refused(reason) => ApiError::internal(format!("the job does not start: {reason}")),
         err => ApiError::unavailable(err.to_string()),

@@ -21,7 +21,7 @@ use crate::shared::Shared;
 use crate::store;
 
 /// Longest that a provider may take: databases start in it.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PROVISION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A provider's answer.
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ struct Provisioned {
 }
 
 fn client(provider: &Provider) -> Client {
-    Client::new(&provider.url).with_timeout(PATIENCE)
+    Client::new(&provider.url).with_timeout(PROVISION_TIMEOUT)
 }
 
 /// Providers' own words are for whoever asked for the resource.

@@ -16,7 +16,7 @@ use flynn_types::controller::volume_meta;
 /// How long an unanswered request is waited for.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// What becomes of a check of a host that is off.
-const REFUSED: Duration = Duration::from_millis(5);
+const REFUSAL_DELAY: Duration = Duration::from_millis(5);
 /// Longest try to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -243,7 +243,7 @@ impl Cluster {
             Request::List { host } => self.list(scheduler, term, host),
             Request::Check { host } => {
                 let alive = self.hosts[&host].reachable;
-                let delay = if self.hosts[&host].vanished { CONNECT_TIMEOUT } else { REFUSED };
+                let delay = if self.hosts[&host].vanished { CONNECT_TIMEOUT } else { REFUSAL_DELAY };
                 self.later(scheduler, delay, Answer::Checked { host, alive });
             }
             Request::Save { job, version } => {
@@ -388,7 +388,7 @@ impl Cluster {
         }
         let answer =
             if stray { Answer::StrayEnded { host: id.clone(), job } } else { Answer::Ended { job, done: reachable } };
-        self.later(scheduler, if reachable { REFUSED } else { TIMEOUT }, answer);
+        self.later(scheduler, if reachable { REFUSAL_DELAY } else { TIMEOUT }, answer);
     }
 
     fn list(&mut self, scheduler: usize, term: Option<u64>, id: HostId) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use flynn_sirenia::{Effect, Event, Me, RETRY, State, Ticket, Volume, WriteFailure, next};
+use flynn_sirenia::{Effect, Event, Me, RETRY_DELAY, State, Ticket, Volume, WriteFailure, next};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Config, Freeze, IdKey, PeerId};
 use rand::rngs::StdRng;
@@ -218,7 +218,7 @@ impl World {
             }
             Effect::Retry if self.broken == Some(Break::NoRetry) => {}
             Effect::Retry => {
-                let delay = u64::try_from(RETRY.as_millis()).unwrap();
+                let delay = u64::try_from(RETRY_DELAY.as_millis()).unwrap();
                 self.after(delay, Happening::Hear { peer, born, event: Box::new(Event::Timer) });
             }
             Effect::Withdraw | Effect::Fail(_) => unreachable!("nobody is told to leave"),

@@ -15,7 +15,7 @@ use crate::store::files::{self, Cache};
 use crate::store::{StoreError, blocking};
 
 /// Pause between two writes: changes that come together are written once.
-const PAUSE: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A folder, and what it has.
 pub(super) struct Kept {
@@ -85,6 +85,6 @@ pub(super) async fn keep(kept: Option<Kept>, mut known: watch::Receiver<Known>) 
             }
             Err(_) => {}
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(WRITE_INTERVAL).await;
     }
 }

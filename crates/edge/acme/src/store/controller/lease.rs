@@ -20,11 +20,11 @@ use crate::managed::{KeyPem, Managed};
 use crate::store::{Account, ExternalAccount, Lease, StoreError};
 
 /// How often the controller hears that we are there. It forgets us after 15 s.
-const RENEW: Duration = Duration::from_secs(4);
+const RENEW_INTERVAL: Duration = Duration::from_secs(4);
 /// How long a write waits for a controller that answers. A failover of the database takes less.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WRITE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long one answer may take.
-const ANSWER: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Reason = Box<dyn std::error::Error + Send + Sync>;
 
@@ -56,7 +56,7 @@ impl ControllerLease {
     where
         F: Future<Output = Result<T, ClientError>> + Send,
     {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WRITE_RETRY_TIMEOUT;
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
         let mut endpoints = self.shared.endpoints.clone();
         let mut last = None;
@@ -64,7 +64,7 @@ impl ControllerLease {
             let failed = |source: Reason| StoreError { what: what.to_owned(), source };
             let endpoint = tokio::time::timeout_at(until, Endpoint::choose(&mut endpoints, last.as_ref())).await;
             let Ok(Some(endpoint)) = endpoint else { return Err(failed("no controller is known".into())) };
-            let answer = tokio::time::timeout(ANSWER, ask(endpoint.client())).await;
+            let answer = tokio::time::timeout(REQUEST_TIMEOUT, ask(endpoint.client())).await;
             let err: Reason = match answer {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(err)) if err.status() == Some(409) => {
@@ -97,9 +97,9 @@ impl ControllerLease {
 async fn keep(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBool>, stop: CancellationToken) {
     let mut endpoints = shared.endpoints.clone();
     let mut last = None;
-    while stop.run_until_cancelled(tokio::time::sleep(RENEW)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(RENEW_INTERVAL)).await.is_some() {
         let Some(endpoint) = Endpoint::choose(&mut endpoints, last.as_ref()).await else { return };
-        match tokio::time::timeout(RENEW, endpoint.client().take_acme_lease(&holder)).await {
+        match tokio::time::timeout(RENEW_INTERVAL, endpoint.client().take_acme_lease(&holder)).await {
             Ok(Ok(now)) if now == Some(term) => {}
             Ok(Ok(_)) => {
                 held.store(false, Ordering::Relaxed);
@@ -115,7 +115,7 @@ async fn keep(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBo
         let released = endpoint.client().release_acme_lease(&holder).await;
         let _ = released.inspect_err(|err| debug!(%err, "the lease on orders runs out by itself"));
     };
-    let _ = tokio::time::timeout(RENEW, release).await;
+    let _ = tokio::time::timeout(RENEW_INTERVAL, release).await;
 }
 
 #[async_trait]

@@ -13,7 +13,7 @@ use object_store::signer::Signer as _;
 use url::Url;
 
 use super::connection::Connector;
-use super::{Bucket, SIGNED, client, retry};
+use super::{Bucket, SIGNED_URL_TTL, client, retry};
 use crate::backend::settings::{Parameters, Said, Secret, SettingsError};
 
 /// Region of stores that have none, and the one that Go's client of Minio takes.
@@ -151,7 +151,7 @@ impl S3 {
     pub(super) async fn make(&self) -> Result<(), String> {
         let causes = |err: &dyn std::error::Error| flynn_types::error::with_causes(err);
         let client = Arc::new(self.client(retry()).map_err(|err| causes(&err))?);
-        let url = client.signed_url(Method::PUT, &Path::default(), SIGNED).await.map_err(|err| causes(&err))?;
+        let url = client.signed_url(Method::PUT, &Path::default(), SIGNED_URL_TTL).await.map_err(|err| causes(&err))?;
         let request = Request::put(url.as_str()).header(header::CONTENT_LENGTH, 0).body(Bytes::new());
         let request = request.map_err(|err| causes(&err))?;
         let answer = Client::new("").send_as_is(request, MAX_ANSWER).await.map_err(|err| causes(&err))?;

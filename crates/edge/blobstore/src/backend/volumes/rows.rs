@@ -12,7 +12,7 @@ use crate::digest::Hash;
 use crate::files::Measured;
 
 /// A volume counts as up when its blob store said so within this time: three beats.
-const SILENCE: Duration = Duration::from_secs(15);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
 /// While somebody holds this advisory lock, no content is removed from a disk: a backup reads them all.
 pub(crate) const BACKUP_LOCK: (i32, i32) = (0x666c_796e, 0x6261_636b);
 /// States of copies that can be read now, and of those that can be read while [`BACKUP_LOCK`] is held.
@@ -98,7 +98,7 @@ const VOLUME: &str = "v.volume_id, v.host, v.address, v.key, v.free, v.lost,
 /// All volumes of a backend.
 pub(super) async fn volumes(pool: &PgPool, backend: &str) -> Result<Vec<Volume>> {
     let query = format!("SELECT {VOLUME} FROM volumes v WHERE backend = $2 ORDER BY volume_id");
-    let query = sqlx::query_as(sqlx::AssertSqlSafe(query)).bind(SILENCE.as_secs_f64()).bind(backend);
+    let query = sqlx::query_as(sqlx::AssertSqlSafe(query)).bind(HEARTBEAT_TIMEOUT.as_secs_f64()).bind(backend);
     query.fetch_all(&mut *flynn_database::acquire(pool).await?).await
 }
 
@@ -108,7 +108,7 @@ pub(crate) async fn holders(connection: &mut PgConnection, content: Uuid, states
         "SELECT {VOLUME} FROM copies c JOIN volumes v USING (volume_id)
          WHERE c.content_id = $2 AND c.state = ANY($3) ORDER BY up DESC, random()"
     );
-    let query = sqlx::query_as(sqlx::AssertSqlSafe(query)).bind(SILENCE.as_secs_f64()).bind(content);
+    let query = sqlx::query_as(sqlx::AssertSqlSafe(query)).bind(HEARTBEAT_TIMEOUT.as_secs_f64()).bind(content);
     query.bind(states).fetch_all(connection).await
 }
 
@@ -249,7 +249,8 @@ pub(super) async fn claim(pool: &PgPool, own: &Own<'_>, free: u64, limit: i64) -
          WHERE f.size < $6 LIMIT $7
          ON CONFLICT DO NOTHING RETURNING content_id",
     );
-    let insert = insert.bind(own.id).bind(own.backend).bind(COPIES as i64).bind(own.host).bind(SILENCE.as_secs_f64());
+    let insert =
+        insert.bind(own.id).bind(own.backend).bind(COPIES as i64).bind(own.host).bind(HEARTBEAT_TIMEOUT.as_secs_f64());
     let insert = insert.bind(i64::try_from(free).unwrap_or(i64::MAX)).bind(limit);
     let claimed = insert.fetch_all(&mut *transaction).await?;
     transaction.commit().await?;
@@ -297,7 +298,8 @@ pub(super) async fn shed(pool: &PgPool, own: &Own<'_>) -> Result<u64> {
                AND v.seen_at > now() - make_interval(secs => $4)
              GROUP BY c.content_id HAVING count(DISTINCT v.host) >= $5)",
     );
-    let update = update.bind(own.id).bind(own.backend).bind(own.host).bind(SILENCE.as_secs_f64()).bind(COPIES as i64);
+    let update =
+        update.bind(own.id).bind(own.backend).bind(own.host).bind(HEARTBEAT_TIMEOUT.as_secs_f64()).bind(COPIES as i64);
     let shed = update.execute(&mut *transaction).await?.rows_affected();
     transaction.commit().await?;
     Ok(shed)

@@ -13,11 +13,11 @@ use super::{Volumes, rows};
 use crate::error::Error;
 
 /// How often an instance says that its volume is there; sooner when hosts are given up sooner.
-const BEAT: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// An instance that could not say so for longer than this does not judge others: it may be the one that was away.
-const PAUSE: Duration = Duration::from_secs(20);
+const HEARTBEAT_GAP_THRESHOLD: Duration = Duration::from_secs(20);
 /// How often an instance looks for missing copies; sooner when hosts are given up sooner.
-const RESTORE: Duration = Duration::from_secs(30);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
 /// Copies that an instance takes on at once, and gets at the same time.
 const CLAIMED: i64 = 16;
 const AT_ONCE: usize = 2;
@@ -42,13 +42,13 @@ impl Volumes {
     }
 
     async fn beat(&self, own: &Own) {
-        let mut interval = tokio::time::interval(BEAT.min(self.shared.options.lost_after / 4));
+        let mut interval = tokio::time::interval(HEARTBEAT_INTERVAL.min(self.shared.options.lost_after / 4));
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // Since when there was no pause, and the last beat.
         let (mut since, mut last) = (Instant::now(), Instant::now());
         loop {
             interval.tick().await;
-            if last.elapsed() > PAUSE {
+            if last.elapsed() > HEARTBEAT_GAP_THRESHOLD {
                 since = Instant::now();
             }
             match self.beat_once(own, since).await {
@@ -138,7 +138,7 @@ impl Volumes {
     }
 
     async fn restore_missing(&self, own: &Own) {
-        let mut interval = tokio::time::interval(RESTORE.min(self.shared.options.lost_after / 4));
+        let mut interval = tokio::time::interval(REPAIR_INTERVAL.min(self.shared.options.lost_after / 4));
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             interval.tick().await;

@@ -21,7 +21,7 @@ const VERSION: u32 = 1;
 /// Pause between two writes, in times of what the last one took: many changes that come together are written once, and a
 /// single one soon.
 const PAUSE: u32 = 10;
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Why a file gives no routes.
 #[derive(Debug, thiserror::Error)]
@@ -141,7 +141,7 @@ async fn write_all(path: PathBuf, mut told: watch::Receiver<Option<Routes>>) {
             }
             Err(_) => {}
         }
-        tokio::time::sleep((begin.elapsed() * PAUSE).min(LONGEST_PAUSE)).await;
+        tokio::time::sleep((begin.elapsed() * PAUSE).min(MAX_RETRY_DELAY)).await;
     }
 }
 
