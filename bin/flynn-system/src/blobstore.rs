@@ -1,4 +1,4 @@
-//! `flynn-system blobstore` (spec build-and-deploy section 11). In its image it is `/bin/flynn-blobstore`, too.
+//! `flynn-system blobstore`. In its image it is `/bin/flynn-blobstore`, too.
 
 use std::ffi::OsString;
 use std::io::Write as _;

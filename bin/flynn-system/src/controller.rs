@@ -1,4 +1,4 @@
-//! `flynn-system controller` (spec controller-api sections 1.2 and 1.3).
+//! `flynn-system controller`.
 
 use flynn_controller::{Config, Discovery, serve};
 
@@ -21,7 +21,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     Ok(serve(config, database, listener, discovery, component.shutdown).await?)
 }
 
-/// How others find this process, and one key for them: each of them takes a single one (W7).
+/// How others find this process, and one key for them: each of them takes a single one.
 fn discovery(component: &Component, config: &Config, port: u16) -> anyhow::Result<Option<Discovery>> {
     let Some(client) = component.discovery()? else { return Ok(None) };
     let mut instance = component.instance("http", port)?;

@@ -1,4 +1,4 @@
-//! `flynn-system docker-receive` (spec build-and-deploy section 9.3).
+//! `flynn-system docker-receive`.
 
 use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_docker_receive::{Config, serve};

@@ -1,5 +1,4 @@
-//! `flynn-system gitreceive`, and what it starts and people start: git's hook, `flynn-receiver` and `taffy` (spec
-//! build-and-deploy sections 2, 3 and 10).
+//! `flynn-system gitreceive`, and what it starts and people start: git's hook, `flynn-receiver` and `taffy`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

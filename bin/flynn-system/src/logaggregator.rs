@@ -1,4 +1,4 @@
-//! `flynn-system logaggregator` (spec operations section 11).
+//! `flynn-system logaggregator`.
 
 use anyhow::Context as _;
 use flynn_logaggregator::{Config, Discovery, serve};

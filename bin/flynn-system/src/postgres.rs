@@ -1,4 +1,4 @@
-//! `flynn-system postgres` and `flynn-system postgres-api` (spec appliances section 5.1).
+//! `flynn-system postgres` and `flynn-system postgres-api`.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;

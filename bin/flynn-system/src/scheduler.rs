@@ -1,4 +1,4 @@
-//! `flynn-system scheduler` (spec scheduler-and-deployer section 2): `AUTH_KEY` is a key of the controller, which discovery
+//! `flynn-system scheduler`: `AUTH_KEY` is a key of the controller, which discovery
 //! names, `FLYNN_HOST_AUTH_KEY` that of hosts, where they ask for one.
 
 use anyhow::Context as _;

@@ -1,4 +1,4 @@
-//! `flynn-system status` (spec operations section 13).
+//! `flynn-system status`.
 
 use anyhow::Context as _;
 use flynn_status::{Config, serve};

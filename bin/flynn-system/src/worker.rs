@@ -1,4 +1,4 @@
-//! `flynn-system worker` (spec scheduler-and-deployer section 2).
+//! `flynn-system worker`.
 
 use anyhow::Context as _;
 use flynn_controller_client::Client;
@@ -39,7 +39,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     Ok(serve(config, database, listener, discovery, component.shutdown).await?)
 }
 
-/// Of several keys one is sent (W7).
+/// Of several keys one is sent.
 fn first(keys: &str) -> Option<&str> {
     keys.split(',').map(str::trim).find(|key| !key.is_empty())
 }

@@ -98,7 +98,7 @@ fn until(what: &str, pause: Duration, mut look: impl FnMut() -> bool) {
 }
 
 #[test]
-fn o1_a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
+fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
     let place = Place::new();
     // What the authority logs, in the order of its coming: the router is killed when it has seen this.
     let steps = [

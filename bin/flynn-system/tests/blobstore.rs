@@ -65,7 +65,7 @@ impl Drop for Program {
 }
 
 #[tokio::test]
-async fn b13_a_violent_end_in_the_middle_of_an_upload_leaves_the_old_content() {
+async fn a_violent_end_in_the_middle_of_an_upload_leaves_the_old_content() {
     for backend in ["postgres", "local"] {
         let (database, folder) = (Database::empty().await, tempfile::tempdir().expect("a folder"));
         let mut program = Program::start(&database, backend, folder.path());

@@ -12,7 +12,7 @@ use crate::context::variable;
 use crate::failure::Failure;
 use crate::{interrupt, output};
 
-/// Between a signal that is passed on and SIGKILL, for what people run (spec cli section 5.3).
+/// Between a signal that is passed on and SIGKILL, for what people run.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The same for jobs that only serve a command: who ends that waits for no longer than [`interrupt`](crate::interrupt) lets
 /// him, and leaves no job behind.
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn d5_the_runner_comes_first_once() {
+    fn the_runner_comes_first_once() {
         let release = |git: &str| Release { meta: BTreeMap::from([("git".into(), git.into())]), ..Release::default() };
         for (git, args, expected) in [
             ("true", &["ls", "-l"][..], &["/runner/init", "ls", "-l"][..]),

@@ -1,5 +1,4 @@
-//! Files of the cluster's blob store. Only what runs in the cluster reaches it, so jobs with curl carry them (spec cli
-//! section 5.3).
+//! Files of the cluster's blob store. Only what runs in the cluster reaches it, so jobs with curl carry them.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _};

@@ -24,7 +24,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long clusters are waited for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Until one can be reached (spec cli section 5.1).
+    /// Until one can be reached.
     connect: Duration,
     /// Until it takes what it refuses for now.
     retry: Duration,

@@ -7,7 +7,7 @@ use flynn_types::error::{ErrorCode, with_causes};
 #[derive(Debug)]
 pub(crate) enum Failure {
     Said {
-        /// For scripts: as existing clients say it, where the specification has a text.
+        /// For scripts: as existing clients say it, where Go Flynn has a text.
         text: String,
         /// What to do now, for people at a terminal.
         hint: Option<String>,
@@ -30,7 +30,7 @@ impl Failure {
     }
 }
 
-/// As existing clients print what the API says (spec cli section 2.2).
+/// As existing clients print what the API says.
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {

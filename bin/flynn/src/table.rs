@@ -1,4 +1,4 @@
-//! Tables, aligned as existing clients align them (spec cli section 2.4): scripts cut them at spaces.
+//! Tables, aligned as existing clients align them: scripts cut them at spaces.
 
 use crate::failure::Failure;
 use crate::output::{self, Tone};
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a17_columns_stay_aligned_behind_empty_cells() {
+    fn columns_stay_aligned_behind_empty_cells() {
         let mut table = Table::with_header(["ID", "TYPE", "STATE", "CREATED", "RELEASE"]);
         table.row(["host0-d", "run", "starting", "", "R"].map(Cell::from));
         table.row(["h", "web", "up", "5 minutes ago", ""].map(Cell::from));

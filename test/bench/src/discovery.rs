@@ -15,7 +15,6 @@ const REGISTRATIONS: usize = 500;
 const INSTANCES: usize = 10_000;
 /// Clients of each host between which its instances are divided.
 const BEATERS: usize = 50;
-/// Spec discoverd-and-network 9.2.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(20);
 

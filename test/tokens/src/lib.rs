@@ -1,4 +1,4 @@
-//! Signs access tokens as login servers of existing clusters do (spec controller-api section 9.4), for tests.
+//! Signs access tokens as login servers of existing clusters do, for tests.
 
 #![forbid(unsafe_code)]
 

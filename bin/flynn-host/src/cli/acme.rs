@@ -1,4 +1,4 @@
-//! `flynn-host acme` (spec router section 20.3): automatic certificates of the cluster.
+//! `flynn-host acme`: automatic certificates of the cluster.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `flynn-host bootstrap` (spec operations section 4.1).
+//! `flynn-host bootstrap`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `flynn-host fix` (spec flynn-host section 14).
+//! `flynn-host fix`.
 
 use std::process::ExitCode;
 

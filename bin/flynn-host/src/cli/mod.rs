@@ -1,4 +1,4 @@
-//! The command line (spec flynn-host section 15).
+//! The command line.
 
 mod acme;
 mod bootstrap;

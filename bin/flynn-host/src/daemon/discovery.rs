@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::setup::Setup;
 
-/// Service of the daemons (spec flynn-host 13.2).
+/// Service of the daemons.
 pub(super) const HOST_SERVICE: &str = "flynn-host";
 
 /// The registry as DNS wants it.

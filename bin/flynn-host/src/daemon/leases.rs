@@ -1,4 +1,4 @@
-//! The network's lease document in discoverd: the metadata of service `flannel` (spec discoverd-and-network 13.3).
+//! The network's lease document in discoverd: the metadata of service `flannel`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

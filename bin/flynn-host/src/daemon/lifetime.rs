@@ -17,7 +17,7 @@ use super::replace::{self, Order, Orders, Successor};
 use super::setup::Setup;
 use super::sockets::{self, Sockets};
 
-/// How long a replaced daemon stays, for answers under way (spec flynn-host 12.4).
+/// How long a replaced daemon stays, for answers under way.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
 
 enum End {
@@ -129,7 +129,7 @@ async fn wait_for_end(node: &Node, signals: &mut Signals, inbox: &mut mpsc::Rece
     }
 }
 
-/// Lets programs reserve more memory than there is (spec flynn-host 2.4). In a namespace where that is not ours to say
+/// Lets programs reserve more memory than there is. In a namespace where that is not ours to say
 /// the machine's setting stays.
 fn overcommit_memory() {
     const FILE: &str = "/proc/sys/vm/overcommit_memory";

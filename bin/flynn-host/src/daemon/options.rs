@@ -1,4 +1,4 @@
-//! The daemon's command line and configuration file (spec flynn-host sections 2.2 and 2.3).
+//! The daemon's command line and configuration file.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

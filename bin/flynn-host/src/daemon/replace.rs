@@ -1,4 +1,4 @@
-//! Replacing the daemon by a new process without closing a socket (spec flynn-host 12.4).
+//! Replacing the daemon by a new process without closing a socket.
 //!
 //! The new process is started first, with the sockets and one end of a pair to talk over. Then our node ends, and one
 //! byte tells the new process that all files are free. It answers with one byte when it serves. Whatever goes wrong,

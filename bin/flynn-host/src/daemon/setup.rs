@@ -12,7 +12,7 @@ use flynn_volume::ProviderChoice;
 use super::external_ip;
 use super::options::{self, Options, Partition};
 
-/// Port of discoverd (DESIGN section 7).
+/// Port of discoverd.
 pub(super) const DISCOVERD_PORT: u16 = 1111;
 
 /// What the daemon runs with.

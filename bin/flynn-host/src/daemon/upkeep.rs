@@ -11,7 +11,7 @@ use flynn_volume::{GcPolicy, VolumeManager};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Service whose instances get all logs (spec flynn-host 10.4).
+/// Service whose instances get all logs.
 const AGGREGATOR: &str = "logaggregator";
 const GC_INTERVAL: Duration = Duration::from_secs(600);
 /// How long an aggregator that is no longer registered is kept: its cursor saves it a replay when it comes back.

@@ -1,4 +1,4 @@
-//! What init asks of discoverd (spec discoverd-and-network, section 9).
+//! What init asks of discoverd.
 
 use std::cell::Cell;
 use std::time::Duration;

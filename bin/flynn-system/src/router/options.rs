@@ -1,4 +1,4 @@
-//! Options and variables of the router (spec router section 2).
+//! Options and variables of the router.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn l1_l2_l4_l5_mistakes_name_their_variable() {
+    fn mistakes_name_their_variable() {
         for (name, value) in [
             ("COOKIE_KEY", ""),
             ("COOKIE_KEY", "???"),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn l2_l3_ports_come_from_options_and_variables() {
+    fn ports_come_from_options_and_variables() {
         let ports = |arguments: &[&str], variables: &[(&str, &str)]| {
             let settings = settings(arguments, variables).expect("no mistake");
             settings.http.iter().map(|http| (http.port, http.tls, http.default)).collect::<Vec<_>>()
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn l6_the_apis_port_is_found() {
+    fn the_apis_port_is_found() {
         let api = |arguments: &[&str], variables: &[(&str, &str)]| settings(arguments, variables).expect("right").api;
         assert_eq!(api(&[], &[]), Some(5000));
         assert_eq!(api(&[], &[("PORT", "1")]), Some(1));

@@ -1,4 +1,4 @@
-//! Where others find this router: `router-api` and `router-http` in discoverd (spec router section 2.5).
+//! Where others find this router: `router-api` and `router-http` in discoverd.
 
 use std::net::{IpAddr, SocketAddr};
 

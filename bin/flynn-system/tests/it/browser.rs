@@ -44,7 +44,7 @@ fn serve_page() -> (std::net::SocketAddr, mpsc::Receiver<String>) {
 }
 
 #[test]
-fn d1_a_browser_talks_over_a_websocket() {
+fn a_browser_talks_over_a_websocket() {
     let echo = Backend::start("backend 1");
     let (page, paths) = serve_page();
     let router = Router::start(&[&echo], &[]);

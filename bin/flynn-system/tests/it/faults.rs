@@ -1,5 +1,4 @@
-//! Whatever happens to backends, routes, certificates and the router itself: where a healthy backend is, no request fails
-//! (reliability goals G9 to G12).
+//! Whatever happens to backends, routes, certificates and the router itself: where a healthy backend is, no request fails.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Replacing the router's process without a lost request (spec router sections 2.4, 2.6 and K11).
+//! Replacing the router's process without a lost request.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -38,7 +38,7 @@ pub(crate) fn serve_more(load: &Load, count: usize) {
 }
 
 #[test]
-fn k11_no_request_notices_that_the_router_is_replaced() {
+fn no_request_notices_that_the_router_is_replaced() {
     let backends = [Backend::start("backend 1"), Backend::start("backend 2")];
     let mut router = Router::start(&backends.each_ref(), &[]);
     let load = Load::start(&router, plan());
@@ -159,7 +159,7 @@ fn an_idle_connection_is_answered_after_the_router_was_replaced() {
 }
 
 #[test]
-fn k6_a_backend_is_drained_when_the_former_process_has_answered_too() {
+fn a_backend_is_drained_when_the_former_process_has_answered_too() {
     let (slow, other) = (Backend::start("slow"), Backend::start("other"));
     let router = Router::start(&[], &[]);
     let draining = |backends: &[&Backend]| {

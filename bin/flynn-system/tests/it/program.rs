@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::rig::{Program, command, connect, only_supervises, until};
 
 #[test]
-fn k11_a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
+fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
     let backend = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let folder = tempfile::tempdir().expect("a folder");
     let routes = folder.path().join("routes.json");
@@ -66,7 +66,7 @@ fn note_requests(stream: &TcpStream, http: u16, notes: &Mutex<Vec<String>>) -> s
 }
 
 #[test]
-fn k10_the_router_is_registered_while_it_serves() {
+fn the_router_is_registered_while_it_serves() {
     let discovery = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let servers = format!("http://{}", discovery.local_addr().expect("it is bound"));
     let folder = tempfile::tempdir().expect("a folder");
@@ -111,7 +111,7 @@ fn k10_the_router_is_registered_while_it_serves() {
 }
 
 #[test]
-fn l1_l2_l5_mistakes_end_the_program_with_a_reason() {
+fn mistakes_end_the_program_with_a_reason() {
     let folder = tempfile::tempdir().expect("a folder");
     let (good, bad) = (folder.path().join("good.json"), folder.path().join("bad.json"));
     std::fs::write(&good, "{}").expect("the folder is ours");

@@ -138,7 +138,7 @@ impl Router {
 }
 
 #[tokio::test]
-async fn o1_o4_o5_routers_of_a_cluster_share_certificates_through_the_controller() {
+async fn routers_of_a_cluster_share_certificates_through_the_controller() {
     let cluster = Cluster::new().await;
     let controller = cluster.controller();
     let routers = [cluster.router("one"), cluster.router("two")];
@@ -151,12 +151,12 @@ async fn o1_o4_o5_routers_of_a_cluster_share_certificates_through_the_controller
     assert_eq!(routers.iter().filter(|router| router.orders()).count(), 1, "one orders for all");
     let status = || cluster.api("GET", "/managed-certificates", &Value::Null).expect("a list")[0]["status"].clone();
     until("it is issued", || (status() == "issued").then_some(()));
-    // O4: a route that comes back has its certificate.
+    // A route that comes back has its certificate.
     cluster.api("DELETE", &route, &Value::Null).expect("it is deleted");
     until("nobody has the name", || cluster.is_served().is_none().then_some(()));
     let route = cluster.route();
     cluster.until_all_serve();
-    // O5: without the wish the route has its own certificate, of which there is none.
+    // Without the wish the route has its own certificate, of which there is none.
     let plain =
         |managed: Value| json!({ "service": "shop-web", "domain": DOMAIN, "managed_certificate_domain": managed });
     cluster.api("PUT", &route, &plain(Value::Null)).expect("it is changed");
@@ -179,7 +179,7 @@ async fn o1_o4_o5_routers_of_a_cluster_share_certificates_through_the_controller
 }
 
 #[tokio::test]
-async fn o1_orders_go_on_when_the_router_or_the_controller_dies_between_order_and_issue() {
+async fn orders_go_on_when_the_router_or_the_controller_dies_between_order_and_issue() {
     let cluster = Cluster::new().await;
     let controller = cluster.controller();
     cluster.configure();

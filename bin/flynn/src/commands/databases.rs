@@ -1,4 +1,4 @@
-//! `flynn pg`, `flynn mysql`, `flynn mongodb`, `flynn redis`: tools of databases, run in the cluster (spec cli section 6.8).
+//! `flynn pg`, `flynn mysql`, `flynn mongodb`, `flynn redis`: tools of databases, run in the cluster.
 
 mod files;
 mod kept;

@@ -61,7 +61,7 @@ struct Export<'a, W: Write> {
 }
 
 impl<W: Write> Export<'_, W> {
-    /// Members are in the order that scripts know (spec cli section 7.1).
+    /// Members are in the order that scripts know.
     async fn all(&mut self) -> Result<(), Failure> {
         let (controller, app) = (self.controller, self.app);
         self.archive.json("app.json", app)?;

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn d13_times_have_six_decimals_and_keep_their_offset() {
+    fn times_have_six_decimals_and_keep_their_offset() {
         for (time, shown) in [
             ("2020-01-01T00:00:00.5Z", "2020-01-01T00:00:00.500000Z"),
             ("2020-01-01T00:00:00Z", "2020-01-01T00:00:00.000000Z"),

@@ -1,4 +1,4 @@
-//! `flynn login` (spec cli section 9)
+//! `flynn login`
 
 use std::io::BufRead as _;
 

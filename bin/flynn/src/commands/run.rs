@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn d7_limits_are_on_top_of_the_defaults() {
+    fn limits_are_on_top_of_the_defaults() {
         let sent = serde_json::to_string(&limits("memory=200MB,max_fd=9k").unwrap()).unwrap();
         let expected = r#"{"memory":{"request":null,"limit":209715200},"cpu":{"request":null,"limit":1000},"temp_disk":{"request":null,"limit":104857600},"max_fd":{"request":null,"limit":9000}}"#;
         assert_eq!(sent, expected);

@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e1_specs_are_counts_and_tags() {
+    fn specs_are_counts_and_tags() {
         let (processes, tags) = parse(&["web=3,active,disk=ssd", "worker=0"]).unwrap();
         assert_eq!(processes, Processes::from([("web".into(), 3), ("worker".into(), 0)]));
         assert_eq!(serde_json::to_string(&tags).unwrap(), r#"{"web":{"active":"true","disk":"ssd"}}"#);

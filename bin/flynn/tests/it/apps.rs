@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::rig::Rig;
 
 #[tokio::test]
-async fn t1_to_t4_apps_come_and_go_with_their_remotes() {
+async fn apps_come_and_go_with_their_remotes() {
     let rig = Rig::start().await;
     rig.flynn(&["create", "plain"]).await.is(0, "", "Created plain\n");
     rig.home.git(&["init", "-q"]);
@@ -36,7 +36,7 @@ async fn t1_to_t4_apps_come_and_go_with_their_remotes() {
 }
 
 #[tokio::test]
-async fn t29_remotes_are_added_later() {
+async fn remotes_are_added_later() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     rig.flynn(&["-a", "shop", "remote", "add"]).await.is(0, "", "Must be executed within a git repository.\n");
@@ -48,12 +48,12 @@ async fn t29_remotes_are_added_later() {
     rig.flynn(&["create", "quoted", "--remote", "\"\""]).await.is(0, "", "Created quoted\n");
     assert!(rig.home.git(&["remote"]).starts_with("\"\"\n"));
     assert!(rig.flynn(&["-a", "r", "info"]).await.data().starts_with("=== shop\nGit URL:  https://git."));
-    // B8: other commands do not mind.
+    // Other commands do not mind.
     assert!(rig.flynn(&["apps"]).await.data().contains("shop"));
 }
 
 #[tokio::test]
-async fn e4_to_e6_t11_the_environment_is_set_by_new_releases() {
+async fn the_environment_is_set_by_new_releases() {
     let rig = Rig::start().await;
     let (_, before) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop"], words].concat()).await;
@@ -80,7 +80,7 @@ async fn e4_to_e6_t11_the_environment_is_set_by_new_releases() {
 }
 
 #[tokio::test]
-async fn e7_e8_t25_limits_are_sizes_and_numbers() {
+async fn limits_are_sizes_and_numbers() {
     let rig = Rig::start().await;
     rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "limit"], words].concat()).await;
@@ -98,7 +98,7 @@ async fn e7_e8_t25_limits_are_sizes_and_numbers() {
 }
 
 #[tokio::test]
-async fn e9_t12_f11_notes_are_kept_but_for_those_that_change() {
+async fn notes_are_kept_but_for_those_that_change() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop"], words].concat()).await;
@@ -110,7 +110,6 @@ async fn e9_t12_f11_notes_are_kept_but_for_those_that_change() {
     flynn(&["meta"]).await.is(0, "KEY                      VALUE\ncolour                   red\nflynn-deploy-batch-size  3\nsize                     3\n", "");
     flynn(&["meta", "unset", "colour", "size", "flynn-deploy-batch-size"]).await.is(0, "", "");
     assert_eq!(rig.get("/apps/shop").await["meta"], json!({}));
-    // T31
     flynn(&["deployment", "timeout"]).await.is(0, "120\n", "");
     flynn(&["deployment", "timeout", "150"]).await.is(0, "", "");
     flynn(&["deployment", "timeout"]).await.is(0, "150\n", "");

@@ -13,7 +13,7 @@ fn members(rig: &Rig, file: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn p5_g1_to_g8_an_app_goes_through_a_file() {
+async fn an_app_goes_through_a_file() {
     let rig = Rig::start().await;
     let app = rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop"], words].concat()).await;
@@ -44,7 +44,7 @@ async fn p5_g1_to_g8_an_app_goes_through_a_file() {
     let path = format!("/apps/new/formations/{}", release["id"].as_str().unwrap());
     assert_eq!(rig.get(&path).await["processes"], json!({ "web": 2 }));
 
-    // G5, and P5 of the router: repacked by another tool, and where all its routes are taken.
+    // Repacked by another tool, and where all its routes are taken.
     let repack = "tar xf shop.tar && mv shop other && tar cf other.tar $(ls -r other/*)";
     let packed = std::process::Command::new("sh").args(["-ec", repack]).current_dir(&rig.home.work).status();
     assert!(packed.unwrap().success());

@@ -6,7 +6,7 @@ use crate::front::Front;
 use crate::rig::{KEY, Rig};
 
 #[tokio::test]
-async fn c8_to_c10_a_cluster_is_trusted_by_its_pin() {
+async fn a_cluster_is_trusted_by_its_pin() {
     let rig = Rig::start_with(|config| config.ca_cert = "THE AUTHORITY\n".into()).await;
     rig.app("shop").await;
     let front = Front::before(&rig.url, "somebody.else").await;
@@ -52,7 +52,7 @@ async fn c8_to_c10_a_cluster_is_trusted_by_its_pin() {
 }
 
 #[tokio::test]
-async fn a16_another_key_is_refused_with_a_reason() {
+async fn another_key_is_refused_with_a_reason() {
     let rig = Rig::start().await;
     let config = rig.home.config().replace(KEY, "wrong");
     std::fs::write(rig.home.config_path(), config).unwrap();

@@ -1,9 +1,9 @@
-//! Section 13 C: the clusters that a machine knows.
+//! The clusters that a machine knows.
 
 use crate::rig::Home;
 
 #[tokio::test]
-async fn c1_to_c7_c13_t23_clusters_come_and_go() {
+async fn clusters_come_and_go() {
     let home = Home::new();
     let add = async |words: &[&str]| home.flynn(&[&["cluster", "add", "--no-git"], words].concat()).await;
     let added = "Cluster \"foo\" added and set as default.\n";
@@ -43,7 +43,7 @@ async fn c1_to_c7_c13_t23_clusters_come_and_go() {
 }
 
 #[tokio::test]
-async fn c11_git_gets_the_key_of_its_cluster_and_no_other() {
+async fn git_gets_the_key_of_its_cluster_and_no_other() {
     let home = Home::new();
     home.know(&[("prod", "https://controller.prod.example.com", "")]);
     let ask = async |operation: &str, input: &str| home.flynn_with(&["git-credentials", operation], &[], input).await;
@@ -65,7 +65,7 @@ async fn c11_git_gets_the_key_of_its_cluster_and_no_other() {
 }
 
 #[tokio::test]
-async fn b1_b2_variables_say_cluster_and_app() {
+async fn variables_say_cluster_and_app() {
     let home = Home::new();
     let nowhere = "http://127.0.0.1:9";
     home.know(&[("one", nowhere, ""), ("two", nowhere, "")]);

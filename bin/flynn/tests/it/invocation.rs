@@ -1,4 +1,4 @@
-//! Section 13 A: how the program is called, and what it says when that is wrong.
+//! How the program is called, and what it says when that is wrong.
 
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ async fn assert_untouched(listener: &tokio::net::TcpListener) {
 const USAGE: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]\n       flynn --version\n";
 
 #[tokio::test]
-async fn a1_a5_without_a_command_there_is_the_usage() {
+async fn without_a_command_there_is_the_usage() {
     let home = Home::new();
     home.flynn(&[]).await.is(1, USAGE, "");
     home.flynn(&["--unknown"]).await.is(1, USAGE, "");
@@ -29,7 +29,7 @@ async fn a1_a5_without_a_command_there_is_the_usage() {
 }
 
 #[tokio::test]
-async fn a2_a6_help_is_the_same_however_it_is_asked_for() {
+async fn help_is_the_same_however_it_is_asked_for() {
     let home = Home::new();
     let help = home.flynn(&["help"]).await.data();
     for words in [["-h"], ["--help"]] {
@@ -48,7 +48,7 @@ async fn a2_a6_help_is_the_same_however_it_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a3_a4_a9_mistakes_are_noticed_before_any_request() {
+async fn mistakes_are_noticed_before_any_request() {
     let (home, listener) = untouched().await;
     home.flynn(&["bogus"]).await.is(1, "", "bogus is not a flynn command. See 'flynn help'\n");
     home.flynn(&["help", "bogus"]).await.is(1, "", "bogus is not a flynn command. See 'flynn help'\n");
@@ -59,7 +59,7 @@ async fn a3_a4_a9_mistakes_are_noticed_before_any_request() {
 }
 
 #[tokio::test]
-async fn a7_a10_to_a12_options_and_versions() {
+async fn options_and_versions() {
     let rig = Rig::start().await;
     rig.shop().await;
     let info = rig.flynn(&["-a", "shop", "info"]).await;
@@ -71,14 +71,14 @@ async fn a7_a10_to_a12_options_and_versions() {
 }
 
 #[tokio::test]
-async fn a13_errors_of_the_api_are_said_with_their_code() {
+async fn errors_of_the_api_are_said_with_their_code() {
     let rig = Rig::start().await;
     let name = "name String must match the pattern: \"^[a-z\\d]+(-[a-z\\d]+)*$\".";
     rig.flynn(&["create", "No_Name"]).await.is(1, "", &format!("validation_error: {name}\n"));
 }
 
 #[tokio::test]
-async fn a14_what_is_refused_for_now_is_tried_again() {
+async fn what_is_refused_for_now_is_tried_again() {
     let (listener, url) = listen().await;
     let home = Home::new();
     home.know(&[("default", &url, "")]);
@@ -102,7 +102,7 @@ async fn a14_what_is_refused_for_now_is_tried_again() {
 }
 
 #[tokio::test]
-async fn a15_apps_without_a_release_are_no_mystery() {
+async fn apps_without_a_release_are_no_mystery() {
     let rig = Rig::start().await;
     rig.app("x").await;
     rig.flynn(&["-a", "x", "env"]).await.is(0, "", "");

@@ -19,7 +19,7 @@ async fn record(rig: &Rig, app: &App, number: u8, fields: Value) -> String {
 }
 
 #[tokio::test]
-async fn d9_d10_t5_jobs_are_listed_oldest_first() {
+async fn jobs_are_listed_oldest_first() {
     let rig = Rig::start().await;
     let (app, _) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "ps"], words].concat()).await;
@@ -48,7 +48,7 @@ async fn d9_d10_t5_jobs_are_listed_oldest_first() {
 }
 
 #[tokio::test]
-async fn d11_all_jobs_are_tried_that_shall_end() {
+async fn all_jobs_are_tried_that_shall_end() {
     let rig = Rig::start().await;
     let (app, _) = rig.shop().await;
     let job = record(&rig, &app, 1, json!({ "state": "pending" })).await;
@@ -60,7 +60,7 @@ async fn d11_all_jobs_are_tried_that_shall_end() {
 }
 
 #[tokio::test]
-async fn e1_to_e3_t6_t7_scaling_says_what_changes() {
+async fn scaling_says_what_changes() {
     let rig = Rig::start().await;
     let (app, first) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "scale"], words].concat()).await;
@@ -131,7 +131,7 @@ async fn scaling_ends_with_the_reason_why_it_does_not_come_to_its_end() {
 }
 
 #[tokio::test]
-async fn t6_scaling_waits_for_the_scheduler_also_over_a_lost_connection() {
+async fn scaling_waits_for_the_scheduler_also_over_a_lost_connection() {
     let rig = Rig::start().await;
     let (app, release) = rig.shop().await;
     let (scaling, request) = scaling(&rig).await;
@@ -149,7 +149,7 @@ async fn t6_scaling_waits_for_the_scheduler_also_over_a_lost_connection() {
 }
 
 #[tokio::test]
-async fn f10_a_deployment_that_fails_fails_the_command() {
+async fn a_deployment_that_fails_fails_the_command() {
     let rig = Rig::start().await;
     let (app, release) = rig.shop().await;
     let _: Value = rig.send(Method::POST, "/apps/shop", &json!({ "deploy_timeout": 1 })).await;

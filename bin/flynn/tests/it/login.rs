@@ -1,4 +1,4 @@
-//! People who log in, at a server that issues tokens as existing clusters take them (spec cli section 9).
+//! People who log in, at a server that issues tokens as existing clusters take them.
 
 use std::collections::HashMap;
 use std::process::Stdio;

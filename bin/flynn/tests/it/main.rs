@@ -1,5 +1,5 @@
-//! `flynn` as people and scripts run it, against a real controller and worker on a real PostgreSQL. Tests are named after the
-//! statements of the specification that they hold. What needs containers is in `test/scenarios`.
+//! `flynn` as people and scripts run it, against a real controller and worker on a real PostgreSQL.
+//! What needs containers is in `test/scenarios`.
 
 #![forbid(unsafe_code)]
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::rig::{Rig, file};
 
 #[tokio::test]
-async fn f8_t33_rollbacks_go_back_and_forth() {
+async fn rollbacks_go_back_and_forth() {
     let rig = Rig::start().await;
     let (app, first) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "release"], words].concat()).await;
@@ -25,7 +25,7 @@ async fn f8_t33_rollbacks_go_back_and_forth() {
 }
 
 #[tokio::test]
-async fn t24_a_release_is_shown_and_changed_by_a_file() {
+async fn a_release_is_shown_and_changed_by_a_file() {
     let rig = Rig::start().await;
     let (_, first) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "release"], words].concat()).await;
@@ -53,7 +53,7 @@ async fn t24_a_release_is_shown_and_changed_by_a_file() {
 }
 
 #[tokio::test]
-async fn t32_releases_in_use_stay() {
+async fn releases_in_use_stay() {
     let rig = Rig::start().await;
     let (app, first) = rig.shop().await;
     let second = rig.release(&app, json!({})).await;
@@ -74,7 +74,7 @@ async fn t32_releases_in_use_stay() {
 }
 
 #[tokio::test]
-async fn t15_t17_t18_f6_f7_resources_of_providers() {
+async fn resources_of_providers() {
     let rig = Rig::start().await;
     rig.shop().await;
     rig.flynn(&["provider"]).await.is(0, "", "");

@@ -63,7 +63,7 @@ impl Recorder {
 }
 
 #[tokio::test]
-async fn a8_d4_d6_d8_jobs_are_what_the_command_line_says() {
+async fn jobs_are_what_the_command_line_says() {
     let recorder = Recorder::start().await;
     let job = async |words: &[&str]| {
         let (request, job) = recorder.of(words).await.pop().expect("a request");
@@ -89,7 +89,7 @@ async fn a8_d4_d6_d8_jobs_are_what_the_command_line_says() {
 }
 
 #[tokio::test]
-async fn a7_d12_e2_nothing_else_is_asked_for() {
+async fn nothing_else_is_asked_for() {
     let recorder = Recorder::start().await;
     let asked = async |words: &[&str]| -> Vec<String> {
         recorder.of(words).await.into_iter().map(|(request, _)| request).collect()
@@ -102,7 +102,7 @@ async fn a7_d12_e2_nothing_else_is_asked_for() {
 }
 
 #[tokio::test]
-async fn f10_a_deployment_fails_with_its_reason_also_without_one() {
+async fn a_deployment_fails_with_its_reason_also_without_one() {
     let recorder = Recorder::start().await;
     for (reason, said) in [("REASON=no room", "no room\n"), ("REASON=", "the deployment failed\n")] {
         recorder.home.flynn(&["-a", "x", "env", "set", reason]).await.is(1, "", said);

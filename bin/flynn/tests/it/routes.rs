@@ -1,4 +1,4 @@
-//! Routes: section 13 F and T14, and section 22 N of the router's specification.
+//! Routes.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ async fn stored(rig: &Rig, id: &str) -> Value {
 }
 
 #[tokio::test]
-async fn n1_n2_f3_f5_http_routes_and_their_changes() {
+async fn http_routes_and_their_changes() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "route"], words].concat()).await;
@@ -54,7 +54,7 @@ async fn n1_n2_f3_f5_http_routes_and_their_changes() {
 }
 
 #[tokio::test]
-async fn n3_f1_routes_with_paths_need_their_domain() {
+async fn routes_with_paths_need_their_domain() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "route"], words].concat()).await;
@@ -72,7 +72,7 @@ async fn n3_f1_routes_with_paths_need_their_domain() {
 }
 
 #[tokio::test]
-async fn n4_f4_tcp_routes_have_ports() {
+async fn tcp_routes_have_ports() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "route"], words].concat()).await;
@@ -89,7 +89,7 @@ async fn n4_f4_tcp_routes_have_ports() {
 }
 
 #[tokio::test]
-async fn n5_f2_certificates_are_brought_in_pairs() {
+async fn certificates_are_brought_in_pairs() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "route"], words].concat()).await;
@@ -108,7 +108,7 @@ async fn n5_f2_certificates_are_brought_in_pairs() {
     assert_eq!(certificate().await, one.trim());
     assert!(flynn(&[]).await.data().contains("https:tls.org"));
     flynn(&["update", id, "--sticky"]).await.is(0, "updated http/UUID\n", "");
-    assert_eq!(certificate().await, one.trim(), "F3: it stays");
+    assert_eq!(certificate().await, one.trim(), "it stays");
     let input = format!("{two}{two_key}");
     let words = ["-a", "shop", "route", "update", id, "-c", "-", "-k", "-"];
     rig.home.flynn_with(&words, &[], &input).await.is(0, "updated http/UUID\n", "");
@@ -118,7 +118,7 @@ async fn n5_f2_certificates_are_brought_in_pairs() {
 }
 
 #[tokio::test]
-async fn n6_routes_on_additional_ports() {
+async fn routes_on_additional_ports() {
     let rig = Rig::start_with(|config| config.ports.http = vec![8080]).await;
     rig.app("shop").await;
     let id = rig.flynn(&["-a", "shop", "route", "add", "http", "-p", "8080", "port.org"]).await.data();

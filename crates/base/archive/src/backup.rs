@@ -1,4 +1,4 @@
-//! What a backup of a cluster has in it, and the jobs that write it (spec operations section 5.2).
+//! What a backup of a cluster has in it, and the jobs that write it.
 //!
 //! Nearly all of a cluster is in its databases. A restore has to know some apps before there is one: they are described in
 //! [`APPS`].
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn g11_databases_that_do_not_run_are_left_out() {
+    fn databases_that_do_not_run_are_left_out() {
         let app = |process: &str, count| {
             let env = BTreeMap::from([("PGHOST".to_owned(), "h".to_owned()), ("SECRET".to_owned(), "s".to_owned())]);
             let release = Release { id: "r".into(), env, ..Release::default() };

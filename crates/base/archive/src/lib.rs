@@ -1,4 +1,4 @@
-//! Archives of apps and clusters, as people keep them (spec cli section 7): uncompressed tar files whose members are below
+//! Archives of apps and clusters, as people keep them: uncompressed tar files whose members are below
 //! one folder. Those of the Go implementation can be read here, and ours there.
 //!
 //! [`Writer`] writes one and knows what it wrote, [`Archive`] reads one and can [`check`](Archive::check) that it is that.

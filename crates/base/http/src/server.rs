@@ -41,7 +41,7 @@ pub struct ServerOptions {
     pub max_connections: usize,
     /// Longest time that a write may make no progress before the connection is cut. Upgraded ones have no limit.
     pub stall_limit: Duration,
-    /// Log each request at level info (spec flynn-host section 2.7) and not only at debug.
+    /// Log each request at level info and not only at debug.
     pub log_requests: bool,
     /// Paths that are asked all the time, such as those of heartbeats: always only at debug.
     pub heartbeats: &'static [&'static str],
@@ -122,7 +122,6 @@ async fn serve_connection(
     options: ServerOptions,
 ) {
     let _ = stream.set_nodelay(true); // only slower without
-    // Spec flynn-host section 4.1.
     let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(180)));
     let (lift, output) = (Lift::default(), Output::new(stream));
     let send_file = SendFile::new(&output);

@@ -4,7 +4,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use flynn_types::status::{Status, StatusBody};
 
-/// 200 or 500 with the status as indented JSON and a line feed (spec build-and-deploy section 1.3).
+/// 200 or 500 with the status as indented JSON and a line feed.
 pub fn status(status: &Status) -> Response {
     let code = if status.is_healthy() { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
     let body = serde_json::to_string_pretty(&StatusBody { data: status }).unwrap_or_default();

@@ -18,7 +18,7 @@ const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::replication=off,\
 /// The look of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// `t=… lvl=info msg="…" key=value` (spec flynn-host section 2.7).
+    /// `t=… lvl=info msg="…" key=value`.
     #[default]
     Logfmt,
     /// One object per line.

@@ -1,4 +1,4 @@
-//! Lines of `key=value`, with the names that readers of our logs know (spec flynn-host section 2.7).
+//! Lines of `key=value`, with the names that readers of our logs know.
 
 use std::fmt::{self, Write as _};
 

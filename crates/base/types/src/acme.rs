@@ -1,4 +1,4 @@
-//! Automatic certificates as the controller's API writes them (spec router section 20.1).
+//! Automatic certificates as the controller's API writes them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Objects of the discoverd API on port 1111 (spec discoverd-and-network section 3).
+//! Objects of the discoverd API on port 1111.
 
 use std::collections::BTreeMap;
 use std::fmt;

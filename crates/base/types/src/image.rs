@@ -1,4 +1,4 @@
-//! Artifacts and image manifests (spec build-and-deploy section 8).
+//! Artifacts and image manifests.
 
 use std::collections::BTreeMap;
 

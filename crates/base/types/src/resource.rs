@@ -37,7 +37,7 @@ impl ResourceType {
         }
     }
 
-    /// Limit of a job that names none (spec flynn-host section 9.1).
+    /// Limit of a job that names none.
     pub fn default_limit(self) -> Option<i64> {
         match self {
             Self::Memory => Some(1 << 30),

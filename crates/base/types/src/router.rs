@@ -1,4 +1,4 @@
-//! Routes and certificates as the controller's API and the router's event stream write them (spec router section 4).
+//! Routes and certificates as the controller's API and the router's event stream write them.
 
 use serde::{Deserialize, Serialize};
 

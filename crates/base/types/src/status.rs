@@ -1,4 +1,4 @@
-//! How a component says whether it is well: `GET /.well-known/status` (spec operations section 13.3).
+//! How a component says whether it is well: `GET /.well-known/status`.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub struct Status {
     pub status: Health,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Whatever the component tells besides; of a whole cluster, its components by name (section 13.1).
+    /// Whatever the component tells besides; of a whole cluster, its components by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<serde_json::Value>,
 }

@@ -53,7 +53,7 @@ impl<'de> Deserialize<'de> for GoTime {
     }
 }
 
-/// A rough age, as people read it: `3 hours ago`. Nothing for a time that was never set (spec cli section 2.4).
+/// A rough age, as people read it: `3 hours ago`. Nothing for a time that was never set.
 pub fn age(since: GoTime, now: DateTime<Utc>) -> String {
     let Some(since) = since.0 else { return String::new() };
     let age = (now - since).max(TimeDelta::zero());

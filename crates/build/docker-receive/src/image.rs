@@ -11,7 +11,7 @@ use crate::api::Options;
 use crate::error::Error;
 use crate::layers::{FOLDER, Layers};
 
-/// Where manifests are (spec build-and-deploy section 8.4).
+/// Where manifests are.
 const IMAGES: &str = "/tarreceive/images";
 
 /// Keeps a manifest, and gives the artifact that stands for it.

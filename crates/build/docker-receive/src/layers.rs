@@ -16,7 +16,7 @@ use tracing::info;
 
 use crate::error::Error;
 
-/// Where layers are (spec build-and-deploy section 8.4); the controller deletes them there.
+/// Where layers are; the controller deletes them there.
 pub(crate) const FOLDER: &str = "/tarreceive/layers";
 /// `meta` of layers that were made here: the controller deletes their descriptions by it.
 const TAR_ID: &str = "tar.layer_id";

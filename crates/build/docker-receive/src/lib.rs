@@ -1,4 +1,4 @@
-//! Takes container images in for `flynn docker push` (spec build-and-deploy section 9.3).
+//! Takes container images in for `flynn docker push`.
 //!
 //! [`serve`] runs the API. `layers` converts what is sent and keeps it in the blob store, `image` makes an artifact of
 //! layers that are there.

@@ -30,7 +30,7 @@ pub struct Image {
 impl Image {
     /// How jobs of the image are started. Whose `user` the name is, only the image's files say.
     pub fn start(&self) -> ImageEntrypoint {
-        // In canonical JSON control characters are raw, which not every reader takes (spec build-and-deploy section 8.2).
+        // In canonical JSON control characters are raw, which not every reader takes.
         let escaped = |value: &str| value.replace('\t', "\\t").replace('\n', "\\n").replace('\r', "\\r");
         ImageEntrypoint {
             env: self.env.iter().map(|(name, value)| (name.clone(), escaped(value))).collect(),

@@ -31,7 +31,7 @@ use uuid::Uuid;
 use crate::receiver::Config;
 use crate::source;
 
-/// Where layers of slugs are (spec build-and-deploy section 8.4).
+/// Where layers of slugs are.
 const LAYERS: &str = "/slugs/layers";
 
 /// Listens for the job of one build, until it is dropped.

@@ -1,4 +1,4 @@
-//! The way of a release to an app's jobs, as its owner sees it (spec build-and-deploy sections 3.1 and 3.5).
+//! The way of a release to an app's jobs, as its owner sees it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

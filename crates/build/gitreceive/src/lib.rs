@@ -1,4 +1,4 @@
-//! Receives code and deploys it (spec build-and-deploy sections 2 and 3).
+//! Receives code and deploys it.
 //!
 //! [`serve`] speaks git's protocol over HTTP, with the system's git behind it. Git runs [`pre_receive`] before anything
 //! of a push changes; that calls [`receive`], which builds the code in a job of its own and deploys the release.

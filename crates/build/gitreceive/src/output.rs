@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Moves a terminal's cursor to the margin and clears the line: git has written `remote: ` there (spec build-and-deploy
-/// section 2.4).
+/// Moves a terminal's cursor to the margin and clears the line: git has written `remote: ` there.
 const OVER_LABEL: &[u8] = b"\x1b[1G\x1b[K";
 
 /// Bytes that are kept of what a build says: so many from its beginning, and as many from its end, where the reason is.

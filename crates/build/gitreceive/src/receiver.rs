@@ -1,4 +1,4 @@
-//! From code to a running app (spec build-and-deploy section 3).
+//! From code to a running app.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ use crate::release::{self, BUILDER, Changes, RELEASE_PHASE, WEB};
 use crate::source::{self, Origin, Place, SourceError, Ssh};
 use crate::stack::{Stack, Stacks, UnknownStack};
 
-/// Where the blob store has manifests of slugs (spec build-and-deploy section 8.4).
+/// Where the blob store has manifests of slugs.
 const MANIFESTS: &str = "/slugs/images";
 /// A build that says nothing for so long hangs.
 const BUILD_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -289,7 +289,7 @@ pub(crate) async fn run(
     }
 }
 
-/// R11, and room on the job's own disk, which a build can fill without harm to others.
+/// Returns a build's limits: the app's own memory or the cluster's default, and more scratch disk than other jobs get.
 fn resources(usual_memory: Option<i64>, previous: Option<&Release>) -> Resources {
     let known = previous.and_then(|release| release.processes.get(BUILDER));
     let mut resources = known.map(|builder| builder.resources.clone()).unwrap_or_default();
@@ -377,7 +377,7 @@ mod tests {
             [ResourceType::Memory, ResourceType::TempDisk].map(|kind| given.limit(kind))
         };
         assert_eq!(limits(None, None), [None, Some(DISK)]);
-        assert_eq!(limits(Some(2 << 30), None), [Some(2 << 30), Some(DISK)], "R11, GR2");
+        assert_eq!(limits(Some(2 << 30), None), [Some(2 << 30), Some(DISK)]);
         assert_eq!(limits(Some(2 << 30), Some("memory=500MB")), [Some(500 << 20), Some(DISK)]);
         assert_eq!(limits(None, Some("temp_disk=1GB"))[1], Some(1 << 30));
     }

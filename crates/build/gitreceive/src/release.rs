@@ -1,4 +1,4 @@
-//! What the release of a build looks like (spec build-and-deploy section 3.4). Pure.
+//! What the release of a build looks like. Pure.
 
 use std::collections::BTreeMap;
 
@@ -138,13 +138,13 @@ mod tests {
         let built = build(&["web", "admin-web", "worker"]);
         let release = next(("id", "shop"), None, &changes, "heroku-24", &built, images.clone());
         let meta = map(&[("git", "true"), ("git.commit", "c"), ("slugrunner.stack", "heroku-24")]);
-        assert_eq!((release.app_id.as_str(), release.artifact_ids, release.meta), ("id", images, meta), "R1");
+        assert_eq!((release.app_id.as_str(), release.artifact_ids, release.meta), ("id", images, meta));
         let web = serde_json::json!({
             "args": ["/runner/init", "start", "web"], "service": "shop-web",
             "ports": [{"port": 8080, "proto": "tcp",
                 "service": {"name": "shop-web", "create": true, "check": {"type": "tcp"}}}],
         });
-        assert_eq!(serde_json::to_value(&release.processes["web"]).unwrap(), web, "R3");
+        assert_eq!(serde_json::to_value(&release.processes["web"]).unwrap(), web);
         assert_eq!(release.processes["admin-web"].service, "shop-admin-web");
         let worker = serde_json::json!({"args": ["/runner/init", "start", "worker"]});
         assert_eq!(serde_json::to_value(&release.processes["worker"]).unwrap(), worker);
@@ -158,10 +158,10 @@ mod tests {
         previous.processes.insert(BUILDER.into(), ProcessType { omni: true, ..ProcessType::default() });
         let changes = Changes { env: map(&[("B", "2")]), ..Changes::default() };
         let release = next(("id", "shop"), Some(&previous), &changes, "heroku-24", &build(&["web", "new"]), vec![]);
-        assert_eq!(release.env, map(&[("A", "1"), ("B", "2")]), "R2");
-        assert_eq!(release.processes["web"].ports[0].port, 9090, "R4");
-        assert!(release.processes[BUILDER].omni, "R5");
-        assert_eq!(release.processes.keys().collect::<Vec<_>>(), ["new", BUILDER, "web"], "R5");
+        assert_eq!(release.env, map(&[("A", "1"), ("B", "2")]));
+        assert_eq!(release.processes["web"].ports[0].port, 9090);
+        assert!(release.processes[BUILDER].omni);
+        assert_eq!(release.processes.keys().collect::<Vec<_>>(), ["new", BUILDER, "web"]);
     }
 
     #[test]

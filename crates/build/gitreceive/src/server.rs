@@ -1,4 +1,4 @@
-//! Git over HTTP (spec build-and-deploy section 2.1).
+//! Git over HTTP.
 
 use std::path::PathBuf;
 use std::sync::Arc;

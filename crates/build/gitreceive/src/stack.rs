@@ -1,4 +1,4 @@
-//! What code is built and run on (spec build-and-deploy section 6).
+//! What code is built and run on.
 
 use flynn_types::controller::Release;
 

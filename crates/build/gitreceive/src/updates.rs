@@ -1,4 +1,4 @@
-//! What a push changes, and what of it is deployed (spec build-and-deploy section 2.4). Pure.
+//! What a push changes, and what of it is deployed. Pure.
 
 use std::collections::BTreeMap;
 
@@ -176,7 +176,7 @@ mod tests {
             assert_eq!(decide(&read(lines), configured), wanted, "{lines}");
         }
         let text = decide(&read("0 a1 refs/heads/foo"), None).unwrap_err().to_string();
-        assert_eq!(text, "The push must include a change to the master or main branch to be deployed.", "P2");
+        assert_eq!(text, "The push must include a change to the master or main branch to be deployed.");
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub(crate) struct Hooks {
 
 impl Hooks {
     /// The job's own environment, in which an operator may name package registries and certificates, and what
-    /// buildpacks expect (spec build-and-deploy section 4.3). `time` is that of the code, in seconds since 1970.
+    /// buildpacks expect. `time` is that of the code, in seconds since 1970.
     pub(crate) fn new(order: &BuildOrder, folders: &Folders, time: u64) -> Self {
         let mut env: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name != BUILD_URL).collect();
         // Cloud Foundry's name of an equivalent stack, which buildpacks of that kind ask for.

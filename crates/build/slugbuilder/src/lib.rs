@@ -1,4 +1,4 @@
-//! Builds an app's code into a slug (spec build-and-deploy section 4): the folder `/app` as one layer, or as a few when there
+//! Builds an app's code into a slug: the folder `/app` as one layer, or as a few when there
 //! are large folders in it, above the image of the stack.
 //!
 //! [`build`] runs in a job that knows nothing but the address of its receiver (`flynn_types::build`): it fetches the code,

@@ -31,7 +31,7 @@ pub(crate) enum Layer {
     },
 }
 
-/// How jobs are started when nothing else is said (spec build-and-deploy section 4.6).
+/// How jobs are started when nothing else is said.
 pub(crate) fn entrypoint() -> ImageEntrypoint {
     let path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
     let env = [("HOME", APP), ("PATH", path), ("TERM", "xterm")];

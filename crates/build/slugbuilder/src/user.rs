@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, CWD, Gid, Uid, chownat};
 
 use crate::BuildError;
 
-/// Number of the user `flynn`, and of the group (spec build-and-deploy section 4.1).
+/// Number of the user `flynn`, and of the group.
 pub(crate) const ID: u32 = 5000;
 
 /// Makes a folder that belongs to the user.

@@ -58,7 +58,7 @@ fn text(path: &Path) -> Result<String, DeclaredError> {
 }
 
 /// Lines of the form `type: command`; others mean nothing, as at Heroku, and are returned beside them. Procfiles were also
-/// read as YAML (spec build-and-deploy section 4.5), so a command that is quoted as a whole loses its quotes.
+/// read as YAML, so a command that is quoted as a whole loses its quotes.
 fn procfile(text: &str) -> (BTreeMap<String, String>, Vec<String>) {
     let (mut types, mut unread) = (BTreeMap::new(), Vec::new());
     for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {

@@ -1,4 +1,4 @@
-//! Slugs at run time (spec build-and-deploy section 5): what an app's folder declares about its processes, and how they
+//! Slugs at run time: what an app's folder declares about its processes, and how they
 //! are started.
 //!
 //! [`Declared::read`] is used by builds as well, so that a release has exactly the types that can be started.

@@ -1,5 +1,4 @@
-//! Joins a person's terminal, or pipes, with a job: its input, output, signals and exit status are those of a program here
-//! (spec cli section 5.3).
+//! Joins a person's terminal, or pipes, with a job: its input, output, signals and exit status are those of a program here.
 //!
 //! ```text
 //!  thread ──input──►  ┌──────┐ ──► job, over connections that may break

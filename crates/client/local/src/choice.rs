@@ -156,23 +156,23 @@ mod tests {
     }
 
     #[test]
-    fn b1_to_b8_cluster_and_app_by_option_variable_and_remote() {
+    fn cluster_and_app_by_option_variable_and_remote() {
         let one = [("st", "https://git.one.com/myapp.git"), ("origin", "https://example.com/x.git")];
         let two = [("st", "https://git.one.com/myapp.git"), ("flynn", "https://git.ex.com/shop.git")];
         let several = "error: Multiple apps listed in git remotes, please specify one with the global -a option to disambiguate.\n\nAvailable Flynn remotes:\nflynn\nst";
         let nothing = wish("", "", "");
         for (name, wish, remotes, preferred, expected) in [
-            ("B1", wish("x", "", "short"), &one[..0], "", ("short", "x")),
-            ("B1", wish("x", "", "nosuch"), &one[..0], "", ("unknown cluster \"nosuch\"", "")),
-            ("B2", wish("x", "y", ""), &one, "", ("default", "x")),
-            ("B2", wish("", "y", ""), &one, "", ("default", "y")),
-            ("B3", wish("st", "", ""), &one, "", ("first", "myapp")),
-            ("B4", nothing.clone(), &one, "", ("first", "myapp")),
-            ("B5", nothing.clone(), &two, "", ("default", several)),
-            ("B5", nothing.clone(), &two, "st", ("first", "myapp")),
-            ("B6", wish("", "", "default"), &two, "", ("default", "shop")),
-            ("B7", nothing.clone(), &[("a", "/srv/a.git")], "", ("default", "no apps in git remotes")),
-            ("B7", wish("", "", "short"), &two, "", ("short", "no apps in git remotes")),
+            ("cluster flag", wish("x", "", "short"), &one[..0], "", ("short", "x")),
+            ("unknown cluster", wish("x", "", "nosuch"), &one[..0], "", ("unknown cluster \"nosuch\"", "")),
+            ("app flag first", wish("x", "y", ""), &one, "", ("default", "x")),
+            ("app variable", wish("", "y", ""), &one, "", ("default", "y")),
+            ("name of a remote", wish("st", "", ""), &one, "", ("first", "myapp")),
+            ("one remote", nothing.clone(), &one, "", ("first", "myapp")),
+            ("two remotes", nothing.clone(), &two, "", ("default", several)),
+            ("configured remote", nothing.clone(), &two, "st", ("first", "myapp")),
+            ("remote of the cluster", wish("", "", "default"), &two, "", ("default", "shop")),
+            ("foreign remote", nothing.clone(), &[("a", "/srv/a.git")], "", ("default", "no apps in git remotes")),
+            ("no remote of the cluster", wish("", "", "short"), &two, "", ("short", "no apps in git remotes")),
             ("foreign", nothing, &one, "origin", ("default", "could not find app name in origin git remote")),
         ] {
             let (cluster, app) = chosen(&wish, remotes, preferred);

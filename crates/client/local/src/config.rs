@@ -182,7 +182,7 @@ mod tests {
 "#;
 
     #[test]
-    fn c12_a_file_stays_as_it_is_with_what_others_wrote() {
+    fn a_file_stays_as_it_is_with_what_others_wrote() {
         let config = Config::parse(TEXT).unwrap();
         assert_eq!((config.default.as_str(), config.clusters.len()), ("prod", 2));
         assert_eq!(config.clusters[0].git_url, "https://git.example.com");
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn c3_to_c5_a_cluster_is_there_once() {
+    fn a_cluster_is_there_once() {
         let mut config = Config::default();
         config.add(named("one", "a"), false).unwrap();
         config.add(named("two", "b"), false).unwrap();
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn c6_c7_the_first_that_remains_is_the_default() {
+    fn the_first_that_remains_is_the_default() {
         let mut config = Config { default: "one".into(), ..Config::default() };
         config.add(named("one", "a"), false).unwrap();
         config.add(named("two", "b"), false).unwrap();

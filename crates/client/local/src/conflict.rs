@@ -26,7 +26,7 @@ impl Conflict {
         same.map(|(url, _)| Self::Url(url.clone()))
     }
 
-    /// The sentences that scripts know (spec cli section 4.1).
+    /// The sentences that scripts know.
     fn text(&self) -> String {
         match self {
             Self::Name(name) => format!("Cluster {name:?} already exists in ~/.flynnrc"),

@@ -1,7 +1,7 @@
 //! What a person's machine knows about clusters and apps.
 //!
 //! [`Config`] is the file with the clusters, `~/.flynnrc`; [`Git`] runs `git`; [`choose`] says which cluster and which app
-//! a command is about (spec cli sections 3 and 4).
+//! a command is about.
 //!
 //! **Invariant:** the file has keys in it: it is readable by its owner only, and is replaced whole or not at all.
 //! **Invariant:** keys that this version does not know survive.

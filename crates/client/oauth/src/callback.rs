@@ -9,7 +9,7 @@ use url::Url;
 
 use crate::OauthError;
 
-/// Issuers know this address (spec cli section 9).
+/// Issuers know this address.
 const ADDRESS: &str = "127.0.0.1:8085";
 /// Longest head of a request in bytes.
 const MAX_HEAD: usize = 16 * 1024;

@@ -1,4 +1,4 @@
-//! Logins at clusters that want to know who somebody is, instead of a key (spec cli section 9; OAuth 2, RFC 6749, with
+//! Logins at clusters that want to know who somebody is, instead of a key (OAuth 2, RFC 6749, with
 //! PKCE, RFC 7636).
 //!
 //! [`Session`] is what a person has at an [`Issuer`] of tokens: a refresh token for long, and access tokens for an hour, each

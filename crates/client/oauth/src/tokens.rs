@@ -1,4 +1,4 @@
-//! Tokens on disk, as existing clients keep them (spec cli section 9).
+//! Tokens on disk, as existing clients keep them.
 
 use std::collections::BTreeMap;
 use std::fs::File;

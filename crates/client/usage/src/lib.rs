@@ -4,7 +4,7 @@
 //! repetitions (`...`). Every line further down that begins with `-` describes an option: its short and long name, and
 //! the name of its value if it takes one. [`Usage::of`] takes such a text apart, [`Usage::read`] applies it.
 //!
-//! The rules are those of existing clients (spec cli section 2.1): unique beginnings of long options will do, short ones
+//! The rules are those of existing clients: unique beginnings of long options will do, short ones
 //! can be joined, options stand anywhere or, with [`Order::OptionsFirst`], only before the first word; `--` ends them and
 //! is a word itself, so that it is taken only where the usage has `[--]`.
 //!

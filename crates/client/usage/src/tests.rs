@@ -69,7 +69,7 @@ fn mistakes_say_what_existing_clients_say() {
 }
 
 #[test]
-fn a8_a9_two_dashes_are_a_word_where_the_usage_has_them() {
+fn two_dashes_are_a_word_where_the_usage_has_them() {
     let run = |line| read(line, Order::OptionsFirst).unwrap().values("<argument>").join(" ");
     assert_eq!(run("run ls -l --foo"), "-l --foo");
     assert_eq!(run("run -- ls -l"), "-l");

@@ -1,4 +1,4 @@
-//! Routes as the router follows them: the list, and the changes by the event stream (spec router section 8).
+//! Routes as the router follows them: the list, and the changes by the event stream.
 //!
 //! Each route is read by itself: one that means nothing to this version is named and harms no other.
 

@@ -1,4 +1,4 @@
-//! Settings (spec controller-api section 1.2).
+//! Settings.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ pub struct Config {
     pub request_limit: Duration,
 }
 
-/// Ports of the routers (spec router section 5.2, rules 5 and 8).
+/// Ports of the routers.
 #[derive(Clone, Debug, Default)]
 pub struct Ports {
     pub http: Vec<u16>,

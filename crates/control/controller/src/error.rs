@@ -10,7 +10,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 /// Why a request is not done.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// 404 without a body: existing clients take that, and nothing else, for an object that does not exist (T2).
+    /// 404 without a body: existing clients take that, and nothing else, for an object that does not exist.
     #[error("not found")]
     NotFound,
     #[error(transparent)]
@@ -52,7 +52,7 @@ impl Error {
     }
 }
 
-/// T21: what users got wrong is theirs, and only what may pass is tried again.
+/// What users got wrong is theirs, and only what may pass is tried again.
 fn of_database(error: &sqlx::Error) -> ApiError {
     let sqlx::Error::Database(database) = error else {
         return match error {

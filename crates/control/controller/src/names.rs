@@ -1,4 +1,4 @@
-//! Names for apps that come without (P8): `<animal>-<verb>-<town>`.
+//! Names for apps that come without: `<animal>-<verb>-<town>`.
 
 use sha2::{Digest as _, Sha256};
 
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn p8_names_are_valid_and_differ() {
+    fn names_are_valid_and_differ() {
         let names: std::collections::BTreeSet<_> = (1..200).map(|number| name(b"0123456789", number)).collect();
         assert_eq!(names.len(), 199);
         for name in &names {

@@ -12,8 +12,7 @@ pub enum OptionsError {
 }
 
 /// The leader of the discoverd service in `FLYNN_POSTGRES`, or the server that PostgreSQL's own variables name: `PGHOST`
-/// (a path is the folder of a Unix socket), `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE` (spec controller-api section
-/// 1.2). An empty variable counts as unset.
+/// (a path is the folder of a Unix socket), `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE`. An empty variable counts as unset.
 pub fn options_from_vars(vars: &impl Fn(&str) -> Option<String>) -> Result<PgConnectOptions, OptionsError> {
     let vars = |name: &str| vars(name).filter(|value| !value.is_empty());
     let host = match (vars("FLYNN_POSTGRES"), vars("PGHOST")) {

@@ -11,7 +11,7 @@ use sqlx::{PgPool, Postgres, Transaction};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Connections at once (spec controller-api section 1.3).
+/// Connections at once.
 const MAX_CONNECTIONS: u32 = 20;
 /// Longest wait for a free one, and so for the end of a failover.
 const TOTAL_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(25);

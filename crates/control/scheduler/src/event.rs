@@ -230,7 +230,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// `None` if it is no job of the controller (spec J4).
+    /// `None` if it is no job of the controller.
     pub fn new(active: &ActiveJob) -> Option<Self> {
         let job = &active.job;
         let (host, uuid) = job.id.split_once('-')?;

@@ -1,4 +1,4 @@
-//! The job that a host is asked to run (spec section 4.5).
+//! The job that a host is asked to run.
 
 use flynn_types::controller::JobOf;
 use flynn_types::host::{Job as HostJob, VolumeBinding};

@@ -1,4 +1,4 @@
-//! The client of the HTTP API of database peers (spec appliances section 4).
+//! The client of the HTTP API of database peers.
 //!
 //! [`Client::of`] a registered instance asks the peer on the port after the database's.
 //!
@@ -114,7 +114,6 @@ impl Client {
 mod tests {
     use super::*;
 
-    /// B2
     #[test]
     fn the_api_is_on_the_port_after_the_databases() {
         let of = |addr: &str| Client::of(&Instance::new("tcp", addr, Default::default()));

@@ -1,4 +1,4 @@
-//! Events that the worker writes (spec section 3.5).
+//! Events that the worker writes.
 
 use flynn_types::controller::EventType;
 use serde::Serialize;

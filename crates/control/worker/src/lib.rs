@@ -1,4 +1,4 @@
-//! The worker: does what the controller orders and does not do itself (spec scheduler-and-deployer sections 11, 13, 14).
+//! The worker: does what the controller orders and does not do itself.
 //!
 //! [`serve`] takes jobs from the queue in the controller's database, several at a time, and answers requests for its
 //! health. It changes apps, formations and releases through the controller's API, as any client would; it reads them,

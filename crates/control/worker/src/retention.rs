@@ -1,4 +1,4 @@
-//! Deletes what nobody looks at any more, so that a cluster's history does not grow for ever (spec controller-api W8).
+//! Deletes what nobody looks at any more, so that a cluster's history does not grow for ever.
 //!
 //! One worker at a time does it, a little at a time: no statement is long, and nobody waits for it.
 

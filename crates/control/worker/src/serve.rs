@@ -23,9 +23,9 @@ use tracing::info;
 use crate::queue::{Dispatch, GIVEN_UP, Wake};
 use crate::{Context, retention};
 
-/// Jobs at a time (spec section 13.1, Q5).
+/// Jobs at a time.
 pub const SLOTS: usize = 10;
-/// Jobs of a class at a time where they wait for others, which need slots too (W7).
+/// Jobs of a class at a time where they wait for others, which need slots too.
 const LIMITS: [(&str, usize); 1] = [("app_deletion", SLOTS / 2)];
 /// The controller's migration that this version needs.
 const SCHEMA: i64 = 1003;

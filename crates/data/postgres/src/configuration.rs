@@ -54,7 +54,7 @@ pub(crate) struct Configuration<'a> {
     pub(crate) edition: u64,
 }
 
-/// The same for every peer at every time (spec appliances section 5.3).
+/// The same for every peer at every time.
 const FIXED: &[(&str, &str)] = &[
     ("unix_socket_directories", ""),
     ("ssl", "off"),

@@ -1,4 +1,4 @@
-//! Becoming a standby, and staying with its upstream (spec appliances section 5.5).
+//! Becoming a standby, and staying with its upstream.
 
 use std::time::Duration;
 

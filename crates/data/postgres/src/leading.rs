@@ -1,4 +1,4 @@
-//! Becoming the primary, taking writes, and ceasing to acknowledge them (spec appliances sections 5.4 and 5.6).
+//! Becoming the primary, taking writes, and ceasing to acknowledge them.
 
 use std::time::Duration;
 

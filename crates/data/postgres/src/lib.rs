@@ -1,4 +1,4 @@
-//! PostgreSQL as an appliance (spec appliances section 5).
+//! PostgreSQL as an appliance.
 //!
 //! [`Postgres`] is the database that [`flynn_sirenia::Peer`] drives: one server on one volume, which leads, follows or is
 //! stopped. [`run`] is a whole peer with its HTTP API; [`provider`] makes databases for apps.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use flynn_sirenia::InHistory;
 
-/// A byte in the log (spec appliances section 2.4: `%X/%08X` of file and offset).
+/// A byte in the log (`%X/%08X` of file and offset).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lsn(pub u64);
 

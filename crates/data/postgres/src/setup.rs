@@ -1,4 +1,4 @@
-//! What every cluster's databases begin with (spec appliances section 5.4).
+//! What every cluster's databases begin with.
 
 use crate::sql::{Sql, SqlError};
 

@@ -1,4 +1,4 @@
-//! Settings that operators change while a cluster runs (spec appliances section 4.2). Pure.
+//! Settings that operators change while a cluster runs. Pure.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const TIME: Kind = Kind::Quantity(&["ms", "s", "min", "h"]);
 
 /// What may be changed: name, default, and what is a value for it.
 ///
-/// The defaults are for a server that shares a small machine with everything else (spec section 5.3).
+/// The defaults are for a server that shares a small machine with everything else.
 const KNOWN: &[(&str, &str, Kind)] = &[
     ("max_connections", "400", Kind::Number(20, 10_000)),
     ("shared_buffers", "32MB", MEMORY),

@@ -1,4 +1,4 @@
-//! The peer's HTTP API, on the port after the database's (spec appliances section 4).
+//! The peer's HTTP API, on the port after the database's.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use flynn_types::sirenia::{ClusterState, Config, IdKey, PeerId, Role};
 
 use crate::declare::Peers;
 
-/// What `id` is in a cluster (spec section 3.4).
+/// What `id` is in a cluster.
 pub(crate) fn role_in(cluster: &ClusterState, key: &IdKey, id: &PeerId) -> Role {
     let is_me = |entry: &Instance| key.peer(entry) == *id;
     if cluster.primary.as_ref().is_some_and(is_me) {
@@ -23,7 +23,7 @@ pub(crate) fn role_in(cluster: &ClusterState, key: &IdKey, id: &PeerId) -> Role 
     }
 }
 
-/// What the database of the peer with this role is told to be (spec sections 3.1, 3.9). Neighbours are named with the
+/// What the database of the peer with this role is told to be. Neighbours are named with the
 /// addresses at which they are now.
 pub(crate) fn config_of(role: Role, id: &PeerId, cluster: &ClusterState, key: &IdKey, peers: &Peers<'_>) -> Config {
     let place = cluster.asyncs.iter().position(|entry| key.peer(entry) == *id);

@@ -60,7 +60,7 @@ impl<'a> Peers<'a> {
     }
 }
 
-/// The first state of a cluster whose database is empty (N2, N3). The first peer makes it; without `singleton` it needs
+/// The first state of a cluster whose database is empty. The first peer makes it; without `singleton` it needs
 /// a second one.
 pub(crate) fn first(peers: &Peers<'_>, singleton: bool, zero: String, at: GoTime) -> Option<ClusterState> {
     let mut list = peers.list.iter().map(|peer| (*peer).clone());
@@ -74,7 +74,7 @@ pub(crate) fn first(peers: &Peers<'_>, singleton: bool, zero: String, at: GoTime
 }
 
 /// `me` declares itself primary of the next generation, with the first other peer that is present as its sync: an async
-/// if there is one (spec section 3.5). Without one there is nobody to keep what would be acknowledged.
+/// if there is one. Without one there is nobody to keep what would be acknowledged.
 ///
 /// A peer that no list has yet will do as well: it acknowledges nothing before it has everything, and the one who would
 /// have put it into the list may never come back.
@@ -88,7 +88,7 @@ pub(crate) fn takeover(before: &ClusterState, me: &Instance, peers: &Peers<'_>) 
     Some(ClusterState { deposed, ..next_generation(before, me, sync, asyncs) })
 }
 
-/// A primary that wrote alone gets the first other peer as its sync (spec section 3.7).
+/// A primary that wrote alone gets the first other peer as its sync.
 pub(crate) fn normal_mode(before: &ClusterState, me: &Instance, peers: &Peers<'_>) -> Option<ClusterState> {
     let mut others = peers.others(before).into_iter();
     let sync = others.next()?;
@@ -118,8 +118,7 @@ pub(crate) fn refreshed(before: &ClusterState, peers: &Peers<'_>) -> ClusterStat
     }
 }
 
-/// Without asyncs that are gone; with the peers that are in no list, and then the deposed ones that are back, at the end
-/// (spec section 3.8). What a deposed peer alone holds was never acknowledged, and it gives that up only for a complete
+/// Without asyncs that are gone; with the peers that are in no list, and then the deposed ones that are back, at the end. What a deposed peer alone holds was never acknowledged, and it gives that up only for a complete
 /// copy of more.
 pub(crate) fn asyncs_as_present(before: &ClusterState, peers: &Peers<'_>) -> ClusterState {
     let mut asyncs = peers.present(&before.asyncs);

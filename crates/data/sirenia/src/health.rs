@@ -23,7 +23,7 @@ pub enum Unhealthy {
     NotSynced,
 }
 
-/// The health rule of spec section 4.
+/// Decides whether a peer is healthy.
 pub fn health(status: &Status, key: &flynn_types::sirenia::IdKey) -> Result<(), Unhealthy> {
     let peer = status.peer.as_ref().ok_or(Unhealthy::NoState)?;
     let cluster = peer.state.as_ref().ok_or(Unhealthy::NoState)?;
@@ -59,7 +59,6 @@ mod tests {
     use flynn_types::discoverd::Instance;
     use flynn_types::sirenia::{ClusterState, DatabaseInfo, IdKey, PeerInfo};
 
-    /// B6
     #[test]
     fn each_condition_alone_makes_a_peer_unhealthy() {
         let key = IdKey("SIM_ID".into());

@@ -1,5 +1,4 @@
-//! The high availability of database appliances: who is primary, sync and async, and what follows for each database
-//! (spec appliances sections 2 to 4).
+//! The high availability of database appliances: who is primary, sync and async, and what follows for each database.
 //!
 //! [`next`] is the state machine of one peer: a pure function of its [`State`] and an [`Event`], giving [`Effect`]s.
 //! [`Peer`] drives it, over a [`Discovery`] and a [`Database`]; [`api`] serves what is known about it. The peers have no
@@ -50,5 +49,5 @@ pub use service::{Service, ServiceViews};
 pub use state::{Me, State, Volume};
 pub use volume::{VolumeError, VolumeFiles};
 
-/// Pause before what failed is tried again (spec section 3.2).
+/// Pause before what failed is tried again.
 pub const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use flynn_types::sirenia::PeerId;
 
 use crate::driver::Memory;
 
-/// The peer's identity (spec section 2.3).
+/// The peer's identity.
 const IDENTITY: &str = "instance_id";
 /// The newest generation that the volume was part of.
 const GENERATION: &str = "cluster_generation";

@@ -6,7 +6,7 @@ use rustls_pki_types::CertificateDer;
 
 use crate::challenge::ChallengeKind;
 
-/// The directory of Let's Encrypt (spec router section 20.3).
+/// The directory of Let's Encrypt.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Whom to order from, and how.
@@ -23,7 +23,7 @@ pub struct Settings {
     pub pace: Pace,
 }
 
-/// When things are tried again. The defaults are those of spec router section 20.2.
+/// When things are tried again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pace {
     /// Pause after a first failure; it doubles with each further one.

@@ -1,4 +1,4 @@
-//! The client of the blob store (spec build-and-deploy section 11.1, `docs/blobstore.md`).
+//! The client of the blob store (`docs/blobstore.md`).
 //!
 //! Names are paths, such as `/repos/one.tar`. Everybody in the cluster may read files whose names they know; all else
 //! needs the key in `BLOBSTORE_KEY` (`docs/blobstore.md`).

@@ -1,4 +1,4 @@
-//! The HTTP API (spec build-and-deploy section 11.1).
+//! The HTTP API.
 
 use std::sync::Arc;
 

@@ -100,7 +100,7 @@ impl Error {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Self::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            // Offsets and names too: existing clients know nothing else (spec build-and-deploy section 11.1).
+            // Offsets and names too: existing clients know nothing else.
             Self::Exists
             | Self::Offset { .. }
             | Self::InvalidOffset(_)

@@ -1,4 +1,4 @@
-//! The blob store: files by name over HTTP (spec build-and-deploy section 11). Names and digests are in PostgreSQL,
+//! The blob store: files by name over HTTP. Names and digests are in PostgreSQL,
 //! content is there too, as large objects, or in another backend.
 //!
 //! [`serve`] runs it. `api` answers requests, `files` is the table, `backend` has the contents, `store` does what a

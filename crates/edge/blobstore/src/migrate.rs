@@ -1,5 +1,4 @@
-//! Moving files to the default backend, and cleaning up: by the blob store itself, or when an operator orders it (spec
-//! build-and-deploy section 11.5).
+//! Moving files to the default backend, and cleaning up: by the blob store itself, or when an operator orders it.
 //!
 //! Both may be broken off at any moment, and run again, also by several at once, while the blob store serves.
 

@@ -1,4 +1,4 @@
-//! The HTTP API (spec operations section 11.2).
+//! The HTTP API.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;

@@ -2,7 +2,7 @@
 
 use bytes::{Buf as _, BytesMut};
 
-/// Longest message (spec operations section 11.1).
+/// Longest message.
 pub(crate) const MESSAGE_LEN: usize = 11_000;
 /// Most digits of a length.
 const DIGITS: usize = 5;

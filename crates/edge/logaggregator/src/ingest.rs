@@ -1,4 +1,4 @@
-//! Connections of hosts' log muxes (spec operations section 11.1).
+//! Connections of hosts' log muxes.
 
 use std::io;
 use std::net::SocketAddr;

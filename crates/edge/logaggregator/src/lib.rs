@@ -1,4 +1,4 @@
-//! The log aggregator: the last log lines of every app, in memory, from all hosts (spec operations section 11).
+//! The log aggregator: the last log lines of every app, in memory, from all hosts.
 //!
 //! [`serve`] runs it: `ingest` takes messages from the log muxes of hosts, `store` keeps them, `reader` goes through them
 //! for one client, `api` answers over HTTP, `peer` fetches at the start what another aggregator has.

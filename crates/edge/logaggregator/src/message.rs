@@ -1,4 +1,4 @@
-//! One log message: RFC 5424 as log muxes write it (spec operations H2).
+//! One log message: RFC 5424 as log muxes write it.
 
 use std::ops::Range;
 

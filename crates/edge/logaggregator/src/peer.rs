@@ -1,4 +1,4 @@
-//! What the leader has, fetched by one that starts (spec operations section 11.3).
+//! What the leader has, fetched by one that starts.
 //!
 //! A snapshot is a stream of the frames that hosts send, so it is read as they are, and every version reads it.
 

@@ -1,4 +1,4 @@
-//! What a client of `/log` asks for (spec operations section 11.2).
+//! What a client of `/log` asks for.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn e4_lines_and_follow_mean_what_the_table_says() {
+    fn lines_and_follow_mean_what_the_table_says() {
         for (text, begin, follow) in [
             ("", Begin::All, false),
             ("lines=0", Begin::All, false),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn e5_filters_are_those_of_the_query() {
+    fn filters_are_those_of_the_query() {
         let message = |process: &str, id: &str| {
             let raw = format!("<190>1 2026-05-01T10:00:00Z h a {process} {id} [flynn seq=\"1\"] x");
             Message::parse(raw.as_bytes()).unwrap()

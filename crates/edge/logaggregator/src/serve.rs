@@ -21,7 +21,7 @@ pub struct Config {
     pub service: String,
     /// Most memory of all messages, in bytes. When it is full, the largest logs lose their oldest lines.
     pub memory_bytes: usize,
-    /// Port of other aggregators' HTTP API: registered is their syslog port (spec operations section 11).
+    /// Port of other aggregators' HTTP API: registered is their syslog port.
     pub peer_api_port: u16,
     /// How long the leader's messages may take to come.
     pub snapshot_limit: Duration,

@@ -17,7 +17,7 @@ use self::reading::Reading;
 use crate::message::Message;
 use crate::query::{Begin, Query};
 
-/// Most messages of one channel (spec operations section 11.1).
+/// Most messages of one channel.
 pub(crate) const MESSAGES: usize = 10_000;
 /// Most hosts whose cursors are known; the one that was silent longest is forgotten first, and replays its files.
 const HOSTS: usize = 10_000;

@@ -1,4 +1,4 @@
-//! The router's own API (spec router section 3): status, events, metrics. Plain HTTP, for the cluster only.
+//! The router's own API: status, events, metrics. Plain HTTP, for the cluster only.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which backend gets a request (spec router section 11). Pure.
+//! Which backend gets a request. Pure.
 
 /// How a backend looks to a chooser; lower is better. The order of the fields is the policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn e5_equal_backends_get_equal_shares() {
+    fn equal_backends_get_equal_shares() {
         for n in 1..8 {
             for count in draws(&vec![0; n], &[]) {
                 let share = 10_000 / n;

@@ -1,4 +1,4 @@
-//! The cookie of sticky routes (spec router section 11.1), as the Go router writes and reads it. Pure but for the nonce.
+//! The cookie of sticky routes, as the Go router writes and reads it. Pure but for the nonce.
 
 use std::net::SocketAddr;
 
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn e3_cookies_are_those_of_the_go_router() {
+    fn cookies_are_those_of_the_go_router() {
         let value = "ZGVmZ2hpamtsbW5vcHFyc3R1dnd4eXp7+qpl9W8dL2BpOTyjuaM7rDOJqecLhv7HhNMUrg+0myg=";
         let backend: SocketAddr = "100.100.4.7:8080".parse().unwrap();
         assert_eq!(key().open(value), Some(backend));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn e3_what_another_wrote_is_no_cookie() {
+    fn what_another_wrote_is_no_cookie() {
         let foreign = CookieKey::random().seal("10.0.0.1:80".parse().unwrap());
         for value in ["", "x", "====", "AAAA", &foreign] {
             assert_eq!(key().open(value), None, "{value}");
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn l1_a_key_is_32_bytes_of_base64() {
+    fn a_key_is_32_bytes_of_base64() {
         let error = |text: &str| CookieKey::from_base64(text).unwrap_err();
         assert_eq!(error(""), InvalidCookieKey::Missing);
         assert_eq!(error("???"), InvalidCookieKey::Base64);

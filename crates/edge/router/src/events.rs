@@ -1,4 +1,4 @@
-//! What the scheduler is told of routes and backends, in order (spec router section 3.1).
+//! What the scheduler is told of routes and backends, in order.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,4 @@
-//! The PROXY protocol, versions 1 and 2, as a load balancer in front of us speaks it (spec router section 16). Pure.
+//! The PROXY protocol, versions 1 and 2, as a load balancer in front of us speaks it. Pure.
 //!
 //! The format is HAProxy's `proxy-protocol.txt`.
 
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn h3_h4_lines_of_version_1_name_the_client() {
+    fn lines_of_version_1_name_the_client() {
         let line = b"PROXY TCP4 10.1.1.1 20.2.2.2 1000 2000\r\nfoo";
         assert_eq!(parse(line), found(line.len() - 3, "10.1.1.1:1000"));
         let line = b"PROXY TCP6 ffff::ffff ::1 1000 2000\r\n";
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn h2_h6_other_bytes_are_told_apart_at_once() {
+    fn other_bytes_are_told_apart_at_once() {
         for bytes in [&b"G"[..], b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01", b"PROXX", b"\r\nx", b"PROXY\t"] {
             assert_eq!(parse(bytes), Ok(Parsed::Absent), "{bytes:?}");
         }
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn h5_wrong_lines_are_refused() {
+    fn wrong_lines_are_refused() {
         for line in [
             "PROXY TCP4 what 20.2.2.2 1000 2000\r\n",
             "PROXY TCP4 ::1 20.2.2.2 1000 2000\r\n",
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn h7_unknown_clients_and_version_2_are_understood() {
+    fn unknown_clients_and_version_2_are_understood() {
         assert_eq!(parse(b"PROXY UNKNOWN\r\nGET"), found(15, ""));
         assert_eq!(parse(b"PROXY UNKNOWN ::1 ::2 1 2\r\n"), found(27, ""));
         let v2 = |command: u8, family: u8, body: &[u8]| {

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn e6_only_the_leader_gets_requests_and_without_one_nobody() {
+    fn only_the_leader_gets_requests_and_without_one_nobody() {
         let service = Service::new("s");
         service.update(&instances(&[1, 2]), None);
         assert_eq!(chosen(&service, true), None);

@@ -9,7 +9,7 @@ use crate::cookie::CookieKey;
 use crate::tls::DefaultCertificate;
 use crate::unavailable::Page;
 
-/// How long the router waits for what, and how much it keeps (spec router section 14).
+/// How long the router waits for what, and how much it keeps.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// A connection to a backend.
@@ -76,7 +76,7 @@ impl Default for Limits {
             drain_handed_over: Duration::from_secs(3600),
             connections: 100_000,
             connections_per_client: None,
-            // The specification knows no limit: these end what will never end by itself, and no upload that has pauses.
+            // Go Flynn has no limit: these end what will never end by itself, and no upload that has pauses.
             body_pause: Duration::from_secs(300),
             body_least: 1024,
             response_pause: Duration::from_secs(300),

@@ -1,4 +1,4 @@
-//! TCP routes (spec router section 17): one listener each, bound while the route exists.
+//! TCP routes: one listener each, bound while the route exists.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -9,7 +9,7 @@ use flynn_http::{Client, ClientError};
 use futures_util::StreamExt as _;
 use http::HeaderMap;
 
-/// Longest page in bytes; what is longer is cut off (spec router section 2.3).
+/// Longest page in bytes; what is longer is cut off.
 const LONGEST: usize = 1_000_000;
 /// The router waits with its start for so long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);

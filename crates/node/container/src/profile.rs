@@ -1,4 +1,4 @@
-//! Profiles: named sets of devices and rights that a job may ask for (spec flynn-host section 6.7).
+//! Profiles: named sets of devices and rights that a job may ask for.
 
 use std::io;
 use std::path::PathBuf;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// The server of this host, for where `DISCOVERD` says nothing.
 const LOCAL: &str = "http://127.0.0.1:1111";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long all servers are tried in turn (spec discoverd-and-network section 9.1).
+/// How long all servers are tried in turn.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 

@@ -1,4 +1,4 @@
-//! What a program says of itself when it registers (spec discoverd-and-network section 9.2).
+//! What a program says of itself when it registers.
 
 use std::collections::BTreeMap;
 

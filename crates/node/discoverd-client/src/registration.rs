@@ -12,7 +12,7 @@ use tracing::{debug, info, warn};
 
 use crate::Client;
 
-/// Spec discoverd-and-network section 9.2: every 5 s less up to 2 s, and 200–400 ms after a failure.
+/// Every 5 s less up to 2 s, and 200–400 ms after a failure.
 const INTERVAL: std::ops::RangeInclusive<u64> = 3000..=5000;
 const INTERVAL_FAILING: std::ops::RangeInclusive<u64> = 200..=400;
 /// Longest wait for one server: an instance expires after 10 s.

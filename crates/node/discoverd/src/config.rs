@@ -19,7 +19,7 @@ pub struct Config {
     pub peers: Vec<SocketAddr>,
     /// Shown by `GET /.well-known/status`.
     pub version: String,
-    /// Whether the node registers itself in the service `discoverd` (spec section 2.4, step 11).
+    /// Whether the node registers itself in the service `discoverd`.
     pub register: bool,
     /// At first nobody is trusted.
     pub trust: Trust,
@@ -76,7 +76,7 @@ pub struct Timing {
     /// Shortest and longest silence of the leader before a follower stands for election, counted from the end of its
     /// lease, which lasts as long as the longest. Together: a dead leader is replaced within 1.35 s.
     pub election: (Duration, Duration),
-    /// An instance is dropped after so long without a heartbeat (spec section 6.3). Twice as long after a change of
+    /// An instance is dropped after so long without a heartbeat. Twice as long after a change of
     /// the Raft leader nothing is dropped.
     pub ttl: Duration,
     /// How often the leader looks for instances to drop.
@@ -89,7 +89,7 @@ pub struct Timing {
     pub review_interval: Duration,
     /// How often nodes without a leader call all the addresses that they know.
     pub announce_interval: Duration,
-    /// Silence after which an event stream gets a keep-alive (spec section 5).
+    /// Silence after which an event stream gets a keep-alive.
     pub keep_alive: Duration,
     /// How long a slow reader's connection may take to swallow the error frame before it is cut.
     pub cut_after: Duration,

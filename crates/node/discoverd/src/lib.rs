@@ -9,7 +9,7 @@
 //! Every node of the cluster holds the whole registry and answers reads and streams from it. A read with
 //! `?consistent=true` first makes sure that it shows everything that was acknowledged before. Writes go to the leader: a
 //! node passes them on, except for clients that came in at its advertised address, which are redirected as they always
-//! were (spec section 4.5). Containers of apps see no secrets, and register themselves only.
+//! were. Containers of apps see no secrets, and register themselves only.
 //!
 //! **Invariant:** a write is acknowledged after a majority of the voters has it on disk, never before. **Invariant:** an
 //! instance is only dropped by a log entry of a leader that a majority follows, and never because *we* paused, restarted

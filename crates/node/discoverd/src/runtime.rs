@@ -270,7 +270,7 @@ fn own_instance(node: &Node) -> Instance {
     Instance::new("tcp", &node.config.advertise.to_string(), meta)
 }
 
-/// Ends the node on a client's request (spec section 7.3) and gives the last index of its log.
+/// Ends the node on a client's request and gives the last index of its log.
 pub(crate) async fn end(node: &Node) -> u64 {
     if node.config.register {
         let removal = Command::RemoveInstance { service: SELF.to_owned(), id: own_instance(node).id };

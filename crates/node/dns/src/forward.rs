@@ -19,7 +19,7 @@ use crate::zone::Transport;
 
 /// Queries that wait for upstreams at once; more are answered with SERVFAIL.
 const CONCURRENCY: usize = 1024;
-/// How long one upstream may take (spec discoverd-and-network 8.4).
+/// How long one upstream may take.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Silence after which the next upstream is asked, too.
 const STAGGER_DELAY: Duration = Duration::from_millis(500);

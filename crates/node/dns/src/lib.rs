@@ -1,4 +1,4 @@
-//! Answers DNS for discoverd names and forwards the rest (spec discoverd-and-network section 8).
+//! Answers DNS for discoverd names and forwards the rest.
 //!
 //! ```text
 //!  UDP, TCP 53 ──► wire (parse) ──┬─ name in the zone ──► zone ◄── Directory (the registry's view)

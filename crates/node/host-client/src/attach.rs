@@ -1,4 +1,4 @@
-//! Attaching to a job (spec flynn-host section 4.6).
+//! Attaching to a job.
 
 use bytes::{Buf as _, BytesMut};
 use flynn_http::{ClientError, Hijacked};

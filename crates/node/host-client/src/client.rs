@@ -36,8 +36,7 @@ impl Client {
         Ok(Self { http: auth_key.map_or(http.clone(), |key| http.with_basic_auth(key)) })
     }
 
-    /// Goes on connecting for so long when nothing listens, for example while the daemon starts; spec flynn-host section
-    /// 4.1 has 30 s. Not at all unless told.
+    /// Retries connecting for this long while nothing listens, for example while the daemon starts. Off by default.
     #[must_use]
     pub fn with_connect_patience(mut self, patience: Duration) -> Self {
         self.http = self.http.with_connect_patience(patience);
@@ -69,7 +68,7 @@ impl Client {
         self.http.put_json(Method::PUT, &job_path(&job.id, ""), job).await
     }
 
-    /// Like [`Client::add_job`], also while the host is draining (spec flynn-host section 16.1).
+    /// Like [`Client::add_job`], also while the host is draining.
     pub async fn add_job_even_draining(&self, job: &Job) -> Result<(), ClientError> {
         self.http.put_json(Method::PUT, &job_path(&job.id, "?allow_draining=true"), job).await
     }

@@ -1,4 +1,4 @@
-//! Tells other systems of job events (spec flynn-host section 4.9).
+//! Tells other systems of job events.
 
 use std::sync::Arc;
 use std::time::Duration;

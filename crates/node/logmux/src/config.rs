@@ -31,15 +31,15 @@ impl MuxConfig {
 /// Bounds in size and time.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// A log file that would grow beyond this is rotated; one older file is kept (spec flynn-host 10.2: 100 MiB).
+    /// A log file that would grow beyond this is rotated; one older file is kept (100 MiB).
     pub file_bytes: u64,
     /// A log file whose first line is older than this is rotated, and older files are deleted.
     pub max_age: Duration,
     /// How long to wait for the lock of a daemon that is leaving.
     pub lock_patience: Duration,
-    /// Longest pause between tries to reach a sink (spec flynn-host G6: 10 s).
+    /// Longest pause between tries to reach a sink (10 s).
     pub retry_max: Duration,
-    /// Limit of connecting to a sink, TLS included (spec flynn-host 10.4).
+    /// Limit of connecting to a sink, TLS included.
     pub connect_timeout: Duration,
     /// A sink that takes nothing for so long is reconnected.
     pub write_timeout: Duration,

@@ -1,6 +1,6 @@
 //! Output becomes lines.
 
-/// Longest line in bytes; what is longer goes on in the next one (spec flynn-host 10.1).
+/// Longest line in bytes; what is longer goes on in the next one.
 pub(crate) const LINE_LEN: usize = 10_000;
 
 /// One stream's beginning of a line that has not ended yet, and where in the spool it comes from.

@@ -1,4 +1,4 @@
-//! Lines as RFC 5424 messages in RFC 6587 frames (spec flynn-host 10.1 and 10.2).
+//! Lines as RFC 5424 messages in RFC 6587 frames.
 
 use std::ops::Range;
 

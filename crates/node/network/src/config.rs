@@ -39,7 +39,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The settings of DESIGN sections 5 and 7 and spec discoverd-and-network section 13.
+    /// The default settings.
     pub fn new(host_id: HostId, external_ip: Ipv4Addr) -> Self {
         Self {
             host_id,

@@ -1,5 +1,4 @@
-//! What operators and the other hosts see: status as an object, and `/ping` and `/.well-known/status` over HTTP (spec
-//! discoverd-and-network 13.5).
+//! What operators and the other hosts see: status as an object, and `/ping` and `/.well-known/status` over HTTP.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,7 +21,7 @@ use crate::lease::Peer;
 use crate::network::Shared;
 use crate::{Ipv4Net, Network};
 
-/// Hosts asked at once, and the time each has (spec 13.5).
+/// Hosts asked at once, and the time each has.
 const PROBES: usize = 5;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 

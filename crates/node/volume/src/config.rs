@@ -46,7 +46,7 @@ pub struct VolumeConfig {
 }
 
 impl VolumeConfig {
-    /// Default pool name (spec flynn-host 11.1) and a reserve of 64 MiB.
+    /// Default pool name and a reserve of 64 MiB.
     pub fn new(root: impl Into<PathBuf>, host_id: HostId) -> Self {
         Self {
             root: root.into(),

@@ -105,7 +105,7 @@ impl StreamError {
     }
 }
 
-/// Why a layer's content is not what was promised (texts: spec flynn-host 7.1).
+/// Why a layer's content is not what was promised (the texts are those of Go Flynn).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     #[error("verify: invalid data size: {0}")]

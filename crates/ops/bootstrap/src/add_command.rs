@@ -1,4 +1,4 @@
-//! The line that tells the `flynn` client of a cluster (spec operations section 4.2).
+//! The line that tells the `flynn` client of a cluster.
 
 use flynn_controller_client::Client as Controller;
 use flynn_discoverd_client::Client as Discoverd;

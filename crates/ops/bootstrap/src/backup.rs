@@ -1,4 +1,4 @@
-//! What a cluster was, by its backup (spec operations sections 5.2 and 6).
+//! What a cluster was, by its backup.
 //!
 //! A restore takes the steps of a new cluster. They find the ids, secrets and settings of the old one where they would
 //! make new ones, and one more step loads the databases before a controller starts.

@@ -1,4 +1,4 @@
-//! Makes a cluster of running daemons (spec operations section 4).
+//! Makes a cluster of running daemons.
 //!
 //! A [`Manifest`] is a list of steps. [`bootstrap`] takes them in order over what it keeps in a [`State`] file: every
 //! secret, id and volume is on disk before it is used, and a step finds what an earlier run of it did. So an interrupted
@@ -31,7 +31,7 @@ pub use report::{Format, Report};
 pub use run::bootstrap;
 pub use state::State;
 
-/// The manifest of a whole cluster (spec section 4.4).
+/// The manifest of a whole cluster.
 pub const STANDARD_MANIFEST: &str = include_str!("../manifest.json");
 
 /// How a cluster is made.
@@ -60,7 +60,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether a cluster of so many hosts can be made (spec section 4.1).
+    /// Whether a cluster of so many hosts can be made.
     ///
     /// # Errors
     /// With two hosts nobody has a majority when one is away.

@@ -1,4 +1,4 @@
-//! The list of steps (spec operations section 4.3).
+//! The list of steps.
 
 use std::path::Path;
 

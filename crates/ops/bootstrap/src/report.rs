@@ -1,4 +1,4 @@
-//! What is told while it goes on (spec operations section 4.2).
+//! What is told while it goes on.
 
 use std::io::Write;
 

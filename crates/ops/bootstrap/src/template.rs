@@ -1,4 +1,4 @@
-//! Texts of steps as templates over what earlier steps made (spec operations section 4.3).
+//! Texts of steps as templates over what earlier steps made.
 
 use flynn_template::{Missing, Scope, Template};
 use md5::{Digest as _, Md5};

@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::patience::{Circumstances, Patience};
 use crate::plan::missing;
 
-/// Longest until everything runs: what the databases need, and the controller after them (spec flynn-host section 14).
+/// Longest until everything runs: what the databases need, and the controller after them.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -1,5 +1,5 @@
 //! Starts the platform's own jobs again when nobody is left who would: the cluster monitor of every daemon, and
-//! `flynn-host fix` (spec flynn-host sections 13.3 and 14).
+//! `flynn-host fix`.
 //!
 //! The scheduler keeps jobs running, on what the controller says, which is in a database: three parts of the platform
 //! that are jobs themselves. [`missing`] tells which of them do not run although they must, and what would start each

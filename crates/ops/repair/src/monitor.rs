@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::patience::{Circumstances, Patience};
 use crate::plan::missing;
 
-/// Service of the monitors; its metadata, which bootstrap writes, says whether they repair (spec flynn-host 13.3).
+/// Service of the monitors; its metadata, which bootstrap writes, says whether they repair.
 pub const SERVICE: &str = "cluster-monitor";
 /// From one look at a cluster that is not well to the next.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Who may know how the cluster is (spec operations section 13.1).
+//! Who may know how the cluster is.
 
 use std::net::IpAddr;
 
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn g4_private_addresses_need_no_key_and_others_do() {
+    fn private_addresses_need_no_key_and_others_do() {
         let access = Access::new(Some("secret".to_owned()));
         let basic = |key: &str| format!("Basic {}", base64::prelude::BASE64_STANDARD.encode(key));
         for (peer, forwarded, authorization, query, allowed) in [

@@ -16,7 +16,7 @@ use tracing::debug;
 
 use crate::components::{Component, Who};
 
-/// How long a component may take, and discovery in front of it (spec operations section 13.1).
+/// How long a component may take, and discovery in front of it.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most instances of a component that are asked.
 const INSTANCES: usize = 5;

@@ -1,4 +1,4 @@
-//! What a cluster consists of (spec operations section 13.1).
+//! What a cluster consists of.
 
 /// A component, and where it is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The status of a cluster (spec operations section 13): all components are asked how they are, over HTTP, at the
+//! The status of a cluster: all components are asked how they are, over HTTP, at the
 //! addresses that discovery has of them.
 //!
 //! [`serve`] runs it. `components` is the list, `ask` does the asking, `access` decides who may know.

@@ -1,5 +1,4 @@
-//! Three hosts with everything on them, of which one or all lose their power or hear nobody (goals G1 to G3, G6, G7,
-//! G14). Nobody types a command.
+//! Three hosts with everything on them, of which one or all lose their power or hear nobody. Nobody types a command.
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};

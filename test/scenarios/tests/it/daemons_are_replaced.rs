@@ -1,4 +1,4 @@
-//! `POST /host/update`: one daemon takes over from another, under load (goals G9, G15, G16).
+//! `POST /host/update`: one daemon takes over from another, under load.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

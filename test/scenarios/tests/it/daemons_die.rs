@@ -1,4 +1,4 @@
-//! The daemon is killed at random moments, while jobs start, write and stop (goals G15, G16, G26).
+//! The daemon is killed at random moments, while jobs start, write and stop.
 
 use std::thread;
 use std::time::Duration;

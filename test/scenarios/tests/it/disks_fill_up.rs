@@ -1,4 +1,4 @@
-//! The disk of the daemon's state and volumes is full (goal G17).
+//! The disk of the daemon's state and volumes is full.
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
 use flynn_scenarios::{Node, SETTLE_TIMEOUT, block_on, cluster, counting, numbered, shell};

@@ -1,4 +1,4 @@
-//! A disk neither works nor fails: it does not answer (goal G29).
+//! A disk neither works nor fails: it does not answer.
 
 use std::time::{Duration, Instant};
 

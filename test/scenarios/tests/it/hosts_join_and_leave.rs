@@ -1,4 +1,4 @@
-//! Hosts lose their disks, die for good, and are replaced (goal G8): the consensus keeps three voters by itself.
+//! Hosts lose their disks, die for good, and are replaced: the consensus keeps three voters by itself.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! People deploy container images (spec build-and-deploy sections 14.K and 15.3, spec cli section 13).
+//! People deploy container images.
 
 use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, Printed};
 
@@ -45,12 +45,11 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, person: &Person<'_>) {
     assert_eq!(flynn(&["-a", "image", "scale", "app=1"]).status, 0);
     platform.wait_answer("image", "second", CHANGE_TIMEOUT).unwrap();
 
-    // K3, K5, K6, H3
     let look = ["-a", "image", "run", "sh", "-c", "id -u; id -g; pwd; ls /old /gone 2>&1; echo \"$TAB $COLOUR\""];
     let seen = "1000\n1001\n/www\nls: /gone: No such file or directory\n/old:\na\tb blue\n";
     assert_eq!(flynn(&look), Printed { status: 0, stdout: seen.into(), stderr: String::new() });
 
-    // K7, H1, H2, T35, TR2: another app has the same layers, and keeps them.
+    // Another app has the same layers, and keeps them.
     assert_eq!(flynn(&["-a", "image", "env", "set", "COLOUR=red"]).status, 0);
     assert_eq!((push("image"), flynn(&["-a", "image", "env", "get", "COLOUR"]).text().as_str()), (0, "red\n"));
     let saved = folder.join("saved.tar").display().to_string();
@@ -64,7 +63,7 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, person: &Person<'_>) {
     assert_eq!(deleted.status, 0, "{deleted:?}");
     assert_eq!(push("image2"), 0);
 
-    // T36: with its last app, an image is gone, but for the archive.
+    // With its last app, an image is gone, but for the archive.
     assert_eq!(flynn(&["-a", "image2", "delete", "-y"]).status, 0);
     assert_eq!(flynn(&["create", "image2"]).status, 0);
     assert_eq!(push("image2"), 2);

@@ -105,7 +105,7 @@ pub(crate) fn guides_can_be_followed(person: &Person<'_>, folder: &Path) -> Vec<
         }
     }
     assert!(typed.len() > 10, "{typed:?}");
-    // T10, T28, T30: what is exported is whole, although the app's profile prints.
+    // What is exported is whole, although the app's profile prints.
     for line in [
         "flynn run env | grep COLOUR=red",
         "flynn export -f guide.tar; tar -tf guide.tar | grep layer",

@@ -1,4 +1,4 @@
-//! People deploy by `git push` (spec build-and-deploy sections 14.A, 14.P, 14.R and 15.1).
+//! People deploy by `git push`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -148,17 +148,13 @@ fn a_push_makes_an_app_that_answers() {
     let site = Repository::new(&platform, &person, "site");
     site.commit("Procfile", "web: echo no config; exit 3\n");
     assert_contains(&site.run("flynn create site; git ls-remote flynn"), &["Created site"]);
-    // A1, A2, A4, A5, A8, K1, K2, K12
     let key = "KEY=$(flynn -a gitreceive env get CONTROLLER_KEY)";
     let asked = site.run(&format!("ADDRESS={}; {key}{REQUESTS}", platform.cluster.host(0).ip()));
     assert_eq!(asked, ANSWERS);
-    // P2
     let wanted = "The push must include a change to the master or main branch to be deployed.";
     assert_contains(&site.refused("git push flynn main:other"), &[wanted]);
-    // R9, GD20
     assert_contains(&site.refused("git push flynn main"), &["no config", "ERROR: Initial web job failed to start"]);
 
-    // P4, R1, R6, R8, GD12
     site.run("flynn meta set git.branch=live");
     assert_contains(&site.refused("git push flynn main"), &["a change to the live branch"]);
     site.run("flynn meta unset git.branch; git rm -q Procfile");
@@ -188,7 +184,6 @@ fn a_push_makes_an_app_that_answers() {
     site.pack("nosy.tgz", NOSY);
     site.pack("greedy.tgz", GREEDY);
     a_deployment_goes_on_without_its_push(&platform, &site);
-    // A6
     let cloned = site.run("git clone -q $(git remote get-url flynn) ../copy; git -C ../copy log --format=%s");
     assert_eq!(cloned, site.run("git log --format=%s"));
     code_is_fetched_from_elsewhere(&platform, &site);
@@ -202,7 +197,6 @@ fn a_push_makes_an_app_that_answers() {
     assert_contains(&site.run("flynn build"), &["  deployed  ", "  failed    "]);
 }
 
-/// P11
 fn a_deployment_goes_on_without_its_push(platform: &Platform, site: &Repository<'_>) {
     site.push_until("migrated", "");
     platform.wait_answer("site", "two", CHANGE_TIMEOUT).unwrap();
@@ -238,7 +232,6 @@ fn tokens_push_where_they_may(platform: &Platform, site: &Repository<'_>) {
     assert_contains(&site.run(&format!("git ls-remote {}", remote("app:read"))), &["refs/heads/main"]);
     assert_contains(&site.refused(&format!("git push {} main", remote("app:read"))), &["Authentication failed"]);
     assert_contains(&site.run(&format!("git push {} main one", remote("app:deploy"))), &["Application deployed"]);
-    // P3
     assert_contains(&site.run("git ls-remote flynn"), &["refs/heads/main", "refs/tags/one"]);
     platform.wait_answer("site", "by token", CHANGE_TIMEOUT).unwrap();
 }
@@ -274,7 +267,6 @@ fn parts_of_the_platform_die_under_pushes(platform: &Platform, site: &Repository
     }
 }
 
-/// P10, R12, GD19
 fn a_build_ends_with_its_push(platform: &Platform, site: &Repository<'_>) {
     // The app serves its own next buildpack.
     site.run(

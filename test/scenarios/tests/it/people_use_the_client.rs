@@ -65,13 +65,11 @@ fn people_follow_the_documentation_and_work_with_their_apps() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// T8, D1, D2
 fn exit_status_and_pipes_are_exact(person: &Person<'_>) {
     let run = |words: &[&str]| person.flynn([&["-a", "shop", "run"], words].concat()).unwrap();
     assert_eq!(run(&["sh", "-c", "echo foo"]), printed(0, "foo\n", ""));
     assert_eq!(run(&["sh", "-c", "echo out; echo err >&2; exit 42"]), printed(42, "out\n", "err\n"));
     assert_eq!(run(&["--", "sh", "-c", "echo \"$FLYNN_PROCESS_TYPE\""]), printed(0, "\n", ""));
-    // T26
     assert_eq!(run(&["sh", "-c", "ulimit -n"]), printed(0, "10000\n", ""));
     assert_eq!(run(&["--limits", "memory=200MB,max_fd=9k", "sh", "-c", "ulimit -n"]), printed(0, "9000\n", ""));
     let noise = noise();
@@ -82,13 +80,11 @@ fn exit_status_and_pipes_are_exact(person: &Person<'_>) {
         detached.status == 0 && detached.stdout.is_empty() && detached.stderr.starts_with("host1-"),
         "{detached:?}"
     );
-    // T19, T20
     wait_until(CHANGE_TIMEOUT, "the detached job's output is in the log", || {
         let log = person.flynn(["-a", "shop", "log", "-r", "-n", "1", "-t", ""]).map_err(|err| err.to_string())?;
         if log == printed(0, "hello world\n", "") { Ok(()) } else { Err(format!("{log:?}")) }
     })
     .unwrap();
-    // T21
     assert_eq!(run(&["-l", "sh", "-c", "echo to split >&2"]), printed(0, "", "to split\n"));
     wait_until(CHANGE_TIMEOUT, "errors are told from the rest of the log", || {
         let log =
@@ -98,7 +94,6 @@ fn exit_status_and_pipes_are_exact(person: &Person<'_>) {
     .unwrap();
 }
 
-/// T9
 fn signals_reach_the_job(person: &Person<'_>) {
     let script = "trap 'echo got it; exit 7' INT; echo ready; while :; do sleep 0.1; done";
     let mut flynn = person.start(["-a", "shop", "run", "sh", "-c", script]).unwrap();
@@ -108,7 +103,6 @@ fn signals_reach_the_job(person: &Person<'_>) {
     assert_eq!(flynn.end().unwrap(), Some(7));
 }
 
-/// T13
 fn a_job_is_killed(person: &Person<'_>) {
     let started = person.flynn(["-a", "shop", "run", "-d", "sleep", "1000"]).unwrap();
     let job = started.stderr.trim();
@@ -121,7 +115,6 @@ fn a_job_is_killed(person: &Person<'_>) {
     .unwrap();
 }
 
-/// D3
 fn a_job_that_heeds_no_signal_is_killed(person: &Person<'_>) {
     let script = "trap '' INT; echo ready; while :; do sleep 0.1; done";
     let mut flynn = person.start(["-a", "shop", "run", "sh", "-c", script]).unwrap();
@@ -162,7 +155,7 @@ fn a_terminal_is_passed_on(platform: &Platform, person: &Person<'_>) {
     assert_eq!(shell.wait().unwrap().code(), Some(5));
 }
 
-/// T22, also when parts of the platform are killed meanwhile.
+/// Also when parts of the platform are killed meanwhile.
 fn logs_go_on(person: &Person<'_>, meanwhile: impl FnOnce()) {
     let say = |text: &str| {
         let said = person.flynn(["-a", "shop", "run", "-l", "echo", text]).unwrap();
@@ -186,7 +179,7 @@ fn has_its_data(platform: &Platform, person: &Person<'_>) {
     assert_eq!(count, printed(0, "2\n", ""));
 }
 
-/// Controller B1 to B3: what the API gives is a backup, too.
+/// What the API gives is a backup, too.
 fn a_backup_is_served(platform: &Platform, person: &Person<'_>, folder: &Path) {
     let file = folder.join("served.tar").display().to_string();
     let accept = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("*/*"))]);
@@ -210,7 +203,7 @@ fn a_backup_is_served(platform: &Platform, person: &Person<'_>, folder: &Path) {
     std::fs::remove_file(file).unwrap();
 }
 
-/// G10: neither one that is interrupted nor one whose dump fails.
+/// Neither one that is interrupted nor one whose dump fails.
 fn half_a_backup_is_none(person: &Person<'_>, folder: &Path) {
     let parts = || {
         let names = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
@@ -252,7 +245,7 @@ fn half_a_backup_is_none(person: &Person<'_>, folder: &Path) {
     lock.end().unwrap();
 }
 
-/// Operations B1, B11, router P1: three new hosts become the cluster that was one, with its apps, their code and their data.
+/// Three new hosts become the cluster that was one, with its apps, their code and their data.
 fn a_backup_becomes_a_cluster(backup: &Path, routes: &Printed) {
     let backup = backup.to_str().unwrap();
     let platform = Platform::hosts(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();

@@ -1,5 +1,4 @@
-//! What the platform stands on is deployed by the platform (spec scheduler-and-deployer section 15, T26 and T27, and the single
-//! database of section 11.6).
+//! The platform deploys its own controller and database.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -90,7 +89,6 @@ fn the_controller_and_its_database_get_new_releases_while_apps_answer() {
             platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
         }
 
-        // T26
         let controller: App = read(&platform, "/apps/controller");
         let counts = jobs(&platform, "controller").into_iter().map(|(kind, jobs)| (kind, jobs.len())).collect();
         let broken = next(&platform, &controller, |release| {

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use serde_json::{Value, json};
 
-/// Longest until everything is back after a power cut (issue: 60 s).
+/// Longest until everything is back after a power cut.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest that a deployment may take in whose middle something is killed.
 const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(180);
@@ -179,10 +179,10 @@ fn any_process_of_the_platform_may_be_killed_in_the_middle_of_a_deployment() {
     }
 }
 
-/// Spec operations G1: nobody is left who starts jobs, and what is needed to know which.
+/// Nobody is left who starts jobs, and what is needed to know which.
 #[test]
 #[expect(clippy::print_stderr, reason = "the recovery time is a result")]
-fn g1_without_scheduler_controller_and_database_the_monitor_starts_all_three() {
+fn without_scheduler_controller_and_database_the_monitor_starts_all_three() {
     let platform = Platform::up(ClusterOptions::default()).unwrap();
     app(&platform, "shop", "one", 2);
     let node = Node::of(platform.cluster.host(0));

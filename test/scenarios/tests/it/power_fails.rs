@@ -1,4 +1,4 @@
-//! Power fails and comes back (goal G6): nobody types a command.
+//! Power fails and comes back: nobody types a command.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Daemons are frozen, and their wall clocks move (goals G13, G18, G19): no job is touched, no healthy instance is said
+//! Daemons are frozen, and their wall clocks move: no job is touched, no healthy instance is said
 //! to be down, no lease changes.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use flynn_types::host::{ActiveJob, JobStatus};
 use rand::Rng as _;
 
 const SERVICE: &str = "scenario-steady";
-/// An instance that is not heard of for so long has expired (spec discoverd-and-network C2).
+/// An instance that is not heard of for so long has expired.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(13);
 /// Longest of most freezes, in seconds.
 const SHORT_FREEZE: u64 = 5;

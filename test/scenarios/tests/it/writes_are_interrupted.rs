@@ -1,4 +1,4 @@
-//! The daemon dies at its writes, power fails there, and the disk refuses them (goals G26, G27): what clients were told
+//! The daemon dies at its writes, power fails there, and the disk refuses them: what clients were told
 //! stays true.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! `flynn cluster backup` (spec cli section 7.2).
+//! `flynn cluster backup`.
 
 use std::collections::BTreeMap;
 use std::fs::File;

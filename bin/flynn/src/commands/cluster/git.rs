@@ -1,4 +1,4 @@
-//! What git must know to push to a cluster (spec cli section 4.4).
+//! What git must know to push to a cluster.
 
 use std::path::PathBuf;
 

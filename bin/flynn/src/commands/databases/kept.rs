@@ -1,4 +1,4 @@
-//! Databases as parts of an app's archive (spec cli section 7.1).
+//! Databases as parts of an app's archive.
 
 use std::collections::BTreeMap;
 use std::io;

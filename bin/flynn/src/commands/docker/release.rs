@@ -19,7 +19,7 @@ const SLUG: &str = "/runner/init";
 const GIT_META: [&str; 2] = [release_meta::GIT, "slugrunner."];
 
 /// How jobs of the image are started. Control characters are escaped in variables: in canonical JSON they are raw, which
-/// not every reader takes (spec build-and-deploy section 8.2). Jobs get the release's variables, which are as they were.
+/// not every reader takes. Jobs get the release's variables, which are as they were.
 pub(super) fn entrypoint(settings: &Settings) -> ImageEntrypoint {
     let mut entrypoint = settings.entrypoint();
     entrypoint.env.values_mut().for_each(|value| *value = escaped(value));
@@ -80,8 +80,8 @@ mod tests {
         let release = next(Release::default(), &BTreeMap::new(), &image, "id".into(), "shop");
         let app = json!({"args": ["a", "b"], "service": "shop-web",
             "ports": [{"port": 8080, "proto": "tcp", "service": {"name": "shop-web", "create": true}}]});
-        assert_eq!(serde_json::to_value(&release.processes["app"]).unwrap(), app, "K5, K8");
-        assert_eq!((release.env["TAB"].as_str(), release.artifact_ids), ("1\t2", vec!["id".to_owned()]), "K6");
+        assert_eq!(serde_json::to_value(&release.processes["app"]).unwrap(), app);
+        assert_eq!((release.env["TAB"].as_str(), release.artifact_ids), ("1\t2", vec!["id".to_owned()]));
         assert_eq!(
             (entrypoint(&image).env["TAB"].as_str(), entrypoint(&image).working_dir.as_str()),
             ("1\\t2", "/srv")
@@ -100,7 +100,7 @@ mod tests {
         );
         let release = next(release, &entrypoint(&old).env, &new, "new".into(), "shop");
         let env = [("NEW", "2"), ("SET", "people")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        assert_eq!(release.env, env.into(), "K7");
+        assert_eq!(release.env, env.into());
         let app = &release.processes["app"];
         assert_eq!((app.args[0].as_str(), app.omni, app.ports[0].port), ("b", true, 80));
     }

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g7_services_follow_the_name_of_their_app() {
+    fn services_follow_the_name_of_their_app() {
         let text = r#"{"meta": {"git": "true"}, "processes": {
             "web": {"cmd": ["start", "web"], "service": "old-web", "ports": [{"service": {"name": "old-web"}}, {}]},
             "db": {"args": ["run"], "service": "postgres", "entrypoint": ["x"]}}}"#;

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn t24_what_the_file_names_is_changed_and_nothing_else() {
+    fn what_the_file_names_is_changed_and_nothing_else() {
         let changes = json!({
             "env": {"B": "2"},
             "processes": {"web": {"env": {"Q": "2"}, "omni": false}, "new": {"args": ["x"]}}
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn f9_a_clean_update_keeps_only_the_image() {
+    fn a_clean_update_keeps_only_the_image() {
         let merged = merged(base(), &json!({"env": {"C": "3"}}), true).unwrap();
         let expected = json!({"app_id": "a", "artifacts": ["i"], "env": {"C": "3"}});
         assert_eq!(serde_json::to_value(merged).unwrap(), expected);

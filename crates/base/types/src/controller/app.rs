@@ -104,7 +104,7 @@ pub enum InvalidAppName {
 }
 
 impl InvalidAppName {
-    /// The sentences that clients of existing clusters know (spec controller-api section 7).
+    /// The sentences that clients of existing clusters know.
     fn text(self) -> &'static str {
         match self {
             Self::Pattern => r#"String must match the pattern: "^[a-z\d]+(-[a-z\d]+)*$"."#,

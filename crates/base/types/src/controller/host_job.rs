@@ -1,4 +1,4 @@
-//! A job of a process type, as a host is asked to run it (spec scheduler-and-deployer section 4.5).
+//! A job of a process type, as a host is asked to run it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Objects of the controller's API (spec controller-api section 4).
+//! Objects of the controller's API.
 //!
 //! Ids of apps, releases and so on are UUIDs as text: the API answers a malformed one in its own way (mostly 404), so
 //! decoding does not refuse it.

@@ -91,7 +91,7 @@ pub struct ProcessType {
 }
 
 impl ProcessType {
-    /// Rewrites the older forms and fills in default resources, as the controller stores it (R6).
+    /// Rewrites the older forms and fills in default resources, as the controller stores it.
     pub fn normalize(&mut self) {
         if !self.deprecated_entrypoint.is_empty() {
             self.args.clone_from(&self.deprecated_entrypoint);

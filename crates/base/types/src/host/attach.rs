@@ -1,4 +1,4 @@
-//! The attach protocol after the 101 response (spec flynn-host section 4.6): frames of a type byte and a payload, all
+//! The attach protocol after the 101 response: frames of a type byte and a payload, all
 //! integers big-endian. Pure: bytes in, frames out.
 
 use bytes_reader::Reader;

@@ -148,7 +148,6 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
-    /// Spec flynn-host section 3.4.
     pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
     pub const DEFAULT_THRESHOLD: u32 = 2;
     pub const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(10);

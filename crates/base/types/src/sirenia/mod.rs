@@ -1,5 +1,5 @@
 //! Objects of the database appliances' high availability: the cluster state that a service's metadata holds, and the
-//! peers' HTTP API (spec appliances sections 2 and 4).
+//! peers' HTTP API.
 
 mod state;
 mod status;

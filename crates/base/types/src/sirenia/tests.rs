@@ -37,7 +37,6 @@ fn states_of_go_peers_are_read_and_written_to_the_byte_and_what_is_unknown_stays
     assert_eq!(state(HEALTHY).members().map(|member| member.index).collect::<Vec<_>>(), [31, 34, 57]);
 }
 
-/// A38
 #[test]
 fn nothing_null_and_an_empty_state_are_no_state() {
     let read = |data: &str| {

@@ -1,4 +1,4 @@
-//! Repositories: kept in the blob store, used here (spec build-and-deploy section 2.3).
+//! Repositories: kept in the blob store, used here.
 //!
 //! | File | |
 //! |---|---|

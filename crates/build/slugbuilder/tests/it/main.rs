@@ -229,7 +229,7 @@ async fn several_buildpacks_work_in_their_order_and_hand_over_variables() {
     workshop.write("source", &[(".buildpacks", &lines.concat())]);
     assert_eq!(types(&workshop.build().await.unwrap()), [("web", "made")]);
     workshop.write("source", &[(".buildpacks", &lines[0])]);
-    assert_eq!(types(&workshop.build().await.unwrap()), [], "L11");
+    assert_eq!(types(&workshop.build().await.unwrap()), []);
 }
 
 #[tokio::test]

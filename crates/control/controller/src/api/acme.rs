@@ -1,5 +1,4 @@
-//! How certificates are ordered, and what the routers share for it (spec controller-api section 6 H13, spec router
-//! section 20). One of them holds the lease and orders; each of its writes says the lease's term.
+//! How certificates are ordered, and what the routers share for it. One of them holds the lease and orders; each of its writes says the lease's term.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +51,7 @@ fn number(Query(parameters): &Parameters, name: &str) -> Result<i64> {
     }
 }
 
-/// H13, but for the account's key: that is only for the router that orders.
+/// Leaves out the account's key, which only the router that orders certificates gets.
 async fn read_config(State(shared): State<Shared>) -> Result<Json<Bound<AcmeConfig>>> {
     Ok(Json(without_keys(store::acme::config(&mut *shared.sql().await?).await?)))
 }

@@ -1,4 +1,4 @@
-//! Apps (spec controller-api section 6 P).
+//! Apps.
 
 use std::collections::BTreeMap;
 
@@ -103,7 +103,7 @@ fn event(app: &App) -> NewEvent {
     NewEvent::new(EventType::App, &app.id, app).app_text(&app.id)
 }
 
-/// P1: what a new app has unless it says otherwise.
+/// What a new app has unless it says otherwise.
 fn fill_in(app: &mut App) {
     if app.id.is_empty() {
         app.id = uuid::Uuid::new_v4().to_string();
@@ -132,7 +132,7 @@ async fn free_name(shared: &Shared, change: &mut Change) -> Result<String> {
     Err(invalid("name", "must be given: no name that could be made up is free"))
 }
 
-/// Fields that an app may have in an update; all but three are ignored (P5).
+/// Fields that an app may have in an update; all but three are ignored.
 const FIELDS: [&str; 9] =
     ["id", "name", "meta", "strategy", "release", "deploy_timeout", "created_at", "updated_at", "protected"];
 
@@ -168,7 +168,7 @@ async fn update(
     Ok(Json(app))
 }
 
-/// P9: only ordered here; the worker deletes. System apps take `?force=true`: without them there is no cluster.
+/// Only ordered here; the worker deletes. System apps take `?force=true`: without them there is no cluster.
 async fn delete(
     State(shared): State<Shared>,
     Path(reference): Path<String>,

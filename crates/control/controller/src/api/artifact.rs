@@ -1,4 +1,4 @@
-//! Artifacts (spec controller-api section 6 R).
+//! Artifacts.
 
 mod manifest;
 mod unused;

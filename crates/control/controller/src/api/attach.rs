@@ -1,4 +1,4 @@
-//! Passes frames between a client and a job on its host (spec controller-api section 3.5).
+//! Passes frames between a client and a job on its host.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};

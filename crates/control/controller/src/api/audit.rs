@@ -1,4 +1,4 @@
-//! A line for each request that says who did what (spec controller-api section 3.7).
+//! A line for each request that says who did what.
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;

@@ -1,4 +1,4 @@
-//! Backups of the cluster, made and recorded (spec controller-api section 6 B).
+//! Backups of the cluster, made and recorded.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -106,7 +106,7 @@ async fn make(
     }
     info!(backup_id = ended.id, status = ?ended.status, error = ended.error, "a backup has ended");
     if !ended.error.is_empty() {
-        // Breaks the connection: what the client has is no whole archive (B4).
+        // Breaks the connection: what the client has is no whole archive.
         let _ = pieces.send(Err(io::Error::other(ended.error))).await; // it may have gone
     }
 }

@@ -1,4 +1,4 @@
-//! What is about the whole cluster: its domain and its hosts (spec controller-api sections 4.11, 6 M).
+//! What is about the whole cluster: its domain and its hosts.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/apps/{app}/jobs-stats", "Figures of an app's jobs", jobs_stats_of_app)
 }
 
-/// Ordered here; the worker carries it out (M1).
+/// Ordered here; the worker carries it out.
 async fn migrate_domain(
     State(shared): State<Shared>,
     Input(sent): Input<DomainMigration>,

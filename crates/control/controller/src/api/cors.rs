@@ -1,4 +1,4 @@
-//! Calls from browsers (spec controller-api section 3.2).
+//! Calls from browsers.
 
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderMap};

@@ -1,4 +1,4 @@
-//! Deployments (spec controller-api section 6 D). The worker carries them out.
+//! Deployments. The worker carries them out.
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -71,7 +71,7 @@ async fn create(
     Ok(Json(deployment))
 }
 
-/// Ends a deployment that is under way (W6). The worker takes back what it did; asking again changes nothing.
+/// Ends a deployment that is under way. The worker takes back what it did; asking again changes nothing.
 async fn cancel(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Deployment>> {
     let id = store::id(&id)?;
     let mut change = shared.change().await?;
@@ -95,7 +95,7 @@ async fn cancel(State(shared): State<Shared>, Path(id): Path<String>) -> Result<
     Ok(Json(deployment))
 }
 
-/// The app's settings and what runs of the old release, as they are now (D3).
+/// The app's settings and what runs of the old release, as they are now.
 async fn snapshot(change: &mut Change, app: &App, release: &Release) -> Result<(Option<Release>, Deployment)> {
     let mut deployment = Deployment {
         app_id: app.id.clone(),

@@ -1,4 +1,4 @@
-//! What every request passes first (spec controller-api section 2): the end of the process, `/ping`, credentials.
+//! What every request passes first: the end of the process, `/ping`, credentials.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::auth;
 use crate::error::{Error, forbidden};
 use crate::shared::Shared;
 
-/// Who asks, as other components are told. What clients send under these names is never believed (A11).
+/// Who asks, as other components are told. What clients send under these names is never believed.
 const IDENTITY_HEADERS: [&str; 2] = ["flynn-auth-id", "flynn-auth-user"];
 
 /// For requests that hosts, providers and stores of images have a part in.
@@ -34,7 +34,7 @@ pub(super) async fn enter(State(shared): State<Shared>, mut request: Request, ne
     for name in IDENTITY_HEADERS {
         request.headers_mut().remove(name);
     }
-    // The authority's certificate is public, a wrong key is still one (A5).
+    // The authority's certificate is public, a wrong key is still one.
     if path == "/ca-cert" && request.method() == Method::GET && !auth::has_password(request.headers()) {
         return next.run(request).await;
     }

@@ -1,4 +1,4 @@
-//! Events (spec controller-api section 6 E).
+//! Events.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ async fn list_or_stream(
 ) -> Result<Response> {
     let filter = filter(&shared, &parameters).await?;
     let count = number(&parameters, "count")?;
-    // E2: anything else streams.
+    // Anything else streams.
     if headers.get(header::ACCEPT).is_some_and(|accept| accept == "application/json") {
         let (before, since) = (number(&parameters, "before_id")?, number(&parameters, "since_id")?);
         let bounds = Bounds { before, since, count: count.filter(|count| *count > 0) };
@@ -60,7 +60,7 @@ fn number(parameters: &Parameters, name: &str) -> Result<Option<i64>> {
     text.map(|text| text.parse().map_err(|_| invalid("", format!("{name} is invalid")))).transpose()
 }
 
-/// E4: refused before the stream begins.
+/// Refused before the stream begins.
 fn last_event_id(headers: &HeaderMap) -> Result<i64> {
     let Some(value) = headers.get("last-event-id").filter(|value| !value.is_empty()) else { return Ok(0) };
     let id = value.to_str().ok().and_then(|text| text.parse().ok());

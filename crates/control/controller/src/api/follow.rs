@@ -1,4 +1,4 @@
-//! Streams of objects: those that are there, an empty one as the end of the list, then changes (S7, S8).
+//! Streams of objects: those that are there, an empty one as the end of the list, then changes.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

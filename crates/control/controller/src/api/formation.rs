@@ -1,4 +1,4 @@
-//! Formations and their changes (spec controller-api section 6 F).
+//! Formations and their changes.
 
 mod scale;
 mod stream;
@@ -94,7 +94,7 @@ async fn set(
     if release.artifact_ids.is_empty() {
         return Err(invalid("", "release is not deployable"));
     }
-    // Nothing said means nothing runs (F1).
+    // Nothing said means nothing runs.
     let mut processes = formation.processes;
     if processes.is_empty() {
         processes = release.processes.keys().map(|kind| (kind.clone(), 0)).collect();

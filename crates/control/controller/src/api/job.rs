@@ -1,4 +1,4 @@
-//! Jobs (spec controller-api section 6 J).
+//! Jobs.
 
 mod container;
 mod rejoin;
@@ -52,7 +52,7 @@ async fn list(State(shared): State<Shared>, Path(app): Path<String>) -> Result<J
     Ok(Json(store::job::of_app(&mut sql, store::id(&app.id)?).await?))
 }
 
-/// A job of this app, by its UUID or by the id that its host knows (J1).
+/// A job of this app, by its UUID or by the id that its host knows.
 async fn find(shared: &Shared, app: &str, job: &str) -> Result<Job> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
@@ -102,7 +102,7 @@ async fn record(State(shared): State<Shared>, Input(job): Input<Job>) -> Result<
     Ok(Json(stored))
 }
 
-/// Stops a job on its host and waits for its end (J7).
+/// Stops a job on its host and waits for its end.
 async fn kill(State(shared): State<Shared>, Path((app, id)): Path<(String, String)>) -> Result<()> {
     let (host, id) = match find(&shared, &app, &id).await {
         Ok(job) if job.host_id.is_empty() => {

@@ -1,4 +1,4 @@
-//! Logs of apps, read from the log aggregator (spec controller-api section 6 L).
+//! Logs of apps, read from the log aggregator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

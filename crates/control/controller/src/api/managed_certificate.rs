@@ -1,4 +1,4 @@
-//! Automatic certificates as clients see them (spec controller-api section 6 H11, H12).
+//! Automatic certificates as clients see them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -82,7 +82,7 @@ async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Js
     Ok(Json(store::managed_certificate::get(&mut *shared.sql().await?, store::id(&id)?).await?))
 }
 
-/// What somebody made of it who is none of our routers. An issued one is presented by its route from now on (H12).
+/// What somebody made of it who is none of our routers. An issued one is presented by its route from now on.
 async fn update(
     State(shared): State<Shared>,
     Path(id): Path<String>,
@@ -126,7 +126,7 @@ fn domain_of(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// From now on the route has the automatic certificate of a domain (H11). Its own one waits beneath.
+/// From now on the route has the automatic certificate of a domain. Its own one waits beneath.
 pub(super) async fn attach(change: &mut Change, route_id: Uuid, domain: &str) -> Result<()> {
     if !store::acme::config(change.sql()).await?.object.enabled {
         return Err(invalid("", DISABLED));

@@ -64,7 +64,7 @@ fn endpoints() -> Endpoints {
         .merge(volume::endpoints())
 }
 
-/// What no endpoint has: a redirection to the path as it is written here, or 404 (T9).
+/// What no endpoint has: a redirection to the path as it is written here, or 404.
 async fn unknown(request: Request) -> Response {
     let path = request.uri().path();
     let clean = format!("/{}", path.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/"));

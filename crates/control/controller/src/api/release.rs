@@ -1,4 +1,4 @@
-//! Releases (spec controller-api section 6 R).
+//! Releases.
 
 mod delete;
 mod rules;
@@ -91,7 +91,7 @@ pub(super) fn check_job(job: &NewJob) -> Result<()> {
     rules::problem_of_job(job).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
 }
 
-/// Older forms become today's, defaults are filled in (R5 to R7).
+/// Older forms become today's, defaults are filled in.
 fn normalized(mut release: Release) -> Result<Release> {
     if release.app_id.is_empty() {
         let text = r#"Required error. The data must be an object with "app_id" as one of its keys"#;
@@ -139,7 +139,7 @@ async fn set_current(
     Ok(Json(release))
 }
 
-/// A release that an app may run: its own, or one that it runs already (R8, W13).
+/// A release that an app may run: its own, or one that it runs already.
 pub(super) async fn of_app(change: &mut Change, app: &App, id: &str) -> Result<Release> {
     let unknown = || invalid("", format!("could not find release with ID {id}"));
     let release_id = store::id(id).map_err(|_| unknown())?;

@@ -1,4 +1,4 @@
-//! Providers and resources (spec controller-api section 6 C).
+//! Providers and resources.
 
 mod provision;
 
@@ -92,7 +92,7 @@ async fn read(State(shared): State<Shared>, Path((provider, id)): Path<(String, 
     Ok(Json(store::resource::get(&mut sql, store::id(&id)?).await?))
 }
 
-/// Ids of apps given by id or name (C3).
+/// Ids of apps given by id or name.
 async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<Uuid>> {
     let mut ids = Vec::new();
     for reference in references {
@@ -164,7 +164,7 @@ async fn attach(State(shared): State<Shared>, Path((provider, id, app)): Link) -
     Ok(Json(stored))
 }
 
-/// Other resources of the app, and other apps of the resource, stay linked (W4).
+/// Other resources of the app, and other apps of the resource, stay linked.
 async fn detach(State(shared): State<Shared>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
     let mut change = shared.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;

@@ -1,4 +1,4 @@
-//! Routes and their certificates (spec controller-api section 6 H, spec router section 5).
+//! Routes and their certificates.
 
 mod certificate;
 mod domain;
@@ -117,7 +117,7 @@ pub(super) fn event(kind: EventType, route: &Route) -> NewEvent {
     NewEvent::new(kind, &route.id, route).app_text(app_id)
 }
 
-/// The whole route as it shall be: what is absent is off, but for certificates and the way of draining (H8, H9).
+/// The whole route as it shall be: what is absent is off, but for certificates and the way of draining.
 async fn update(
     State(shared): State<Shared>,
     Path((app, kind, id)): Reference,
@@ -199,7 +199,7 @@ pub(super) fn default_domain(shared: &Shared, app: &App) -> Option<String> {
     (!app.is_system() && !domain.is_empty()).then(|| format!("{}.{domain}", app.name))
 }
 
-/// The route that a new app has (P4).
+/// The route that a new app has.
 pub(super) async fn create_default(shared: &Shared, app: &App, domain: String) -> Result<()> {
     let route = Route { service: format!("{}-web", app.name), domain, drain_backends: true, ..Route::default() };
     let mut change = shared.change().await?;

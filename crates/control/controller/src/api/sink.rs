@@ -1,4 +1,4 @@
-//! Log sinks (spec controller-api section 6 N).
+//! Log sinks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -52,7 +52,7 @@ impl Followed for Sinks {
         Ok(store::sink::since(&mut *shared.sql().await?, since).await?.into())
     }
 
-    /// A deleted one is told by lacking its configuration (N3).
+    /// A deleted one is told by lacking its configuration.
     async fn changed(_: &Shared, event: &Stored) -> Result<Option<Self::Object>> {
         let deleted = event.kind == EventType::SinkDeletion.as_str();
         let sink = event.data::<Sink>();

@@ -1,4 +1,4 @@
-//! Volumes (spec controller-api section 6 V).
+//! Volumes.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Who asks, and what they may do (spec controller-api section 2).
+//! Who asks, and what they may do.
 
 mod keys;
 mod scope;
@@ -43,12 +43,12 @@ enum Credentials {
     Token(String),
 }
 
-/// Whether a request brings a key at all: the authority's certificate is for everybody who does not (A5).
+/// Whether a request brings a key at all: the authority's certificate is for everybody who does not.
 pub(crate) fn has_password(headers: &HeaderMap) -> bool {
     matches!(credentials(headers), Some(Credentials::Key(key)) if !key.is_empty())
 }
 
-/// `None` is 401, whatever the reason (A4).
+/// `None` is 401, whatever the reason.
 pub(crate) fn identify(config: &Config, headers: &HeaderMap, now: DateTime<Utc>) -> Option<Identity> {
     match credentials(headers)? {
         Credentials::Key(key) => {
@@ -74,7 +74,7 @@ fn credentials(headers: &HeaderMap) -> Option<Credentials> {
     }
     let decoded = String::from_utf8(BASE64_STANDARD.decode(rest.trim()).ok()?).ok()?;
     let (user, password) = decoded.split_once(':')?;
-    // Clients that know only Basic send tokens so (A1).
+    // Clients that know only Basic send tokens so.
     let is_token = user == "Bearer";
     Some(if is_token { Credentials::Token(password.to_owned()) } else { Credentials::Key(password.to_owned()) })
 }

@@ -1,4 +1,4 @@
-//! What tokens allow (spec controller-api section 2.1).
+//! What tokens allow.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ fn is_everything(permission: &str) -> bool {
 }
 
 impl Access {
-    /// A token without scopes and grants is of the time before them, and allows everything (A20).
+    /// A token without scopes and grants is of the time before them, and allows everything.
     pub(crate) fn of_token(scopes: Vec<String>, grants: Vec<Grant>) -> Self {
         let everything = scopes.is_empty() && grants.is_empty() || scopes.iter().any(|scope| is_everything(scope));
         if everything { Self::All } else { Self::Apps(grants.into_iter().collect()) }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a20_to_a23_tokens_allow_what_they_grant() {
+    fn tokens_allow_what_they_grant() {
         let access = |scopes: &[&str], grants: &[(&str, &[&str])]| {
             let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
             let grants = grants.iter().map(|(app, permissions)| ((*app).to_owned(), own(permissions))).collect();

@@ -52,7 +52,7 @@ fn now() -> DateTime<Utc> {
 }
 
 #[test]
-fn a8_to_a11_tokens_are_checked() {
+fn tokens_are_checked() {
     let authority = Authority::new();
     let key = authority.key();
     let (before, after) = (now() - TimeDelta::minutes(10), now() + TimeDelta::minutes(10));
@@ -82,7 +82,7 @@ fn a8_to_a11_tokens_are_checked() {
 }
 
 #[test]
-fn a1_to_a3_credentials_come_in_one_header() {
+fn credentials_come_in_one_header() {
     let authority = Authority::new();
     let config =
         Config { keys: Keys::new("one,two", "first,second"), tokens: Some(authority.key()), ..Config::new("unused") };

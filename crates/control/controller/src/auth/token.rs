@@ -1,4 +1,4 @@
-//! Access tokens: signed by an authority outside of the cluster (spec controller-api section 2, A8 to A11).
+//! Access tokens: signed by an authority outside of the cluster.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The few fields of protocol buffers that access tokens have (spec controller-api section 9.4; format: "Encoding" in
+//! The few fields of protocol buffers that access tokens have (format: "Encoding" in
 //! the documentation of Protocol Buffers).
 
 /// A message that cannot be read.

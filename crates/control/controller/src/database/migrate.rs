@@ -1,4 +1,4 @@
-//! Brings a database to the schema that this version works with (spec controller-api section 8.4).
+//! Brings a database to the schema that this version works with.
 
 use sqlx::{PgConnection, Row as _};
 

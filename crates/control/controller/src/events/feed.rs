@@ -16,7 +16,7 @@ use super::{Filter, Stored};
 use crate::database::SchemaChange;
 use crate::store;
 
-/// Events that wait for a slow reader (S9).
+/// Events that wait for a slow reader.
 const BUFFER: usize = 1000;
 /// Events read at once.
 const BATCH: i64 = 500;
@@ -28,7 +28,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const BATCH_WINDOW: Duration = Duration::from_millis(2);
 /// Channel on which migrations are told of.
 const SCHEMA: &str = "schema_migrations";
-/// How long streams live on while the database cannot be read (S10): a failover is shorter, and nothing is lost by it.
+/// How long streams live on while the database cannot be read: a failover is shorter, and nothing is lost by it.
 const DATABASE_OUTAGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a stream ended before its reader did.

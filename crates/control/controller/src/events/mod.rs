@@ -1,4 +1,4 @@
-//! Streams of events: what is stored, then what comes, without gaps (spec controller-api sections 3.4 and 6 E).
+//! Streams of events: what is stored, then what comes, without gaps.
 
 mod feed;
 mod stream;

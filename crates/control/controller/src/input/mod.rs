@@ -1,4 +1,4 @@
-//! JSON that clients send: decoded, then checked (spec controller-api section 7).
+//! JSON that clients send: decoded, then checked.
 //!
 //! Types that do not fit are one error for all (`syntax_error`), with the field as detail; a value that is no member of an
 //! enumeration, or lacks, is told with its field, in the words of the JSON schema validator that clients know.

@@ -22,7 +22,7 @@ pub(crate) fn app(row: &PgRow) -> sqlx::Result<App> {
     })
 }
 
-/// Whether a reference may be an id (T13).
+/// Whether a reference may be an id.
 fn as_id(reference: &str) -> Option<Uuid> {
     let lower = reference.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
     reference.parse().ok().filter(|_| lower)

@@ -49,7 +49,7 @@ pub(crate) async fn find(sql: &mut PgConnection, kind: &str, uri: &str) -> Resul
     Ok(row.bind(kind).bind(uri).fetch_optional(sql).await?.as_ref().map(artifact).transpose()?)
 }
 
-/// Inserts it, or gives the one that is there (R3).
+/// Inserts it, or gives the one that is there.
 pub(crate) async fn insert(sql: &mut PgConnection, new: &Artifact, id: Uuid) -> Result<Artifact> {
     let insert = sqlx::query(
         "INSERT INTO artifacts (artifact_id, type, uri, meta, manifest, hashes, size, layer_url_template)

@@ -49,7 +49,7 @@ pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<F
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, formation)?)
 }
 
-/// Those that some job runs of (F9), newest update first.
+/// Those that some job runs of, newest update first.
 pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Stored>> {
     let rows = sqlx::query(
         "SELECT * FROM formations WHERE deleted_at IS NULL AND jsonb_typeof(processes) = 'object'
@@ -59,7 +59,7 @@ pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Stored>> {
 }
 
 /// Live ones that changed since, the last change last, so that a reader who is cut off goes on from there. From the
-/// beginning of time only those of which something runs or shall: of all others there is nothing to know (W27).
+/// beginning of time only those of which something runs or shall: of all others there is nothing to know.
 pub(crate) async fn since(sql: &mut PgConnection, since: chrono::DateTime<chrono::Utc>) -> Result<Vec<Stored>> {
     let rows = sqlx::query(
         "SELECT * FROM formations f WHERE deleted_at IS NULL AND updated_at >= $1
@@ -172,7 +172,7 @@ async fn pending(sql: &mut PgConnection, app_ids: &[Uuid]) -> Result<BTreeMap<(S
     Ok(requests.into_iter().map(|request| (key(&request), without_update(request))).collect())
 }
 
-/// Cancels what is pending for a formation (F4).
+/// Cancels what is pending for a formation.
 pub(crate) async fn cancel_pending(
     sql: &mut PgConnection,
     app_id: Uuid,

@@ -64,7 +64,7 @@ pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<J
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, job)?)
 }
 
-/// Those that run, or will (J6); newest update first.
+/// Those that run, or will; newest update first.
 pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Job>> {
     let rows = sqlx::query(select!(
         "state IN ('pending', 'blocked', 'starting', 'up', 'stopping') ORDER BY updated_at DESC, job_id"
@@ -72,7 +72,7 @@ pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Job>> {
     Ok(all(&rows.fetch_all(sql).await?, job)?)
 }
 
-/// Records a job (J2). `false` when it has ended and was to be in another state again (J4). One that was only taken for
+/// Records a job. `false` when it has ended and was to be in another state again. One that was only taken for
 /// over, as its host was away, has no exit status: it may be found running.
 pub(crate) async fn upsert(
     sql: &mut PgConnection,

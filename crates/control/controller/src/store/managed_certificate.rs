@@ -66,7 +66,7 @@ pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<ManagedCerti
     Ok(certificate(&row.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
-/// The certificate of a domain for this route: a new one is pending, an issued one is kept while it is valid (H11). What
+/// The certificate of a domain for this route: a new one is pending, an issued one is kept while it is valid. What
 /// failed before is tried again at once.
 pub(crate) async fn attach(sql: &mut PgConnection, route_id: Uuid, domain: &str) -> Result<ManagedCertificate> {
     let upsert = sqlx::query(

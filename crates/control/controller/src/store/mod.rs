@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use crate::error::{Error, Result};
 
-/// An id in a path: a malformed one names nothing (T13).
+/// An id in a path: a malformed one names nothing.
 pub(crate) fn id(text: &str) -> Result<Uuid> {
     // PostgreSQL and Go know more ways to write one, none of which clients use.
     if text.len() == 36 || text.len() == 32 { text.parse().map_err(|_| Error::NotFound) } else { Err(Error::NotFound) }

@@ -65,7 +65,7 @@ pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<R
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, release)?)
 }
 
-/// Whether a release is an app's own, or one that it runs (R8).
+/// Whether a release is an app's own, or one that it runs.
 pub(crate) async fn belongs_to(sql: &mut PgConnection, release_id: Uuid, app_id: Uuid) -> Result<bool> {
     let belongs = sqlx::query_scalar(
         "SELECT EXISTS (SELECT FROM releases r WHERE release_id = $1 AND deleted_at IS NULL AND (app_id = $2
@@ -99,7 +99,7 @@ pub(crate) async fn is_current(sql: &mut PgConnection, id: Uuid) -> Result<bool>
     Ok(current.bind(id).fetch_one(sql).await?)
 }
 
-/// Deletes a release and its links; gives the artifacts that nothing uses any more, deleted too (R11).
+/// Deletes a release and its links; gives the artifacts that nothing uses any more, deleted too.
 pub(crate) async fn delete(sql: &mut PgConnection, id: Uuid) -> Result<Vec<Uuid>> {
     let delete = sqlx::query("UPDATE releases SET deleted_at = now() WHERE release_id = $1 AND deleted_at IS NULL");
     delete.bind(id).execute(&mut *sql).await?;

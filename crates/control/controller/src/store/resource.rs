@@ -86,7 +86,7 @@ pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Resource> {
     Ok(resource(&row.ok_or(Error::NotFound)?)?)
 }
 
-/// Records a resource; one that is there already stays, with what it is now (C5).
+/// Records a resource; one that is there already stays, with what it is now.
 pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, provider_id: Uuid, new: &Resource) -> Result<()> {
     let insert = sqlx::query(
         "INSERT INTO resources (resource_id, provider_id, external_id, env) VALUES ($1, $2, $3, $4)

@@ -192,7 +192,7 @@ pub(crate) async fn delete(sql: &mut PgConnection, kind: RouteKind, id: Uuid) ->
     Ok(())
 }
 
-/// Stores a certificate, once for equal texts (H6), and makes it the route's only one. A renewed key replaces the old.
+/// Stores a certificate, once for equal texts, and makes it the route's only one. A renewed key replaces the old.
 pub(crate) async fn link(sql: &mut PgConnection, route_id: Uuid, cert: &str, key: &str) -> Result<()> {
     let insert = sqlx::query_scalar::<_, Uuid>(
         "INSERT INTO certificates (cert, key, cert_sha256) VALUES ($1, $2, $3)

@@ -54,7 +54,7 @@ pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Volume> {
     Ok(volume(&row.ok_or(Error::NotFound)?)?)
 }
 
-/// What the scheduler knows of a volume. What does not change stays (V1).
+/// What the scheduler knows of a volume. What does not change stays.
 pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, new: &Volume) -> Result<Volume> {
     let upsert = sqlx::query(
         "INSERT INTO volumes (volume_id, host_id, type, state, app_id, release_id, job_id, job_type, path,

@@ -50,7 +50,7 @@ fn cert(route: &Route) -> Option<&str> {
 }
 
 #[tokio::test]
-async fn h11_to_h13_automatic_certificates_are_ordered_and_presented() {
+async fn automatic_certificates_are_ordered_and_presented() {
     let controller = Controller::start().await;
     controller.app("shop").await;
     let route = automatic("a.org");
@@ -85,7 +85,7 @@ async fn h11_to_h13_automatic_certificates_are_ordered_and_presented() {
         .await
         .error(400, "Certificate invalid: tls: private key does not match public key");
     controller.get("/managed-certificates/x").await.not_found();
-    // O4: a route that is made anew has it at once.
+    // A route that is made anew has it at once.
     controller.delete(&format!("{ROUTES}/http/{}", created.id)).await.empty();
     let again: Route = controller.post(ROUTES, &route).await.json();
     assert_eq!(cert(&again), Some(&*chain));
@@ -96,7 +96,7 @@ async fn h11_to_h13_automatic_certificates_are_ordered_and_presented() {
 }
 
 #[tokio::test]
-async fn o5_the_routes_own_certificate_waits_beneath_the_automatic_one() {
+async fn the_routes_own_certificate_waits_beneath_the_automatic_one() {
     let controller = enabled().await;
     let ((own, own_key), (automatic, key)) = (pair("a.org"), pair("a.org"));
     let route =

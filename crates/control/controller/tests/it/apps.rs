@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::fixture::{Controller, data};
 
 #[tokio::test]
-async fn p1_a_new_app_has_everything() {
+async fn a_new_app_has_everything() {
     let controller = Controller::start().await;
     let app: App = controller.post("/apps", &json!({})).await.json();
     assert_eq!((app.strategy.as_str(), app.deploy_timeout), ("one-by-one", 120));
@@ -29,7 +29,7 @@ async fn p1_a_new_app_has_everything() {
 }
 
 #[tokio::test]
-async fn p2_p3_bad_apps_are_refused() {
+async fn bad_apps_are_refused() {
     let controller = Controller::start().await;
     controller.app("taken").await;
     let post = async |app| controller.post("/apps", &app).await;
@@ -48,7 +48,7 @@ async fn p2_p3_bad_apps_are_refused() {
 }
 
 #[tokio::test]
-async fn p5_to_p7_updates_change_what_may_change() {
+async fn updates_change_what_may_change() {
     let controller = Controller::start().await;
     let mut app = controller.app("shop").await;
     let update = async |fields| controller.post("/apps/shop", &fields).await;
@@ -70,7 +70,7 @@ async fn p5_to_p7_updates_change_what_may_change() {
 }
 
 #[tokio::test]
-async fn p8_made_up_names_avoid_those_that_are_taken() {
+async fn made_up_names_avoid_those_that_are_taken() {
     let controller = Controller::start().await;
     let first: App = controller.post("/apps", &json!({})).await.json();
     let mut sql = controller.database.connect().await;
@@ -80,7 +80,7 @@ async fn p8_made_up_names_avoid_those_that_are_taken() {
 }
 
 #[tokio::test]
-async fn p9_deletion_is_ordered_and_the_cluster_s_own_apps_are_kept() {
+async fn deletion_is_ordered_and_the_cluster_s_own_apps_are_kept() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     controller.delete("/apps/shop").await.empty();

@@ -7,7 +7,7 @@ use crate::fixture::{Controller, KEY, authorization, data};
 const VOLUME: &str = "22222222-0d4b-4b7c-8d0f-3c1b7e0a1d11";
 
 #[tokio::test]
-async fn v1_v2_volumes_follow_what_the_scheduler_says() {
+async fn volumes_follow_what_the_scheduler_says() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     controller.app("other").await;
@@ -39,7 +39,7 @@ async fn v1_v2_volumes_follow_what_the_scheduler_says() {
 }
 
 #[tokio::test]
-async fn n1_to_n3_sinks_come_and_go() {
+async fn sinks_come_and_go() {
     let controller = Controller::start().await;
     let post = async |sink: Value| controller.post("/sinks", &sink).await;
     let kinds = "kind Enum error. The data must be equal to one of these values [syslog].";
@@ -51,7 +51,7 @@ async fn n1_to_n3_sinks_come_and_go() {
     for id in [&second.id, &first.id, &String::new()] {
         assert_eq!(stream.next().await["id"], **id);
     }
-    // W16: also one that is older than the newest.
+    // Also one that is older than the newest.
     let deleted: Sink = controller.delete(&format!("/sinks/{}", first.id)).await.json();
     assert!(deleted.config.is_some());
     let told = stream.next().await;
@@ -67,7 +67,7 @@ async fn n1_to_n3_sinks_come_and_go() {
 }
 
 #[tokio::test]
-async fn b2_the_latest_backup_is_told() {
+async fn the_latest_backup_is_told() {
     let controller = Controller::start().await;
     controller.get("/backup").await.not_found();
     let mut sql = controller.database.connect().await;
@@ -79,7 +79,7 @@ async fn b2_the_latest_backup_is_told() {
 }
 
 #[tokio::test]
-async fn m1_a_change_of_domain_is_ordered() {
+async fn a_change_of_domain_is_ordered() {
     let controller = Controller::start_with(|config| config.default_route_domain = "old.example.com".into()).await;
     let router = controller
         .post("/apps", &json!({ "name": "router", "meta": { "flynn-system-app": "true" } }))
@@ -107,7 +107,7 @@ async fn m1_a_change_of_domain_is_ordered() {
 }
 
 #[tokio::test]
-async fn l1_to_l4_logs_are_passed_on() {
+async fn logs_are_passed_on() {
     use axum::extract::{Path, RawQuery};
     let answer = async |Path(channel): Path<String>, RawQuery(query): RawQuery| {
         format!("{{\"msg\":\"{channel}?{}\"}}\n{{\"msg\":\"two\"}}\n", query.unwrap_or_default())

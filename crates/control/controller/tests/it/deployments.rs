@@ -14,12 +14,12 @@ async fn kind(controller: &Controller, deployment: &Deployment) -> String {
 }
 
 #[tokio::test]
-async fn d1_to_d6_a_deployment_is_recorded_and_ordered() {
+async fn a_deployment_is_recorded_and_ordered() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let deploy = async |id: &str| controller.post("/apps/shop/deploy", &json!({ "id": id })).await;
     let first = controller.release(&app, &["web"]).await;
-    // D4: nothing runs, so that it is done at once.
+    // Nothing runs, so that it is done at once.
     let done: Deployment = deploy(&first.id).await.json();
     assert_eq!((done.status, done.old_release_id.as_str()), (Some(DeploymentStatus::Complete), ""));
     assert!(done.finished_at.is_some() && done.deploy_timeout == 120 && done.strategy == "one-by-one");
@@ -30,7 +30,7 @@ async fn d1_to_d6_a_deployment_is_recorded_and_ordered() {
     controller
         .post("/apps/shop", &json!({ "strategy": "in-batches", "meta": { "flynn-deploy-batch-size": "3" } }))
         .await;
-    // D5: the worker has something to do.
+    // The worker has something to do.
     let second = release(&controller, &app, &first.artifact_ids).await;
     let pending: Deployment = deploy(&second.id).await.json();
     assert_eq!((pending.status, pending.old_release_id.as_str()), (Some(DeploymentStatus::Pending), &*first.id));
@@ -54,7 +54,6 @@ async fn d1_to_d6_a_deployment_is_recorded_and_ordered() {
         (data(&events[2])["status"].as_str(), data(&events[2])["release"].as_str()),
         (Some("pending"), Some(&*second.id))
     );
-    // D6
     assert_eq!(controller.get("/apps/shop/deployments").await.json::<Vec<Deployment>>(), [pending.clone(), done]);
     let insert =
         "INSERT INTO events (object_type, object_id, data) VALUES ('deployment', $1, '{\"status\":\"failed\"}')";
@@ -64,7 +63,7 @@ async fn d1_to_d6_a_deployment_is_recorded_and_ordered() {
 }
 
 #[tokio::test]
-async fn d1_w20_what_cannot_be_deployed_is_refused() {
+async fn what_cannot_be_deployed_is_refused() {
     let controller = Controller::start().await;
     let (app, other) = (controller.app("shop").await, controller.app("other").await);
     let foreign = release(&controller, &other, &[]).await;
@@ -84,7 +83,7 @@ async fn d1_w20_what_cannot_be_deployed_is_refused() {
 }
 
 #[tokio::test]
-async fn w6_a_deployment_is_cancelled_while_it_can_be_taken_back() {
+async fn a_deployment_is_cancelled_while_it_can_be_taken_back() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let deploy = async |id: &str| controller.post("/apps/shop/deploy", &json!({ "id": id })).await;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::fixture::{Controller, KEY, authorization};
 
 #[tokio::test]
-async fn a4_to_a7_credentials_come_before_everything_else() {
+async fn credentials_come_before_everything_else() {
     let controller = Controller::start_with(|config| config.ca_cert = "PEM".into()).await;
     let (right, wrong) = (authorization(KEY), authorization("wrong"));
     let get = async |path: &str, headers: &[(&str, &str)]| controller.raw(Method::GET, path, headers, "").await;
@@ -74,7 +74,7 @@ async fn who_has_one_app_does_not_get_the_cluster() {
 }
 
 #[tokio::test]
-async fn t6_t7_t9_requests_that_are_not_understood() {
+async fn requests_that_are_not_understood() {
     let controller = Controller::start().await;
     let authorization = authorization(KEY);
     let post = async |kind: &str, body: &str| {
@@ -86,7 +86,7 @@ async fn t6_t7_t9_requests_that_are_not_understood() {
         let error = post("application/json", malformed).await.error(400, "The provided JSON input is invalid");
         assert_eq!(error.code.as_str(), "syntax_error");
     }
-    // T8: what is unknown, and what follows, does not matter.
+    // What is unknown, and what follows, does not matter.
     post("application/json; charset=utf-8", r#"{"name":"one","unknown":1} more"#).await.json::<Value>();
     let moved = post_to(&controller, "/apps/?x=1").await;
     assert_eq!(

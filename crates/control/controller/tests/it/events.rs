@@ -6,7 +6,7 @@ use sqlx::Executor as _;
 use crate::fixture::{Controller, KEY, authorization, data};
 
 #[tokio::test]
-async fn e1_e5_lists_are_filtered() {
+async fn lists_are_filtered() {
     let controller = Controller::start().await;
     for name in ["a", "b", "c"] {
         controller.app(name).await;
@@ -33,7 +33,7 @@ async fn e1_e5_lists_are_filtered() {
 }
 
 #[tokio::test]
-async fn e3_e4_a_stream_begins_where_it_is_told_and_goes_on() {
+async fn a_stream_begins_where_it_is_told_and_goes_on() {
     let controller = Controller::start().await;
     for name in ["a", "b", "c"] {
         controller.app(name).await;
@@ -60,9 +60,9 @@ async fn e3_e4_a_stream_begins_where_it_is_told_and_goes_on() {
     controller.raw(Method::GET, "/events", &headers, "").await.error(400, "Last-Event-Id is invalid");
 }
 
-/// W9: transactions that end in another order than they began must not hide events from those who resume.
+/// Transactions that end in another order than they began must not hide events from those who resume.
 #[tokio::test]
-async fn w9_ids_become_visible_in_their_order() {
+async fn ids_become_visible_in_their_order() {
     let controller = Controller::start().await;
     controller.app("first").await;
     let mut stream = controller.stream::<Event>("/events?past=true").await;
@@ -91,7 +91,7 @@ async fn w9_ids_become_visible_in_their_order() {
 }
 
 #[tokio::test]
-async fn s10_a_stream_survives_the_loss_of_all_connections_without_a_gap() {
+async fn a_stream_survives_the_loss_of_all_connections_without_a_gap() {
     let controller = Controller::start().await;
     controller.app("before").await;
     let mut stream = controller.stream::<Event>("/events").await;
@@ -105,7 +105,7 @@ async fn s10_a_stream_survives_the_loss_of_all_connections_without_a_gap() {
 }
 
 #[tokio::test]
-async fn s9_a_reader_that_does_not_read_is_cut_off_and_others_go_on() {
+async fn a_reader_that_does_not_read_is_cut_off_and_others_go_on() {
     let controller = Controller::start().await;
     controller.app("first").await;
     let mut slow = open_with_small_buffer(&controller).await;

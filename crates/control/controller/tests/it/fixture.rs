@@ -60,7 +60,7 @@ impl Answer {
         assert_eq!((self.status, &*self.body), (StatusCode::OK, &b""[..]), "{}", self.text());
     }
 
-    /// 404 without a body, which clients take for "no such object" (T2).
+    /// 404 without a body, which clients take for "no such object".
     #[track_caller]
     pub(crate) fn not_found(&self) {
         assert_eq!((self.status, &*self.body), (StatusCode::NOT_FOUND, &b""[..]), "{}", self.text());

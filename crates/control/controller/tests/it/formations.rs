@@ -15,7 +15,7 @@ fn counts(processes: &flynn_types::controller::Processes) -> Vec<(&str, i64)> {
 }
 
 #[tokio::test]
-async fn f1_f2_f7_formations_fit_their_release() {
+async fn formations_fit_their_release() {
     let controller = Controller::start().await;
     let (app, release) = app_with_release(&controller).await;
     let path = format!("/apps/shop/formations/{}", release.id);
@@ -38,7 +38,7 @@ async fn f1_f2_f7_formations_fit_their_release() {
 }
 
 #[tokio::test]
-async fn f3_to_f6_every_change_is_a_request() {
+async fn every_change_is_a_request() {
     let controller = Controller::start().await;
     let (app, release) = app_with_release(&controller).await;
     let path = format!("/apps/shop/scale/{}", release.id);
@@ -116,7 +116,7 @@ async fn a_request_that_is_stuck_is_told_with_the_reason_and_stays_pending() {
 }
 
 #[tokio::test]
-async fn f8_f9_a_deleted_formation_stops_and_comes_back() {
+async fn a_deleted_formation_stops_and_comes_back() {
     let controller = Controller::start().await;
     let (_, release) = app_with_release(&controller).await;
     let path = format!("/apps/shop/formations/{}", release.id);
@@ -137,7 +137,7 @@ async fn f8_f9_a_deleted_formation_stops_and_comes_back() {
 }
 
 #[tokio::test]
-async fn f10_s7_s8_the_scheduler_sees_what_is_and_what_changes() {
+async fn the_scheduler_sees_what_is_and_what_changes() {
     let controller = Controller::start().await;
     let (_, release) = app_with_release(&controller).await;
     let path = format!("/apps/shop/formations/{}", release.id);
@@ -154,7 +154,7 @@ async fn f10_s7_s8_the_scheduler_sees_what_is_and_what_changes() {
     controller.delete(&path).await.empty();
     let deleted = stream.next().await;
     assert!(deleted.deleted && deleted.processes.is_empty() && deleted.app.is_some());
-    // W27: of what does not run only those need to know who saw it run.
+    // Of what does not run only those need to know who saw it run.
     controller.put(&path, &json!({ "processes": { "web": 0 } })).await;
     let now: ExpandedFormation = controller.get(&format!("{path}?expand=true")).await.json();
     let done = json!({ "id": now.pending_scale_request.expect("asked for").id, "state": "complete" });

@@ -184,7 +184,7 @@ async fn job(controller: &Controller) -> Value {
 }
 
 #[tokio::test]
-async fn j7_j9_j13_j14_jobs_run_on_a_host_that_takes_them() {
+async fn jobs_run_on_a_host_that_takes_them() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     let drains = cluster.host("host1", Behaviour::Drains).await;
@@ -210,7 +210,7 @@ async fn j7_j9_j13_j14_jobs_run_on_a_host_that_takes_them() {
     controller.delete(&format!("/apps/other/jobs/{}", started.id)).await.not_found();
     controller.delete(&format!("/apps/shop/jobs/host3-{}", started.uuid)).await.not_found();
     controller.delete(&format!("/apps/shop/jobs/{}", started.id)).await.empty();
-    // J7: the host's own words about a job that it does not know.
+    // The host's own words about a job that it does not know.
     let app: flynn_types::controller::App = controller.get("/apps/shop").await.json();
     let record = async |uuid: &str| {
         let job = json!({ "uuid": uuid, "id": format!("host2-{uuid}"), "host_id": "host2", "app": app.id, "release": wanted["release"], "state": "up" });
@@ -227,7 +227,7 @@ async fn j7_j9_j13_j14_jobs_run_on_a_host_that_takes_them() {
 }
 
 #[tokio::test]
-async fn j15_an_attached_client_sees_frames_only() {
+async fn an_attached_client_sees_frames_only() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     cluster.host("host1", Behaviour::Runs).await;
@@ -292,7 +292,7 @@ async fn a_client_comes_back_to_its_own_job() {
 }
 
 #[tokio::test]
-async fn w19_a_client_that_goes_leaves_no_job_behind() {
+async fn a_client_that_goes_leaves_no_job_behind() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     let host = cluster.host("host1", Behaviour::Hangs).await;
@@ -309,7 +309,7 @@ async fn w19_a_client_that_goes_leaves_no_job_behind() {
 }
 
 #[tokio::test]
-async fn w7_the_api_is_found_with_one_key_and_withdrawn_at_the_end() {
+async fn the_api_is_found_with_one_key_and_withdrawn_at_the_end() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     let found = cluster.instances("controller", |found| found.len() == 1).await;

@@ -7,7 +7,7 @@ const JOB: &str = "11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11";
 const VOLUME: &str = "22222222-0d4b-4b7c-8d0f-3c1b7e0a1d11";
 
 #[tokio::test]
-async fn j1_to_j6_the_scheduler_records_jobs() {
+async fn the_scheduler_records_jobs() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;
@@ -43,17 +43,16 @@ async fn j1_to_j6_the_scheduler_records_jobs() {
         (down.state, down.exit_status, down.host_error.as_deref()),
         (Some(JobState::Down), Some(7), Some("why"))
     );
-    // J4: a late word of an earlier state.
+    // A late word of an earlier state.
     put(json!({ "state": "up" })).await.error(409, &format!("job {JOB} is down and cannot be up again"));
     assert!(controller.get("/active-jobs").await.json::<Vec<Job>>().is_empty());
     assert_eq!(controller.get("/apps/shop/jobs").await.json::<Vec<Job>>(), [down]);
-    // J3
     let states: Vec<_> = controller.events("job").await.iter().map(|event| data(event)["state"].clone()).collect();
     assert_eq!(states, ["pending", "blocked", "up", "down"]);
 }
 
 #[tokio::test]
-async fn j2_t21_jobs_of_nothing_are_refused() {
+async fn jobs_of_nothing_are_refused() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;
@@ -73,7 +72,7 @@ async fn j2_t21_jobs_of_nothing_are_refused() {
 }
 
 #[tokio::test]
-async fn j7_j8_what_cannot_be_killed_or_run_is_refused() {
+async fn what_cannot_be_killed_or_run_is_refused() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;

@@ -34,7 +34,7 @@ async fn an_empty_database_gets_the_go_schema_and_ours() {
 }
 
 #[tokio::test]
-async fn p1_databases_of_the_go_implementation_and_its_fork_are_taken_over() {
+async fn databases_of_the_go_implementation_and_its_fork_are_taken_over() {
     let made = rcgen::generate_simple_self_signed(["a.org".to_owned()]).unwrap();
     let (cert, key) = (made.cert.pem().trim().to_owned(), made.signing_key.serialize_pem().trim().to_owned());
     let [http, tcp, certificate] = [(); 3].map(|()| uuid::Uuid::new_v4().to_string());
@@ -71,7 +71,7 @@ async fn p1_databases_of_the_go_implementation_and_its_fork_are_taken_over() {
 }
 
 #[tokio::test]
-async fn p3_automatic_certificates_and_their_configuration_of_a_fork_are_kept() {
+async fn automatic_certificates_and_their_configuration_of_a_fork_are_kept() {
     let database = restored(51).await;
     let mut sql = database.connect().await;
     // As that fork makes its tables.
@@ -106,7 +106,7 @@ async fn p3_automatic_certificates_and_their_configuration_of_a_fork_are_kept() 
 
 /// Those with a database of the router's own among them: the last Go version brings them to 49.
 #[tokio::test]
-async fn p2_older_databases_are_refused_and_left_alone() {
+async fn older_databases_are_refused_and_left_alone() {
     let database = restored(40).await;
     let refused = migrate(&mut database.connect().await).await;
     assert!(matches!(refused, Err(MigrateError::TooOld(40))), "{refused:?}");

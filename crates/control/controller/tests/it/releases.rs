@@ -16,7 +16,7 @@ async fn file_server(content: String) -> String {
 }
 
 #[tokio::test]
-async fn r1_r2_manifests_are_fetched_and_verified() {
+async fn manifests_are_fetched_and_verified() {
     let controller = Controller::start().await;
     let text = manifest().to_string();
     let server = file_server(text.clone()).await;
@@ -48,7 +48,7 @@ async fn r1_r2_manifests_are_fetched_and_verified() {
 }
 
 #[tokio::test]
-async fn r3_r4_the_same_address_is_the_same_artifact() {
+async fn the_same_address_is_the_same_artifact() {
     let controller = Controller::start().await;
     let large = json!({ "type": "file", "uri": "http://a/b", "size": 5_000_000_000_i64, "meta": { "a": "b" } });
     let first: Artifact = controller.post("/artifacts", &large).await.json();
@@ -59,7 +59,7 @@ async fn r3_r4_the_same_address_is_the_same_artifact() {
 }
 
 #[tokio::test]
-async fn r5_to_r7_releases_are_checked_and_completed() {
+async fn releases_are_checked_and_completed() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;
@@ -84,7 +84,7 @@ async fn r5_to_r7_releases_are_checked_and_completed() {
 }
 
 #[tokio::test]
-async fn r8_the_current_release_is_one_of_the_app() {
+async fn the_current_release_is_one_of_the_app() {
     let controller = Controller::start().await;
     let (app, other) = (controller.app("shop").await, controller.app("other").await);
     let (first, foreign) = (controller.release(&app, &["web"]).await, controller.release(&other, &["web"]).await);
@@ -102,7 +102,7 @@ async fn r8_the_current_release_is_one_of_the_app() {
 }
 
 #[tokio::test]
-async fn r9_to_r13_a_deleted_release_takes_what_only_it_used() {
+async fn a_deleted_release_takes_what_only_it_used() {
     let controller = Controller::start().await;
     let (app, other) = (controller.app("shop").await, controller.app("other").await);
     let artifact = json!({ "type": "flynn", "uri": "http://blobstore.discoverd/one.json", "manifest": manifest(),

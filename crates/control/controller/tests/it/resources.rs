@@ -35,7 +35,7 @@ async fn provider() -> (String, Asked) {
 }
 
 #[tokio::test]
-async fn c1_providers_are_unique() {
+async fn providers_are_unique() {
     let controller = Controller::start().await;
     let post = async |provider: Value| controller.post("/providers", &provider).await;
     let created: Provider = post(json!({ "name": "pg", "url": "http://pg.discoverd/databases" })).await.json();
@@ -53,7 +53,7 @@ async fn c1_providers_are_unique() {
 }
 
 #[tokio::test]
-async fn c2_to_c6_resources_are_made_shared_and_unmade() {
+async fn resources_are_made_shared_and_unmade() {
     let controller = Controller::start().await;
     let (url, asked) = provider().await;
     let asked = || std::mem::take(&mut *asked.lock().unwrap());
@@ -71,7 +71,7 @@ async fn c2_to_c6_resources_are_made_shared_and_unmade() {
         ("/r/1 ü", "x", &vec![one.id.clone()])
     );
     assert_eq!(asked(), ["make {}"]);
-    // W24: what cannot be recorded is unmade.
+    // What cannot be recorded is unmade.
     make(json!({})).await.error(409, "the provider's resource \"/r/1 ü\" is recorded already");
     assert_eq!(asked(), ["make {}", "unmake /r/1 ü"]);
     let other: Resource = make(json!({ "apps": ["one"], "config": { "id": "/r/2" } })).await.json();
@@ -81,7 +81,7 @@ async fn c2_to_c6_resources_are_made_shared_and_unmade() {
     let of_app =
         async |app: &str| controller.get(&format!("/apps/{app}/resources")).await.json::<Vec<Resource>>().len();
     assert_eq!((of_app("one").await, of_app("two").await), (2, 1));
-    // W4: only this link goes.
+    // Only this link goes.
     let detached: Resource = controller.delete(&format!("/providers/pg/resources/{}/apps/one", made.id)).await.json();
     assert_eq!((detached.apps, of_app("one").await), (vec![two.id.clone()], 1));
     controller.delete(&format!("/providers/pg/resources/{}/apps/one", made.id)).await.not_found();
@@ -101,7 +101,7 @@ async fn c2_to_c6_resources_are_made_shared_and_unmade() {
         (EventType::ResourceDeletion, two),
     ];
     assert_eq!(told, expected);
-    // C5: recorded once and again.
+    // Recorded once and again.
     let path = "/providers/pg/resources/11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11";
     for _ in 0..2 {
         let recorded: Resource =

@@ -38,7 +38,7 @@ fn path(route: &Route) -> String {
 }
 
 #[tokio::test]
-async fn m1_m2_m8_m10_routes_come_and_go() {
+async fn routes_come_and_go() {
     let (controller, app) = controller().await;
     controller.app("other").await;
     let tcp: Route = controller.route(&json!({ "type": "tcp", "service": "foo" })).await.json();
@@ -75,7 +75,7 @@ async fn m1_m2_m8_m10_routes_come_and_go() {
 }
 
 #[tokio::test]
-async fn m3_m4_m13_certificates_are_checked_kept_and_removed() {
+async fn certificates_are_checked_kept_and_removed() {
     let (controller, _) = controller().await;
     let ((cert, key), (_, other_key)) = (pair(), pair());
     let mut route = http("a.org", "");
@@ -94,7 +94,7 @@ async fn m3_m4_m13_certificates_are_checked_kept_and_removed() {
         let route = json!({ "type": "http", "service": "s", "domain": "c.org", "tls_cert": cert, "tls_key": key });
         controller.route(&route).await.error(400, &format!("Certificate invalid: {reason}"));
     }
-    // H9: nothing said keeps it, null removes it.
+    // Nothing said keeps it, null removes it.
     let put = async |fields: Value| {
         let mut route = http("a.org", "/");
         route.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -108,7 +108,7 @@ async fn m3_m4_m13_certificates_are_checked_kept_and_removed() {
 }
 
 #[tokio::test]
-async fn m5_m6_m7_paths_and_ports_are_unique_and_complete() {
+async fn paths_and_ports_are_unique_and_complete() {
     let (controller, _) = controller().await;
     let root: Route = controller.route(&http("a.org", "")).await.json();
     let (bar, baz): (Route, Route) =
@@ -147,7 +147,7 @@ async fn m5_m6_m7_paths_and_ports_are_unique_and_complete() {
 }
 
 #[tokio::test]
-async fn m9_m14_to_m16_updates_replace_what_may_change() {
+async fn updates_replace_what_may_change() {
     let (controller, app) = controller().await;
     controller.app("other").await;
     let create = async |drains: Option<bool>, service: &str, domain: &str| {
@@ -172,7 +172,7 @@ async fn m9_m14_to_m16_updates_replace_what_may_change() {
 }
 
 #[tokio::test]
-async fn m17_ports_of_deleted_routes_are_given_again() {
+async fn ports_of_deleted_routes_are_given_again() {
     let (controller, _) = controller().await;
     let tcp = json!({ "type": "tcp", "service": "foo" });
     let kept: Route = controller.route(&tcp).await.json();
@@ -188,7 +188,7 @@ async fn m17_ports_of_deleted_routes_are_given_again() {
 }
 
 #[tokio::test]
-async fn p4_new_apps_have_a_default_route() {
+async fn new_apps_have_a_default_route() {
     let controller = Controller::start_with(|config| config.default_route_domain = "cluster.example.com".into()).await;
     controller.app("shop").await;
     controller.post("/apps", &json!({ "name": "system", "meta": { "flynn-system-app": "true" } })).await;
@@ -198,7 +198,7 @@ async fn p4_new_apps_have_a_default_route() {
 }
 
 #[tokio::test]
-async fn m11_changes_of_routes_are_streamed_and_the_default_route_is_the_first() {
+async fn changes_of_routes_are_streamed_and_the_default_route_is_the_first() {
     let controller = Controller::start_with(|config| config.default_route_domain = "cluster.example.com".into()).await;
     let app = controller.app("shop").await;
     let path_of = |past| format!("/events?object_types=route,route_deletion&app_id={}&past={past}", app.id);
@@ -225,7 +225,7 @@ async fn m11_changes_of_routes_are_streamed_and_the_default_route_is_the_first()
 }
 
 #[tokio::test]
-async fn m18_m19_what_is_no_json_is_refused_and_what_is_no_id_names_nothing() {
+async fn what_is_no_json_is_refused_and_what_is_no_id_names_nothing() {
     let (controller, _) = controller().await;
     let authorization = authorization(KEY);
     let sent = async |kind: &str, body: &str| {

@@ -24,7 +24,7 @@ impl World {
         index
     }
 
-    /// News of a formation (spec F1, F2).
+    /// News of a formation.
     pub(super) fn formation_news(&mut self, news: &ExpandedFormation, now: Time) {
         let (Some(app), Some(release)) = (&news.app, &news.release) else { return };
         let key = FormationKey::new(&app.id, &release.id);
@@ -135,7 +135,7 @@ impl World {
         self.wake(now + RETRY_DELAY, Timer::Formation(index));
     }
 
-    /// Compares the controller's active jobs with ours (spec J19, J20).
+    /// Compares the controller's active jobs with ours.
     pub(super) fn active_jobs(&mut self, asked: Time, records: Vec<Record>, now: Time) {
         if !self.decides(now) {
             self.records = Some((asked, records));

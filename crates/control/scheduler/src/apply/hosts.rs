@@ -7,7 +7,7 @@ use crate::event::{HostListing, HostNews};
 use crate::time::Time;
 use crate::world::{CHECK_INTERVAL, Check, Host, HostIndex, Listing, Phase, Timer, UNTOLD_MAX_JOBS, World};
 
-/// From one listing of a host to the next (spec section 5, job sync).
+/// From one listing of a host to the next.
 const LIST_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 /// After a listing that failed.
 const LIST_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
@@ -110,13 +110,13 @@ impl World {
         self.hosts.iter().any(|(other, host)| other != index && host.listed.is_some() && host.is_healthy())
     }
 
-    /// Gives a host up: its jobs count as ended (spec H5).
+    /// Gives a host up: its jobs count as ended.
     pub(super) fn lose_host(&mut self, index: HostIndex, now: Time, why: &str) {
         self.todo.hosts.remove(&index);
         self.todo.unheard.remove(&index);
         self.todo.strays.retain(|(host, _), _| *host != index);
         let id = self.hosts[index].id.clone();
-        // Omni counts shrink first: nothing replaces omni jobs elsewhere (spec O3).
+        // Omni counts shrink first: nothing replaces omni jobs elsewhere.
         self.hosts[index].listed = None;
         let jobs: Vec<_> = self.hosts[index].jobs.iter().copied().collect();
         for job in jobs {

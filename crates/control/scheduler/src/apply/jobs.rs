@@ -14,14 +14,14 @@ use crate::world::{
     Timer, World,
 };
 
-/// After it ran so long, a job that ends is restarted as if it were the first time (spec J23).
+/// After it ran so long, a job that ends is restarted as if it were the first time.
 const BACKOFF_RESET_THRESHOLD: Duration = Duration::from_secs(300);
-/// Between two tries to start a job, times the tries so far; at most 30 s (spec section 5).
+/// Between two tries to start a job, times the tries so far; at most 30 s.
 const START_RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_START_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Between two tries at a host that starts as many jobs as it can.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// After a stop that was asked for or failed, until it is asked for again (spec J20).
+/// After a stop that was asked for or failed, until it is asked for again.
 const STOP_REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 const STOP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -42,7 +42,7 @@ impl World {
             return;
         }
         if job.phase.host().is_some_and(|placed| placed != host) {
-            // A start that was given up succeeded after all (spec J7).
+            // A start that was given up succeeded after all.
             if report.status.is_active() {
                 self.todo.strays.entry((host, report.uuid)).or_insert(false);
             }
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// A job that its host runs counts as running when its service is up, if it has one (spec J8, J9).
+    /// A job that its host runs counts as running when its service is up, if it has one.
     pub(crate) fn service_changed(&mut self, index: JobIndex, now: Time) {
         let Some(job) = self.jobs.find(index) else { return };
         let Phase::Starting { host } = job.phase else { return };

@@ -1,4 +1,4 @@
-//! What a scheduler serves (spec scheduler-and-deployer sections 2 and 4.1): that it is there, and what it knows.
+//! What a scheduler serves: that it is there, and what it knows.
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};

@@ -9,7 +9,7 @@ use super::Inbox;
 use super::clock::Clock;
 use crate::Event;
 
-/// From one comparison to the next (spec section 5).
+/// From one comparison to the next.
 const JOB_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// After a comparison that failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -96,7 +96,7 @@ where
 
 async fn jobs(to: &Inbox, client: &Client, clock: Clock) -> Result<(), ClientError> {
     let asked = clock.now();
-    // An older controller, during an update, does not tell (spec J21).
+    // An older controller, during an update, does not tell.
     if let Some(jobs) = client.active_jobs().await? {
         to.put(Event::ActiveJobs { asked, jobs }).await;
     }

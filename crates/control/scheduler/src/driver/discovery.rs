@@ -12,7 +12,7 @@ use crate::Event;
 use crate::event::HostNews;
 
 pub(super) const HOSTS: &str = "flynn-host";
-/// From one comparison of all hosts to the next (spec section 5, host sync).
+/// From one comparison of all hosts to the next.
 const HOST_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Follows the hosts of the cluster.
@@ -62,7 +62,7 @@ pub(super) fn watch_leader(inbox: &Inbox, discoverd: &Client, own: &Instance) {
     let (inbox, own, mut watch) = (inbox.clone(), own.addr.clone(), discoverd.watch_leader(SERVICE));
     inbox.clone().spawn(async move {
         loop {
-            // No leader: everybody keeps the role (spec S3).
+            // No leader: everybody keeps the role.
             if let Some(leader) = watch.next().await {
                 inbox.put(Event::Leader { ours: leader.addr == own, term: leader.index }).await;
             }

@@ -19,7 +19,7 @@ use crate::event::{Answer, Fetched, HostListing, LookUp, Report, Start, Write};
 use crate::world::{Needs, World};
 use crate::{Action, Claim, Event, Obstacle};
 
-/// Longest that a host may take to answer (spec section 5).
+/// Longest that a host may take to answer.
 const HOST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest for an order to stop: the host answers when the job has ended.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -154,7 +154,7 @@ impl Effects {
             let permit = permits.acquire_owned().await;
             let outcome = match work(found).await {
                 Ok(()) => Write::Done,
-                // Also when nobody answers, which is not marked as passing (spec W32).
+                // Also when nobody answers, which is not marked as passing.
                 Err(err) if err.is_retryable() || err.status().is_none() => Write::Failed,
                 Err(err) => {
                     warn!(%err, "the controller refused a write");

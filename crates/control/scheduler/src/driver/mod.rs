@@ -220,12 +220,12 @@ impl Driver {
         }
     }
 
-    /// Whether everything that runs and everything that is wanted was told (spec S1).
+    /// Whether everything that runs and everything that is wanted was told.
     fn knows_all(&self) -> bool {
         self.world.is_current() && self.world.hosts().all(|host| host.is_followed() || !host.is_healthy())
     }
 
-    /// From now on this scheduler may be the leader: it has watched all hosts before (spec S2).
+    /// From now on this scheduler may be the leader: it has watched all hosts before.
     fn register(&mut self) {
         self.registration = Some(self.config.discoverd.register(SERVICE, self.config.instance.clone()));
         discovery::watch_leader(&self.inbox, &self.config.discoverd, &self.config.instance);

@@ -1,4 +1,4 @@
-//! What routers say of routes and backends (spec section 4.4).
+//! What routers say of routes and backends.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

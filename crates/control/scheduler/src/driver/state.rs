@@ -1,4 +1,4 @@
-//! `GET /debug/state` (spec section 4.1). Environments stay inside.
+//! `GET /debug/state`. Environments stay inside.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Emptying hosts that an operator drains (spec flynn-host section 16.2): a replacement runs before a job is stopped, for a
+//! Emptying hosts that an operator drains: a replacement runs before a job is stopped, for a
 //! few jobs at once.
 
 use uuid::Uuid;

@@ -8,7 +8,7 @@ use crate::reason::Reason;
 use crate::time::Time;
 use crate::world::{Formation, FormationIndex, Job, JobIndex, PendingScale, Phase, TypeState};
 
-/// Delay before a restart, by the restarts before (spec section 5).
+/// Delay before a restart, by the restarts before.
 fn back_off_seconds(restarts: u32) -> u64 {
     match restarts {
         0..5 => 0,
@@ -65,7 +65,7 @@ impl<'a> Draft<'a> {
         self.place_due(formation, kind, &jobs, &new);
     }
 
-    /// The type's jobs, without those that are stopped for being on a host without its tags (spec G2).
+    /// The type's jobs, without those that are stopped for being on a host without its tags.
     pub(super) fn where_they_may_be(&mut self, kind: &TypeState) -> Vec<JobIndex> {
         let world = self.world;
         if kind.tags.is_empty() {
@@ -104,7 +104,7 @@ impl<'a> Draft<'a> {
     }
 
     /// How much a job would be missed, least first: blocked, pending or about to go anyway, starting, running; of equals the
-    /// newest first (spec J26; blocked ones by W16). One that has left its service is as good as starting: a database's
+    /// newest first. One that has left its service is as good as starting: a database's
     /// peer leaves so before its job is to end.
     fn missed(&self, index: JobIndex) -> (u8, Reverse<(Time, uuid::Uuid)>) {
         let job = &self.world.jobs[index];
@@ -155,7 +155,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Tells that a scale request is complete, once every type has as many jobs as wanted, those that the request awaits run,
-    /// and nothing is stopping or untold (spec P6, J14).
+    /// and nothing is stopping or untold.
     fn scale_request(&mut self, index: FormationIndex, formation: &Formation) {
         let Some(known) = &formation.known else { return };
         let Some(scale) = known.scale.as_ref().filter(|scale| scale.told.is_due(self.now)) else { return };

@@ -103,7 +103,7 @@ impl<'a> Draft<'a> {
         self.world.formation(&key).is_none_or(|formation| formation.known.is_none())
     }
 
-    /// Whether the volume may go to a job of the formation (spec L4). One that a live job has may not: one writer.
+    /// Whether the volume may go to a job of the formation. One that a live job has may not: one writer.
     fn usable(&self, formation: &Formation, volume: &'a Volume) -> Option<Usable<'a>> {
         if !volume.is_reusable() || self.taken.contains(&volume.id) {
             return None;

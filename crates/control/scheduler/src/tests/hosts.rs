@@ -1,4 +1,4 @@
-//! Hosts that come, fall silent, go and are drained; and who leads (spec sections 6, 7, 9 and 15).
+//! Hosts that come, fall silent, go and are drained; and who leads.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn back(cluster: &mut Cluster, id: &str) {
 }
 
 #[test]
-fn h3_h5_t7_jobs_of_a_lost_host_are_replaced_after_ten_checks_but_not_omni_ones() {
+fn jobs_of_a_lost_host_are_replaced_after_ten_checks_but_not_omni_ones() {
     let mut cluster = Cluster::new(2);
     cluster.put(omni(formation("shop", "r1", &[("web", 2), ("agent", 1)]), "agent"));
     cluster.settle();
@@ -37,7 +37,7 @@ fn h3_h5_t7_jobs_of_a_lost_host_are_replaced_after_ten_checks_but_not_omni_ones(
 }
 
 #[test]
-fn h3_a_host_that_vanished_is_given_up_as_soon_though_each_check_takes_longer() {
+fn a_host_that_vanished_is_given_up_as_soon_though_each_check_takes_longer() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
@@ -51,7 +51,7 @@ fn h3_a_host_that_vanished_is_given_up_as_soon_though_each_check_takes_longer() 
 }
 
 #[test]
-fn h4_s9_g14_a_host_that_discovery_forgets_and_that_answers_keeps_its_jobs() {
+fn a_host_that_discovery_forgets_and_that_answers_keeps_its_jobs() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
@@ -69,7 +69,7 @@ fn h4_s9_g14_a_host_that_discovery_forgets_and_that_answers_keeps_its_jobs() {
 }
 
 #[test]
-fn w24_the_last_host_is_never_given_up() {
+fn the_last_host_is_never_given_up() {
     for hosts in [1, 3] {
         let mut cluster = Cluster::new(hosts);
         cluster.put(formation("shop", "r1", &[("web", 3)]));
@@ -93,7 +93,7 @@ fn w24_the_last_host_is_never_given_up() {
 }
 
 #[test]
-fn h6_g34_a_lost_host_that_returns_with_its_jobs_leads_to_the_wanted_number_again() {
+fn a_lost_host_that_returns_with_its_jobs_leads_to_the_wanted_number_again() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
@@ -110,7 +110,7 @@ fn h6_g34_a_lost_host_that_returns_with_its_jobs_leads_to_the_wanted_number_agai
 }
 
 #[test]
-fn h2_h3_a_host_that_shuts_down_gets_nothing_new_and_is_gone_with_its_instance() {
+fn a_host_that_shuts_down_gets_nothing_new_and_is_gone_with_its_instance() {
     let mut cluster = Cluster::new(2);
     cluster.put(omni(formation("shop", "r1", &[("web", 2), ("agent", 1)]), "agent"));
     cluster.settle();
@@ -175,7 +175,7 @@ fn a_drain_without_another_host_leaves_jobs_where_they_are() {
 }
 
 #[test]
-fn s3_s5_s6_t8_followers_watch_and_do_nothing_until_they_lead() {
+fn followers_watch_and_do_nothing_until_they_lead() {
     let mut cluster = Cluster::with(1, 2, 3);
     cluster.leader = 9;
     cluster.term += 1;
@@ -207,7 +207,7 @@ fn s3_s5_s6_t8_followers_watch_and_do_nothing_until_they_lead() {
 }
 
 #[test]
-fn s4_w17_w18_two_leaders_at_once_start_nothing_twice() {
+fn two_leaders_at_once_start_nothing_twice() {
     let mut cluster = Cluster::with(3, 2, 7);
     cluster.latency = 100;
     cluster.put(formation("shop", "r1", &[("web", 3)]));

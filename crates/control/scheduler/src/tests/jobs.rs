@@ -1,4 +1,4 @@
-//! The life of one job (spec section 7 and 15).
+//! The life of one job.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn say(cluster: &mut Cluster, host: &HostId, job: Uuid, status: JobStatus) {
 }
 
 #[test]
-fn j1_late_news_never_move_a_job_backwards() {
+fn late_news_never_move_a_job_backwards() {
     let (mut cluster, host, job) = with_one_job();
     say(&mut cluster, &host, job, JobStatus::Starting);
     assert!(matches!(cluster.world().job(job).unwrap().phase, Phase::Running { .. }));
@@ -49,7 +49,7 @@ fn j1_late_news_never_move_a_job_backwards() {
 }
 
 #[test]
-fn j2_running_moves_any_job_but_a_stopping_one() {
+fn running_moves_any_job_but_a_stopping_one() {
     let (mut cluster, host, job) = with_one_job();
     cluster.host("host1").reachable = false; // the stop does not arrive
     cluster.scale("shop", "r1", &[("web", 0)]);
@@ -61,7 +61,7 @@ fn j2_running_moves_any_job_but_a_stopping_one() {
 }
 
 #[test]
-fn j4_jobs_of_others_are_no_business_of_the_scheduler() {
+fn jobs_of_others_are_no_business_of_the_scheduler() {
     let mut active = flynn_types::host::ActiveJob::default();
     active.job.id = format!("host1-{}", Uuid::from_u128(1));
     assert!(crate::event::Report::new(&active).is_none(), "no app");
@@ -70,7 +70,7 @@ fn j4_jobs_of_others_are_no_business_of_the_scheduler() {
     active.job.metadata.insert("colour".into(), "red".into());
     let report = crate::event::Report::new(&active).unwrap();
     assert!(!report.scheduled);
-    assert_eq!(report.found.meta.len(), 1, "T21: without internal keys");
+    assert_eq!(report.found.meta.len(), 1, "without internal keys");
     for id in ["host1", "-x", "host1-", "host1-x"] {
         active.job.id = id.into();
         assert!(crate::event::Report::new(&active).is_none(), "{id}");
@@ -78,7 +78,7 @@ fn j4_jobs_of_others_are_no_business_of_the_scheduler() {
 }
 
 #[test]
-fn j5_t4_a_job_of_an_unknown_formation_waits_for_it_to_be_known() {
+fn a_job_of_an_unknown_formation_waits_for_it_to_be_known() {
     let (mut cluster, host, job) = with_one_job();
     // A scheduler that starts while the controller is away knows only what the host says.
     let known = std::mem::take(&mut cluster.controller.formations);
@@ -96,7 +96,7 @@ fn j5_t4_a_job_of_an_unknown_formation_waits_for_it_to_be_known() {
 }
 
 #[test]
-fn j6_t22_one_off_jobs_are_followed_and_never_replaced_or_counted() {
+fn one_off_jobs_are_followed_and_never_replaced_or_counted() {
     let (mut cluster, host, job) = with_one_job();
     let mut one_off = cluster.hosts[&host].jobs[&job].clone();
     (one_off.report.uuid, one_off.report.scheduled) = (Uuid::from_u128(5), false);
@@ -118,7 +118,7 @@ fn j6_t22_one_off_jobs_are_followed_and_never_replaced_or_counted() {
 }
 
 #[test]
-fn t3_a_job_too_many_is_stopped_and_it_is_the_one_that_was_added() {
+fn a_job_too_many_is_stopped_and_it_is_the_one_that_was_added() {
     let (mut cluster, host, job) = with_one_job();
     let mut extra = cluster.hosts[&host].jobs[&job].clone();
     extra.report.uuid = Uuid::from_u128(5);
@@ -131,7 +131,7 @@ fn t3_a_job_too_many_is_stopped_and_it_is_the_one_that_was_added() {
 }
 
 #[test]
-fn j7_t12_a_start_that_succeeds_late_elsewhere_is_undone() {
+fn a_start_that_succeeds_late_elsewhere_is_undone() {
     let mut cluster = Cluster::new(2);
     cluster.host("host1").reachable = false;
     cluster.put(formation("shop", "r1", &[("web", 1)]));
@@ -148,7 +148,7 @@ fn j7_t12_a_start_that_succeeds_late_elsewhere_is_undone() {
 }
 
 #[test]
-fn j13_t13_the_controller_hears_of_states_in_their_order() {
+fn the_controller_hears_of_states_in_their_order() {
     let mut cluster = Cluster::new(1);
     cluster.latency = 200;
     cluster.put(formation("shop", "r1", &[("web", 1)]));
@@ -162,7 +162,7 @@ fn j13_t13_the_controller_hears_of_states_in_their_order() {
 }
 
 #[test]
-fn j17_j18_what_was_missed_shows_at_the_next_listing() {
+fn what_was_missed_shows_at_the_next_listing() {
     let (mut cluster, host, job) = with_one_job();
     cluster.host("host1").deaf.insert(0);
     cluster.crash(&host, job);
@@ -191,7 +191,7 @@ fn add_orphan(cluster: &mut Cluster, job: Uuid) -> Uuid {
 }
 
 #[test]
-fn j19_records_of_jobs_that_nobody_has_are_set_to_down_and_wrong_ones_are_written_again() {
+fn records_of_jobs_that_nobody_has_are_set_to_down_and_wrong_ones_are_written_again() {
     let (mut cluster, _, job) = with_one_job();
     let orphan = add_orphan(&mut cluster, job);
     cluster.controller.jobs.get_mut(&job).unwrap().state = Some(flynn_types::controller::JobState::Pending);
@@ -201,7 +201,7 @@ fn j19_records_of_jobs_that_nobody_has_are_set_to_down_and_wrong_ones_are_writte
 }
 
 #[test]
-fn j19_a_scheduler_that_takes_over_compares_at_once() {
+fn a_scheduler_that_takes_over_compares_at_once() {
     let (mut cluster, _, job) = with_one_job();
     let orphan = add_orphan(&mut cluster, job);
     cluster.start_scheduler(7);
@@ -211,7 +211,7 @@ fn j19_a_scheduler_that_takes_over_compares_at_once() {
 }
 
 #[test]
-fn j20_a_job_that_the_controller_lost_is_written_again_and_a_stop_is_asked_for_again() {
+fn a_job_that_the_controller_lost_is_written_again_and_a_stop_is_asked_for_again() {
     let (mut cluster, _, job) = with_one_job();
     cluster.controller.jobs.clear();
     cluster.run(Duration::from_secs(31));
@@ -225,7 +225,7 @@ fn j20_a_job_that_the_controller_lost_is_written_again_and_a_stop_is_asked_for_a
 }
 
 #[test]
-fn j22_j24_t24_quick_exits_are_restarted_at_once_five_times_then_later() {
+fn quick_exits_are_restarted_at_once_five_times_then_later() {
     let (mut cluster, _, _) = with_one_job();
     for restarts in 1..=5 {
         let (host, job) = cluster.only("shop", "r1", "web");
@@ -252,7 +252,7 @@ fn j22_j24_t24_quick_exits_are_restarted_at_once_five_times_then_later() {
 }
 
 #[test]
-fn j23_a_job_that_ran_for_five_minutes_counts_as_a_first_one() {
+fn a_job_that_ran_for_five_minutes_counts_as_a_first_one() {
     let (mut cluster, _, _) = with_one_job();
     for _ in 0..4 {
         let (host, job) = cluster.only("shop", "r1", "web");
@@ -268,7 +268,7 @@ fn j23_a_job_that_ran_for_five_minutes_counts_as_a_first_one() {
 }
 
 #[test]
-fn j26_t9_w16_the_least_missed_jobs_are_stopped_first() {
+fn the_least_missed_jobs_are_stopped_first() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
@@ -297,7 +297,7 @@ fn j26_t9_w16_the_least_missed_jobs_are_stopped_first() {
 }
 
 #[test]
-fn j27_a_pending_job_without_a_host_is_cancelled_without_a_call() {
+fn a_pending_job_without_a_host_is_cancelled_without_a_call() {
     let mut cluster = Cluster::new(0);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.settle();
@@ -308,7 +308,7 @@ fn j27_a_pending_job_without_a_host_is_cancelled_without_a_call() {
 }
 
 #[test]
-fn j29_a_replacement_may_start_while_the_old_job_stops() {
+fn a_replacement_may_start_while_the_old_job_stops() {
     let (mut cluster, _, job) = with_one_job();
     cluster.add_host("host2", &[("disk", "ssd")]);
     cluster.host("host1").reachable = false;

@@ -1,4 +1,4 @@
-//! Where jobs go (spec section 8 and 15).
+//! Where jobs go.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::world::{FormationKey, Needs};
 use crate::{Action, Event};
 
 #[test]
-fn l6_jobs_of_a_type_are_spread_over_the_hosts() {
+fn jobs_of_a_type_are_spread_over_the_hosts() {
     let mut cluster = Cluster::new(3);
     cluster.put(formation("shop", "r1", &[("web", 6), ("worker", 3)]));
     cluster.settle();
@@ -20,7 +20,7 @@ fn l6_jobs_of_a_type_are_spread_over_the_hosts() {
 }
 
 #[test]
-fn l6_single_jobs_of_many_apps_are_spread_by_what_they_request_and_hosts_have() {
+fn single_jobs_of_many_apps_are_spread_by_what_they_request_and_hosts_have() {
     let mut cluster = Cluster::new(2);
     cluster.add_host("host3", &[]);
     cluster.host("host3").capacity = Needs { memory: 128 << 30, cpu: 32_000 };
@@ -34,7 +34,7 @@ fn l6_single_jobs_of_many_apps_are_spread_by_what_they_request_and_hosts_have() 
 }
 
 #[test]
-fn g1_t10_t19_jobs_with_tags_are_even_among_matching_hosts() {
+fn jobs_with_tags_are_even_among_matching_hosts() {
     let mut cluster = Cluster::new(1);
     cluster.add_host("host2", &[("disk", "ssd")]);
     cluster.add_host("host3", &[("disk", "ssd"), ("cpu", "fast")]);
@@ -51,7 +51,7 @@ fn g1_t10_t19_jobs_with_tags_are_even_among_matching_hosts() {
 }
 
 #[test]
-fn g2_g3_t19_jobs_follow_tags_of_hosts_and_wait_when_none_matches() {
+fn jobs_follow_tags_of_hosts_and_wait_when_none_matches() {
     let mut cluster = Cluster::new(1);
     cluster.add_host("host2", &[("disk", "ssd")]);
     cluster.put(tagged(formation("a", "r1", &[("web", 4)]), "web", &[("disk", "ssd")]));
@@ -81,7 +81,7 @@ fn g2_g3_t19_jobs_follow_tags_of_hosts_and_wait_when_none_matches() {
 }
 
 #[test]
-fn g4_w21_a_tag_that_is_taken_away_from_a_formation_counts() {
+fn a_tag_that_is_taken_away_from_a_formation_counts() {
     let mut cluster = Cluster::new(1);
     cluster.put(tagged(formation("a", "r1", &[("web", 1)]), "web", &[("disk", "ssd")]));
     cluster.settle();
@@ -110,7 +110,7 @@ fn what_no_host_can_hold_says_so() {
 }
 
 #[test]
-fn l7_l8_a_host_that_could_not_start_a_job_is_avoided_by_it() {
+fn a_host_that_could_not_start_a_job_is_avoided_by_it() {
     let mut cluster = Cluster::new(2);
     cluster.host("host1").refuses = Some("image layer is gone".into());
     cluster.put(formation("a", "r1", &[("web", 4)]));
@@ -189,7 +189,7 @@ fn the_platform_starts_first_then_apps_with_routes() {
 }
 
 #[test]
-fn w15_a_host_that_did_not_answer_is_the_last_choice_for_other_jobs_too() {
+fn a_host_that_did_not_answer_is_the_last_choice_for_other_jobs_too() {
     let mut cluster = Cluster::new(2);
     cluster.host("host1").reachable = false;
     cluster.put(formation("a", "r1", &[("web", 1)]));
@@ -220,7 +220,7 @@ pub(super) fn volumes(cluster: &Cluster, app: &str, release: &str) -> Vec<String
 }
 
 #[test]
-fn l3_l9_l10_t29_a_job_that_is_replaced_keeps_its_volume_and_no_two_share_one() {
+fn a_job_that_is_replaced_keeps_its_volume_and_no_two_share_one() {
     let mut cluster = Cluster::new(3);
     cluster.put(data(formation("pg", "r1", &[("db", 3)]), "db"));
     cluster.settle();
@@ -248,7 +248,7 @@ fn a_job_is_recorded_after_its_volume() {
 }
 
 #[test]
-fn l4_t17_w9_a_volume_goes_to_other_releases_of_the_app_when_nobody_writes() {
+fn a_volume_goes_to_other_releases_of_the_app_when_nobody_writes() {
     let mut cluster = Cluster::new(1);
     cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
     cluster.settle();
@@ -315,7 +315,7 @@ fn database(release: &str, count: i64) -> flynn_types::controller::ExpandedForma
 }
 
 #[test]
-fn r10_a_single_database_gets_to_its_next_release_with_its_data_while_the_controller_is_away() {
+fn a_single_database_gets_to_its_next_release_with_its_data_while_the_controller_is_away() {
     let mut cluster = Cluster::new(2);
     cluster.put(database("r1", 1));
     cluster.settle();
@@ -334,7 +334,7 @@ fn r10_a_single_database_gets_to_its_next_release_with_its_data_while_the_contro
 }
 
 #[test]
-fn l5_data_on_a_host_that_is_gone_is_waited_for() {
+fn data_on_a_host_that_is_gone_is_waited_for() {
     let mut cluster = Cluster::new(2);
     cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
     cluster.settle();
@@ -363,7 +363,7 @@ fn l5_data_on_a_host_that_is_gone_is_waited_for() {
 }
 
 #[test]
-fn l11_t29_a_decommissioned_volume_is_replaced_by_an_empty_one() {
+fn a_decommissioned_volume_is_replaced_by_an_empty_one() {
     let mut cluster = Cluster::new(1);
     cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
     cluster.settle();
@@ -380,7 +380,7 @@ fn l11_t29_a_decommissioned_volume_is_replaced_by_an_empty_one() {
 }
 
 #[test]
-fn l4_volumes_that_go_with_their_job_are_not_reused() {
+fn volumes_that_go_with_their_job_are_not_reused() {
     let mut cluster = Cluster::new(1);
     let scratch = with(data(formation("pg", "r1", &[("db", 1)]), "db"), "db", |process| {
         process.volumes[0].delete_on_stop = true;
@@ -395,7 +395,7 @@ fn l4_volumes_that_go_with_their_job_are_not_reused() {
 }
 
 #[test]
-fn w10_a_failed_start_pins_no_volume_to_its_host() {
+fn a_failed_start_pins_no_volume_to_its_host() {
     let mut cluster = Cluster::new(2);
     cluster.host("host1").refuses = Some("no space left".into());
     cluster.host("host2").refuses = Some("no space left".into());
@@ -408,7 +408,7 @@ fn w10_a_failed_start_pins_no_volume_to_its_host() {
 }
 
 #[test]
-fn w11_a_job_with_several_volumes_goes_where_most_of_its_data_is() {
+fn a_job_with_several_volumes_goes_where_most_of_its_data_is() {
     let mut cluster = Cluster::new(2);
     let two = |release: &str, count| {
         with(data(formation("pg", release, &[("db", count)]), "db"), "db", |process| {

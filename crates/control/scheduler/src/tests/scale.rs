@@ -1,10 +1,10 @@
-//! As many jobs as wanted (spec sections 8, 10 and 15; a test's name begins with the statements it is about).
+//! As many jobs as wanted (a test's name begins with the statements it is about).
 
 use super::cluster::{Cluster, critical, formation, omni};
 use crate::world::FormationKey;
 
 #[test]
-fn t1_one_host_gets_one_job_of_the_app_and_release() {
+fn one_host_gets_one_job_of_the_app_and_release() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.settle();
@@ -16,7 +16,7 @@ fn t1_one_host_gets_one_job_of_the_app_and_release() {
 }
 
 #[test]
-fn t2_counts_go_up_and_down_and_releases_are_apart() {
+fn counts_go_up_and_down_and_releases_are_apart() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.settle();
@@ -32,7 +32,7 @@ fn t2_counts_go_up_and_down_and_releases_are_apart() {
 }
 
 #[test]
-fn t14_t18_differences_of_several_types_are_met_at_once() {
+fn differences_of_several_types_are_met_at_once() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("printer", 2), ("crasher", 0)]));
     cluster.settle();
@@ -46,7 +46,7 @@ fn t14_t18_differences_of_several_types_are_met_at_once() {
 }
 
 #[test]
-fn t5_t15_o1_an_omni_type_has_its_count_on_every_host_and_on_later_ones() {
+fn an_omni_type_has_its_count_on_every_host_and_on_later_ones() {
     let mut cluster = Cluster::new(1);
     cluster.put(omni(formation("shop", "r1", &[("web", 2), ("agent", 1)]), "agent"));
     cluster.settle();
@@ -63,7 +63,7 @@ fn t5_t15_o1_an_omni_type_has_its_count_on_every_host_and_on_later_ones() {
 }
 
 #[test]
-fn t6_o2_omni_jobs_are_replaced_on_their_host_and_balanced_again() {
+fn omni_jobs_are_replaced_on_their_host_and_balanced_again() {
     let mut cluster = Cluster::new(2);
     cluster.put(omni(formation("shop", "r1", &[("agent", 1)]), "agent"));
     cluster.settle();
@@ -90,7 +90,7 @@ fn t6_o2_omni_jobs_are_replaced_on_their_host_and_balanced_again() {
 
 /// Each step of a deployment asks for the next one only when the scheduler says that it is done.
 #[test]
-fn t23_t37_d18_jobs_of_every_host_are_replaced_one_per_host_at_a_time() {
+fn jobs_of_every_host_are_replaced_one_per_host_at_a_time() {
     let mut cluster = Cluster::new(3);
     cluster.put(omni(formation("agents", "r1", &[("agent", 2)]), "agent"));
     cluster.settle();
@@ -108,7 +108,7 @@ fn t23_t37_d18_jobs_of_every_host_are_replaced_one_per_host_at_a_time() {
 }
 
 #[test]
-fn t11_t16_k1_k2_a_critical_app_keeps_its_jobs_until_another_release_runs() {
+fn a_critical_app_keeps_its_jobs_until_another_release_runs() {
     let mut cluster = Cluster::new(2);
     cluster.put(critical(formation("pg", "r1", &[("db", 3), ("web", 2)])));
     cluster.settle();
@@ -132,7 +132,7 @@ fn t11_t16_k1_k2_a_critical_app_keeps_its_jobs_until_another_release_runs() {
 }
 
 #[test]
-fn k3_databases_are_replaced_alone() {
+fn databases_are_replaced_alone() {
     let mut cluster = Cluster::new(1);
     let mut db = critical(formation("pg", "r1", &[("postgres", 1)]));
     db.release.as_mut().unwrap().env.insert("SIRENIA_PROCESS".into(), "postgres".into());
@@ -144,7 +144,7 @@ fn k3_databases_are_replaced_alone() {
 }
 
 #[test]
-fn f3_k4_x4_a_formation_that_is_gone_is_stopped_when_the_controller_says_so() {
+fn a_formation_that_is_gone_is_stopped_when_the_controller_says_so() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.put(critical(formation("pg", "r1", &[("db", 1)])));
@@ -162,7 +162,7 @@ fn f3_k4_x4_a_formation_that_is_gone_is_stopped_when_the_controller_says_so() {
 }
 
 #[test]
-fn f1_f2_older_news_of_a_formation_change_nothing() {
+fn older_news_of_a_formation_change_nothing() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     let old = cluster.controller.formations.values().next().unwrap().clone();
@@ -174,7 +174,7 @@ fn f1_f2_older_news_of_a_formation_change_nothing() {
 }
 
 #[test]
-fn f6_j3_a_job_is_known_to_the_controller_in_every_state_once() {
+fn a_job_is_known_to_the_controller_in_every_state_once() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.settle();
@@ -185,7 +185,7 @@ fn f6_j3_a_job_is_known_to_the_controller_in_every_state_once() {
 }
 
 #[test]
-fn p6_p7_j14_a_scale_is_complete_after_all_jobs_are_told() {
+fn a_scale_is_complete_after_all_jobs_are_told() {
     let mut cluster = Cluster::new(2);
     cluster.latency = 50;
     cluster.put(formation("shop", "r1", &[("web", 5)]));
@@ -202,7 +202,7 @@ fn p6_p7_j14_a_scale_is_complete_after_all_jobs_are_told() {
 }
 
 #[test]
-fn p8_w32_a_write_that_fails_is_repeated() {
+fn a_write_that_fails_is_repeated() {
     let mut cluster = Cluster::new(1);
     cluster.controller.down = true;
     cluster.put(formation("shop", "r1", &[("web", 1)]));

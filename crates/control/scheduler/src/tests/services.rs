@@ -1,4 +1,4 @@
-//! When a job serves, and how it is taken out of service (spec J8 to J12 and J28); sinks (spec N1 to N4).
+//! When a job serves, and how it is taken out of service; sinks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn phase(cluster: &Cluster, job: Uuid) -> &'static str {
 }
 
 #[test]
-fn j8_j11_a_job_with_a_service_is_up_when_the_service_is() {
+fn a_job_with_a_service_is_up_when_the_service_is() {
     let mut cluster = with_service(&[]);
     cluster.host("host1").slow = true;
     cluster.settle();
@@ -60,7 +60,7 @@ fn j8_j11_a_job_with_a_service_is_up_when_the_service_is() {
 }
 
 #[test]
-fn j8_a_job_seen_for_the_first_time_is_up_when_its_host_says_so() {
+fn a_job_seen_for_the_first_time_is_up_when_its_host_says_so() {
     let mut cluster = with_service(&["router1"]);
     cluster.run(Duration::from_secs(12));
     let (_, job) = cluster.only("shop", "r1", "web");
@@ -71,7 +71,7 @@ fn j8_a_job_seen_for_the_first_time_is_up_when_its_host_says_so() {
 }
 
 #[test]
-fn j9_all_routers_with_a_route_have_to_know_the_backend() {
+fn all_routers_with_a_route_have_to_know_the_backend() {
     let mut cluster = with_service(&["router1", "router2"]);
     cluster.settle();
     let (host, job) = cluster.only("shop", "r1", "web");
@@ -83,7 +83,7 @@ fn j9_all_routers_with_a_route_have_to_know_the_backend() {
 }
 
 #[test]
-fn j9_a_router_that_says_nothing_is_waited_for_ten_seconds() {
+fn a_router_that_says_nothing_is_waited_for_ten_seconds() {
     let mut cluster = with_service(&["router1"]);
     cluster.run(Duration::from_secs(9));
     let (_, job) = cluster.only("shop", "r1", "web");
@@ -95,7 +95,7 @@ fn j9_a_router_that_says_nothing_is_waited_for_ten_seconds() {
 
 /// As a peer of a database does whose job is to end.
 #[test]
-fn j26_a_job_that_has_left_its_service_is_stopped_first() {
+fn a_job_that_has_left_its_service_is_stopped_first() {
     let mut cluster = Cluster::new(1);
     cluster.put(with(formation("pg", "r1", &[("db", 3)]), "db", |db| db.service = "pg".into()));
     cluster.settle();
@@ -112,7 +112,7 @@ fn j26_a_job_that_has_left_its_service_is_stopped_first() {
 }
 
 #[test]
-fn j12_w19_a_router_that_is_gone_is_not_waited_for() {
+fn a_router_that_is_gone_is_not_waited_for() {
     let mut cluster = with_service(&["router1"]);
     cluster.event(&Event::RouterDown("router1".into()));
     cluster.settle();
@@ -121,7 +121,7 @@ fn j12_w19_a_router_that_is_gone_is_not_waited_for() {
 }
 
 #[test]
-fn j10_a_service_is_watched_while_something_of_it_is_wanted() {
+fn a_service_is_watched_while_something_of_it_is_wanted() {
     let mut cluster = with_service(&[]);
     cluster.settle();
     assert_eq!(cluster.world().services().collect::<Vec<_>>(), ["shop-web"]);
@@ -146,7 +146,7 @@ fn stopping() -> (Cluster, HostId, Uuid) {
 }
 
 #[test]
-fn j28_t28_a_job_that_serves_is_ended_when_routers_have_drained_it() {
+fn a_job_that_serves_is_ended_when_routers_have_drained_it() {
     let (mut cluster, host, job) = stopping();
     backend(&mut cluster, "router1", StreamEventKind::BackendDown, &host, job);
     assert_eq!(cluster.count("shop", "r1", "web"), 1, "requests are in flight");
@@ -156,7 +156,7 @@ fn j28_t28_a_job_that_serves_is_ended_when_routers_have_drained_it() {
 }
 
 #[test]
-fn j28_a_router_that_does_not_drain_is_waited_for_ten_seconds() {
+fn a_router_that_does_not_drain_is_waited_for_ten_seconds() {
     let (mut cluster, _, _) = stopping();
     cluster.run(Duration::from_secs(9));
     assert_eq!(cluster.count("shop", "r1", "web"), 1);
@@ -165,7 +165,7 @@ fn j28_a_router_that_does_not_drain_is_waited_for_ten_seconds() {
 }
 
 #[test]
-fn j12_the_loss_of_a_router_counts_as_drained() {
+fn the_loss_of_a_router_counts_as_drained() {
     let (mut cluster, _, _) = stopping();
     cluster.event(&Event::RouterDown("router1".into()));
     cluster.settle();
@@ -173,7 +173,7 @@ fn j12_the_loss_of_a_router_counts_as_drained() {
 }
 
 #[test]
-fn j28_a_job_that_no_router_knows_is_ended_at_once() {
+fn a_job_that_no_router_knows_is_ended_at_once() {
     let mut cluster = with_service(&[]);
     cluster.settle();
     cluster.ordered.clear();
@@ -188,7 +188,7 @@ fn config(text: &str) -> Option<Box<serde_json::value::RawValue>> {
 }
 
 #[test]
-fn n1_n2_n3_n4_every_scheduler_keeps_the_sinks_of_every_host() {
+fn every_scheduler_keeps_the_sinks_of_every_host() {
     let mut cluster = Cluster::with(2, 2, 5);
     let sink = |id: &str, text: &str| Sink { id: id.into(), config: config(text), ..Sink::default() };
     let found = |id: &str, text: &str, host_managed| SinkInfo {

@@ -14,7 +14,7 @@ use crate::time::Time;
 /// The place of a host in the world.
 pub type HostIndex = Index<Host>;
 
-/// Checks that fail, one after the other, until a host counts as lost (spec section 5).
+/// Checks that fail, one after the other, until a host counts as lost.
 const CHECKS: u32 = 10;
 /// From the end of one check to the next.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);

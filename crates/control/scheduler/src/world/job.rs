@@ -76,7 +76,7 @@ pub struct Mounted {
     pub delete_on_stop: bool,
 }
 
-/// Where a job is in its life (spec scheduler-and-deployer section 7.1). A blocked job is one that is pending with a
+/// Where a job is in its life. A blocked job is one that is pending with a
 /// [`Reason`] that blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {

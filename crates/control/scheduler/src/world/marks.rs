@@ -97,7 +97,7 @@ impl World {
         self.todo.hosts.extend(self.hosts.indices());
     }
 
-    /// Whether jobs of this scheduler's world are told to the controller (spec S6).
+    /// Whether jobs of this scheduler's world are told to the controller.
     pub(crate) fn saves(&self) -> bool {
         !matches!(self.role, Role::Follower)
     }

@@ -204,7 +204,7 @@ impl World {
         self.sinks.as_ref()?.get(id)
     }
 
-    /// Services to watch in discovery (spec J10).
+    /// Services to watch in discovery.
     pub fn services(&self) -> impl Iterator<Item = &str> {
         self.services.keys().map(String::as_str)
     }
@@ -222,7 +222,7 @@ impl World {
         self.guarded_count(formation, kind) * hosts.count()
     }
 
-    /// The count asked for; of a critical app the count before, while nothing else of it runs (spec K1, K2).
+    /// The count asked for; of a critical app the count before, while nothing else of it runs.
     pub(crate) fn guarded_count(&self, formation: &Formation, kind: &TypeState) -> usize {
         if kind.count > 0 || !formation.is_critical() || (kind.kept == 0 && kind.jobs.is_empty()) {
             return kind.count;

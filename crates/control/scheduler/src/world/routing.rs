@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::time::Time;
 
-/// Longest wait for routers to take a backend up, and to drain one (spec section 5).
+/// Longest wait for routers to take a backend up, and to drain one.
 pub const ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Services, their jobs, and what routers know of both.
@@ -96,7 +96,7 @@ impl Routing {
         Some(job)
     }
 
-    /// Whether a job serves (spec J9); otherwise when at the latest it counts as if, if it is registered at all.
+    /// Whether a job serves; otherwise when at the latest it counts as if, if it is registered at all.
     pub(crate) fn serves(&self, service: &str, job: Uuid, now: Time) -> Result<(), Option<Time>> {
         let since = *self.up.get(&job).ok_or(None)?;
         let mut with_route = self.routers.values().filter(|router| router.routes.values().any(|name| name == service));

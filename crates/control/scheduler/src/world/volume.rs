@@ -144,7 +144,7 @@ impl Volume {
         })
     }
 
-    /// Whether a job may ever get it (spec L4), whoever has it now.
+    /// Whether a job may ever get it, whoever has it now.
     pub(crate) fn is_reusable(&self) -> bool {
         self.state != VolumeState::Destroyed && self.decommissioned_at.is_none() && !self.delete_on_stop
     }

@@ -1,4 +1,4 @@
-//! Deletes an app with all that it has (spec section 14.1).
+//! Deletes an app with all that it has.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn event(deletion: &AppDeletion, error: String) -> NewEvent {
     NewEvent::new(EventType::AppDeletion, &deletion.app_id, &data).app_text(&deletion.app_id)
 }
 
-/// In the order of X1. What was deleted is noted as it goes (X3).
+/// What was deleted is noted as it goes.
 async fn delete(context: &Context, lease: &Lease, id: Uuid, deleted: &mut AppDeletion) -> Result<(), Failure> {
     let (app, controller) = (id.to_string(), &context.controller);
     for route in controller.app_routes(&app).await? {
@@ -100,7 +100,7 @@ async fn forget_logs(context: &Context, app: &str) {
         Err(err) => return tracing::warn!(app, %err, "log aggregators are not told that the app is gone"),
     };
     for aggregator in aggregators {
-        // Registered is the port that takes the lines (spec operations section 11).
+        // Registered is the port that takes the lines.
         let host = aggregator.addr.rsplit_once(':').map_or(&*aggregator.addr, |(host, _)| host);
         let client = Client::new(&format!("http://{host}")).with_timeout(LOG_DELETION_TIMEOUT);
         if let Err(err) = client.send(http::Method::DELETE, &format!("/log/{app}")).await {

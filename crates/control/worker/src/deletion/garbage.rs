@@ -1,4 +1,4 @@
-//! Deletes old releases of an app that were built from code (spec section 14.3).
+//! Deletes old releases of an app that were built from code.
 
 use std::collections::BTreeSet;
 
@@ -22,10 +22,10 @@ struct Candidate {
     slug: Option<String>,
 }
 
-/// Most inactive releases, however few slugs they share: each change of the environment makes one (controller-api W8).
+/// Most inactive releases, however few slugs they share: each change of the environment makes one.
 const MOST: usize = 200;
 
-/// Which of these releases, newest first, are too many (X12): all after `limit` different slugs.
+/// Which of these releases, newest first, are too many: all after `limit` different slugs.
 fn superfluous(candidates: &[Candidate], limit: usize) -> Vec<Uuid> {
     let mut slugs = BTreeSet::new();
     let (mut kept, mut superfluous) = (0, Vec::new());
@@ -81,7 +81,7 @@ async fn collect(
             Ok(true) => deleted.push(release),
             Ok(false) => {}
             Err(err) if err.is_retryable() => return Err(err.into()),
-            // In use again, or by another app (X13).
+            // In use again, or by another app.
             Err(err) => tracing::info!(app, release, %err, "an old release stays"),
         }
     }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn t42_active_ones_do_not_count_and_a_slug_counts_once() {
+    fn active_ones_do_not_count_and_a_slug_counts_once() {
         let release = |number: u128, is_active, slug: &str| Candidate {
             id: Uuid::from_u128(number),
             is_active,

@@ -1,4 +1,4 @@
-//! The end of apps, releases and their files (spec section 14). Every step can be done again: what is gone already is gone.
+//! The end of apps, releases and their files. Every step can be done again: what is gone already is gone.
 
 mod app;
 mod garbage;
@@ -30,7 +30,7 @@ enum Failure {
 }
 
 impl Failure {
-    /// How the job ends that failed so. Others are told each time (X2).
+    /// How the job ends that failed so. Others are told each time.
     async fn ended(self, context: &Context, event: impl FnOnce(String) -> NewEvent) -> Ended {
         if matches!(self, Self::Lease(LeaseError::Lost)) {
             return Ended::Lost;

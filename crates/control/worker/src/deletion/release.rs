@@ -1,4 +1,4 @@
-//! Deletes the files that only a deleted release used (spec section 14.2), or only builds that are over.
+//! Deletes the files that only a deleted release used, or only builds that are over.
 
 use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
 use serde::Deserialize;

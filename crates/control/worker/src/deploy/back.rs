@@ -1,5 +1,5 @@
-//! The way back of a deployment that replaces a database's peers: the same way, with the releases exchanged (in place of
-//! B1, which would stop peers that others need).
+//! Rolls back the deployment of a database: the same steps, with the releases exchanged. The usual rollback would stop peers
+//! that others need.
 
 use super::next::{Plan, Seen};
 use super::peers::Peer;

@@ -19,7 +19,7 @@ use super::store::{self, Deployment, Told};
 use super::trial;
 use crate::queue::{Ear, Heard, Lease, LeaseError, QUERY_TIMEOUT};
 
-/// How long old jobs may take to come back before the new ones go (B1).
+/// How long old jobs may take to come back before the new ones go.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often it is looked whether what is waited for has come, when nothing is heard of.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -122,7 +122,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Whether a peer of a database comes or goes by the effect, and of which release it is. Clients are told (R7).
+    /// Whether a peer of a database comes or goes by the effect, and of which release it is. Clients are told.
     fn peer_of(&self, state: &State, effect: &Effect) -> Option<Release> {
         let database = self.plan.database.as_ref().filter(|_| !matches!(state, State::Returning { .. }))?;
         match effect {

@@ -1,4 +1,4 @@
-//! Deployments: the way from one release of an app to the next (spec section 11).
+//! Deployments: the way from one release of an app to the next.
 //!
 //! [`next::next`] says what is to be done, given what runs; [`step::step`] is the course of a deployment as a pure state
 //! machine; the driver does what it says. What runs is read, not remembered, so that a deployment which a worker left
@@ -31,7 +31,7 @@ use driver::{Driver, Paused};
 use next::Rollout;
 use store::Deployment;
 
-/// Failures after which a deployment is given up: it blocks its app until then (W3).
+/// Failures after which a deployment is given up: it blocks its app until then.
 const TRIES: i32 = 5;
 
 /// Arguments of the job, with capital letters as existing rows have them.

@@ -22,7 +22,7 @@ impl Release {
     }
 }
 
-/// How jobs are replaced (spec section 11.4).
+/// How jobs are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rollout {
     /// All new ones, then all old ones away.
@@ -43,11 +43,11 @@ pub struct Plan {
     pub returns: bool,
     /// Number of jobs by type, as they ran when the deployment was ordered.
     pub counts: Processes,
-    /// Types of the new release: what it does not have is only stopped, what only it has is not started (D17).
+    /// Types of the new release: what it does not have is only stopped, what only it has is not started.
     pub types: BTreeSet<String>,
-    /// For the new release's formation (D16).
+    /// For the new release's formation.
     pub tags: Tags,
-    /// Both releases are the same one: nothing is to be replaced (D19).
+    /// Both releases are the same one: nothing is to be replaced.
     pub same_release: bool,
 }
 

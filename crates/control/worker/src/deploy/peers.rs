@@ -1,4 +1,4 @@
-//! How the peers of a replicated database are replaced (spec section 11.6). Pure, like all of `next`.
+//! How the peers of a replicated database are replaced. Pure, like all of `next`.
 //!
 //! One peer at a time leaves its cluster, its job ends, and a job of the new release takes over its volume: the same data
 //! under the new release, so that nothing is copied and the cluster is never larger than it was. Asyncs go first, then the

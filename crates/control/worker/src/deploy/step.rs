@@ -7,7 +7,7 @@ use super::back;
 use super::next::{Change, Next, Plan, Release, Seen, Then, next};
 use super::peers::Unsettled;
 
-/// How often a job of the new release may be started again (D15). The scheduler mostly says before that it keeps crashing.
+/// How often a job of the new release may be started again. The scheduler mostly says before that it keeps crashing.
 const RESTARTS: i32 = 5;
 
 /// A job that went down.
@@ -126,11 +126,11 @@ pub enum State {
 /// How long a state may last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// The app's own for a step (D14).
+    /// The app's own for a step.
     Step,
     /// The same, of a step that nobody can cancel: it goes back already.
     Returning,
-    /// That for jobs which come back (B1).
+    /// That for jobs which come back.
     Restoring,
     /// That for a database to have everything everywhere.
     Settling,
@@ -187,7 +187,7 @@ pub fn step(plan: &Plan, state: State, event: Event) -> Stepped {
             Then::GoOn => look(),
             Then::Switch => switch(),
         },
-        // D22: the new jobs are up, and stay.
+        // The new jobs are up, and stay.
         (State::Scaling { then: Then::Switch, .. }, Event::Refused(reason)) => finish(Outcome::Failed(reason)),
         (State::Waiting { .. }, Event::Cancelled) => cancelled(),
         (State::Waiting { request, rising }, event) => waiting(plan, request, rising, event),
@@ -279,7 +279,7 @@ fn fail(reason: String, culprit: Option<Down>) -> Stepped {
     (State::Saving, Some(Effect::Save { reason, culprit }))
 }
 
-/// The old release gets its jobs back, as they were when the deployment was ordered (B2).
+/// The old release gets its jobs back, as they were when the deployment was ordered.
 fn restore(plan: &Plan, reason: String) -> Stepped {
     if plan.same_release {
         return finish(Outcome::Failed(reason));

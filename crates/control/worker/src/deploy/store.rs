@@ -66,7 +66,7 @@ impl Deployment {
     }
 }
 
-/// A deployment, if it is not over: one that is will not be run again (K7).
+/// A deployment, if it is not over: one that is will not be run again.
 pub(super) async fn unfinished(pool: &PgPool, id: Uuid) -> Result<Option<Deployment>, sqlx::Error> {
     let found = sqlx::query(
         "SELECT d.app_id, d.old_release_id, d.new_release_id, d.strategy, d.processes, d.tags, d.deploy_timeout,
@@ -95,7 +95,7 @@ pub(super) async fn unfinished(pool: &PgPool, id: Uuid) -> Result<Option<Deploym
     }))
 }
 
-/// The database whose peers an app's jobs are, by what its releases say (spec section 11.6).
+/// The database whose peers an app's jobs are, by what its releases say.
 pub(super) async fn database(pool: &PgPool, deployment: &Deployment) -> Result<Option<Database>, sqlx::Error> {
     let found = sqlx::query_as::<_, (Option<String>, Option<String>)>(
         "SELECT found.kind, coalesce(new.processes->found.kind->>'service', old.processes->found.kind->>'service')

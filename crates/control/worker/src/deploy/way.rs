@@ -1,4 +1,4 @@
-//! Which way a deployment goes, by its strategy (spec section 11.4).
+//! Which way a deployment goes, by its strategy.
 
 use flynn_types::controller::{App, DeploymentEvent, Strategy, app_meta};
 

@@ -1,4 +1,4 @@
-//! The apps of the platform that know the domain (X15).
+//! The apps of the platform that know the domain.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) fn changes(domain: &str, certificate: &TlsCert) -> [Change; 2] {
 }
 
 impl Change {
-    /// Whether a release has all of the values (W31).
+    /// Whether a release has all of the values.
     fn is_in(&self, release: &Release) -> bool {
         self.env.iter().all(|(name, value)| release.env.get(*name) == Some(value))
     }

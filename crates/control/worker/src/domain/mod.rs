@@ -1,4 +1,4 @@
-//! The change of the cluster's domain (spec scheduler-and-deployer section 14.4). Every step looks at what is, so that one
+//! The change of the cluster's domain. Every step looks at what is, so that one
 //! that was interrupted goes on where it was: the certificate is kept, apps that have the new values are left alone, and
 //! so are routes that exist.
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease, stop: &Canc
     let Ok(id) = known.parse::<Uuid>() else { return Ended::Done };
     let migration = match unfinished(&context.pool, id).await {
         Ok(Some(migration)) => migration,
-        Ok(None) => return Ended::Done, // X18
+        Ok(None) => return Ended::Done,
         Err(err) => return Ended::Failed(format!("the database: {err}")),
     };
     let working = Working { context, lease, stop };
@@ -95,7 +95,7 @@ impl Working<'_> {
         Ok(self.lease.ensure().await?)
     }
 
-    /// The new domain's certificate: the one that was given, or one that is made and stored (X14).
+    /// The new domain's certificate: the one that was given, or one that is made and stored.
     async fn certificate(&self, id: Uuid, migration: &mut DomainMigration) -> Result<TlsCert, Failure> {
         if let Some(known) = &migration.tls_cert {
             return Ok(known.clone());
@@ -111,7 +111,7 @@ impl Working<'_> {
         Ok(stored)
     }
 
-    /// That it is done, its last event and the end of the job, or none of it (X17).
+    /// That it is done, its last event and the end of the job, or none of it.
     async fn finish(&self, id: Uuid, mut migration: DomainMigration) -> Result<(), Failure> {
         let mut transaction = self.context.pool.begin().await?;
         self.lease.end(&mut transaction).await?;

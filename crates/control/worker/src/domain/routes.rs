@@ -1,4 +1,4 @@
-//! Routes of the old domain get siblings in the new one (X16).
+//! Routes of the old domain get siblings in the new one.
 
 use std::collections::BTreeSet;
 
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn p4_x16_routes_of_the_old_domain_get_siblings() {
+    fn routes_of_the_old_domain_get_siblings() {
         let cert = |text: &str| TlsCert { cert: text.into(), key: format!("{text}-key"), ..TlsCert::default() };
         let migration = DomainMigration {
             old_domain: "old.example".into(),

@@ -41,15 +41,15 @@ pub(crate) enum Ended {
 /// What a dispatcher needs.
 pub(crate) struct Dispatch {
     pub(crate) pool: PgPool,
-    /// Jobs at a time (Q5).
+    /// Jobs at a time.
     pub(crate) slots: usize,
-    /// Jobs of a class at a time, where they wait for others (W7).
+    /// Jobs of a class at a time, where they wait for others.
     pub(crate) limits: &'static [(&'static str, usize)],
     pub(crate) shutdown: CancellationToken,
 }
 
 impl Dispatch {
-    /// Takes jobs until the shutdown, and then waits for those that are worked on (Q6).
+    /// Takes jobs until the shutdown, and then waits for those that are worked on.
     pub(crate) async fn run<F>(self, wake: &Wake, work: impl Fn(Job, Arc<Lease>) -> F)
     where
         F: Future<Output = Ended> + Send + 'static,

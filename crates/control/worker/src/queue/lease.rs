@@ -11,9 +11,9 @@ use tracing::{debug, warn};
 
 use flynn_http::Backoff;
 
-/// How long a lease lasts (Q2).
+/// How long a lease lasts.
 pub(crate) const LEASE_SECONDS: f64 = 10.0;
-/// How often it is moved on (Q2).
+/// How often it is moved on.
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// What must be left of a lease for something to be done under it.
 const MARGIN: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ const MARGIN: Duration = Duration::from_secs(2);
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest time before a job that failed is tried again, in seconds.
 const LONGEST_PAUSE_SECONDS: f64 = 86_400.0;
-/// Failures after which a job is given up: about two days after the first one (W8).
+/// Failures after which a job is given up: about two days after the first one.
 const TRIES: i32 = 15;
 
 #[derive(Debug, thiserror::Error)]
@@ -131,7 +131,7 @@ impl Lease {
         self.end(&mut *self.pool.acquire().await?).await
     }
 
-    /// Lets other workers take the job, at once or after a failure when its pause is over (Q3), unless it failed too often.
+    /// Lets other workers take the job, at once or after a failure when its pause is over, unless it failed too often.
     pub(crate) async fn give_up(&self, failure: Option<&str>) -> Result<(), sqlx::Error> {
         let update = sqlx::query(
             "UPDATE que_jobs SET locked_until = now(), last_error = coalesce($3, last_error),

@@ -1,4 +1,4 @@
-//! The queue: rows of `que_jobs`, each worked on by one worker at a time (spec section 13.1).
+//! The queue: rows of `que_jobs`, each worked on by one worker at a time.
 //!
 //! A job is taken by its lease: `locked_until`, which its worker moves on and nobody else may. What was read there last is
 //! the proof that the job is still one's own. Beside it, the session that takes jobs holds an advisory lock on each, as

@@ -29,7 +29,7 @@ impl Session {
         Self { pool, connection: None, locked: BTreeSet::new() }
     }
 
-    /// Takes the first job that is due and free, but none of `except` (Q1).
+    /// Takes the first job that is due and free, but none of `except`.
     pub(crate) async fn take(&mut self, except: &[&str]) -> Result<Option<Taken>, sqlx::Error> {
         let taken = tokio::time::timeout(QUERY_TIMEOUT, self.try_take(except)).await;
         let taken = taken.unwrap_or(Err(sqlx::Error::PoolTimedOut));

@@ -1,4 +1,4 @@
-//! Deployments that somebody wants to end (W5), at any of their steps.
+//! Deployments that somebody wants to end, at any of their steps.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ async fn is_back(cluster: &Cluster, held: &Held) {
 }
 
 #[tokio::test]
-async fn w5_a_deployment_is_cancelled_at_any_step() {
+async fn a_deployment_is_cancelled_at_any_step() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;
@@ -76,7 +76,7 @@ async fn w5_a_deployment_is_cancelled_at_any_step() {
 }
 
 #[tokio::test]
-async fn w5_a_worker_that_is_killed_while_it_takes_a_deployment_back_leaves_that_to_the_next() {
+async fn a_worker_that_is_killed_while_it_takes_a_deployment_back_leaves_that_to_the_next() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let worker = cluster.worker().await;
@@ -99,7 +99,7 @@ async fn w5_a_worker_that_is_killed_while_it_takes_a_deployment_back_leaves_that
 }
 
 #[tokio::test]
-async fn w5_what_no_worker_has_taken_yet_or_waits_to_be_tried_again_is_cancelled_too() {
+async fn what_no_worker_has_taken_yet_or_waits_to_be_tried_again_is_cancelled_too() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let (app, old) = cluster.running("app", "one-by-one", &[("web", 2)]).await;

@@ -1,4 +1,4 @@
-//! Deployments of a replicated database that the controller itself stands on (spec scheduler-and-deployer section 11.6), while
+//! Deployments of a replicated database that the controller itself stands on, while
 //! clients write.
 
 use std::collections::BTreeMap;
@@ -192,27 +192,27 @@ async fn deployed(peers: u8, kills: &[usize]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t38_r12_three_peers_are_replaced_under_their_controller_and_no_commit_is_lost() {
+async fn three_peers_are_replaced_under_their_controller_and_no_commit_is_lost() {
     deployed(3, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn w30_workers_that_are_killed_leave_no_half_replaced_database() {
+async fn workers_that_are_killed_leave_no_half_replaced_database() {
     deployed(3, &[1, 3, 6, 9]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t38_five_peers_and_a_worker_that_is_killed() {
+async fn five_peers_and_a_worker_that_is_killed() {
     deployed(5, &[8]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn r10_a_single_database_gets_to_its_next_release_although_nobody_can_be_asked_meanwhile() {
+async fn a_single_database_gets_to_its_next_release_although_nobody_can_be_asked_meanwhile() {
     deployed(1, &[1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn r9_a_release_whose_peers_do_not_start_is_taken_back_and_no_commit_is_lost() {
+async fn a_release_whose_peers_do_not_start_is_taken_back_and_no_commit_is_lost() {
     broken(3, "postgres job failed to start: got down job event").await;
 }
 

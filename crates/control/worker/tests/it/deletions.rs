@@ -1,4 +1,4 @@
-//! The end of apps and releases (spec scheduler-and-deployer section 14).
+//! The end of apps and releases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-async fn m12_t41_an_app_goes_with_all_that_it_has_and_its_name_is_free() {
+async fn an_app_goes_with_all_that_it_has_and_its_name_is_free() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;
@@ -55,7 +55,7 @@ async fn m12_t41_an_app_goes_with_all_that_it_has_and_its_name_is_free() {
     let AppDeletionEvent { app_deletion: Some(deleted), error } = data(&event) else { panic!("no data") };
     assert_eq!((error.as_str(), deleted.app_id.as_str(), &event.object_id), ("", &*app.id, &app.id));
     assert_eq!(deleted.deleted_routes.expect("routes").len(), 4);
-    // M11: routers hear of each.
+    // Routers hear of each.
     assert_eq!(cluster.told("route_deletion").await.len(), 4);
     assert!(cluster.get::<Vec<Route>>("/routes").await.is_empty());
     let releases: Vec<_> = deleted.deleted_releases.expect("releases").into_iter().map(|release| release.id).collect();
@@ -66,7 +66,6 @@ async fn m12_t41_an_app_goes_with_all_that_it_has_and_its_name_is_free() {
     for file in of_app.iter().map(String::as_str).chain(["/slug.json"]) {
         assert!(files.iter().any(|deleted| deleted == file), "{file} is not deleted: {files:?}");
     }
-    // X4, X5
     until("its jobs are down", async || (scheduler.count("down") == 2).then_some(())).await;
     let again: App = cluster.send(Method::POST, "/apps", &json!({ "name": "app" })).await;
     assert_ne!(again.id, app.id);
@@ -90,7 +89,7 @@ async fn a_blob_store_that_is_away_for_a_moment_fails_no_deletion() {
 }
 
 #[tokio::test]
-async fn t42_old_releases_go_and_the_files_that_only_they_used() {
+async fn old_releases_go_and_the_files_that_only_they_used() {
     let cluster = Cluster::start().await;
     let _worker = cluster.worker().await;
     let meta = json!({ "name": "app", "meta": { "gc.max_inactive_slug_releases": "3" } });

@@ -1,4 +1,4 @@
-//! Deployments by strategy (spec scheduler-and-deployer section 15, T30 to T36), and what their clients see.
+//! Deployments by strategy, and what their clients see.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,23 +37,23 @@ const UP: &str = "up new printer";
 const DOWN: &str = "down old printer";
 
 #[tokio::test]
-async fn t30_one_by_one() {
+async fn one_by_one() {
     assert_eq!(deployed("one-by-one", 2, json!({})).await, [UP, DOWN, UP, DOWN]);
 }
 
 #[tokio::test]
-async fn t32_in_batches() {
+async fn jobs_are_replaced_in_batches() {
     let settings = json!({ "meta": { "flynn-deploy-batch-size": "2" } });
     assert_eq!(deployed("in-batches", 4, settings).await, [UP, UP, DOWN, DOWN, UP, UP, DOWN, DOWN]);
 }
 
 #[tokio::test]
-async fn t33_one_down_one_up() {
+async fn one_down_one_up() {
     assert_eq!(deployed("one-down-one-up", 2, json!({})).await, [DOWN, UP, DOWN, UP]);
 }
 
 #[tokio::test]
-async fn t34_all_at_once() {
+async fn all_at_once() {
     assert_eq!(deployed("all-at-once", 2, json!({})).await, [UP, UP, DOWN, DOWN]);
 }
 
@@ -79,7 +79,7 @@ async fn jobs_with_volumes_that_are_no_longer_omni_are_stopped_before_new_ones_s
     assert_eq!(scheduler.done(&deployment), ["down old web", "up new web"]);
 }
 
-/// M1 to M4: in a restored cluster the app `discoverd` is still there, and nobody writes what its strategy waits for.
+/// In a restored cluster the app `discoverd` is still there, and nobody writes what its strategy waits for.
 #[tokio::test]
 async fn discovery_needs_no_jobs_and_other_apps_with_its_strategy_go_one_by_one() {
     assert_eq!(deployed("discoverd-meta", 2, json!({})).await, [UP, DOWN, UP, DOWN]);
@@ -123,7 +123,6 @@ async fn failed(what: What, timeout: i32) -> String {
     let deployment = cluster.deploy(&app, &bad).await;
     let end = cluster.over(&deployment).await;
     assert_eq!((end.status, &end.release_id), (Some(DeploymentStatus::Failed), &bad.id));
-    // B3
     assert_eq!(cluster.get::<App>("/apps/printer").await.release_id, old.id);
     assert_eq!(cluster.counts(&app, &old).await, Some(BTreeMap::from([("printer".to_owned(), 2)])));
     assert_eq!(cluster.counts(&app, &bad).await, None);
@@ -135,14 +134,14 @@ async fn failed(what: What, timeout: i32) -> String {
 }
 
 #[tokio::test]
-async fn t35_a_command_that_does_not_exist_is_rolled_back_and_named() {
+async fn a_command_that_does_not_exist_is_rolled_back_and_named() {
     let host = r#"exec: "this-is-gonna-fail": executable file not found in $PATH"#;
     let error = failed(What::Down(Some(host.to_owned())), 120).await;
     assert_eq!(error, format!("printer job failed to start: {host}"));
 }
 
 #[tokio::test]
-async fn t36_jobs_that_do_not_stay_up_are_rolled_back_and_a_new_deployment_can_be_made() {
+async fn jobs_that_do_not_stay_up_are_rolled_back_and_a_new_deployment_can_be_made() {
     let error = failed(What::Down(None), 120).await;
     let (first, rest) = error.split_once('\n').expect("the reason, and what is known of the job");
     assert_eq!(first, "printer job failed to start: got down job event");
@@ -156,7 +155,7 @@ async fn what_the_scheduler_says_of_jobs_that_do_not_come_up_is_why_a_deployment
 }
 
 #[tokio::test]
-async fn d14_what_does_not_come_up_in_time_is_rolled_back_with_what_it_waits_for() {
+async fn what_does_not_come_up_in_time_is_rolled_back_with_what_it_waits_for() {
     let error = failed(What::Pending("no host has the tag disk=ssd".to_owned()), 5).await;
     let expected = "timed out waiting for scale to complete (waited 5 seconds)\n\
                     a printer job is pending: no host has the tag disk=ssd";

@@ -1,4 +1,4 @@
-//! Changes of the cluster's domain (spec scheduler-and-deployer section 14.4).
+//! Changes of the cluster's domain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +67,7 @@ async fn order_back(cluster: &Cluster) -> String {
 }
 
 #[tokio::test]
-async fn p4_t43_a_domain_is_changed_there_and_back_although_workers_are_killed() {
+async fn a_domain_is_changed_there_and_back_although_workers_are_killed() {
     let cluster = Cluster::start_with(|config| config.default_route_domain = OLD.into()).await;
     let scheduler = Scheduler::start(&cluster);
     let certificate = flynn_certificate::issue(&[OLD.to_owned()]).expect("a certificate");
@@ -125,7 +125,7 @@ async fn p4_t43_a_domain_is_changed_there_and_back_although_workers_are_killed()
 }
 
 #[tokio::test]
-async fn x18_a_failure_is_told_and_tried_again_and_what_is_done_is_not_repeated() {
+async fn a_failure_is_told_and_tried_again_and_what_is_done_is_not_repeated() {
     let cluster = Cluster::start_with(|config| config.default_route_domain = OLD.into()).await;
     let _scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;

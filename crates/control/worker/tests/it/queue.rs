@@ -1,4 +1,4 @@
-//! The queue (spec scheduler-and-deployer section 13.1).
+//! The queue.
 
 use flynn_types::controller::{Deployment, DeploymentStatus};
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::cluster::{Cluster, Scheduler, until};
 
 #[tokio::test]
-async fn q3_q4_poisoned_rows_are_tried_later_and_keep_nobody_waiting() {
+async fn poisoned_rows_are_tried_later_and_keep_nobody_waiting() {
     let cluster = Cluster::start().await;
     let _scheduler = Scheduler::start(&cluster);
     let (app, _) = cluster.running("app", "one-by-one", &[("web", 1)]).await;
@@ -27,7 +27,7 @@ async fn q3_q4_poisoned_rows_are_tried_later_and_keep_nobody_waiting() {
     .await;
     let known = cluster.queue().await;
     assert_eq!(known[0].2.as_deref(), Some(r#"unknown job type: "nothing known""#));
-    // W8: what failed too often is tried no more, and says so.
+    // What failed too often is tried no more, and says so.
     let given_up = sqlx::query_as::<_, (String, i64)>(
         "SELECT job_class, count(*) FROM que_jobs WHERE queue = 'failed' GROUP BY 1",
     );
@@ -49,7 +49,7 @@ async fn q3_q4_poisoned_rows_are_tried_later_and_keep_nobody_waiting() {
 }
 
 #[tokio::test]
-async fn k7_what_is_over_is_not_run_again_and_what_is_unknown_is_nothing_to_do() {
+async fn what_is_over_is_not_run_again_and_what_is_unknown_is_nothing_to_do() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let (app, _) = cluster.running("app", "one-by-one", &[("web", 1)]).await;

@@ -21,7 +21,7 @@ async fn steps(cluster: &Cluster, deployment: &Deployment, number: usize) {
 }
 
 #[tokio::test]
-async fn d13_a_worker_that_is_told_to_end_leaves_its_deployment_to_the_next() {
+async fn a_worker_that_is_told_to_end_leaves_its_deployment_to_the_next() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let (_, _, deployment) = held(&cluster, &scheduler).await;
@@ -38,7 +38,7 @@ async fn d13_a_worker_that_is_told_to_end_leaves_its_deployment_to_the_next() {
 }
 
 #[tokio::test]
-async fn q2_a_worker_that_is_killed_at_any_step_costs_no_step_and_repeats_none() {
+async fn a_worker_that_is_killed_at_any_step_costs_no_step_and_repeats_none() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let (_, _, deployment) = held(&cluster, &scheduler).await;
@@ -54,7 +54,7 @@ async fn q2_a_worker_that_is_killed_at_any_step_costs_no_step_and_repeats_none()
 }
 
 #[tokio::test]
-async fn r12_connections_that_are_cut_at_every_step_cost_no_step_and_repeat_none() {
+async fn connections_that_are_cut_at_every_step_cost_no_step_and_repeat_none() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;

@@ -1,4 +1,4 @@
-//! What a cluster remembers, and what not (spec controller-api W8, RELIABILITY G32).
+//! What a cluster remembers, and what not.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ async fn count(pool: &PgPool, table: &str) -> i64 {
 
 #[tokio::test]
 #[expect(clippy::print_stderr, reason = "the times are a result")]
-async fn g32_a_hundred_thousand_dead_jobs_slow_nothing_and_are_forgotten() {
+async fn a_hundred_thousand_dead_jobs_slow_nothing_and_are_forgotten() {
     let cluster = Cluster::start().await;
     let _scheduler = Scheduler::start(&cluster);
     let worker = cluster.worker().await;
@@ -64,7 +64,7 @@ async fn g32_a_hundred_thousand_dead_jobs_slow_nothing_and_are_forgotten() {
 }
 
 #[tokio::test]
-async fn w8_what_runs_and_what_people_did_last_is_kept_and_the_rest_of_apps_that_are_gone_goes() {
+async fn what_runs_and_what_people_did_last_is_kept_and_the_rest_of_apps_that_are_gone_goes() {
     let cluster = Cluster::start().await;
     let _scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;

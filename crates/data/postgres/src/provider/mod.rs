@@ -1,4 +1,4 @@
-//! The provider of databases for apps, `postgres-api` (spec appliances section 5.8).
+//! The provider of databases for apps, `postgres-api`.
 //!
 //! Each database has a role of its own that owns it; nobody else's role may connect to it.
 

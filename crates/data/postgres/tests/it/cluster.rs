@@ -110,7 +110,7 @@ fn missing(acknowledged: &[i64], rows: &[i64]) -> Vec<i64> {
     acknowledged.iter().copied().filter(|number| rows.binary_search(number).is_err()).collect()
 }
 
-/// C3, C4, C7 and C8, C5 with a primary that is killed while clients write; the deposed one comes back
+/// The primary is killed while clients write; the deposed one comes back
 #[tokio::test(flavor = "multi_thread")]
 async fn no_acknowledged_commit_is_lost_when_the_primary_dies() {
     let (cluster, mut nodes) = three().await;
@@ -148,7 +148,7 @@ async fn no_acknowledged_commit_is_lost_when_the_primary_dies() {
     }
 }
 
-/// C6, A7: the primary goes on with the async as its sync, whose upstream moves; the old sync comes back
+/// The primary goes on with the async as its sync, whose upstream moves; the old sync comes back
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_go_on_when_the_sync_dies_and_the_async_follows_the_primary() {
     let (cluster, mut nodes) = three().await;

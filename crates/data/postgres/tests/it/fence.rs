@@ -72,7 +72,7 @@ async fn open(one: &One, config: &Config) {
     one.database.open().await.unwrap();
 }
 
-/// C2, C3: a fenced primary acknowledges nothing, a fenced standby receives nothing, and what was acknowledged is before
+/// A fenced primary acknowledges nothing, a fenced standby receives nothing, and what was acknowledged is before
 /// the position that the fence gives
 #[tokio::test(flavor = "multi_thread")]
 async fn fences_hold_until_the_next_configuration() {

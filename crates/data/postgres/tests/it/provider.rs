@@ -30,7 +30,6 @@ fn options(env: &Value) -> PgConnectOptions {
     options.ssl_mode(PgSslMode::Disable)
 }
 
-/// C11 to C13
 #[tokio::test(flavor = "multi_thread")]
 async fn apps_get_databases_of_their_own() {
     let cluster = Cluster::new().await;

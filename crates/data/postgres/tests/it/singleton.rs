@@ -10,7 +10,7 @@ async fn state(cluster: &Cluster) -> ClusterState {
     ClusterState::from_meta(&cluster.client.meta(SERVICE).await.unwrap().unwrap()).unwrap().unwrap()
 }
 
-/// C1, and the volume at another address
+/// Also with the volume at another address
 #[tokio::test(flavor = "multi_thread")]
 async fn a_singleton_keeps_its_databases_and_its_place_under_another_address() {
     let cluster = Cluster::new().await;

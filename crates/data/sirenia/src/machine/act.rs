@@ -56,7 +56,7 @@ impl<P: Position> Step<P> {
         self.effects.push(Effect::Write { ticket, index, cluster, leader });
     }
 
-    /// Makes the database what the role says (spec section 3.9).
+    /// Makes the database what the role says.
     pub(super) fn configure(&mut self) {
         let Some(view) = &self.state.view else { return };
         let config = match &view.cluster {

@@ -1,4 +1,4 @@
-//! What the present state calls for, whatever event led to it (spec section 3.3).
+//! What the present state calls for, whatever event led to it.
 
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Role};
@@ -29,7 +29,7 @@ impl<P: Position> Step<P> {
         }
     }
 
-    /// N1 to N4. Gives whether the role is known.
+    /// Gives whether the role is known.
     fn without_state(&mut self, view: &View) -> bool {
         let volume = self.state.volume;
         if volume.generation > 0 || volume.has_data {
@@ -53,7 +53,7 @@ impl<P: Position> Step<P> {
         true
     }
 
-    /// S1 to S17. Gives whether the role is known.
+    /// Gives whether the role is known.
     fn follow(&mut self, cluster: &ClusterState, view: &View) -> bool {
         let known = self.state.volume.generation;
         if cluster.generation < known {
@@ -85,7 +85,6 @@ impl<P: Position> Step<P> {
         true
     }
 
-    /// S12 to S17.
     fn as_primary(&mut self, cluster: &ClusterState, view: &View) {
         if self.busy() {
             return;
@@ -122,7 +121,6 @@ impl<P: Position> Step<P> {
         self.declared(plan, cluster, peers).map(|_| plan)
     }
 
-    /// S9, S10.
     fn as_sync(&mut self, cluster: &ClusterState, view: &View) {
         if self.busy() {
             return;

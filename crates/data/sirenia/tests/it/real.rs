@@ -123,7 +123,6 @@ impl Cluster {
     }
 }
 
-/// A43, B1, B3 to B5
 #[tokio::test]
 async fn peers_over_a_real_discoverd_take_over_and_serve_their_api() {
     let cluster = Cluster::new(3).await;

@@ -1,11 +1,10 @@
-//! The testable statements A1 to A43 of the specification, and its transition table.
+//! The transitions of the state machine, case by case.
 
 use flynn_sirenia::{Event, WriteFailure};
 use flynn_types::sirenia::Tunables;
 
 use crate::rig::{Rig, at, instance};
 
-/// A1 to A9
 #[test]
 fn an_async_becomes_sync_then_primary_and_is_deposed_in_the_end() {
     let mut rig = Rig::start("g1 P=2 S=3 A=[1]", &[2, 3, 1]);
@@ -24,7 +23,6 @@ fn an_async_becomes_sync_then_primary_and_is_deposed_in_the_end() {
     rig.declares("g5 P=3 S=2 D=[1] W=60").is("deposed off g5 P=3 S=2 D=[1] W=60").waits_for("added to the asyncs");
 }
 
-/// A10 to A13
 #[test]
 fn the_first_of_two_peers_starts_a_cluster() {
     let mut rig = Rig::new(false);
@@ -42,7 +40,7 @@ fn the_first_of_two_peers_starts_a_cluster() {
     second.declares("g1 P=2 S=1").is("sync 2>1> g1 P=2 S=1 W=0");
 }
 
-/// A15, and A14 but for one thing: who would put a new peer into the list of asyncs is gone, so it need not be there
+/// The primary that would put a new peer into the list of asyncs is gone, so it need not be there
 #[test]
 fn without_a_third_peer_nobody_becomes_the_sync() {
     let mut rig = Rig::start("g1 P=2 S=1", &[2, 1]);
@@ -52,7 +50,7 @@ fn without_a_third_peer_nobody_becomes_the_sync() {
     Rig::start("g1 P=1 S=2", &[1, 2]).registered(&[1]).wait().is("primary >1>2 g1 P=1 S=2 W=0");
 }
 
-/// A16, A17; instead of A18 nobody takes over a lost singleton, because no other volume can have its commits
+/// Nobody takes over a lost singleton, because no other volume can have its commits
 #[test]
 fn a_singleton_is_one_peer_and_no_other_takes_its_place() {
     let mut rig = Rig::new(true);
@@ -63,7 +61,6 @@ fn a_singleton_is_one_peer_and_no_other_takes_its_place() {
     other.registered(&[1]).wait().is("unassigned off g1 singleton frozen P=2 W=0").waits_for("bring its volume back");
 }
 
-/// A19, A20
 #[test]
 fn a_thawed_singleton_gets_a_sync() {
     let mut rig = Rig::start("g1 singleton frozen P=1", &[1]);
@@ -75,7 +72,6 @@ fn a_thawed_singleton_gets_a_sync() {
     rig.registered(&[1, 3, 2]).is("primary >1>3 g3 P=1 S=3 A=[2] W=30");
 }
 
-/// A21 to A27
 #[test]
 fn a_peer_starts_as_what_it_was() {
     Rig::start("g2 P=2 S=3 D=[1]", &[2, 3, 1]).is("deposed off g2 P=2 S=3 D=[1] W=0");
@@ -91,7 +87,6 @@ fn a_peer_starts_as_what_it_was() {
     nobody.declares("g1 P=2 S=3 A=[1]").is("async 3>1> g1 P=2 S=3 A=[1] W=0");
 }
 
-/// A28, A29
 #[test]
 fn one_peer_after_the_other_may_be_lost() {
     let mut rig = Rig::start("g2 P=3 S=1 A=[4] D=[2]", &[3, 1, 4]);
@@ -102,7 +97,6 @@ fn one_peer_after_the_other_may_be_lost() {
     four.registered(&[1, 4]).is("primary >1>4 g3 P=1 S=4 W=20");
 }
 
-/// A30, A31
 #[test]
 fn what_is_frozen_stays_as_it_is_until_it_thaws() {
     let mut primary = Rig::start("g1 frozen P=1 S=2 A=[3]", &[1, 2, 3]);
@@ -121,7 +115,6 @@ fn what_is_frozen_stays_as_it_is_until_it_thaws() {
     sync.declares("g1 P=2 S=1 A=[3]").is("primary >1>3 g2 P=1 S=3 D=[2] W=0");
 }
 
-/// A32 to A34
 #[test]
 fn an_async_follows_its_place_in_the_chain() {
     let mut rig = Rig::start("g1 P=2 S=3 A=[4,5,1]", &[2, 3, 4, 5, 1]);
@@ -134,7 +127,6 @@ fn an_async_follows_its_place_in_the_chain() {
     sync.declares("g2 P=2 S=3").is("unassigned off g2 P=2 S=3 W=0");
 }
 
-/// A35
 #[test]
 fn another_volume_at_the_same_address_is_another_peer() {
     let mut rig = Rig::start("g1 P=1 S=2", &[1, 2]);
@@ -144,7 +136,6 @@ fn another_volume_at_the_same_address_is_another_peer() {
     assert_eq!(rig.configured, before + 1, "it was news to the database");
 }
 
-/// A36, A37
 #[test]
 fn a_deposed_peer_that_is_back_becomes_an_async() {
     let mut primary = Rig::start("g2 P=1 S=2 D=[3]", &[1, 2]);
@@ -156,7 +147,6 @@ fn a_deposed_peer_that_is_back_becomes_an_async() {
     deposed.declares("g2 P=2 S=3 A=[1]").is("async 3>1> g2 P=2 S=3 A=[1] W=0");
 }
 
-/// A39
 #[test]
 fn an_older_state_tells_nothing() {
     let mut rig = Rig::start("g1 P=2 S=3 A=[1]", &[1, 2, 3]);
@@ -166,7 +156,6 @@ fn an_older_state_tells_nothing() {
     assert_eq!(rig.state.role().as_str(), "async");
 }
 
-/// A40
 #[test]
 fn a_rival_who_was_first_wins() {
     let mut rig = Rig::new(false);
@@ -181,7 +170,6 @@ fn a_rival_who_was_first_wins() {
     late.wait().is("sync 2>1> g1 P=2 S=1 W=0");
 }
 
-/// A41
 #[test]
 fn a_singleton_does_not_join_a_cluster() {
     let mut rig = Rig::new(true);
@@ -192,7 +180,6 @@ fn a_singleton_does_not_join_a_cluster() {
     assert!(rig.state.ended() && !rig.online());
 }
 
-/// A42
 #[test]
 fn a_database_that_cannot_be_configured_is_tried_again() {
     let mut rig = Rig::new(false);
@@ -206,7 +193,6 @@ fn a_database_that_cannot_be_configured_is_tried_again() {
     assert_eq!((rig.configured, rig.state.retry_reason()), (tries + 1, None));
 }
 
-/// S12 and section 13 item 26
 #[test]
 fn the_primary_writes_down_where_peers_are_now() {
     let mut rig = Rig::start("g1 P=1 S=2 A=[3,4]", &[1, 2, 3, 4]);
@@ -218,7 +204,6 @@ fn the_primary_writes_down_where_peers_are_now() {
     assert_eq!(rig.config.unwrap().downstream.unwrap().addr, "10.0.0.12:5432");
 }
 
-/// Section 4.2
 #[test]
 fn the_primary_takes_newer_tunables() {
     let tunables = |version| Tunables { data: [("max_connections".to_owned(), "9".to_owned())].into(), version };
@@ -235,7 +220,6 @@ fn the_primary_takes_newer_tunables() {
     assert_eq!(sync.index, index, "only the primary");
 }
 
-/// B5
 #[test]
 fn a_peer_that_leaves_stops_its_database_first() {
     let mut rig = Rig::start("g1 P=1 S=2", &[1, 2]);

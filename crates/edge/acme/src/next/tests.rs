@@ -104,14 +104,14 @@ fn another_directory_means_another_certificate() {
 }
 
 #[test]
-fn o4_what_nobody_wants_is_kept_while_it_is_good() {
+fn what_nobody_wants_is_kept_while_it_is_good() {
     let Action::Wait(due) = next(Some(&issued(90, Http01)), false, &settings(), at(1)) else { panic!("it is good") };
     assert_eq!(next(Some(&issued(90, Http01)), false, &settings(), due), Action::Remove);
     assert_eq!(next(Some(&managed()), false, &settings(), at(1)), Action::Remove);
 }
 
 #[test]
-fn o3_pauses_double_from_five_minutes_to_a_day() {
+fn pauses_double_from_five_minutes_to_a_day() {
     let mut managed = managed();
     let cause = Cause { message: "unreachable".into(), ..Cause::default() };
     for pause in [5, 10, 20, 40, 80, 160, 320, 640, 1280, 1440, 1440] {

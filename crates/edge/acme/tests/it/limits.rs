@@ -29,7 +29,7 @@ async fn failure(store: &FolderStore, domain: &str) -> Failure {
 }
 
 #[tokio::test]
-async fn o3_an_authority_that_asks_for_a_pause_gets_it() {
+async fn an_authority_that_asks_for_a_pause_gets_it() {
     let authority = Authority::start(None).await;
     let folder = tempfile::tempdir().expect("a folder");
     let store = Arc::new(FolderStore::open(folder.path().to_owned()).await.expect("the folder is ours"));

@@ -43,7 +43,7 @@ use crate::error::Error;
 const PART: usize = 8 * 1024 * 1024;
 /// Parts of an upload that are on their way at once: three parts are in memory at most.
 const PARTS_AT_ONCE: usize = 2;
-/// For so long can a content be fetched with an address that was given away (spec build-and-deploy section 13).
+/// For so long can a content be fetched with an address that was given away.
 pub(crate) const SIGNED_URL_TTL: Duration = Duration::from_secs(600);
 /// Longest silence of the store, also while a part is sent: 8 MiB need 2.2 Mbit/s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

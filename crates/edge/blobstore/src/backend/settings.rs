@@ -1,4 +1,4 @@
-//! Which backends there are, out of the environment (spec build-and-deploy section 11.4).
+//! Which backends there are, out of the environment.
 
 use std::collections::BTreeMap;
 use std::fmt;

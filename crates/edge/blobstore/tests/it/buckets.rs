@@ -1,4 +1,4 @@
-//! Contents in buckets of S3, Google Cloud Storage and Azure (spec build-and-deploy sections 15.5 and 15.6).
+//! Contents in buckets of S3, Google Cloud Storage and Azure.
 
 use std::sync::Arc;
 
@@ -80,7 +80,7 @@ fn content_is(answer: &Answer, content: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn b8_bi4_clients_are_sent_to_the_store_with_an_address_for_that_content() {
+async fn clients_are_sent_to_the_store_with_an_address_for_that_content() {
     for bucket in each("addresses").await {
         let blobstore = start(&bucket).await;
         blobstore.put("/f", "0123456789", &[("content-type", "text/x")]).await;
@@ -107,7 +107,7 @@ async fn b8_bi4_clients_are_sent_to_the_store_with_an_address_for_that_content()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn b3_to_b7_files_of_all_sizes_come_change_and_go() {
+async fn files_of_all_sizes_come_change_and_go() {
     for bucket in each("files").await {
         let blobstore = Arc::new(start(&bucket).await);
         // Around the size of a part, and none at all.
@@ -147,7 +147,7 @@ async fn b3_to_b7_files_of_all_sizes_come_change_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn b13_b15_broken_and_concurrent_uploads_leave_one_whole_content() {
+async fn broken_and_concurrent_uploads_leave_one_whole_content() {
     for bucket in each("broken").await {
         let blobstore = Arc::new(start(&bucket).await);
         blobstore.put("/f", "old", &[]).await;
@@ -270,7 +270,7 @@ async fn for_minio_a_missing_bucket_is_made() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bi6_contents_stay_where_they_are_when_the_default_changes() {
+async fn contents_stay_where_they_are_when_the_default_changes() {
     for bucket in each("changes").await {
         let (database, name) = (Database::empty().await, backend(&bucket));
         let before = Blobstore::start_with(database.clone(), settings(&bucket, bucket.port(), "postgres")).await;

@@ -3,7 +3,7 @@
 use crate::rig::{Blobstore, random};
 
 #[tokio::test]
-async fn b11_ranges_are_parts_of_the_content() {
+async fn ranges_are_parts_of_the_content() {
     for blobstore in Blobstore::each().await {
         let content = random(600_000);
         blobstore.put("/f", content.clone(), &[("content-type", "text/x")]).await;

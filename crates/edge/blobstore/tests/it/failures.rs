@@ -13,7 +13,7 @@ use crate::faults::{says_try_again, upload};
 use crate::rig::{Blobstore, files_below, random, settings};
 
 #[tokio::test]
-async fn b13_a_client_that_breaks_off_leaves_the_old_content() {
+async fn a_client_that_breaks_off_leaves_the_old_content() {
     for blobstore in Blobstore::each().await {
         blobstore.put("/f", "old", &[]).await;
         for head in ["content-length: 5000000\r\n\r\n", "transfer-encoding: chunked\r\n\r\n4c4b40\r\n"] {
@@ -31,7 +31,7 @@ async fn b13_a_client_that_breaks_off_leaves_the_old_content() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn b15_of_concurrent_puts_one_whole_content_stays() {
+async fn of_concurrent_puts_one_whole_content_stays() {
     for blobstore in Blobstore::each().await {
         let blobstore = Arc::new(blobstore);
         for _ in 0..5 {
@@ -184,7 +184,7 @@ async fn contents_stay_readable_where_they_are_when_the_default_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn b3_of_two_that_append_at_the_same_place_one_does() {
+async fn of_two_that_append_at_the_same_place_one_does() {
     for blobstore in Blobstore::each().await {
         blobstore.put("/f", "begin", &[]).await;
         let append = async |text: &'static str| {

@@ -9,7 +9,7 @@ use http::Method;
 use crate::rig::{Blobstore, random};
 
 #[tokio::test]
-async fn b1_b14_listing_is_by_one_path_segment() {
+async fn listing_is_by_one_path_segment() {
     for blobstore in Blobstore::each().await {
         let none: [&str; 0] = [];
         assert_eq!(blobstore.list("/").await, none);
@@ -37,7 +37,7 @@ async fn b1_b14_listing_is_by_one_path_segment() {
 }
 
 #[tokio::test]
-async fn b2_deleting_is_precise() {
+async fn deleting_is_precise() {
     for blobstore in Blobstore::each().await {
         for name in ["/dir/foo", "/dir/foo.txt", "/dir/bar.txt", "/dir_x", "/dir%25"] {
             blobstore.put(name, "x", &[]).await;
@@ -51,7 +51,7 @@ async fn b2_deleting_is_precise() {
 }
 
 #[tokio::test]
-async fn b3_appending_goes_on_where_the_file_ends() {
+async fn appending_goes_on_where_the_file_ends() {
     for blobstore in Blobstore::each().await {
         blobstore.put("/f", "foo", &[("content-type", "text/plain")]).await;
         blobstore.put("/f", "bar", &[("blobstore-offset", "3")]).await;
@@ -77,7 +77,7 @@ async fn b3_appending_goes_on_where_the_file_ends() {
     }
 }
 
-/// B4 to B7 for one of the clients.
+/// The requests of one of the clients.
 async fn life_of_a_file(blobstore: &Blobstore, number: usize) {
     let (path, copy) = (format!("/client/{number}"), format!("/copy/{number}"));
     for missing in [blobstore.get(&path).await, blobstore.head(&path).await] {
@@ -96,11 +96,9 @@ async fn life_of_a_file(blobstore: &Blobstore, number: usize) {
     assert!(head.header("last-modified").ends_with(" GMT"), "{head:?}");
     let answer = blobstore.get_with(&path, &[("if-none-match", &tag)]).await;
     assert!(answer.status == 304 && answer.body.is_empty());
-    // B5
     blobstore.put(&copy, "ignored", &[("blobstore-copy-from", &path)]).await;
     let answer = blobstore.get(&copy).await;
     assert!(answer.body == content && answer.header("etag") == tag && answer.header("content-type") == "text/plain");
-    // B6
     let small = Bytes::from(random(64));
     blobstore.put(&path, small.clone(), &[("content-type", "application/x")]).await;
     let readers = futures_util::future::join_all((0..5).map(|_| blobstore.get(&path)));
@@ -108,14 +106,13 @@ async fn life_of_a_file(blobstore: &Blobstore, number: usize) {
         assert!(answer.body == small && answer.header("content-length") == "64");
         assert_eq!(answer.header("content-type"), "application/x");
     }
-    // B7
     assert_eq!(blobstore.delete(&path).await.status, 200);
     assert_eq!((blobstore.get(&path).await.status, blobstore.head(&path).await.status), (404, 404));
     assert!(blobstore.get(&copy).await.body == content, "a copy is its own content");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn b4_to_b7_five_clients_at_once_store_copy_replace_and_delete() {
+async fn five_clients_at_once_store_copy_replace_and_delete() {
     for blobstore in Blobstore::each().await.map(Arc::new) {
         let clients = (0..5).map(|number| {
             let blobstore = Arc::clone(&blobstore);
@@ -128,7 +125,7 @@ async fn b4_to_b7_five_clients_at_once_store_copy_replace_and_delete() {
 }
 
 #[tokio::test]
-async fn b5_copies_need_a_source_and_a_free_name() {
+async fn copies_need_a_source_and_a_free_name() {
     for blobstore in Blobstore::each().await {
         let copy = async |from: &str, to: &str| {
             blobstore.send(Method::PUT, to, &[("blobstore-copy-from", from)], Body::empty()).await.status
@@ -142,7 +139,7 @@ async fn b5_copies_need_a_source_and_a_free_name() {
 }
 
 #[tokio::test]
-async fn b10_b12_other_requests_are_answered_as_the_table_says() {
+async fn other_requests_are_answered_as_the_table_says() {
     for blobstore in Blobstore::each().await {
         assert_eq!(blobstore.delete("/missing").await.status, 200);
         for (method, path, status) in [

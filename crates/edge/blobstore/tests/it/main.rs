@@ -1,4 +1,4 @@
-//! The blob store on a real PostgreSQL (spec build-and-deploy sections 14.B and 15.6).
+//! The blob store on a real PostgreSQL.
 
 mod backup;
 mod buckets;

@@ -15,7 +15,7 @@ const OLD: &str = "
 ";
 
 #[tokio::test]
-async fn b9_files_of_the_first_schema_are_served() {
+async fn files_of_the_first_schema_are_served() {
     let database = Database::empty().await;
     let mut connection = database.connect().await;
     raw_sql(include_str!("../../migrations/0001_files.sql")).execute(&mut connection).await.unwrap();

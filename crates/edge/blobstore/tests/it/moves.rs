@@ -1,4 +1,4 @@
-//! Files move between backends while they are used (spec build-and-deploy sections 11.5 and 15.5).
+//! Files move between backends while they are used.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -78,7 +78,7 @@ async fn read_files(blobstore: Arc<Blobstore>, files: Arc<Vec<(String, Bytes)>>,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bi3_bi7_files_move_from_backend_to_backend_while_all_is_used() {
+async fn files_move_from_backend_to_backend_while_all_is_used() {
     let (database, folder, buckets) =
         (Database::empty().await, tempfile::tempdir().unwrap(), buckets::each("moves").await);
     let files: Vec<_> = (0..20)

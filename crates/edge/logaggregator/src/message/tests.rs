@@ -11,7 +11,7 @@ fn shown(raw: &[u8]) -> String {
 }
 
 #[test]
-fn h2_a_message_of_a_log_mux_is_taken_apart() {
+fn a_message_of_a_log_mux_is_taken_apart() {
     let message = Message::parse(format!(r#"{HEAD} [flynn seq="17"] a line"#).as_bytes()).unwrap();
     assert_eq!((message.host(), message.app(), message.process()), ("host1", "app-1", ("web", "host1-5f2c")));
     assert_eq!((message.seq, message.stream, message.micros), (17, Stream::Stderr, 1_777_629_600_123_400));

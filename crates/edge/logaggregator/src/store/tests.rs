@@ -48,7 +48,7 @@ fn messages_are_ordered_by_time_and_known_ones_change_nothing() {
 }
 
 #[test]
-fn h3_cursors_are_the_latest_of_each_host() {
+fn cursors_are_the_latest_of_each_host() {
     let store = Store::new(MEMORY);
     store.insert(vec![
         message("a", "h", 2, 5),
@@ -83,7 +83,7 @@ fn an_ended_channel_takes_nothing_more_and_lets_its_followers_go() {
 }
 
 #[test]
-fn e6_only_the_newest_ten_thousand_are_kept() {
+fn only_the_newest_ten_thousand_are_kept() {
     let store = Store::new(MEMORY);
     for seq in 0..10_050 {
         store.insert(vec![message("a", "h", seq / 10, seq.into())]);

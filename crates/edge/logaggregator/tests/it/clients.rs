@@ -17,7 +17,7 @@ async fn send(aggregator: &Aggregator, lines: std::ops::Range<u32>, text: &str) 
 }
 
 #[tokio::test]
-async fn e4_queries_behave_as_the_table_says() {
+async fn queries_behave_as_the_table_says() {
     let aggregator = Aggregator::start().await;
     send(&aggregator, 0..20, "").await;
     aggregator.wait_for(20).await;

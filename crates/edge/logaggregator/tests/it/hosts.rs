@@ -1,9 +1,9 @@
-//! Real log muxes send to it (spec operations section 18.E).
+//! Real log muxes send to it.
 
 use crate::rig::{Aggregator, Discovered, Host, until};
 
 #[tokio::test]
-async fn e1_lines_arrive_split_as_the_host_splits_them() {
+async fn lines_arrive_split_as_the_host_splits_them() {
     let aggregator = Aggregator::start().await;
     let mut host = Host::start("host1", aggregator.api.port()).await;
     host.send_to(&aggregator).await;
@@ -18,7 +18,7 @@ async fn e1_lines_arrive_split_as_the_host_splits_them() {
 }
 
 #[tokio::test]
-async fn e2_a_replacement_has_all_lines_again_in_order_and_once() {
+async fn a_replacement_has_all_lines_again_in_order_and_once() {
     let first = Aggregator::start().await;
     let mut hosts = [Host::start("host1", first.api.port()).await, Host::start("host2", first.api.port()).await];
     for host in &mut hosts {
@@ -47,7 +47,7 @@ async fn e2_a_replacement_has_all_lines_again_in_order_and_once() {
 }
 
 #[tokio::test]
-async fn e3_a_second_instance_begins_with_all_that_the_leader_has() {
+async fn a_second_instance_begins_with_all_that_the_leader_has() {
     let discovered = Discovered::start().await;
     let first = Aggregator::start_at(1, 0, Some(&discovered), |_| {}).await;
     discovered.registered(1).await;

@@ -11,7 +11,7 @@ use crate::chunks::{Chunks, Ending};
 
 /// Most header fields of a request, as many as hyper takes.
 pub(crate) const MAX_FIELDS: usize = 100;
-/// Longest head of a request in bytes (spec router section 13).
+/// Longest head of a request in bytes.
 pub(crate) const MAX_HEAD: usize = 1 << 20;
 
 /// Where in the stream we are.

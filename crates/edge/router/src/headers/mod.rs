@@ -1,4 +1,4 @@
-//! What becomes of headers on their way through (spec router sections 10.2 and 10.5). Pure.
+//! What becomes of headers on their way through. Pure.
 
 mod forward;
 mod request_id;

@@ -10,7 +10,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn b4_ids_of_the_right_shape_are_kept() {
+    fn ids_of_the_right_shape_are_kept() {
         let letters = |count: usize| "a".repeat(count);
         for (id, kept) in [
             (String::new(), false),

@@ -33,7 +33,7 @@ fn value<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
 }
 
 #[test]
-fn b3_forwarded_headers_are_appended_in_one_line() {
+fn forwarded_headers_are_appended_in_one_line() {
     let plain = forwarded(&[]);
     assert_eq!(value(&plain, "x-forwarded-for"), "1.2.3.4");
     assert_eq!(value(&plain, "x-forwarded-proto"), "https");
@@ -63,12 +63,12 @@ fn with_trusted_proxies_their_word_counts_and_nobody_elses() {
 }
 
 #[test]
-fn b5_the_start_of_a_request_is_ours() {
+fn the_start_of_a_request_is_ours() {
     assert_eq!(value(&forwarded(&[("x-request-start", "1")]), "x-request-start"), "1700000000123");
 }
 
 #[test]
-fn b2_b4_unfit_request_ids_are_replaced() {
+fn unfit_request_ids_are_replaced() {
     let kept = "12345678901234567890";
     assert_eq!(value(&forwarded(&[("x-request-id", kept)]), "x-request-id"), kept);
     assert_eq!(value(&forwarded(&[("x-request-id", "123456789012")]), "x-request-id"), "fresh");
@@ -85,7 +85,7 @@ const HOP: [(&str, &str); 5] = [
 ];
 
 #[test]
-fn b8_b9_b10_connection_decides_what_stays() {
+fn connection_decides_what_stays() {
     let all = ["another-option", "custom-conn-header", "keep-alive", "upgrade"];
     for (connection, left) in [
         (vec![], vec!["another-option", "custom-conn-header", "keep-alive"]),
@@ -117,7 +117,7 @@ fn nobody_removes_what_says_where_a_message_goes_or_ends() {
 }
 
 #[test]
-fn b6_b12_other_headers_pass() {
+fn other_headers_pass() {
     let lines = [
         ("proxy-authenticate", "a"),
         ("proxy-authorization", "b"),
@@ -138,7 +138,7 @@ fn b6_b12_other_headers_pass() {
 }
 
 #[test]
-fn c11_te_says_only_whether_trailers_are_welcome() {
+fn te_says_only_whether_trailers_are_welcome() {
     assert_eq!(value(&forwarded(&[("te", "gzip, Trailers"), ("connection", "te")]), "te"), "trailers");
     assert_eq!(value(&forwarded(&[("te", "gzip")]), "te"), "");
 }

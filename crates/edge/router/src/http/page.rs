@@ -1,4 +1,4 @@
-//! Responses that the router makes itself (spec router section 13): text, HTML for people, JSON for programs. Pure.
+//! Responses that the router makes itself: text, HTML for people, JSON for programs. Pure.
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn f1_f8_programs_that_ask_for_nothing_get_the_texts_of_old() {
+    fn programs_that_ask_for_nothing_get_the_texts_of_old() {
         let text = "text/plain; charset=utf-8".to_owned();
         for accept in ["", "*/*", "text/plain", "image/png"] {
             assert_eq!(made(Reason::NoRoute, accept, None), (404, text.clone(), "Not Found\n".into()));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn f6_the_operators_page_is_for_unavailable_services_only() {
+    fn the_operators_page_is_for_unavailable_services_only() {
         let custom = Bytes::from_static(b"<h1>soon</h1>");
         let unavailable = (503, "text/html; charset=utf-8".to_owned(), "<h1>soon</h1>".to_owned());
         assert_eq!(made(Reason::Unavailable, "", Some(&custom)), unavailable);

@@ -1,4 +1,4 @@
-//! Routes, with their certificates, from the controller (spec router section 8).
+//! Routes, with their certificates, from the controller.
 //!
 //! A stream of changes is opened first and the list is read then, so that nothing falls between them. A stream that breaks
 //! is opened again, at another controller if there is one, and goes on after the last event that was seen; the list is

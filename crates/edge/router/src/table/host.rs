@@ -24,7 +24,7 @@ pub fn canonical(domain: &str) -> Cow<'_, str> {
 
 /// What a wildcard `*.<suffix>` may have as its suffix for a host, most specific first.
 ///
-/// The host itself counts, and at most four labels are left out (spec router section 9).
+/// The host itself counts, and at most four labels are left out.
 pub(super) fn wildcard_suffixes(host: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(host), |rest| rest.split_once('.').map(|(_, rest)| rest)).take(5)
 }

@@ -1,4 +1,4 @@
-//! Which route a request takes (spec router section 9). Pure.
+//! Which route a request takes. Pure.
 
 mod host;
 mod path;

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a9_empty_segments_address_nothing() {
+    fn empty_segments_address_nothing() {
         let split = |path| segments(path).collect::<Vec<_>>();
         for path in ["", "/", "//"] {
             assert!(split(path).is_empty(), "{path}");
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a8_the_deepest_route_on_the_way_wins() {
+    fn the_deepest_route_on_the_way_wins() {
         let mut tree = Node::default();
         for path in ["/", "/a/", "/a/b/", "/c/", "/a/c/d/c/"] {
             *tree.place(path) = Some(path);

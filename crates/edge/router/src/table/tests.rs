@@ -23,20 +23,20 @@ fn check(table: &Table<&'static str>, expected: &[(&str, Option<&str>)]) {
 }
 
 #[test]
-fn a2_exact_names_win_over_wildcards() {
+fn exact_names_win_over_wildcards() {
     let table = table(&["foo.bar", "*.foo.bar", "dev.foo.bar"]);
     let flynn = ("flynn.foo.bar", Some("*.foo.bar"));
     check(&table, &[("foo.bar", Some("foo.bar")), flynn, ("dev.foo.bar", Some("dev.foo.bar"))]);
 }
 
 #[test]
-fn a3_the_catch_all_takes_the_rest() {
+fn the_catch_all_takes_the_rest() {
     let table = table(&["*", "*.bar"]);
     check(&table, &[("foo", Some("*")), ("example.com", Some("*")), ("foo.bar", Some("*.bar"))]);
 }
 
 #[test]
-fn a4_a_wildcard_matches_its_own_name_and_four_labels_more() {
+fn a_wildcard_matches_its_own_name_and_four_labels_more() {
     let yes = Some("*.example.com");
     check(
         &table(&["*.example.com"]),
@@ -51,14 +51,14 @@ fn a4_a_wildcard_matches_its_own_name_and_four_labels_more() {
 }
 
 #[test]
-fn a5_a6_a13_spelling_of_hosts_does_not_matter() {
+fn spelling_of_hosts_does_not_matter() {
     let yes = Some("exaMple.com");
     let spellings = ["Example.com", "ExamPle.cOm", "example.com:80", "example.com:443", "example.com."];
     check(&table(&["exaMple.com"]), &spellings.map(|host| (host, yes)));
 }
 
 #[test]
-fn a7_a10_paths_match_by_whole_segments() {
+fn paths_match_by_whole_segments() {
     let table = table(&["foo.bar/", "foo.bar/2/", "foo.bar/3/", "foo.bar/a/", "foo.bar/a/b/"]);
     check(
         &table,
@@ -77,7 +77,7 @@ fn a7_a10_paths_match_by_whole_segments() {
 }
 
 #[test]
-fn a12_a_domain_that_matched_is_final() {
+fn a_domain_that_matched_is_final() {
     let mut table = table(&["*", "*/x/", "foo.bar"]);
     check(&table, &[("foo.bar/x/", Some("foo.bar")), ("other/x/", Some("*/x/"))]);
     table.remove("foo.bar");
@@ -85,7 +85,7 @@ fn a12_a_domain_that_matched_is_final() {
 }
 
 #[test]
-fn a15_ports_are_worlds_of_their_own() {
+fn ports_are_worlds_of_their_own() {
     let mut table = table(&["a.b"]);
     table.set(&"other".into(), mount(8080, "a.b"), "other");
     assert_eq!(table.find(DEFAULT_PORTS, "a.b", "/"), Some(&"a.b"));
@@ -94,7 +94,7 @@ fn a15_ports_are_worlds_of_their_own() {
 }
 
 #[test]
-fn a18_a_route_with_capitals_goes_when_it_is_removed() {
+fn a_route_with_capitals_goes_when_it_is_removed() {
     let mut table = table(&["Foo.Example.com"]);
     table.remove("Foo.Example.com");
     check(&table, &[("foo.example.com", None)]);
@@ -102,7 +102,7 @@ fn a18_a_route_with_capitals_goes_when_it_is_removed() {
 }
 
 #[test]
-fn a19_a_place_that_was_taken_over_stays_with_its_new_route() {
+fn a_place_that_was_taken_over_stays_with_its_new_route() {
     let mut table = table(&["a.b"]);
     table.set(&"newer".into(), mount(DEFAULT_PORTS, "a.b"), "newer");
     table.remove("a.b");
@@ -110,7 +110,7 @@ fn a19_a_place_that_was_taken_over_stays_with_its_new_route() {
 }
 
 #[test]
-fn j2_a_sub_path_waits_for_its_domain() {
+fn a_sub_path_waits_for_its_domain() {
     let mut table = table(&["*", "a.b/2/"]);
     check(&table, &[("a.b/2/", Some("*"))]);
     table.set(&"root".into(), mount(DEFAULT_PORTS, "a.b"), "root");

@@ -115,7 +115,7 @@ async fn kept(folder: &Path, domain: &str) -> Option<Managed> {
 }
 
 #[tokio::test]
-async fn o1_a_route_gets_its_certificate_by_http_without_a_restart() {
+async fn a_route_gets_its_certificate_by_http_without_a_restart() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
@@ -156,7 +156,7 @@ async fn an_authority_that_wants_an_account_on_its_website_gets_its_key() {
 }
 
 #[tokio::test]
-async fn o1_a_certificate_is_got_by_tls_where_that_is_wished() {
+async fn a_certificate_is_got_by_tls_where_that_is_wished() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
@@ -187,7 +187,7 @@ async fn where_one_challenge_fails_the_other_one_is_tried_at_once() {
 }
 
 #[tokio::test]
-async fn o3_a_failed_order_is_told_and_tried_again_after_a_pause() {
+async fn a_failed_order_is_told_and_tried_again_after_a_pause() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     // At first nobody listens where the authority asks; later the router does.
     let port = Refusing::new();
@@ -249,7 +249,7 @@ async fn an_authority_that_is_away_or_has_forgotten_us_is_asked_again() {
 }
 
 #[tokio::test]
-async fn o3_a_certificate_is_renewed_while_requests_are_served() {
+async fn a_certificate_is_renewed_while_requests_are_served() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let validity = Duration::from_secs(12);
     let pebble = Pebble::start(Options { validity, ..Options::new(rig.http().port(), rig.https().port()) });
@@ -299,7 +299,7 @@ async fn two_routers_with_one_folder_order_once_and_both_serve() {
 }
 
 #[tokio::test]
-async fn o4_o5_a_route_that_goes_and_comes_back_has_its_certificate_at_once() {
+async fn a_route_that_goes_and_comes_back_has_its_certificate_at_once() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
@@ -343,7 +343,7 @@ async fn another_authority_gives_another_certificate_and_until_then_the_old_one_
 }
 
 #[tokio::test]
-async fn o2_challenges_of_others_reach_the_app() {
+async fn challenges_of_others_reach_the_app() {
     let (rig, backend) = router(vec![automatic(DOMAIN), route("plain.example.com", "s")]).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");

@@ -18,7 +18,7 @@ async fn ask(rig: &Rig, cookie: &str) -> (Answer, Option<String>) {
 }
 
 #[tokio::test]
-async fn e1_a_client_stays_with_its_backend() {
+async fn a_client_stays_with_its_backend() {
     let (first, second) = (Backend::named("1").await, Backend::named("2").await);
     let rig = Rig::start(vec![sticky("example.com", "s")], vec![members("s", &[first.address])]).await;
     let (_, cookie) = ask(&rig, "").await;
@@ -38,7 +38,7 @@ async fn e1_a_client_stays_with_its_backend() {
 }
 
 #[tokio::test]
-async fn e2_upgrades_are_sticky_too() {
+async fn upgrades_are_sticky_too() {
     let switching = || {
         Backend::scripted(async |mut backend| {
             backend.head_of_request().await;
@@ -68,7 +68,7 @@ async fn e2_upgrades_are_sticky_too() {
 }
 
 #[tokio::test]
-async fn e3_a_cookie_of_somebody_else_is_replaced() {
+async fn a_cookie_of_somebody_else_is_replaced() {
     let backend = Backend::named("1").await;
     let rig = Rig::start(vec![sticky("example.com", "s")], vec![members("s", &[backend.address])]).await;
     let foreign = flynn_router::CookieKey::random().seal(backend.address);
@@ -80,7 +80,7 @@ async fn e3_a_cookie_of_somebody_else_is_replaced() {
 }
 
 #[tokio::test]
-async fn e4_requests_avoid_a_busy_backend() {
+async fn requests_avoid_a_busy_backend() {
     let slow = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n").await;
@@ -105,7 +105,7 @@ async fn e4_requests_avoid_a_busy_backend() {
 }
 
 #[tokio::test]
-async fn e6_only_the_leader_is_asked() {
+async fn only_the_leader_is_asked() {
     let (one, two) = (Backend::named("1").await, Backend::named("2").await);
     let addresses = [one.address, two.address];
     let leads = Route { leader: true, ..route("example.com", "s") };
@@ -122,7 +122,7 @@ async fn e6_only_the_leader_is_asked() {
 }
 
 #[tokio::test]
-async fn e7_a_changed_route_holds_for_the_next_request_and_ends_no_other() {
+async fn a_changed_route_holds_for_the_next_request_and_ends_no_other() {
     let one = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n").await;

@@ -14,13 +14,13 @@ async fn rig_of(backend: &Backend) -> Rig {
 }
 
 #[tokio::test]
-async fn c1_an_empty_body_stays_empty() {
+async fn an_empty_body_stays_empty() {
     let backend = Backend::named("").await;
     assert_eq!(rig_of(&backend).await.get("example.com").await, "200 ");
 }
 
 #[tokio::test]
-async fn c2_c3_c4_targets_arrive_byte_by_byte() {
+async fn targets_arrive_byte_by_byte() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let image = "/O08=/200x300/filters:no_upscale()/http://i.imgur.com/x.jpg?foo=bar";
@@ -37,7 +37,7 @@ async fn c2_c3_c4_targets_arrive_byte_by_byte() {
 }
 
 #[tokio::test]
-async fn c5_what_a_backend_has_sent_is_passed_on_at_once() {
+async fn what_a_backend_has_sent_is_passed_on_at_once() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").await;
@@ -63,7 +63,7 @@ async fn c5_what_a_backend_has_sent_is_passed_on_at_once() {
 }
 
 #[tokio::test]
-async fn c6_a_client_that_leaves_ends_the_backends_request() {
+async fn a_client_that_leaves_ends_the_backends_request() {
     let (left, mut leaves) = tokio::sync::mpsc::channel(2);
     let backend = Backend::scripted(move |mut backend| {
         let left = left.clone();
@@ -94,7 +94,7 @@ async fn c6_a_client_that_leaves_ends_the_backends_request() {
 }
 
 #[tokio::test]
-async fn c7_a_connection_that_its_backend_closed_costs_no_request() {
+async fn a_connection_that_its_backend_closed_costs_no_request() {
     // Each connection answers once and is closed in the very moment of the second request.
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
@@ -110,7 +110,7 @@ async fn c7_a_connection_that_its_backend_closed_costs_no_request() {
 }
 
 #[tokio::test]
-async fn c8_connections_are_used_again_unless_the_route_says_otherwise() {
+async fn connections_are_used_again_unless_the_route_says_otherwise() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
@@ -128,7 +128,7 @@ async fn c8_connections_are_used_again_unless_the_route_says_otherwise() {
 }
 
 #[tokio::test]
-async fn c9_a_length_of_zero_stays_one() {
+async fn a_length_of_zero_stays_one() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     for method in ["POST", "PUT", "GET"] {
@@ -140,7 +140,7 @@ async fn c9_a_length_of_zero_stays_one() {
 }
 
 #[tokio::test]
-async fn c10_a_response_that_breaks_off_looks_broken() {
+async fn a_response_that_breaks_off_looks_broken() {
     for (framing, part) in [("Transfer-Encoding: chunked", "3\r\nabc\r\n"), ("Content-Length: 100", "abc")] {
         let backend = Backend::scripted(move |mut backend| async move {
             backend.head_of_request().await;
@@ -154,7 +154,7 @@ async fn c10_a_response_that_breaks_off_looks_broken() {
 }
 
 #[tokio::test]
-async fn c11_trailers_pass_both_ways() {
+async fn trailers_pass_both_ways() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let request = "POST / HTTP/1.1\r\nHost: example.com\r\nTransfer-Encoding: chunked\r\nTrailer: X-Sum\r\n\r\n\
@@ -179,7 +179,7 @@ async fn c11_trailers_pass_both_ways() {
 }
 
 #[tokio::test]
-async fn c12_bodies_pass_in_constant_memory() {
+async fn bodies_pass_in_constant_memory() {
     const SIZE: usize = 1 << 28;
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
@@ -214,7 +214,7 @@ async fn c12_bodies_pass_in_constant_memory() {
 }
 
 #[tokio::test]
-async fn c13_old_clients_get_no_chunks() {
+async fn old_clients_get_no_chunks() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n").await;
@@ -229,7 +229,7 @@ async fn c13_old_clients_get_no_chunks() {
 }
 
 #[tokio::test]
-async fn c16_a_silent_backend_is_waited_for_only_so_long() {
+async fn a_silent_backend_is_waited_for_only_so_long() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.is_closed().await;

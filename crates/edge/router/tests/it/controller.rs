@@ -191,7 +191,7 @@ impl Cut {
 }
 
 #[tokio::test]
-async fn j1_routes_and_certificates_of_the_controller_are_served_as_they_change() {
+async fn routes_and_certificates_of_the_controller_are_served_as_they_change() {
     let cluster = Cluster::start().await;
     let authority = Authority::new();
     let pair = authority.issue(&["a.example.com"]);
@@ -201,14 +201,14 @@ async fn j1_routes_and_certificates_of_the_controller_are_served_as_they_change(
     cluster.is_served("a.example.com", true).await;
     let https = || authority.get(cluster.rig.https(), "a.example.com");
     assert_eq!(https().await, Ok("200 app".into()));
-    // M13: what is not said of the certificate leaves it.
+    // What is not said of the certificate leaves it.
     let other = Backend::named("other").await;
     let without = Route { service: "other".into(), ..route.clone().without_key() };
     cluster.controller.change(&cluster.app, &without).await;
     eventually("503 Service Unavailable\n".to_owned(), async || cluster.rig.get("a.example.com").await).await;
     cluster.rig.members(members("other", &[other.address])).await;
     assert_eq!(https().await, Ok("200 other".into()));
-    // G3: a new one is presented.
+    // A new one is presented.
     let renewed = Authority::new();
     let changed = with_certificate(without, &renewed.issue(&["a.example.com"]));
     cluster.controller.change(&cluster.app, &changed).await;
@@ -218,7 +218,7 @@ async fn j1_routes_and_certificates_of_the_controller_are_served_as_they_change(
 }
 
 #[tokio::test]
-async fn i10_tcp_routes_get_a_port_that_is_served_at_once_and_again_by_others() {
+async fn tcp_routes_get_a_port_that_is_served_at_once_and_again_by_others() {
     let cluster = Cluster::start().await;
     let answers = async |port: u16| {
         let mut stream = TcpStream::connect((LOOPBACK, port)).await.ok()?;
@@ -239,7 +239,7 @@ async fn i10_tcp_routes_get_a_port_that_is_served_at_once_and_again_by_others() 
 }
 
 #[tokio::test]
-async fn j4_a_controller_that_moves_is_followed_to_where_it_is() {
+async fn a_controller_that_moves_is_followed_to_where_it_is() {
     let cluster = Cluster::start().await;
     cluster.create(http_route("a.org")).await;
     cluster.is_served("a.org", true).await;
@@ -267,7 +267,7 @@ async fn j4_a_controller_that_moves_is_followed_to_where_it_is() {
 }
 
 #[tokio::test]
-async fn j4_controllers_are_found_in_discoverd_with_their_key_wherever_they_are_by_now() {
+async fn controllers_are_found_in_discoverd_with_their_key_wherever_they_are_by_now() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = TcpListener::bind((LOOPBACK, 0)).await.expect("a free port");
     let address = listener.local_addr().expect("it is bound");
@@ -290,7 +290,7 @@ async fn j4_controllers_are_found_in_discoverd_with_their_key_wherever_they_are_
 }
 
 #[tokio::test]
-async fn j3_j5_what_changes_while_the_stream_is_broken_is_made_up_for() {
+async fn what_changes_while_the_stream_is_broken_is_made_up_for() {
     let database = database().await;
     let controller = Controller::start(&database).await;
     let cut = Cut::to(controller.address).await;
@@ -314,7 +314,7 @@ async fn j3_j5_what_changes_while_the_stream_is_broken_is_made_up_for() {
 }
 
 #[tokio::test]
-async fn j5_a_change_before_the_first_event_of_a_stream_is_made_up_for() {
+async fn a_change_before_the_first_event_of_a_stream_is_made_up_for() {
     let database = database().await;
     let controller = Controller::start(&database).await;
     let cut = Cut::to(controller.address).await;
@@ -357,7 +357,7 @@ async fn a_database_that_was_taken_back_does_not_make_routers_deaf() {
 }
 
 #[tokio::test]
-async fn j6_routes_that_cannot_be_used_harm_no_other_of_five_thousand() {
+async fn routes_that_cannot_be_used_harm_no_other_of_five_thousand() {
     let database = database().await;
     let controller = Controller::start(&database).await;
     let (endpoint, kept) = (controller.endpoint(), tempfile::tempdir().expect("a folder"));

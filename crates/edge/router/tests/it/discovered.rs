@@ -29,7 +29,7 @@ fn replay(addresses: &[SocketAddr]) -> String {
 }
 
 #[tokio::test]
-async fn j9_j10_instances_follow_discoverd_and_outlast_its_absence() {
+async fn instances_follow_discoverd_and_outlast_its_absence() {
     let (one, two) = (Backend::named("1").await, Backend::named("2").await);
     let (die, come_back) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let (first, second) = ([one.address, two.address], [two.address]);

@@ -49,7 +49,7 @@ fn draining(domain: &str, service: &str) -> Route {
 }
 
 #[tokio::test]
-async fn k3_routes_are_told_without_keys() {
+async fn routes_are_told_without_keys() {
     let rig = Rig::start(vec![], vec![]).await;
     let mut subscriber = Subscriber::new(&rig, "set,remove").await;
     let certificate = Certificate { cert: "CERT".into(), key: "SECRET".into(), ..Certificate::default() };
@@ -63,7 +63,7 @@ async fn k3_routes_are_told_without_keys() {
 }
 
 #[tokio::test]
-async fn k4_k7_who_comes_late_gets_what_is_and_only_of_routes_that_drain() {
+async fn who_comes_late_gets_what_is_and_only_of_routes_that_drain() {
     let addresses: [std::net::SocketAddr; 3] = [1, 2, 3].map(|port| ([10, 0, 0, 1], port).into());
     let routes = vec![draining("example.com", "s"), route("other.com", "t")];
     let services = vec![members("s", &addresses[..2]), members("t", &addresses[2..])];
@@ -83,7 +83,7 @@ async fn k4_k7_who_comes_late_gets_what_is_and_only_of_routes_that_drain() {
 }
 
 #[tokio::test]
-async fn k6_k9_a_backend_is_drained_when_its_last_request_and_tunnel_are_over() {
+async fn a_backend_is_drained_when_its_last_request_and_tunnel_are_over() {
     let backend = Backend::scripted(async |mut backend| {
         let head = backend.head_of_request().await;
         if head.contains("Upgrade") || head.contains("upgrade") {
@@ -120,7 +120,7 @@ async fn k6_k9_a_backend_is_drained_when_its_last_request_and_tunnel_are_over() 
 }
 
 #[tokio::test]
-async fn k5_k8_a_subscriber_that_reads_nothing_delays_nobody() {
+async fn a_subscriber_that_reads_nothing_delays_nobody() {
     let rig = Rig::start(vec![draining("example.com", "s")], vec![]).await;
     let _asleep = Subscriber::new(&rig, ALL).await;
     let mut nothing = Subscriber::new(&rig, "").await;
@@ -137,7 +137,7 @@ async fn k5_k8_a_subscriber_that_reads_nothing_delays_nobody() {
 }
 
 #[tokio::test]
-async fn k5_a_silent_stream_has_comments_and_nothing_else() {
+async fn a_silent_stream_has_comments_and_nothing_else() {
     let limits = Limits { event_keep_alive: Duration::from_millis(50), ..Limits::default() };
     assert_eq!(Limits::default().event_keep_alive, Duration::from_secs(30));
     let rig = Rig::with(Settings { limits, ..settings() }, vec![draining("example.com", "s")], vec![]).await;
@@ -150,7 +150,7 @@ async fn k5_a_silent_stream_has_comments_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn k6_a_backend_is_drained_when_the_former_process_has_released_it_too() {
+async fn a_backend_is_drained_when_the_former_process_has_released_it_too() {
     let addresses: [std::net::SocketAddr; 2] = [1, 2].map(|port| ([10, 0, 0, 1], port).into());
     let former = std::sync::Arc::new(flynn_router::Former::default());
     let routes = vec![draining("example.com", "s")];

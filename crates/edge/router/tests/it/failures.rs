@@ -12,7 +12,7 @@ use crate::rig::{Refusing, Rig, cookie_key, eventually, members, route, settings
 const UNAVAILABLE: &str = "503 Service Unavailable\n";
 
 #[tokio::test]
-async fn f1_f8_without_backends_or_route_the_router_answers_itself() {
+async fn without_backends_or_route_the_router_answers_itself() {
     let rig = Rig::start(vec![route("example.com", "s")], vec![]).await;
     assert_eq!(rig.get("example.com").await, UNAVAILABLE);
     assert_eq!(rig.get("nowhere").await, "404 Not Found\n");
@@ -22,7 +22,7 @@ async fn f1_f8_without_backends_or_route_the_router_answers_itself() {
 }
 
 #[tokio::test]
-async fn f2_backends_that_all_refuse_are_as_none() {
+async fn backends_that_all_refuse_are_as_none() {
     let refusing = [Refusing::new(), Refusing::new()];
     let addresses = refusing.each_ref().map(Refusing::address);
     let rig = Rig::start(vec![sticky("example.com", "s")], vec![members("s", &addresses)]).await;
@@ -33,7 +33,7 @@ async fn f2_backends_that_all_refuse_are_as_none() {
 }
 
 #[tokio::test]
-async fn f3_a_dead_backend_in_a_cookie_is_passed_over() {
+async fn a_dead_backend_in_a_cookie_is_passed_over() {
     let (dead, alive) = (Refusing::new(), Backend::named("alive").await);
     let services = vec![members("s", &[dead.address(), alive.address])];
     let rig = Rig::start(vec![sticky("example.com", "s")], services).await;
@@ -53,7 +53,7 @@ async fn f3_a_dead_backend_in_a_cookie_is_passed_over() {
 }
 
 #[tokio::test]
-async fn f4_a_request_tries_at_most_four_backends() {
+async fn a_request_tries_at_most_four_backends() {
     let refusing: Vec<_> = (0..5).map(|_| Refusing::new()).collect();
     let addresses: Vec<_> = refusing.iter().map(Refusing::address).collect();
     let rig = Rig::start(vec![route("example.com", "s")], vec![members("s", &addresses)]).await;
@@ -74,7 +74,7 @@ async fn backends_that_refused_are_not_tried_again_at_once() {
 }
 
 #[tokio::test]
-async fn f5_what_may_have_been_done_is_not_done_again() {
+async fn what_may_have_been_done_is_not_done_again() {
     let closing = || Backend::scripted(async |_| ());
     let backends = [closing().await, closing().await];
     let addresses = backends.each_ref().map(|backend| backend.address);
@@ -100,7 +100,7 @@ async fn what_changes_nothing_is_asked_of_another_backend() {
 }
 
 #[tokio::test]
-async fn f6_the_operators_page_is_shown_instead() {
+async fn the_operators_page_is_shown_instead() {
     let pages = Backend::named("<h1>soon</h1>").await;
     let page = Page::fetch(&format!("http://{}/503.html", pages.address)).await.expect("the page is there");
     let settings = Settings { unavailable_page: Some(page), ..settings() };
@@ -112,7 +112,7 @@ async fn f6_the_operators_page_is_shown_instead() {
 }
 
 #[tokio::test]
-async fn f7_a_page_that_cannot_be_fetched_is_an_error_and_no_more() {
+async fn a_page_that_cannot_be_fetched_is_an_error_and_no_more() {
     let refusing = Refusing::new();
     let failed = Page::fetch(&format!("http://{}/", refusing.address())).await;
     assert!(matches!(failed, Err(PageError::Fetch { .. })), "{failed:?}");
@@ -125,7 +125,7 @@ async fn f7_a_page_that_cannot_be_fetched_is_an_error_and_no_more() {
 }
 
 #[tokio::test]
-async fn f9_an_upload_that_breaks_off_is_the_clients_fault() {
+async fn an_upload_that_breaks_off_is_the_clients_fault() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.rest().await;

@@ -41,7 +41,7 @@ async fn served_after(
 }
 
 #[tokio::test]
-async fn j1_a_changed_file_is_served_and_a_bad_one_changes_nothing() {
+async fn a_changed_file_is_served_and_a_bad_one_changes_nothing() {
     let (one, two) = (Backend::named("1").await, Backend::named("2").await);
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("routes.json");

@@ -332,7 +332,7 @@ async fn backends_that_refuse_or_speak_something_else_are_passed_over() {
 }
 
 #[tokio::test]
-async fn c14_grpc_web_passes_byte_by_byte_over_either_version_of_http() {
+async fn grpc_web_passes_byte_by_byte_over_either_version_of_http() {
     // A message of all bytes in a frame, and the frame of the trailers behind it: both are the body's.
     let message: Vec<u8> = (0..=255).cycle().take(70_000).collect();
     let framed = |flag: u8, bytes: &[u8]| {

@@ -24,7 +24,7 @@ fn is_uuid(text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn b1_backends_learn_where_a_request_comes_from() {
+async fn backends_learn_where_a_request_comes_from() {
     let (backend, rig) = rig().await;
     ask(&rig, "").await;
     let seen = backend.last();
@@ -36,7 +36,7 @@ async fn b1_backends_learn_where_a_request_comes_from() {
 }
 
 #[tokio::test]
-async fn b2_b5_what_a_client_claims_is_appended_to_or_replaced() {
+async fn what_a_client_claims_is_appended_to_or_replaced() {
     let (backend, rig) = rig().await;
     ask(&rig, "X-Forwarded-For: 192.168.1.1\r\nX-Request-Id: 123456789012\r\nX-Request-Start: 1\r\n").await;
     let seen = backend.last();
@@ -46,7 +46,7 @@ async fn b2_b5_what_a_client_claims_is_appended_to_or_replaced() {
 }
 
 #[tokio::test]
-async fn b6_b12_other_headers_pass_also_on_upgrades() {
+async fn other_headers_pass_also_on_upgrades() {
     let (backend, rig) = rig().await;
     for connection in ["", "Connection: upgrade\r\nUpgrade: x\r\n"] {
         let lines =
@@ -64,7 +64,7 @@ async fn b6_b12_other_headers_pass_also_on_upgrades() {
 }
 
 #[tokio::test]
-async fn b7_a_clients_close_is_its_own() {
+async fn a_clients_close_is_its_own() {
     let backend = Backend::named("b").await;
     // Each worker has connections of its own.
     let settings = Settings { workers: 1, ..settings() };
@@ -80,7 +80,7 @@ async fn b7_a_clients_close_is_its_own() {
 }
 
 #[tokio::test]
-async fn b8_b10_headers_of_one_hop_end_there() {
+async fn headers_of_one_hop_end_there() {
     let (backend, rig) = rig().await;
     ask(&rig, "Connection: x-a, x-b\r\nConnection: x-c\r\nX-A: 1\r\nX-B: 1\r\nX-C: 1\r\nX-D: 1\r\nUpgrade: u\r\n")
         .await;
@@ -92,7 +92,7 @@ async fn b8_b10_headers_of_one_hop_end_there() {
 }
 
 #[tokio::test]
-async fn b9_headers_of_the_backends_hop_end_there() {
+async fn headers_of_the_backends_hop_end_there() {
     let backend = Backend::answering(|_| {
         let response = Response::builder().header("connection", "x-a").header("x-a", "1").header("x-b", "1");
         response.header("keep-alive", "5").header("upgrade", "u").body(Full::new(Bytes::from("b"))).expect("a response")
@@ -106,7 +106,7 @@ async fn b9_headers_of_the_backends_hop_end_there() {
 }
 
 #[tokio::test]
-async fn b11_nothing_is_made_up_and_nothing_unpacked() {
+async fn nothing_is_made_up_and_nothing_unpacked() {
     let backend = Backend::answering(|_| {
         let response = Response::builder().header("content-encoding", "gzip");
         response.body(Full::new(Bytes::from_static(b"\x1f\x8b not really"))).expect("a response")
@@ -120,7 +120,7 @@ async fn b11_nothing_is_made_up_and_nothing_unpacked() {
 }
 
 #[tokio::test]
-async fn c15_a_response_without_a_type_stays_without() {
+async fn a_response_without_a_type_stays_without() {
     let (_backend, rig) = rig().await;
     let answer = ask(&rig, "").await;
     assert_eq!(answer.header("content-type"), None);

@@ -67,7 +67,7 @@ async fn heads_that_are_too_large_are_refused() {
 }
 
 #[tokio::test]
-async fn h7_a_proxy_line_is_no_request_where_it_is_not_expected() {
+async fn a_proxy_line_is_no_request_where_it_is_not_expected() {
     let (_backend, rig) = rig().await;
     let request = "PROXY TCP4 1.1.1.1 2.2.2.2 1 2\r\nGET / HTTP/1.1\r\nHost: example.com\r\n\r\n";
     assert_eq!(rig.client().await.ask(request).await.status, 400);

@@ -303,7 +303,7 @@ async fn nothing_is_smuggled_from_http2_to_http1() {
 }
 
 #[tokio::test]
-async fn d6_d7_http2_opens_no_tunnels() {
+async fn http2_opens_no_tunnels() {
     let (authority, backend, rig) = rig_with(Limits::default()).await;
     let plain = [(":method", "CONNECT"), (":authority", "a.org")];
     let extended = [&[(":method", "CONNECT"), (":protocol", "websocket")], &REQUEST[1..]].concat();

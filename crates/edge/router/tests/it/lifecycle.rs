@@ -14,7 +14,7 @@ use crate::rig::{Rig, eventually, members, route, settings, within};
 const HEALTH: &str = "/.well-known/flynn-router/health";
 
 #[tokio::test]
-async fn k1_k2_the_api_tells_status_and_figures_and_nothing_else() {
+async fn the_api_tells_status_and_figures_and_nothing_else() {
     let backend = Backend::named("b").await;
     let rig = Rig::start(vec![route("example.com", "s")], vec![members("s", &[backend.address])]).await;
     rig.get("example.com").await;
@@ -56,7 +56,7 @@ async fn the_health_check_shadows_no_app() {
 }
 
 #[tokio::test]
-async fn k11_requests_that_run_at_the_end_are_finished() {
+async fn requests_that_run_at_the_end_are_finished() {
     let finish = Arc::new(Semaphore::new(0));
     let told = Arc::clone(&finish);
     let backend = Backend::scripted(move |mut backend| {

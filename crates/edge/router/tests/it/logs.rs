@@ -114,7 +114,7 @@ async fn a_line_tells_of_each_request_what_it_was() {
 }
 
 #[tokio::test]
-async fn f9_an_upload_that_breaks_off_is_told_as_499() {
+async fn an_upload_that_breaks_off_is_told_as_499() {
     let book = Book::open();
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;

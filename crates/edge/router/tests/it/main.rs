@@ -1,5 +1,4 @@
-//! The router as its clients and backends see it: real sockets on loopback, real peers. The names of tests begin with
-//! the statement of the specification (spec router section 22) that they check.
+//! The router as its clients and backends see it: real sockets on loopback, real peers.
 
 mod acme;
 mod backend;

@@ -7,7 +7,7 @@ use crate::backend::Backend;
 use crate::rig::{Rig, members, route};
 
 #[tokio::test]
-async fn a1_backends_and_routes_come_and_go() {
+async fn backends_and_routes_come_and_go() {
     let (first, second) = (Backend::named("1").await, Backend::named("2").await);
     let rig = Rig::start(vec![route("example.com", "s")], vec![members("s", &[first.address])]).await;
     assert_eq!(rig.get("example.com").await, "200 1");
@@ -19,7 +19,7 @@ async fn a1_backends_and_routes_come_and_go() {
 }
 
 #[tokio::test]
-async fn a5_a6_backends_see_the_host_as_the_client_spells_it() {
+async fn backends_see_the_host_as_the_client_spells_it() {
     let backend = Backend::named("b").await;
     let rig = Rig::start(vec![route("exaMple.com", "s")], vec![members("s", &[backend.address])]).await;
     for host in ["Example.com", "example.com:80", "example.com:443", "example.com."] {
@@ -29,7 +29,7 @@ async fn a5_a6_backends_see_the_host_as_the_client_spells_it() {
 }
 
 #[tokio::test]
-async fn a7_a11_paths_choose_the_service_and_arrive_unstripped() {
+async fn paths_choose_the_service_and_arrive_unstripped() {
     let backends = [Backend::named("1").await, Backend::named("2").await, Backend::named("3").await];
     let routes = vec![route("foo.bar/2/", "2"), route("foo.bar/3", "3"), route("foo.bar/", "1")];
     let services = backends.iter().zip(["1", "2", "3"]).map(|(backend, name)| members(name, &[backend.address]));
@@ -41,7 +41,7 @@ async fn a7_a11_paths_choose_the_service_and_arrive_unstripped() {
 }
 
 #[tokio::test]
-async fn a14_a15_additional_ports_serve_the_routes_that_name_them() {
+async fn additional_ports_serve_the_routes_that_name_them() {
     let (default, other) = (Backend::named("default").await, Backend::named("other").await);
     let services = vec![members("s", &[default.address]), members("t", &[other.address])];
     let rig = Rig::start(vec![route("app", "s")], services).await;
@@ -58,7 +58,7 @@ async fn a14_a15_additional_ports_serve_the_routes_that_name_them() {
 }
 
 #[tokio::test]
-async fn a16_requests_for_different_hosts_share_a_connection() {
+async fn requests_for_different_hosts_share_a_connection() {
     let (one, two) = (Backend::named("1").await, Backend::named("2").await);
     let routes = vec![route("one", "1"), route("two", "2")];
     let rig = Rig::start(routes, vec![members("1", &[one.address]), members("2", &[two.address])]).await;
@@ -69,7 +69,7 @@ async fn a16_requests_for_different_hosts_share_a_connection() {
 }
 
 #[tokio::test]
-async fn a18_a_route_with_capitals_stops_serving_when_it_is_deleted() {
+async fn a_route_with_capitals_stops_serving_when_it_is_deleted() {
     let backend = Backend::named("b").await;
     let rig = Rig::start(vec![route("Foo.Example.com", "s")], vec![members("s", &[backend.address])]).await;
     assert_eq!(rig.get("foo.example.com").await, "200 b");
@@ -78,7 +78,7 @@ async fn a18_a_route_with_capitals_stops_serving_when_it_is_deleted() {
 }
 
 #[tokio::test]
-async fn j3_j7_a_new_list_replaces_the_old_one_and_unknown_ids_are_ignored() {
+async fn a_new_list_replaces_the_old_one_and_unknown_ids_are_ignored() {
     let backend = Backend::named("b").await;
     let rig = Rig::start(vec![route("one", "s")], vec![members("s", &[backend.address])]).await;
     rig.remove("unknown").await;
@@ -88,7 +88,7 @@ async fn j3_j7_a_new_list_replaces_the_old_one_and_unknown_ids_are_ignored() {
 }
 
 #[tokio::test]
-async fn j6_one_route_that_cannot_be_used_stops_no_other() {
+async fn one_route_that_cannot_be_used_stops_no_other() {
     let backend = Backend::named("b").await;
     let mut routes: Vec<_> = (0..5000).map(|n| route(&format!("app{n}.example.com"), "s")).collect();
     routes.insert(2500, route("a b", "s"));
@@ -102,7 +102,7 @@ async fn j6_one_route_that_cannot_be_used_stops_no_other() {
 }
 
 #[tokio::test]
-async fn j8_updates_of_a_route_leave_nothing_behind() {
+async fn updates_of_a_route_leave_nothing_behind() {
     let backend = Backend::named("b").await;
     let rig = Rig::start(vec![route("one", "s")], vec![members("s", &[backend.address])]).await;
     for n in 0..1000 {

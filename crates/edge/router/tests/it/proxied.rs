@@ -17,7 +17,7 @@ async fn rig() -> (Backend, Rig) {
 }
 
 #[tokio::test]
-async fn h1_h2_h3_h4_h6_h7_the_header_names_the_client() {
+async fn the_header_names_the_client() {
     let (backend, rig) = rig().await;
     let v2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x01\x01\x01\x7b\x14\x02\x02\x02\x03\xe8\x07\xd0";
     for (header, client) in [
@@ -41,7 +41,7 @@ async fn h1_h2_h3_h4_h6_h7_the_header_names_the_client() {
 }
 
 #[tokio::test]
-async fn h5_a_wrong_header_ends_the_connection() {
+async fn a_wrong_header_ends_the_connection() {
     let (backend, rig) = rig().await;
     for header in ["PROXY TCP4 what 20.2.2.2 1000 2000\r\n".to_owned(), format!("PROXY UNKNOWN {}", "x".repeat(200))] {
         let mut client = rig.client().await;

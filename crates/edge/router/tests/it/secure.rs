@@ -77,7 +77,7 @@ async fn hsts_is_said_over_https_and_once() {
 }
 
 #[tokio::test]
-async fn g10_the_leaf_is_presented_as_it_was_given_so_that_pins_hold() {
+async fn the_leaf_is_presented_as_it_was_given_so_that_pins_hold() {
     let authority = Authority::new();
     let pair = authority.issue(&["controller.example.com"]);
     let given = CertificateDer::from_pem_slice(pair.chain.as_bytes()).expect("PEM");
@@ -104,7 +104,7 @@ fn made_by_openssl(folder: &Path, generate: &[&str]) -> Pair {
 }
 
 #[tokio::test]
-async fn g11_all_usual_keys_are_presented() {
+async fn all_usual_keys_are_presented() {
     let folder = tempfile::tempdir().expect("a folder");
     let rig = Rig::start(vec![], vec![]).await;
     for (generate, begins) in [
@@ -133,7 +133,7 @@ async fn g11_all_usual_keys_are_presented() {
 }
 
 #[test]
-fn g11_a_pair_that_is_none_is_refused_with_words() {
+fn a_pair_that_is_none_is_refused_with_words() {
     let authority = Authority::new();
     let pair = authority.issue(&["a.org"]);
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";

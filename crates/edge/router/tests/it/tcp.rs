@@ -33,7 +33,7 @@ async fn talk(port: u16) -> Option<String> {
 }
 
 #[tokio::test]
-async fn i1_i5_i6_i9_a_port_is_open_while_it_has_a_route() {
+async fn a_port_is_open_while_it_has_a_route() {
     let (one, two) = (greeter("one ").await, greeter("two ").await);
     let port = flynn_test_port::reserve();
     let rig = Rig::start(vec![], vec![members("1", &[one.address]), members("2", &[two.address])]).await;
@@ -51,7 +51,7 @@ async fn i1_i5_i6_i9_a_port_is_open_while_it_has_a_route() {
 }
 
 #[tokio::test]
-async fn i2_the_leader_gets_the_connections() {
+async fn the_leader_gets_the_connections() {
     let (one, two) = (greeter("one ").await, greeter("two ").await);
     let (port, addresses) = (flynn_test_port::reserve(), [one.address, two.address]);
     let leads = Route { leader: true, ..tcp_route(port, "s") };
@@ -64,7 +64,7 @@ async fn i2_the_leader_gets_the_connections() {
 }
 
 #[tokio::test]
-async fn i3_i7_routes_at_the_start_are_served_and_lists_again_change_nothing() {
+async fn routes_at_the_start_are_served_and_lists_again_change_nothing() {
     let backend = greeter("hi ").await;
     let port = flynn_test_port::reserve();
     let rig = Rig::start(vec![tcp_route(port, "s")], vec![members("s", &[backend.address])]).await;
@@ -82,7 +82,7 @@ async fn i3_i7_routes_at_the_start_are_served_and_lists_again_change_nothing() {
 }
 
 #[tokio::test]
-async fn i4_without_backends_connections_end_and_the_router_goes_on() {
+async fn without_backends_connections_end_and_the_router_goes_on() {
     let port = flynn_test_port::reserve();
     let rig = Rig::start(vec![tcp_route(port, "s")], vec![]).await;
     eventually(true, async || TcpStream::connect((LOOPBACK, port)).await.is_ok()).await;
@@ -96,7 +96,7 @@ async fn i4_without_backends_connections_end_and_the_router_goes_on() {
 }
 
 #[tokio::test]
-async fn i8_a_port_that_is_taken_is_waited_for() {
+async fn a_port_that_is_taken_is_waited_for() {
     let backend = greeter("hi ").await;
     let taken = TcpListener::bind((LOOPBACK, 0)).await.expect("a free port");
     let (port, other) = (taken.local_addr().expect("it is bound").port(), flynn_test_port::reserve());

@@ -151,7 +151,7 @@ async fn http2(stream: TlsStream<TcpStream>, hosts: &[&str]) -> Vec<(u16, String
 }
 
 #[tokio::test]
-async fn a1_a17_g1_a_route_with_a_certificate_serves_both_versions_of_http() {
+async fn a_route_with_a_certificate_serves_both_versions_of_http() {
     let authority = Authority::new();
     let (one, two) = (Backend::named("1").await, Backend::named("2").await);
     let pair = authority.issue(&["foo.example.org"]);
@@ -169,7 +169,7 @@ async fn a1_a17_g1_a_route_with_a_certificate_serves_both_versions_of_http() {
 }
 
 #[tokio::test]
-async fn g2_routes_share_a_wildcard_certificate() {
+async fn routes_share_a_wildcard_certificate() {
     let authority = Authority::new();
     let backend = Backend::named("b").await;
     let pair = authority.issue(&["*.bar.example.org"]);
@@ -182,7 +182,7 @@ async fn g2_routes_share_a_wildcard_certificate() {
 }
 
 #[tokio::test]
-async fn g3_a_new_certificate_is_presented_at_once() {
+async fn a_new_certificate_is_presented_at_once() {
     let (old, new) = (Authority::new(), Authority::new());
     let backend = Backend::named("b").await;
     let before = with_certificate(route("a.org", "s"), &old.issue(&["a.org"]));
@@ -195,7 +195,7 @@ async fn g3_a_new_certificate_is_presented_at_once() {
 }
 
 #[tokio::test]
-async fn g4_g6_g8_names_choose_the_certificate() {
+async fn names_choose_the_certificate() {
     let authority = Authority::new();
     let backend = Backend::named("b").await;
     let default = authority.issue(&["example.com", "foo.example.com", "127.0.0.1"]);
@@ -210,7 +210,7 @@ async fn g4_g6_g8_names_choose_the_certificate() {
 }
 
 #[tokio::test]
-async fn g5_old_versions_are_refused() {
+async fn old_versions_are_refused() {
     let authority = Authority::new();
     let backend = Backend::named("b").await;
     let routes = vec![with_certificate(route("a.org", "s"), &authority.issue(&["a.org"]))];
@@ -232,7 +232,7 @@ async fn g5_old_versions_are_refused() {
 }
 
 #[tokio::test]
-async fn g7_protocols_are_agreed_on() {
+async fn protocols_are_agreed_on() {
     let authority = Authority::new();
     let backend = Backend::named("b").await;
     let routes = vec![with_certificate(route("a.org", "s"), &authority.issue(&["a.org"]))];
@@ -250,7 +250,7 @@ async fn g7_protocols_are_agreed_on() {
 }
 
 #[tokio::test]
-async fn g9_each_port_has_certificates_of_its_own() {
+async fn each_port_has_certificates_of_its_own() {
     let (default, extra) = (Authority::new(), Authority::new());
     let backend = Backend::named("b").await;
     let routes = vec![with_certificate(route("a.org", "s"), &default.issue(&["a.org"]))];
@@ -264,7 +264,7 @@ async fn g9_each_port_has_certificates_of_its_own() {
 }
 
 #[tokio::test]
-async fn g12_a_corrupt_certificate_is_the_default_one() {
+async fn a_corrupt_certificate_is_the_default_one() {
     let authority = Authority::new();
     let backend = Backend::named("b").await;
     let default = authority.issue(&["corrupt.org", "swapped.org"]);
@@ -284,7 +284,7 @@ async fn g12_a_corrupt_certificate_is_the_default_one() {
 }
 
 #[tokio::test]
-async fn g13_a_client_that_says_nothing_is_dropped() {
+async fn a_client_that_says_nothing_is_dropped() {
     let limits = Limits { tls_handshake: Duration::from_millis(100), ..Limits::default() };
     let rig = Rig::with(Settings { limits, ..settings() }, vec![], vec![]).await;
     assert!(Client::connect(rig.https()).await.is_closed().await);
@@ -314,7 +314,7 @@ async fn sessions_are_resumed_on_any_worker() {
 }
 
 #[tokio::test]
-async fn d7_upgrades_work_over_https() {
+async fn upgrades_work_over_https() {
     let authority = Authority::new();
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
@@ -331,7 +331,7 @@ async fn d7_upgrades_work_over_https() {
 }
 
 #[tokio::test]
-async fn c10_c11_http2_sees_trailers_and_truncation() {
+async fn http2_sees_trailers_and_truncation() {
     let authority = Authority::new();
     let backend = Backend::scripted(async |mut backend| {
         let head = backend.head_of_request().await;
@@ -380,7 +380,7 @@ async fn an_idle_http2_connection_ends_and_a_busy_one_does_not() {
 }
 
 #[tokio::test]
-async fn h1_the_proxy_header_comes_before_tls() {
+async fn the_proxy_header_comes_before_tls() {
     let authority = Authority::new();
     let backend = Backend::named("b").await;
     let routes = vec![with_certificate(route("a.org", "s"), &authority.issue(&["a.org"]))];

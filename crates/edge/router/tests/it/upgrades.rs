@@ -34,7 +34,7 @@ async fn rig_of(backend: &Backend) -> Rig {
 }
 
 #[tokio::test]
-async fn d1_d2_d5_another_protocol_passes_both_ways_and_so_does_each_end() {
+async fn another_protocol_passes_both_ways_and_so_does_each_end() {
     let backend = shouting().await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
@@ -49,7 +49,7 @@ async fn d1_d2_d5_another_protocol_passes_both_ways_and_so_does_each_end() {
 }
 
 #[tokio::test]
-async fn d5_a_backends_end_leaves_the_clients_way_open() {
+async fn a_backends_end_leaves_the_clients_way_open() {
     let (heard, mut hears) = tokio::sync::mpsc::channel(1);
     let backend = Backend::scripted(move |mut backend| {
         let heard = heard.clone();
@@ -72,7 +72,7 @@ async fn d5_a_backends_end_leaves_the_clients_way_open() {
 }
 
 #[tokio::test]
-async fn d3_d4_any_spelling_takes_the_upgrade_path_and_a_refusal_ends_the_connection() {
+async fn any_spelling_takes_the_upgrade_path_and_a_refusal_ends_the_connection() {
     let backend = Backend::named("no").await;
     let rig = rig_of(&backend).await;
     for spelling in ["upgrade", "Upgrade", "upGradE", "keep-alive, Upgrade"] {
@@ -89,7 +89,7 @@ async fn d3_d4_any_spelling_takes_the_upgrade_path_and_a_refusal_ends_the_connec
 }
 
 #[tokio::test]
-async fn d6_no_tunnel_is_opened_for_a_connect() {
+async fn no_tunnel_is_opened_for_a_connect() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;

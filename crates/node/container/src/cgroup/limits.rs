@@ -5,8 +5,7 @@ use crate::bundle::CgroupWrite;
 use crate::oci::DeviceRule;
 use crate::spec::Limits;
 
-/// Weight on cgroup version 2 of cpu shares: linear from 2..=262144 to 1..=10000, so that 1024 shares are 39 (spec
-/// flynn-host section 9.2).
+/// Weight on cgroup version 2 of cpu shares: linear from 2..=262144 to 1..=10000, so that 1024 shares are 39.
 pub(crate) fn cpu_weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }

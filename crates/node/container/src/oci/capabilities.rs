@@ -1,4 +1,4 @@
-//! Which capabilities a container has (spec flynn-host section 6.2).
+//! Which capabilities a container has.
 
 use super::InvalidSpec;
 use crate::profile::Granted;

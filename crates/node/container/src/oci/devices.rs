@@ -1,4 +1,4 @@
-//! Which devices a container has and may use (spec flynn-host section 6.3).
+//! Which devices a container has and may use.
 
 use flynn_types::host::Device;
 use serde::{Deserialize, Serialize};

@@ -25,7 +25,7 @@ use crate::spec::ContainerSpec;
 /// Name of the AppArmor profile that confines jobs where it is loaded.
 const APPARMOR_PROFILE: &str = "flynn-default";
 
-/// Hidden from the container (spec flynn-host section 6.4).
+/// Hidden from the container.
 const MASKED_PATHS: [&str; 11] = [
     "/proc/kcore",
     "/proc/acpi",

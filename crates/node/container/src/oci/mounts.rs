@@ -1,4 +1,4 @@
-//! What is mounted in a container (spec flynn-host section 6.4).
+//! What is mounted in a container.
 
 use std::path::Path;
 

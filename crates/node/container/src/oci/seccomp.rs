@@ -2,7 +2,7 @@
 //!
 //! What is not on the list fails with ENOSYS, as if the kernel were older: programs then take their fallback, where
 //! EPERM would make them give up (glibc does so for calls that are newer than the list). What is refused on purpose
-//! fails with EPERM (spec flynn-host section 6.8).
+//! fails with EPERM.
 
 use crate::filter::{Condition, Policy, Rule, Verdict};
 

@@ -14,7 +14,7 @@ use crate::registry::Pin;
 pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// An old node of a host that joins anew must have been silent for so long, or have lost its address to the new one.
 const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(5);
-/// More voters only slow writes down (spec section 6.5).
+/// More voters only slow writes down.
 const MOST_VOTERS: usize = 5;
 
 /// The leader's view.

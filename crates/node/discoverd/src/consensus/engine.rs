@@ -27,7 +27,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Entries between two snapshots, and those kept after one for followers that are behind (spec section 6.4).
+/// Entries between two snapshots, and those kept after one for followers that are behind.
 const SNAPSHOT_EVERY: u64 = 8192;
 const KEEP_LOGS: u64 = 10240;
 /// A learner so close behind may vote.

@@ -1,4 +1,4 @@
-//! The HTTP API on port 1111 (spec discoverd-and-network sections 4 and 5).
+//! The HTTP API on port 1111.
 
 mod answer;
 mod body;

@@ -92,7 +92,7 @@ fn cleaned(path: &str) -> String {
 
 fn exact(method: &Method, path: &str) -> Option<Route> {
     if let Some(peer) = path.strip_prefix("/raft/peers/") {
-        // The Go client's forced demotion sends a URL where an address belongs (spec section 20, W3).
+        // The Go client's forced demotion sends a URL where an address belongs.
         let peer = decode(peer)?;
         let peer = peer.strip_prefix("http:").map_or(peer.as_str(), |p| p.trim_start_matches('/'));
         return match method.as_str() {

@@ -23,7 +23,7 @@ use super::visitor::Visitor;
 use super::{raft, services};
 use crate::node::Node;
 
-/// A connection that says nothing at first is closed (spec section 2.3).
+/// A connection that says nothing at first is closed.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest pause between two requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -114,7 +114,7 @@ async fn serve_connection(
     }
 }
 
-/// Looks at the first byte (spec section 2.3): anything but the beginning of a method is closed.
+/// Looks at the first byte: anything but the beginning of a method is closed.
 async fn speaks_http(stream: &TcpStream, stop: &CancellationToken) -> bool {
     let mut first = [0];
     let peeked = tokio::select! {
@@ -144,7 +144,7 @@ impl Exchange {
         if routed == Routed::To(Route::Message) && self.visitor == Visitor::Node {
             return raft::message(self, request).await.unwrap_or_else(|err| answer::error(&err));
         }
-        // Before the request is processed (spec section 4.3).
+        // Before the request is processed.
         let headers = self.headers();
         let is_get = request.method() == Method::GET;
         let mut response = match routed {
@@ -213,7 +213,7 @@ impl Exchange {
         }
     }
 
-    /// To the leader, for a client that can see other nodes (spec section 4.5).
+    /// To the leader, for a client that can see other nodes.
     fn redirect(&self, route: &Route, request: &Request<Incoming>) -> Option<Response<Body>> {
         if !self.redirects || !route.needs_leader() {
             return None;

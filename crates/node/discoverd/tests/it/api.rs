@@ -1,4 +1,4 @@
-//! Section 17 A: the HTTP API.
+//! The HTTP API.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::rig::*;
 const JSON: &[(&str, &str)] = &[("content-type", "application/json")];
 
 #[tokio::test]
-async fn a1_a5_services_are_created_once_and_deleted_once() {
+async fn services_are_created_once_and_deleted_once() {
     let node = single().await;
     node.put("/services/abc", "{}").await.ok();
     node.put("/services/abc", "{}").await.error(409, "object_exists", "discoverd: service \"abc\" already exists");
@@ -17,7 +17,7 @@ async fn a1_a5_services_are_created_once_and_deleted_once() {
 }
 
 #[tokio::test]
-async fn a2_a3_a4_names_content_types_and_bodies_are_checked_in_this_order() {
+async fn names_content_types_and_bodies_are_checked_in_this_order() {
     let node = single().await;
     let name = "discoverd: service must be lowercase alphanumeric plus dash";
     for path in ["/services/ABC", "/services/o_k"] {
@@ -39,7 +39,7 @@ async fn a2_a3_a4_names_content_types_and_bodies_are_checked_in_this_order() {
 }
 
 #[tokio::test]
-async fn a6_c11_w5_a_deleted_service_leaves_nothing() {
+async fn a_deleted_service_leaves_nothing() {
     let node = single().await;
     node.add_service("abc", "oldest").await;
     node.register("abc", 1).await;
@@ -56,7 +56,7 @@ async fn a6_c11_w5_a_deleted_service_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a7_a8_a9_instances_are_checked_and_the_id_in_the_body_counts() {
+async fn instances_are_checked_and_the_id_in_the_body_counts() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let body = serde_json::to_string(&instance(1)).unwrap();
@@ -76,7 +76,7 @@ async fn a7_a8_a9_instances_are_checked_and_the_id_in_the_body_counts() {
 }
 
 #[tokio::test]
-async fn a10_a11_a12_instances_are_listed_by_age() {
+async fn instances_are_listed_by_age() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     node.get("/services/a/instances").await.error(404, "object_not_found", "service not found: \"a\"");
@@ -101,7 +101,7 @@ async fn a10_a11_a12_instances_are_listed_by_age() {
 }
 
 #[tokio::test]
-async fn a13_a14_metadata_is_compared_and_set() {
+async fn metadata_is_compared_and_set() {
     let node = single().await;
     let path = "/services/a/meta";
     node.put(path, json!({"data": 1})).await.error(404, "object_not_found", "discoverd: service \"a\" not found");
@@ -122,7 +122,7 @@ async fn a13_a14_metadata_is_compared_and_set() {
 }
 
 #[tokio::test]
-async fn a15_a16_a17_metadata_reads_back_as_go_stores_it() {
+async fn metadata_reads_back_as_go_stores_it() {
     let node = single().await;
     node.add_service("a", "manual").await;
     let reply = node.put("/services/a/meta", r#"{"data":{"b" : "<x>", "a":[1, 2]}, "leader_id":"l1"}"#).await;
@@ -137,7 +137,7 @@ async fn a15_a16_a17_metadata_reads_back_as_go_stores_it() {
 }
 
 #[tokio::test]
-async fn a18_leaders_are_appointed_in_manual_services_only() {
+async fn leaders_are_appointed_in_manual_services_only() {
     let node = single().await;
     node.add_service("old", "oldest").await;
     node.add_service("man", "manual").await;
@@ -157,7 +157,7 @@ async fn a18_leaders_are_appointed_in_manual_services_only() {
 }
 
 #[tokio::test]
-async fn a19_without_a_quorum_there_is_no_leader() {
+async fn without_a_quorum_there_is_no_leader() {
     let peer = listener().await.local_addr().unwrap(); // closed again: nobody is there
     let node = node_with("h1", listener().await, tempfile::tempdir().unwrap(), &[peer], |_| {}).await;
     let reply = node.get("/raft/leader").await;
@@ -169,7 +169,7 @@ async fn a19_without_a_quorum_there_is_no_leader() {
 }
 
 #[tokio::test]
-async fn a19_a20_a22_a23_a24_a_node_tells_about_itself() {
+async fn a_node_tells_about_itself() {
     let node = single().await;
     assert_eq!(node.get("/raft/leader").await.json::<Value>(), json!({"host": node.addr.to_string()}));
     let peers = node.get("/raft/peers").await;
@@ -188,7 +188,7 @@ async fn a19_a20_a22_a23_a24_a_node_tells_about_itself() {
 }
 
 #[tokio::test]
-async fn a21_unknown_paths_and_methods_are_not_found_as_text() {
+async fn unknown_paths_and_methods_are_not_found_as_text() {
     let node = single().await;
     node.get("/ping").await.ok();
     let cases = [(Method::POST, "/services/abc"), (Method::GET, "/services/abc/"), (Method::GET, "/nothing")];
@@ -203,7 +203,7 @@ async fn a21_unknown_paths_and_methods_are_not_found_as_text() {
 }
 
 #[tokio::test]
-async fn a28_after_shutdown_open_connections_are_refused_and_new_ones_not_accepted() {
+async fn after_shutdown_open_connections_are_refused_and_new_ones_not_accepted() {
     let node = single_with(|c| c.register = true).await;
     eventually("own registration", || async {
         if node.instances("discoverd").await.len() == 1 { Ok(()) } else { Err("none".to_owned()) }
@@ -233,20 +233,19 @@ async fn a28_after_shutdown_open_connections_are_refused_and_new_ones_not_accept
 }
 
 #[tokio::test]
-async fn a29_known_peers_can_be_added_and_unknown_ones_removed() {
+async fn known_peers_can_be_added_and_unknown_ones_removed() {
     let node = single().await;
     let reply = node.put(&format!("/raft/peers/{}", node.addr), "").await;
     assert!(reply.json::<Value>()["last_index"].as_u64().unwrap() > 0);
     node.delete("/raft/peers/10.9.9.9:1111").await.ok();
     node.post("/raft/promote").await.ok();
-    // W12
     let last = "discoverd: the last peer cannot be removed";
     node.delete(&format!("/raft/peers/{}", node.addr)).await.error(409, "conflict", last);
     node.post("/raft/demote").await.error(409, "conflict", last);
 }
 
 #[tokio::test]
-async fn w19_bodies_are_limited() {
+async fn bodies_are_limited() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let long = "x".repeat(600 << 10);

@@ -36,7 +36,7 @@ async fn three_nodes_find_each_other_and_show_each_others_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a25_c12_followers_redirect_at_their_advertised_address_and_forward_elsewhere() {
+async fn followers_redirect_at_their_advertised_address_and_forward_elsewhere() {
     let nodes = three().await;
     let leader = leader_of(&nodes).await;
     let follower = &nodes[(leader + 1) % 3];
@@ -81,7 +81,7 @@ async fn a_dead_leader_is_replaced_and_returns_with_its_store() {
         client.add_service(&format!("r{round}"), &Default::default()).await.unwrap();
         let outage = begin.elapsed();
         assert!(outage < Duration::from_secs(5), "{outage:?}");
-        // A27: reads go on meanwhile
+        // Reads go on meanwhile
         let back = TcpListener::bind(at).await.unwrap();
         let node = node_with(&host, back, folder, &others, |_| {}).await;
         shows(&node, &format!("r{round}")).await;
@@ -91,7 +91,7 @@ async fn a_dead_leader_is_replaced_and_returns_with_its_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a19_a27_without_quorum_reads_go_on_and_writes_do_not() {
+async fn without_quorum_reads_go_on_and_writes_do_not() {
     let mut nodes = three().await;
     nodes[0].add_service("a", "oldest").await;
     nodes[0].register("a", 1).await;
@@ -221,7 +221,7 @@ async fn a_fourth_node_learns_and_takes_over_from_a_voter_that_stays_away() {
     nodes[0].add_service("a", "oldest").await;
     shows(&fourth, "a").await;
     let learner = fourth.get("/ping").await;
-    assert!(!learner.headers.contains_key("discoverd-peers"), "a learner does not claim to be a peer (A24)");
+    assert!(!learner.headers.contains_key("discoverd-peers"), "a learner does not claim to be a peer");
     let gone = nodes.pop().unwrap();
     gone.stop().await;
     eventually("the fourth votes", || async {
@@ -233,13 +233,13 @@ async fn a_fourth_node_learns_and_takes_over_from_a_voter_that_stays_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn j2_j3_j4_operators_promote_and_demote() {
+async fn operators_promote_and_demote() {
     let nodes = three().await;
     let leader = leader_of(&nodes).await;
     let mut events = nodes[leader].events("/services/a").await;
     events.next().await;
     nodes[leader].post("/raft/demote").await.ok();
-    assert_eq!(events.line().await, None, "B13: streams end when the node is demoted");
+    assert_eq!(events.line().await, None, "streams end when the node is demoted");
     nodes[leader].post("/raft/demote").await.ok(); // idempotent
     let other = &nodes[(leader + 1) % 3];
     other.leader().await;
@@ -257,7 +257,7 @@ async fn j2_j3_j4_operators_promote_and_demote() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn c10_g4_no_index_is_used_twice_while_leaders_come_and_go() {
+async fn no_index_is_used_twice_while_leaders_come_and_go() {
     let mut nodes = three().await;
     nodes[0].add_service("a", "oldest").await;
     let first: Value = nodes[0].put("/services/a/meta", json!({"data": "start", "index": 0})).await.json();
@@ -374,7 +374,7 @@ async fn one_list_never_makes_two_clusters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g4_streams_of_all_nodes_show_the_same_without_gap_or_repetition() {
+async fn streams_of_all_nodes_show_the_same_without_gap_or_repetition() {
     let nodes = three().await;
     nodes[0].add_service("a", "oldest").await;
     let mut streams = Vec::new();

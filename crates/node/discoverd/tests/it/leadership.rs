@@ -19,7 +19,7 @@ fn short_leases(config: &mut Config) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn g13_no_election_takes_an_instance_down() {
+async fn no_election_takes_an_instance_down() {
     let mut nodes = three_with(short_leases).await;
     nodes[0].add_service("a", "oldest").await;
     let addrs: Vec<String> = nodes.iter().map(|n| n.addr.to_string()).collect();

@@ -1,5 +1,4 @@
-//! The whole of a node, and clusters of three, on real sockets. Tests name the statements of the specification's section
-//! 17 (discoverd-and-network) that they check.
+//! The whole of a node, and clusters of three, on real sockets.
 
 mod api;
 mod cluster;

@@ -212,7 +212,7 @@ impl Reply {
         assert_eq!((self.status, self.body.as_str()), (200, ""), "{self:?}");
     }
 
-    /// An error body with exactly the keys that it may have (A30).
+    /// An error body with exactly the keys that it may have.
     pub(crate) fn error(&self, status: u16, code: &str, message: &str) {
         let body: serde_json::Map<String, Value> = self.json();
         let keys: Vec<&str> = body.keys().map(String::as_str).filter(|key| *key != "detail").collect();
@@ -315,7 +315,7 @@ impl Events {
         }
     }
 
-    /// The JSON of the next event; checks the framing (B4).
+    /// The JSON of the next event; checks the framing.
     pub(crate) async fn next_text(&mut self) -> Option<String> {
         let line = self.line().await?;
         let data = line.strip_prefix("data: ").unwrap_or_else(|| panic!("not data: {line:?}")).to_owned();

@@ -1,4 +1,4 @@
-//! Section 17 C: what the registry does, on one node.
+//! What the registry does, on one node.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::rig::*;
 
 #[tokio::test]
-async fn c1_c5_the_oldest_leads_and_who_returns_is_young() {
+async fn the_oldest_leads_and_who_returns_is_young() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let (first, second) = (node.register("a", 1).await, node.register("a", 2).await);
@@ -22,7 +22,7 @@ async fn c1_c5_the_oldest_leads_and_who_returns_is_young() {
 }
 
 #[tokio::test]
-async fn c2_c3_c4_silence_ends_an_instance_and_heartbeats_keep_it_without_log_entries() {
+async fn silence_ends_an_instance_and_heartbeats_keep_it_without_log_entries() {
     let ttl = Duration::from_millis(1500);
     let node = single_with(|c| {
         c.timing.ttl = ttl;
@@ -65,7 +65,7 @@ async fn c2_c3_c4_silence_ends_an_instance_and_heartbeats_keep_it_without_log_en
 }
 
 #[tokio::test]
-async fn c6_c7_manual_leaders_stay_appointed() {
+async fn manual_leaders_stay_appointed() {
     let node = single().await;
     node.add_service("m", "manual").await;
     let id = node.register("m", 1).await;
@@ -82,7 +82,7 @@ async fn c6_c7_manual_leaders_stay_appointed() {
 }
 
 #[tokio::test]
-async fn c8_an_override_of_the_oldest_lasts_until_the_next_change() {
+async fn an_override_of_the_oldest_lasts_until_the_next_change() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let (first, second) = (node.register("a", 1).await, node.register("a", 2).await);
@@ -96,7 +96,7 @@ async fn c8_an_override_of_the_oldest_lasts_until_the_next_change() {
 }
 
 #[tokio::test]
-async fn c9_everything_survives_a_restart() {
+async fn everything_survives_a_restart() {
     let node = single().await;
     node.add_service("a", "manual").await;
     let id = node.register("a", 1).await;
@@ -112,7 +112,7 @@ async fn c9_everything_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn c10_of_many_writers_with_one_index_one_succeeds() {
+async fn of_many_writers_with_one_index_one_succeeds() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let mut index = 0;

@@ -1,4 +1,4 @@
-//! Section 17 B: event streams.
+//! Event streams.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn kinds(list: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn b1_a_stream_of_an_unknown_service_is_just_current() {
+async fn a_stream_of_an_unknown_service_is_just_current() {
     let node = single().await;
     let mut events = node.events("/services/new").await;
     assert_eq!(events.headers["content-type"], "text/event-stream; charset=utf-8");
@@ -25,7 +25,7 @@ async fn b1_a_stream_of_an_unknown_service_is_just_current() {
 }
 
 #[tokio::test]
-async fn b2_b3_b4_the_replay_has_its_order() {
+async fn the_replay_has_its_order() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let (first, second) = (node.register("a", 2).await, node.register("a", 1).await);
@@ -44,7 +44,7 @@ async fn b2_b3_b4_the_replay_has_its_order() {
 }
 
 #[tokio::test]
-async fn b5_silence_is_filled_with_one_line() {
+async fn silence_is_filled_with_one_line() {
     let node = single_with(|c| c.timing.keep_alive = Duration::from_millis(50)).await;
     let mut events = node.events("/services/a").await;
     events.next().await;
@@ -60,7 +60,7 @@ async fn b5_silence_is_filled_with_one_line() {
 }
 
 #[tokio::test]
-async fn b6_b7_b8_b9_one_command_gives_its_events_in_order() {
+async fn one_command_gives_its_events_in_order() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let mut events = node.events("/services/a").await;
@@ -84,7 +84,7 @@ async fn b6_b7_b8_b9_one_command_gives_its_events_in_order() {
 }
 
 #[tokio::test]
-async fn b10_deleting_a_service_takes_its_instances_down_without_a_leader_event() {
+async fn deleting_a_service_takes_its_instances_down_without_a_leader_event() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let (first, second) = (node.register("a", 2).await, node.register("a", 1).await);
@@ -97,7 +97,7 @@ async fn b10_deleting_a_service_takes_its_instances_down_without_a_leader_event(
 }
 
 #[tokio::test]
-async fn b11_a_thousand_instances_are_replayed_while_other_requests_stay_fast() {
+async fn a_thousand_instances_are_replayed_while_other_requests_stay_fast() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let mut tasks = tokio::task::JoinSet::new();
@@ -135,7 +135,7 @@ async fn b11_a_thousand_instances_are_replayed_while_other_requests_stay_fast() 
 }
 
 #[tokio::test]
-async fn b12_a_reader_that_stops_reading_is_cut_and_delays_nobody() {
+async fn a_reader_that_stops_reading_is_cut_and_delays_nobody() {
     let node = single_with(|c| c.timing.cut_after = Duration::from_millis(100)).await;
     node.add_service("a", "oldest").await;
     let mut lazy = tokio::net::TcpStream::connect(node.addr).await.unwrap();
@@ -159,7 +159,7 @@ async fn b12_a_reader_that_stops_reading_is_cut_and_delays_nobody() {
 }
 
 #[tokio::test]
-async fn b13_streams_end_when_the_node_does() {
+async fn streams_end_when_the_node_does() {
     let node = single().await;
     let mut events = node.events("/services/a").await;
     events.next().await;

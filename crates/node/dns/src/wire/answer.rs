@@ -92,7 +92,7 @@ impl<'a> Answer<'a> {
                 push_label(out, label.as_bytes());
                 push_pointer(out, zone_at);
             }
-            // serial, refresh, retry, expire, minimum (spec discoverd-and-network 8.3)
+            // serial, refresh, retry, expire, minimum
             for number in [serial, 3600, 600, 86400, 0] {
                 out.extend_from_slice(&number.to_be_bytes());
             }

@@ -1,4 +1,4 @@
-//! Discoverd names (spec discoverd-and-network D1 to D12, D17, D18).
+//! Discoverd names.
 
 use std::collections::BTreeSet;
 use std::process::Command;

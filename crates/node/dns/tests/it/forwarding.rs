@@ -1,4 +1,4 @@
-//! Other names (spec discoverd-and-network D13 to D15).
+//! Other names.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

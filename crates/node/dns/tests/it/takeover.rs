@@ -1,4 +1,4 @@
-//! Two servers on one address (spec discoverd-and-network D16), and sockets passed from one to the other.
+//! Two servers on one address, and sockets passed from one to the other.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The optional key of the host API (spec flynn-host section 4.2).
+//! The optional key of the host API.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};

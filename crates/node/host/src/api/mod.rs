@@ -1,4 +1,4 @@
-//! The host API on port 1113 (spec flynn-host section 4).
+//! The host API on port 1113.
 
 mod attach;
 mod auth;

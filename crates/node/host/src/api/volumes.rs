@@ -1,4 +1,4 @@
-//! `/storage/…` (spec flynn-host section 11.5).
+//! `/storage/…`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `POST /attach`: a job's streams over one connection (spec flynn-host section 4.6).
+//! `POST /attach`: a job's streams over one connection.
 //!
 //! ```text
 //! client ──frames──► reader ──► stdin, terminal, signals

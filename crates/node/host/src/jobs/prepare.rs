@@ -75,7 +75,7 @@ pub(crate) fn assign_ports(config: &mut ContainerConfig, container_ip: Option<&s
     }
 }
 
-/// The environment that the job's process gets (spec flynn-host section 6.5).
+/// The environment that the job's process gets.
 pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostFacts) -> BTreeMap<String, String> {
     let mut env: BTreeMap<String, String> = [
         ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),

@@ -14,7 +14,7 @@ use chrono::{DateTime, Utc};
 use flynn_types::host::{ActiveJob, Job, JobEvent, JobEventKind, JobStatus};
 use flynn_types::id::JobId;
 
-/// Ended jobs of one app that stay listed (spec flynn-host section 12.1).
+/// Ended jobs of one app that stay listed.
 pub(crate) const LISTED_ENDED_JOBS: usize = 25;
 
 #[derive(Debug, Default)]

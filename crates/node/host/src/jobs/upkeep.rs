@@ -12,7 +12,6 @@ use tracing::{info, warn};
 
 use super::Runner;
 
-/// Spec flynn-host section 9.2.
 const MEMORY_INTERVAL: Duration = Duration::from_secs(5);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Share of the memory limit in percent at which is warned, and below which a new warning becomes possible.

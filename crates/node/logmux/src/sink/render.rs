@@ -11,7 +11,7 @@ use super::config::{Format, Syslog, Target, Transport};
 use crate::message::{Message, field};
 use crate::mux::Core;
 
-/// Processes whose names and prefixes are remembered (spec flynn-host 10.4).
+/// Processes whose names and prefixes are remembered.
 const CACHED: usize = 1000;
 
 pub(super) struct Renderer {

@@ -1,4 +1,4 @@
-//! From the spool to the log (spec flynn-host G1 to G3).
+//! From the spool to the log.
 
 use crate::support::{APP, Host, in_time, until};
 

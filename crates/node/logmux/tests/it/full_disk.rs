@@ -1,4 +1,4 @@
-//! The disk of the logs is full: jobs go on, and the log goes on when there is room (RELIABILITY G17).
+//! The disk of the logs is full: jobs go on, and the log goes on when there is room.
 
 use std::path::{Path, PathBuf};
 

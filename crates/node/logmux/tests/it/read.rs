@@ -1,4 +1,4 @@
-//! Reading logs: history, following, filters (spec flynn-host 10.3, G7).
+//! Reading logs: history, following, filters.
 
 use bytes::Bytes;
 use flynn_logmux::{History, LogLine, StreamOptions};

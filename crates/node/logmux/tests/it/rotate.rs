@@ -1,4 +1,4 @@
-//! Rotation under readers (spec flynn-host 10.2).
+//! Rotation under readers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Sinks (spec flynn-host 10.4, 10.5, G4 to G6).
+//! Sinks.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

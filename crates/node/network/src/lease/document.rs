@@ -1,4 +1,4 @@
-//! The lease document and its settings (spec discoverd-and-network 13.3).
+//! The lease document and its settings.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -177,7 +177,7 @@ const UNNAMED_PORT: u16 = 8472;
 const LONGEST_SUBNET: u8 = 30;
 
 impl Default for Settings {
-    /// The spec's network, `100.100.0.0/16`, in parts of 254 addresses, on DESIGN's port.
+    /// The default network, `100.100.0.0/16`, in parts of 254 addresses, on the default port.
     fn default() -> Self {
         let network = Ipv4Net::containing(Ipv4Addr::new(100, 100, 0, 0), 16).expect("16 is a prefix length");
         Self::new(network, 24, 1, 5002)

@@ -1,6 +1,6 @@
 //! Leases: which subnet belongs to which host. Pure: no clock, no I/O; chance comes in as an argument.
 //!
-//! The document is the Go implementation's (spec discoverd-and-network 13.3) with `HostID` added to every lease, so that
+//! The document is the Go implementation's with `HostID` added to every lease, so that
 //! a restored backup keeps its subnets.
 
 mod document;
@@ -17,7 +17,7 @@ pub use document::{InvalidSettings, LeaseEntry, Leases, Settings};
 
 use crate::{Ipv4Net, MacAddr};
 
-/// Free subnets that are considered when choosing one (spec 13.4). One of many is taken by chance, so that hosts that
+/// Free subnets that are considered when choosing one. One of many is taken by chance, so that hosts that
 /// start together rarely want the same.
 const CANDIDATES: usize = 100;
 

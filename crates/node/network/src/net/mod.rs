@@ -113,7 +113,7 @@ impl From<Ipv4Net> for String {
 pub struct MacAddr(pub [u8; 6]);
 
 impl MacAddr {
-    /// Random bytes behind `fe:` and one more, the form of containers (spec 14.2).
+    /// Random bytes behind `fe:` and one more, the form of containers.
     pub(crate) fn random(second: u8) -> Self {
         let [a, b, c, d] = rand::random::<[u8; 4]>();
         Self([0xfe, second, a, b, c, d])

@@ -20,7 +20,7 @@ pub(crate) struct Pool {
     last: Ipv4Addr,
 }
 
-/// The texts of the first three are what people see as their job's error (spec 14.3).
+/// The texts of the first three are what people see as their job's error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AllocateError {
     #[error("no available ip addresses on network")]

@@ -12,7 +12,7 @@ use flynn_types::host::VolumeInfo;
 use crate::error::VolumeError;
 use crate::record::{SnapshotOf, VolumeRecord};
 
-/// Id of the provider that every node has (spec flynn-host 11.1).
+/// Id of the provider that every node has.
 pub const DEFAULT_PROVIDER: &str = "default";
 
 /// What a provider is.

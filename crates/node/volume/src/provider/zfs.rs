@@ -1,4 +1,4 @@
-//! Volumes as ZFS datasets, by way of the `zfs` and `zpool` commands (spec flynn-host 11.1 to 11.3).
+//! Volumes as ZFS datasets, by way of the `zfs` and `zpool` commands.
 //!
 //! `<pool>/data/<id>` are the volumes, mounted at `zfs/mnt/data/<id>`. Layers and scratch space are files, so `<pool>`
 //! also has `layers` and `scratch`, mounted over the manager's folders of these names: everything large lies in the pool.
@@ -26,10 +26,10 @@ use crate::record::{SnapshotOf, VolumeRecord};
 const RECORD_PROPERTY: &str = "flynn:record";
 /// Longest time for one command; transfers have none.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
-/// A dataset that is busy is tried again (spec 11.2).
+/// A dataset that is busy is tried again.
 const BUSY_ATTEMPTS: u32 = 5;
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Size of a new pool's file when that of the file system is not known (spec 11.1).
+/// Size of a new pool's file when that of the file system is not known.
 const FALLBACK_POOL_BYTES: u64 = 100_000_000_000;
 const COPY_BUFFER_BYTES: usize = 256 << 10;
 

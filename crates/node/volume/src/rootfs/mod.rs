@@ -28,7 +28,7 @@ use scratch::Scratches;
 pub(crate) const MAX_LAYERS: usize = 500;
 /// Smallest scratch space: below, ext4 has no room for its own tables.
 pub(crate) const MIN_SCRATCH_BYTES: u64 = 1 << 20;
-/// Names of the overlay's folders in the scratch file system (spec flynn-host 7.2).
+/// Names of the overlay's folders in the scratch file system.
 const UPPER: &str = "overlay-upperdir";
 const WORK: &str = "overlay-workdir";
 

@@ -16,7 +16,7 @@ use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
 
-/// How long the scheduler may take (spec operations section 4.3).
+/// How long the scheduler may take.
 const SCALE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Creates an app and starts it.

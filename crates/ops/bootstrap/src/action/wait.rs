@@ -11,7 +11,7 @@ use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
 
-/// How long a service may take (spec section 4.3).
+/// How long a service may take.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Waits for an answer.

@@ -112,7 +112,7 @@ fn healthy() -> Option<String> {
 }
 
 #[tokio::test]
-async fn g4_a_required_component_that_is_down_is_named_and_an_optional_one_does_not_count() {
+async fn a_required_component_that_is_down_is_named_and_an_optional_one_does_not_count() {
     let cluster = Cluster::start().await;
     let service = cluster.status(|_| {}).await;
     let (code, _, body) = service.get("GET / HTTP/1.1\r\n").await;
@@ -177,7 +177,7 @@ async fn one_healthy_instance_is_enough_and_many_requests_ask_once() {
 }
 
 #[tokio::test]
-async fn g4_public_addresses_need_the_key_and_browsers_are_welcome() {
+async fn public_addresses_need_the_key_and_browsers_are_welcome() {
     let cluster = Cluster::start().await;
     let service = cluster.status(|config| config.key = Some("secret".to_owned())).await;
     let (code, head, _) = service.get("GET / HTTP/1.1\r\nx-forwarded-for: 8.8.8.8\r\n").await;

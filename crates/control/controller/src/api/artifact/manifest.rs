@@ -1,4 +1,4 @@
-//! Fetches an image's manifest and checks it against its hashes (R2).
+//! Fetches an image's manifest and checks it against its hashes.
 
 use std::time::Duration;
 

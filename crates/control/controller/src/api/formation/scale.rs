@@ -1,4 +1,4 @@
-//! A change of a formation is a request that the scheduler fulfils (F2 to F8).
+//! A change of a formation is a request that the scheduler fulfils.
 
 use flynn_types::controller::{
     App, EventType, Processes, Release, Scale, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
@@ -35,7 +35,7 @@ pub(super) fn check(wanted: &Wanted, release: &Release, field: &str) -> Result<(
     }
 }
 
-/// Cancels older requests, records the new one, and changes the formation, merging it with what is there (F3).
+/// Cancels older requests, records the new one, and changes the formation, merging it with what is there.
 pub(super) async fn apply(change: &mut Change, app: &App, release: &Release, wanted: Wanted) -> Result<ScaleRequest> {
     let (app_id, release_id) = (store::id(&app.id)?, store::id(&release.id)?);
     let old = store::formation::find(change.sql(), app_id, release_id).await?.map(|stored| stored.formation);
@@ -60,7 +60,7 @@ pub(super) async fn apply(change: &mut Change, app: &App, release: &Release, wan
     store::formation::upsert(change.sql(), app_id, release_id, &processes, &tags).await?;
     change.emit(event(EventType::ScaleRequest, &request).op(Op::Create));
     for request in cancelled {
-        // Existing clients wait for the one, newer ones for the other (F5).
+        // Existing clients wait for the one, newer ones for the other.
         change.emit(event(EventType::ScaleRequestCancelation, &request).op(Op::Update));
         change.emit(event(EventType::ScaleRequest, &request).op(Op::Update));
     }
@@ -74,7 +74,7 @@ fn event(kind: EventType, request: &ScaleRequest) -> NewEvent {
     NewEvent::new(kind, &request.id, request).app_text(&request.app_id)
 }
 
-/// Sets the state of a request (F6). One that has ended stays as it is.
+/// Sets the state of a request. One that has ended stays as it is.
 pub(super) async fn end(
     change: &mut Change,
     app: &App,

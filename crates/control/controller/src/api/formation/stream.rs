@@ -1,4 +1,4 @@
-//! The stream that schedulers follow (F10).
+//! The stream that schedulers follow.
 
 use std::collections::VecDeque;
 

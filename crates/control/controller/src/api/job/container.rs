@@ -6,7 +6,7 @@ use flynn_types::controller::{App, NewJob, Release};
 use flynn_types::host::{ContainerConfig, Job, Mountspec, metadata};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
 
-/// The job `id` of an app (J10 to J12), yet without volumes. `attached`: somebody will be at its standard input.
+/// The job `id` of an app, yet without volumes. `attached`: somebody will be at its standard input.
 pub(super) fn job(id: &str, app: &App, release: &Release, artifacts: &[Artifact], new: &NewJob, attached: bool) -> Job {
     let entrypoint = entrypoint(artifacts);
     let mut resources = new.resources.clone();
@@ -62,7 +62,7 @@ fn job_metadata(app: &App, release: &Release, new: &NewJob) -> BTreeMap<String, 
     job
 }
 
-/// Later ones win (J10).
+/// Later ones win.
 fn environment(
     id: &str,
     app: &App,
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn j10_to_j12_jobs_are_made_of_image_release_and_request() {
+    fn jobs_are_made_of_image_release_and_request() {
         let app = App { id: "a".into(), name: "shop".into(), ..App::default() };
         let mount = Mount { location: "/m".into(), ..Mount::default() };
         let web = ProcessType { mounts: vec![mount.clone()], ..ProcessType::default() };

@@ -1,4 +1,4 @@
-//! One-off jobs, with somebody at their terminal or without (J8 to J15).
+//! One-off jobs, with somebody at their terminal or without.
 
 use std::time::Duration;
 
@@ -119,7 +119,7 @@ async fn plan(shared: &Shared, app: &str, new: NewJob) -> Result<Plan> {
 }
 
 impl Plan {
-    /// On the first host that takes it: those that end or do not answer are passed over (J9, J13).
+    /// On the first host that takes it: those that end or do not answer are passed over.
     async fn start_anywhere(&self, shared: &Shared, audience: Audience) -> Result<(Job, Option<Connection>)> {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
         let deadline = Instant::now() + PLACEMENT_TIMEOUT;
@@ -199,7 +199,7 @@ async fn running(receiver: &mut AttachReceiver) -> Result<()> {
     })?)
 }
 
-/// A job on its host. Stopped unless it is kept: its answer may be lost, or its client gone (W19).
+/// A job on its host. Stopped unless it is kept: its answer may be lost, or its client gone.
 struct Started {
     client: Client,
     id: String,

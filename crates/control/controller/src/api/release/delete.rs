@@ -1,4 +1,4 @@
-//! The end of a release, and of the files that only it used (R9 to R13).
+//! The end of a release, and of the files that only it used.
 
 use axum::extract::{Path, State};
 use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
@@ -22,7 +22,7 @@ pub(super) async fn delete(State(shared): State<Shared>, Path((app, release)): P
     if store::release::is_current(change.sql(), release_id).await? {
         return Err(invalid("", "cannot delete current app release"));
     }
-    // Told to the scheduler at once, and not found by it a minute later (P13).
+    // Told to the scheduler at once, and not found by it a minute later.
     scale_to_zero(&mut change, &app, &release).await?;
     let others = store::formation::other_apps(change.sql(), release_id, store::id(&app.id)?).await?;
     if !others.is_empty() {

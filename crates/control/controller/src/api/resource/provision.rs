@@ -1,4 +1,4 @@
-//! Making and unmaking resources at their provider (C2 to C4).
+//! Making and unmaking resources at their provider.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Certificates that routes bring (H6).
+//! Certificates that routes bring.
 
 use flynn_types::router::Route;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;

@@ -1,4 +1,4 @@
-//! Rules of routes (spec router section 5.2). The caller holds the lock of all routes.
+//! Rules of routes. The caller holds the lock of all routes.
 
 use flynn_types::controller::App;
 use flynn_types::discoverd::{is_platform_service, validate_service_name};

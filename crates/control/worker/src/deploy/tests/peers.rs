@@ -1,4 +1,4 @@
-//! Databases whose peers are replaced: the courses of the specification, and random histories of a cluster in memory.
+//! Databases whose peers are replaced: the expected order of steps, and random histories of a cluster in memory.
 
 use flynn_types::sirenia::Role;
 
@@ -396,9 +396,9 @@ fn back(peers: usize, world: &World) {
     assert_eq!((world.jobs(Release::Old).len(), world.volumes.len()), (peers, peers));
 }
 
-/// T38: states may be skipped, and asyncs be fewer for a while, but the order stays.
+/// States may be skipped, and asyncs be fewer for a while, but the order stays.
 #[test]
-fn t38_peers_are_replaced_in_the_order_of_the_specification() {
+fn peers_are_replaced_in_the_order_of_the_specification() {
     let three = ["O,O,[O]", "O,O,[N]", "O,N,[N]", "N,N,[N]"];
     let five = ["O,O,[O O O]", "O,O,[O O N]", "O,O,[O N N]", "O,O,[N N N]", "O,N,[N N N]", "N,N,[N N N]"];
     for seed in 0..100 {
@@ -437,7 +437,7 @@ fn a_scheduler_that_stops_the_wrong_peer_loses_nothing() {
 }
 
 #[test]
-fn r9_a_release_that_does_not_come_up_goes_and_the_old_one_has_its_volume_back() {
+fn a_release_that_does_not_come_up_goes_and_the_old_one_has_its_volume_back() {
     let weather = Weather { new_jobs_crash: true, others: true, ..Weather::default() };
     for weather in [weather, Weather { worker_ends: Some(30), ..weather }] {
         histories(weather, back);
@@ -445,7 +445,7 @@ fn r9_a_release_that_does_not_come_up_goes_and_the_old_one_has_its_volume_back()
 }
 
 #[test]
-fn r9_a_cancelled_deployment_of_a_database_ends_complete_or_as_it_began() {
+fn a_cancelled_deployment_of_a_database_ends_complete_or_as_it_began() {
     histories(
         Weather { cancelled: Some(15), worker_ends: Some(15), ..Weather::default() },
         |peers, world| match &world.over {
@@ -457,7 +457,7 @@ fn r9_a_cancelled_deployment_of_a_database_ends_complete_or_as_it_began() {
 
 /// What is told of a cluster that nobody may touch.
 #[test]
-fn r1_r2_a_cluster_that_is_not_well_is_left_alone_and_named() {
+fn a_cluster_that_is_not_well_is_left_alone_and_named() {
     let plan = database(3);
     let world = World::new(3);
     let why = |change: &dyn Fn(&mut Seen)| {

@@ -200,7 +200,7 @@ fn a_worker_that_ends_anywhere_costs_no_step_and_repeats_none() {
 }
 
 #[test]
-fn d12_new_jobs_that_crash_bring_the_old_release_back() {
+fn new_jobs_that_crash_bring_the_old_release_back() {
     let crashing = Weather { new_jobs_crash: true, ..FAIR };
     for weather in [crashing, Weather { worker_ends: Some(20), ..crashing }] {
         let check = |plan: &Plan, world: &World| match &world.over {
@@ -213,7 +213,7 @@ fn d12_new_jobs_that_crash_bring_the_old_release_back() {
 }
 
 #[test]
-fn w2_w5_a_cancelled_deployment_ends_complete_or_rolled_back_and_says_which() {
+fn a_cancelled_deployment_ends_complete_or_rolled_back_and_says_which() {
     let weather = Weather { worker_ends: Some(10), cancelled: Some(5), ..FAIR };
     histories(weather, |plan, world| match &world.over {
         Some(Outcome::Complete) => complete(plan, world),

@@ -34,30 +34,30 @@ fn course(plan: &Plan) -> Vec<String> {
 }
 
 #[test]
-fn t30_one_by_one_up_down_up_down() {
+fn one_by_one_up_down_up_down() {
     assert_eq!(course(&plan(ONE_BY_ONE, &[("p", 2)])), ["new +1p", "old -1p", "new +1p", "old -1p"]);
 }
 
 #[test]
-fn t31_in_batches_of_the_number_of_hosts_three_rounds() {
+fn in_batches_of_the_number_of_hosts_three_rounds() {
     let expected = ["new +2p", "old -2p", "new +2p", "old -2p", "new +2p", "old -2p"];
     assert_eq!(course(&plan(batches(2), &[("p", 6)])), expected);
 }
 
 #[test]
-fn t32_in_batches_of_four_two_rounds_and_a_short_last_one() {
+fn in_batches_of_four_two_rounds_and_a_short_last_one() {
     assert_eq!(course(&plan(batches(4), &[("p", 8)])), ["new +4p", "old -4p", "new +4p", "old -4p"]);
     assert_eq!(course(&plan(batches(4), &[("p", 5)])), ["new +4p", "old -4p", "new +1p", "old -1p"]);
     assert_eq!(course(&plan(batches(9), &[("p", 5)])), ["new +5p", "old -5p"]);
 }
 
 #[test]
-fn t33_one_down_one_up() {
+fn one_down_one_up() {
     assert_eq!(course(&plan(DOWN_FIRST, &[("p", 2)])), ["old -1p", "new +1p", "old -1p", "new +1p"]);
 }
 
 #[test]
-fn t34_all_at_once_up_up_then_down_down_without_waiting() {
+fn all_at_once_up_up_then_down_down_without_waiting() {
     assert_eq!(course(&plan(Rollout::AllAtOnce, &[("p", 2)])), ["new +2p", "old -2p at once"]);
     assert_eq!(course(&plan(Rollout::AllAtOnce, &[("a", 1), ("b", 2)])), ["new +1a +2b", "old -1a -2b at once"]);
 }
@@ -79,7 +79,7 @@ fn types_go_in_the_order_of_their_names() {
 }
 
 #[test]
-fn d17_a_type_that_is_gone_is_only_stopped_and_a_new_one_is_not_started() {
+fn a_type_that_is_gone_is_only_stopped_and_a_new_one_is_not_started() {
     for rollout in [ONE_BY_ONE, DOWN_FIRST, batches(1)] {
         let mut plan = plan(rollout, &[("gone", 2), ("web", 1)]);
         plan.types = ["web".to_owned(), "new".to_owned()].into();
@@ -95,14 +95,14 @@ fn d17_a_type_that_is_gone_is_only_stopped_and_a_new_one_is_not_started() {
 }
 
 #[test]
-fn d19_what_is_there_already_is_not_done_again() {
+fn what_is_there_already_is_not_done_again() {
     let target = Formation { exists: true, counts: counts(&[("p", 2)]), pending: None };
     let stopped = Formation { exists: true, counts: counts(&[("p", 0)]), pending: None };
     for rollout in [ONE_BY_ONE, DOWN_FIRST, Rollout::AllAtOnce] {
         let mut plan = plan(rollout, &[("p", 2)]);
         let seen = Seen { old: stopped.clone(), new: target.clone(), ..Seen::default() };
         assert_eq!(next(&plan, &seen), Next::Done);
-        // W4: the new release alone does not tell that all is done.
+        // The new release alone does not tell that all is done.
         let seen = Seen { old: target.clone(), ..seen };
         assert_ne!(next(&plan, &seen), Next::Done);
         plan.same_release = true;
@@ -111,7 +111,7 @@ fn d19_what_is_there_already_is_not_done_again() {
 }
 
 #[test]
-fn d16_the_new_formation_gets_the_tags_when_it_is_made() {
+fn the_new_formation_gets_the_tags_when_it_is_made() {
     let mut plan = plan(ONE_BY_ONE, &[("p", 1)]);
     plan.tags =
         [("p".to_owned(), [("disk".to_owned(), "ssd".to_owned())].into()), ("gone".to_owned(), Default::default())]
@@ -177,7 +177,7 @@ fn reason(plan: &Plan, state: State, event: Event) -> String {
 }
 
 #[test]
-fn d15_t35_t36_a_job_that_goes_down_for_the_sixth_time_fails_the_deployment() {
+fn a_job_that_goes_down_for_the_sixth_time_fails_the_deployment() {
     let plan = plan(ONE_BY_ONE, &[("printer", 2)]);
     let mut state = waiting(&plan);
     for restarts in 0..5 {
@@ -215,7 +215,7 @@ fn old_jobs_that_do_not_end_in_time_keep_no_release_from_replacing_them() {
 }
 
 #[test]
-fn d14_cancellations_and_timeouts_have_the_words_that_clients_know() {
+fn cancellations_and_timeouts_have_the_words_that_clients_know() {
     let plan = plan(ONE_BY_ONE, &[("printer", 2)]);
     let text = "timed out waiting for scale to complete (waited 120 seconds)";
     assert_eq!(reason(&plan, waiting(&plan), Event::TimedOut(120)), text);
@@ -227,7 +227,7 @@ fn d14_cancellations_and_timeouts_have_the_words_that_clients_know() {
 }
 
 #[test]
-fn b1_b2_a_failure_gives_the_old_release_its_jobs_back_and_removes_the_new_formation() {
+fn a_failure_gives_the_old_release_its_jobs_back_and_removes_the_new_formation() {
     let plan = plan(ONE_BY_ONE, &[("printer", 2)]);
     let (state, effect) = begin(&plan, Some("why".into()));
     let back = Change { release: Release::Old, counts: counts(&[("printer", 2)]), tags: None };
@@ -251,7 +251,7 @@ fn b1_b2_a_failure_gives_the_old_release_its_jobs_back_and_removes_the_new_forma
 }
 
 #[test]
-fn d22_what_all_at_once_cannot_stop_leaves_the_new_jobs_up() {
+fn what_all_at_once_cannot_stop_leaves_the_new_jobs_up() {
     let plan = plan(Rollout::AllAtOnce, &[("p", 1)]);
     let mut seen = Seen::default();
     (seen.old.exists, seen.old.counts) = (true, plan.counts.clone());

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 /// The service of controllers in discoverd.
 const SERVICE: &str = "controller";
-/// Metadata of their instances: a key of the API (spec router section 2.5).
+/// Metadata of their instances: a key of the API.
 const AUTH_KEY: &str = "AUTH_KEY";
 
 /// Follows the controllers in discoverd until nobody listens. Their key is that of their metadata, unless one is given.
