@@ -21,13 +21,13 @@ impl Drop for Program {
 }
 
 /// A route file, ports, an authority that asks at them, and a folder for certificates.
-struct Place {
+struct AcmeSetup {
     folder: tempfile::TempDir,
     ports: [u16; 2],
     pebble: Pebble,
 }
 
-impl Place {
+impl AcmeSetup {
     fn new() -> Self {
         let ports = [flynn_test_port::reserve(), flynn_test_port::reserve()];
         let folder = tempfile::tempdir().expect("a folder");
@@ -99,7 +99,7 @@ fn until(what: &str, pause: Duration, mut look: impl FnMut() -> bool) {
 
 #[test]
 fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
-    let place = Place::new();
+    let place = AcmeSetup::new();
     // What the authority logs, in the order of its coming: the router is killed when it has seen this.
     let steps = [
         "POST /sign-me-up",

@@ -24,7 +24,7 @@ pub const CLIENT: [(&str, &str); 2] = [
 
 /// A command line that people read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct DocumentedCommand {
     /// File and line.
     pub place: String,
     /// What stands behind the program's name.
@@ -33,7 +33,7 @@ pub struct Told {
     pub mentioned: bool,
 }
 
-impl Told {
+impl DocumentedCommand {
     /// Dots stand for what is left out.
     fn new(place: String, mut words: Vec<String>, mentioned: bool) -> Self {
         let end = words.iter().position(|word| word == "…" || word == "...");
@@ -54,7 +54,7 @@ pub struct Block {
 ///
 /// # Panics
 /// When the repository cannot be read.
-pub fn told(program: &str) -> Vec<Told> {
+pub fn told(program: &str) -> Vec<DocumentedCommand> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is two folders deep");
     let mut files = vec![root.join("README.md")];
     for folder in ["docs", "bin", "crates"] {
@@ -108,26 +108,26 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-fn of_text(program: &str, name: &str, text: &str) -> Vec<Told> {
+fn of_text(program: &str, name: &str, text: &str) -> Vec<DocumentedCommand> {
     let (mut told, mut in_blocks) = (Vec::new(), Vec::new());
     for block in blocks(text).iter().filter(|_| name.ends_with(".md")) {
         in_blocks.extend(block.line..=block.line + block.text.lines().count());
         for (line, command) in shell::commands(&block.text) {
             // Arguments of a function are whatever it is called with.
             if let Some(words) = shell::words_of(program, &command).filter(|words| !words.contains(&"$@".to_owned())) {
-                told.push(Told::new(format!("{name}:{}", block.line + line), words, false));
+                told.push(DocumentedCommand::new(format!("{name}:{}", block.line + line), words, false));
             }
         }
     }
     for shown in shown(text).iter().filter(|_| name.ends_with(".md")) {
         let calls = calls(program, &shown.command).into_iter();
-        told.extend(calls.map(|words| Told::new(format!("{name}:{}", shown.line), words, false)));
+        told.extend(calls.map(|words| DocumentedCommand::new(format!("{name}:{}", shown.line), words, false)));
     }
     for (at, line) in text.lines().enumerate().filter(|(at, _)| !in_blocks.contains(at)) {
         for span in line.split('`').skip(1).step_by(2).filter(|span| span.starts_with(&format!("{program} "))) {
             for (_, command) in shell::commands(&span.replace("\\\"", "\"")) {
                 let Some(words) = shell::words_of(program, &command) else { continue };
-                told.push(Told::new(format!("{name}:{}", at + 1), words, true));
+                told.push(DocumentedCommand::new(format!("{name}:{}", at + 1), words, true));
             }
         }
     }
@@ -144,7 +144,7 @@ mod tests {
                     ```json\n{\"flynn\": 1}\n```\n\
                     ```sh\nflynn apps   # it's all\nX=1 flynn -a \"$(flynn -c x info | head)\" \\\n  env\n```\n\
                     ```console\n$ echo | flynn run cat\nflynn\n```\n";
-        let found = |place: &str, words: &str, mentioned| Told {
+        let found = |place: &str, words: &str, mentioned| DocumentedCommand {
             place: format!("p.md:{place}"),
             words: words.split_whitespace().map(str::to_owned).collect(),
             mentioned,

@@ -8,7 +8,7 @@ use flynn_acme::Engine;
 use flynn_discoverd_client::{Client, Registration};
 use flynn_handover::Control;
 use flynn_router::source::discoverd;
-use flynn_router::{Former, Page, Router, Serving, Settings, Sockets};
+use flynn_router::{Page, PredecessorRequests, Router, Serving, Settings, Sockets};
 use flynn_telemetry::Metrics;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
@@ -48,7 +48,7 @@ impl Instance {
     pub(super) async fn start(
         setup: &Setup<'_>,
         sockets: Sockets,
-        former: Option<Arc<Former>>,
+        former: Option<Arc<PredecessorRequests>>,
     ) -> anyhow::Result<Self> {
         let metrics = Metrics::new("flynn_router");
         let router = Router::new(setup.settings.clone(), &metrics);
@@ -98,7 +98,7 @@ impl Instance {
     }
 
     /// Hears what the process that this one has replaced does not use any more.
-    pub(super) fn hear(&mut self, control: Arc<Control>, former: Arc<Former>) {
+    pub(super) fn hear(&mut self, control: Arc<Control>, former: Arc<PredecessorRequests>) {
         self.sources.spawn(async move {
             while let Some(backend) = control.released().await {
                 former.released(backend);

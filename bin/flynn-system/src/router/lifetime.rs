@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use flynn_handover::{Control, MeetingPoint, notify};
-use flynn_router::{Former, Sockets};
+use flynn_router::{PredecessorRequests, Sockets};
 use futures_util::StreamExt as _;
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -120,7 +120,7 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
     // Routers of this process that have handed over and still have connections.
     let mut ending = JoinSet::new();
     loop {
-        let used_there = predecessor.is_some().then(|| Arc::new(Former::default()));
+        let used_there = predecessor.is_some().then(|| Arc::new(PredecessorRequests::default()));
         let inherited_sockets = Sockets::inherited(std::mem::take(&mut sockets));
         let mut instance = tokio::select! {
             instance = Instance::start(&setup, inherited_sockets, used_there.clone()) => instance?,

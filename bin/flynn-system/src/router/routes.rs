@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use flynn_discoverd_client::Client;
 use flynn_router::Router;
-use flynn_router::source::controller::{Endpoint, Endpoints, Kept, follow, locate};
+use flynn_router::source::controller::{Endpoint, Endpoints, RouteCache, follow, locate};
 use flynn_router::source::{Change, file};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -41,7 +41,7 @@ pub(crate) enum Origin {
         /// `None`: those in discovery, with the key that they tell unless one is given.
         fixed: Option<Endpoint>,
         key: Option<String>,
-        kept: Option<Kept>,
+        kept: Option<RouteCache>,
     },
 }
 
@@ -52,7 +52,7 @@ impl RouteOptions {
             return Ok(Origin::File(path.clone()));
         }
         let key = ["CONTROLLER_KEY", "AUTH_KEY"].into_iter().find_map(vars);
-        let kept = self.routes_kept.clone().or_else(|| vars("ROUTES_KEPT").map(PathBuf::from)).map(Kept::new);
+        let kept = self.routes_kept.clone().or_else(|| vars("ROUTES_KEPT").map(PathBuf::from)).map(RouteCache::new);
         let fixed = match self.controller.clone().or_else(|| vars("CONTROLLER_URL")) {
             Some(url) => {
                 let key = key.as_deref().context("CONTROLLER_URL needs a key of that controller: CONTROLLER_KEY")?;
@@ -125,7 +125,7 @@ pub(super) async fn start(
 }
 
 /// Takes in what was known last, if anything. What cannot be read is done without.
-async fn take_kept(kept: &Kept, router: &Router) -> anyhow::Result<bool> {
+async fn take_kept(kept: &RouteCache, router: &Router) -> anyhow::Result<bool> {
     let routes = kept.read().await.unwrap_or_else(|err| {
         error!(err = &err as &dyn std::error::Error, "the routes that were known last are lost");
         None

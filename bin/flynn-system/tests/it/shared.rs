@@ -107,7 +107,7 @@ impl Cluster {
     }
 
     /// Whether a client that trusts our authority only gets an answer; there is no backend, so it is 503.
-    fn is_served(&self) -> Option<()> {
+    fn check_served(&self) -> Option<()> {
         let root = self.folder.path().join("issuer.pem");
         std::fs::write(&root, self.pebble.issuer_root()).expect("the folder is ours");
         let mut curl = Command::new("curl");
@@ -119,7 +119,7 @@ impl Cluster {
 
     /// Waits until the certificate is served, and then by whoever takes a connection.
     fn until_all_serve(&self) {
-        until("the certificate is served by all", || (0..20).try_for_each(|_| self.is_served()));
+        until("the certificate is served by all", || (0..20).try_for_each(|_| self.check_served()));
     }
 }
 
@@ -153,14 +153,14 @@ async fn routers_of_a_cluster_share_certificates_through_the_controller() {
     until("it is issued", || (status() == "issued").then_some(()));
     // A route that comes back has its certificate.
     cluster.api("DELETE", &route, &Value::Null).expect("it is deleted");
-    until("nobody has the name", || cluster.is_served().is_none().then_some(()));
+    until("nobody has the name", || cluster.check_served().is_none().then_some(()));
     let route = cluster.route();
     cluster.until_all_serve();
     // Without the wish the route has its own certificate, of which there is none.
     let plain =
         |managed: Value| json!({ "service": "shop-web", "domain": DOMAIN, "managed_certificate_domain": managed });
     cluster.api("PUT", &route, &plain(Value::Null)).expect("it is changed");
-    until("the default certificate is served", || cluster.is_served().is_none().then_some(()));
+    until("the default certificate is served", || cluster.check_served().is_none().then_some(()));
     let mut wished = plain(json!(DOMAIN));
     wished["sticky"] = json!(true);
     cluster.api("PUT", &route, &wished).expect("it is changed");
@@ -175,7 +175,7 @@ async fn routers_of_a_cluster_share_certificates_through_the_controller() {
     until("the last change is kept", || kept().contains("\"sticky\":true").then_some(()));
     drop((controller, routers));
     let _router = cluster.router("two");
-    until("what was known is served", || cluster.is_served());
+    until("what was known is served", || cluster.check_served());
 }
 
 #[tokio::test]
@@ -198,7 +198,7 @@ async fn orders_go_on_when_the_router_or_the_controller_dies_between_order_and_i
     until("the challenge is announced", || (verified() > 0).then_some(()));
     drop(controller);
     let _controller = cluster.controller();
-    until("the certificate is served", || cluster.is_served());
+    until("the certificate is served", || cluster.check_served());
     assert_eq!(cluster.pebble.logged("There are now 2 accounts"), 0, "they share one account");
     assert!(cluster.pebble.orders() <= 2, "open orders are taken up again: {:#?}", cluster.pebble.log());
 }

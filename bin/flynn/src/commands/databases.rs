@@ -1,7 +1,7 @@
 //! `flynn pg`, `flynn mysql`, `flynn mongodb`, `flynn redis`: tools of databases, run in the cluster.
 
+mod archived;
 mod files;
-mod kept;
 mod postgres;
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::attach;
 use crate::context::Context;
 use crate::failure::Failure;
 
-pub(super) use kept::KEPT;
+pub(super) use archived::KEPT;
 
 pub(super) const POSTGRES: &str = "usage: flynn pg psql [--] [<argument>...]
        flynn pg dump [-q] [-f <file>] [--format <format>]

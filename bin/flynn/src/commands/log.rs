@@ -1,6 +1,6 @@
 //! `flynn log`
 
-mod seen;
+mod deduplicate;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::ps;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{self, Tone};
-use seen::Seen;
+use deduplicate::Deduplicator;
 
 pub(super) const HELP: &str = "usage: flynn log [-f] [-j <id>] [-n <lines>] [-r] [-s] [-t <type>] [-i]
 
@@ -104,7 +104,7 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     async fn all(&self, lines: Option<usize>) -> Result<(), Failure> {
-        let mut seen = Seen::default();
+        let mut seen = Deduplicator::default();
         if self.follow {
             // Where a lost connection is taken up if nothing has come by then.
             self.each(Some(1), false, |messages| {

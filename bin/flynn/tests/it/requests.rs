@@ -13,16 +13,16 @@ use crate::rig::{Home, listen};
 use crate::terminal::in_terminal;
 
 /// Requests in their order, with their bodies.
-type Asked = Arc<Mutex<Vec<(String, Value)>>>;
+type RequestLog = Arc<Mutex<Vec<(String, Value)>>>;
 
 /// A cluster with an app that has a release; it writes down what it is asked.
 struct Recorder {
     home: Home,
-    asked: Asked,
+    asked: RequestLog,
     _serving: AbortOnDropHandle<()>,
 }
 
-async fn answer(State(asked): State<Asked>, method: Method, uri: Uri, body: String) -> Response {
+async fn answer(State(asked): State<RequestLog>, method: Method, uri: Uri, body: String) -> Response {
     let body: Value = serde_json::from_str(&body).unwrap_or_default();
     asked.lock().unwrap().push((format!("{method} {uri}"), body.clone()));
     match uri.path() {
@@ -47,7 +47,7 @@ async fn answer(State(asked): State<Asked>, method: Method, uri: Uri, body: Stri
 impl Recorder {
     async fn start() -> Self {
         let (listener, url) = listen().await;
-        let asked = Asked::default();
+        let asked = RequestLog::default();
         let router = Router::new().fallback(answer).with_state(asked.clone());
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         let home = Home::new();

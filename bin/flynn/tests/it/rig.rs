@@ -24,13 +24,13 @@ pub(crate) const DOMAIN: &str = "example.com";
 
 /// What the program said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) status: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Said {
+impl CommandOutput {
     /// Compares all of it; ids are `UUID`, ages `AGO`.
     #[track_caller]
     pub(crate) fn is(&self, status: i32, stdout: &str, stderr: &str) {
@@ -115,12 +115,12 @@ impl Home {
         command
     }
 
-    pub(crate) async fn flynn(&self, words: &[&str]) -> Said {
+    pub(crate) async fn flynn(&self, words: &[&str]) -> CommandOutput {
         self.flynn_with(words, &[], "").await
     }
 
     /// With variables and an input.
-    pub(crate) async fn flynn_with(&self, words: &[&str], variables: &[(&str, &str)], input: &str) -> Said {
+    pub(crate) async fn flynn_with(&self, words: &[&str], variables: &[(&str, &str)], input: &str) -> CommandOutput {
         let mut command = self.command(words);
         command.envs(variables.iter().copied());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -131,7 +131,11 @@ impl Home {
         let ended = tokio::time::timeout(flynn_patience::seconds(60), child.wait_with_output()).await;
         let output = ended.unwrap_or_else(|_| panic!("{words:?} does not end")).expect("an output");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
-        Said { status: output.status.code().unwrap_or(-1), stdout: text(output.stdout), stderr: text(output.stderr) }
+        CommandOutput {
+            status: output.status.code().unwrap_or(-1),
+            stdout: text(output.stdout),
+            stderr: text(output.stderr),
+        }
     }
 
     /// Runs git in the folder where commands run.
@@ -188,7 +192,7 @@ impl Rig {
         Self { home, url, api, _database: database, _serving: [serving, working, keeping] }
     }
 
-    pub(crate) async fn flynn(&self, words: &[&str]) -> Said {
+    pub(crate) async fn flynn(&self, words: &[&str]) -> CommandOutput {
         self.home.flynn(words).await
     }
 

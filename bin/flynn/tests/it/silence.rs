@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::rig::{Home, KEY, Said, listen};
+use crate::rig::{CommandOutput, Home, KEY, listen};
 use crate::terminal::in_terminal;
 
 /// What there is to answer to `flynn apps`.
@@ -106,7 +106,7 @@ async fn every_command_ends_when_a_cluster_says_nothing() {
         (words.join(" "), asked, said)
     });
     let ended: Vec<_> = ended.buffer_unordered(AT_ONCE).collect().await;
-    let told = |said: &Said| said.status == 1 && said.stderr.contains("no answer from http://127.0.0.1:");
+    let told = |said: &CommandOutput| said.status == 1 && said.stderr.contains("no answer from http://127.0.0.1:");
     let wrong: Vec<_> = ended.iter().filter(|(_, asked, said)| *asked && !told(said)).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
     let asked = ended.iter().filter(|(_, asked, _)| *asked).count();

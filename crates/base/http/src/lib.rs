@@ -15,11 +15,11 @@ mod extract;
 mod failure;
 mod fallback;
 mod join;
-mod kept;
 mod parser;
 mod retry;
 mod send_file;
 mod server;
+mod shared_body;
 mod stall;
 mod status;
 

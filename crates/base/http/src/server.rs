@@ -26,8 +26,8 @@ use tower_service::Service as _;
 use tracing::{Instrument as _, debug, error, info, warn};
 
 use crate::Failure;
-use crate::kept::keep;
 use crate::send_file::{Output, SendFile};
+use crate::shared_body::keep;
 use crate::stall::{Lift, StallGuard};
 
 /// Limits of a server.

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::config::Config;
 use crate::files::Files;
-use crate::image::{Layer, Place};
+use crate::image::{Layer, LayerLocation};
 use crate::manifest::{MAX_DEPTH, Manifest, choose};
 use crate::{Digest, Error};
 
@@ -34,7 +34,7 @@ pub(crate) fn read(files: &Files, path: &Path, architecture: &str) -> Result<(Co
     };
     let places = names.into_iter().map(|name| {
         let place = files.find(&name).ok_or_else(|| missing(&name))?;
-        Ok((place.length, Place::File { path: place.path, offset: place.offset }))
+        Ok((place.length, LayerLocation::File { path: place.path, offset: place.offset }))
     });
     let layers = Layer::of(&config, places.collect::<Result<_, Error>>()?)?;
     Ok((config, layers))

@@ -33,7 +33,7 @@ pub(crate) enum Member {
 
 /// Bytes within a file.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct FileRange {
     pub(crate) path: PathBuf,
     pub(crate) offset: u64,
     pub(crate) length: u64,
@@ -62,19 +62,19 @@ impl Files {
     }
 
     /// Where a file's contents are.
-    pub(crate) fn find(&self, name: &str) -> Option<Place> {
+    pub(crate) fn find(&self, name: &str) -> Option<FileRange> {
         let mut name = inside("", name)?;
         match self {
             Self::Folder(folder) => {
                 let path = folder.join(name);
                 let length = path.metadata().ok().filter(std::fs::Metadata::is_file)?.len();
-                Some(Place { path, offset: 0, length })
+                Some(FileRange { path, offset: 0, length })
             }
             Self::Tar { path, members, .. } => {
                 for _ in 0..MAX_LINKS {
                     match members.get(&name)? {
                         Member::File { offset, length } => {
-                            return Some(Place { path: path.clone(), offset: *offset, length: *length });
+                            return Some(FileRange { path: path.clone(), offset: *offset, length: *length });
                         }
                         Member::Link(target) => name.clone_from(target),
                     }
@@ -94,7 +94,7 @@ impl Files {
     }
 }
 
-impl Place {
+impl FileRange {
     fn read(&self) -> io::Result<Vec<u8>> {
         let mut file = File::open(&self.path)?;
         file.seek(SeekFrom::Start(self.offset))?;

@@ -42,12 +42,12 @@ pub struct Layer {
     pub id: Digest,
     /// Bytes as it is stored.
     pub size: u64,
-    place: Place,
+    place: LayerLocation,
 }
 
 /// Where a layer's bytes are.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum LayerLocation {
     File { path: PathBuf, offset: u64 },
     Blob(Digest),
 }
@@ -57,7 +57,7 @@ pub type Content = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
 impl Layer {
     /// Layers by their sizes and places, with the ids that the configuration has for them.
-    pub(crate) fn of(config: &Config, places: Vec<(u64, Place)>) -> Result<Vec<Self>, Error> {
+    pub(crate) fn of(config: &Config, places: Vec<(u64, LayerLocation)>) -> Result<Vec<Self>, Error> {
         let ids = &config.rootfs.diff_ids;
         if ids.len() != places.len() {
             let text = format!("the image has {} layers, but ids of {}", places.len(), ids.len());
@@ -87,7 +87,7 @@ impl Image {
     pub async fn from_registry(reference: &Reference, login: Option<Login>, architecture: &str) -> Result<Self, Error> {
         let registry = Registry::new(reference.clone(), login);
         let (config, layers) = registry.image(architecture).await?;
-        let places = layers.into_iter().map(|layer| (layer.size, Place::Blob(layer.digest))).collect();
+        let places = layers.into_iter().map(|layer| (layer.size, LayerLocation::Blob(layer.digest))).collect();
         let layers = Layer::of(&config, places)?;
         Self { config, layers, source: Source::Registry(Box::new(registry)) }.on(architecture)
     }
@@ -108,11 +108,11 @@ impl Image {
     /// The file is gone, or the registry does not give it.
     pub async fn open(&self, layer: &Layer) -> Result<Content, Error> {
         match (&layer.place, &self.source) {
-            (Place::Blob(digest), Source::Registry(registry)) => registry.open(*digest).await,
-            (Place::Blob(digest), Source::Archive { .. }) => {
+            (LayerLocation::Blob(digest), Source::Registry(registry)) => registry.open(*digest).await,
+            (LayerLocation::Blob(digest), Source::Archive { .. }) => {
                 Err(Error::NoImage(format!("{digest} is no layer of this image")))
             }
-            (Place::File { path, offset }, _) => {
+            (LayerLocation::File { path, offset }, _) => {
                 let io = |err| Error::Read { path: path.clone(), err };
                 let mut file = tokio::fs::File::open(path).await.map_err(io)?;
                 file.seek(SeekFrom::Start(*offset)).await.map_err(io)?;

@@ -56,9 +56,9 @@ enum Closing {
 }
 
 /// Whether a function of a name exists.
-type Known<'a> = &'a dyn Fn(&str) -> bool;
+type FunctionLookup<'a> = &'a dyn Fn(&str) -> bool;
 
-pub(crate) fn parse(template: &str, known: Known) -> Result<Vec<Node>, TemplateError> {
+pub(crate) fn parse(template: &str, known: FunctionLookup) -> Result<Vec<Node>, TemplateError> {
     let mut segments = segments(template)?.into_iter();
     match list(&mut segments, known, 0)? {
         (nodes, Closing::Template) => Ok(nodes),
@@ -73,7 +73,7 @@ fn unexpected(found: &str, action: &str) -> TemplateError {
 
 type Segments = std::vec::IntoIter<Segment>;
 
-fn list(segments: &mut Segments, known: Known, depth: usize) -> Result<(Vec<Node>, Closing), TemplateError> {
+fn list(segments: &mut Segments, known: FunctionLookup, depth: usize) -> Result<(Vec<Node>, Closing), TemplateError> {
     if depth > MAX_DEPTH {
         return Err(TemplateError::Depth);
     }
@@ -103,7 +103,7 @@ fn block(
     rest: &str,
     action: &str,
     segments: &mut Segments,
-    known: Known,
+    known: FunctionLookup,
     depth: usize,
 ) -> Result<Node, TemplateError> {
     let pipeline = Parser::new(rest, known)?.whole(0)?;
@@ -134,12 +134,12 @@ fn block(
 
 struct Parser<'a> {
     action: &'a str,
-    known: Known<'a>,
+    known: FunctionLookup<'a>,
     tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
 }
 
 impl<'a> Parser<'a> {
-    fn new(action: &'a str, known: Known<'a>) -> Result<Self, TemplateError> {
+    fn new(action: &'a str, known: FunctionLookup<'a>) -> Result<Self, TemplateError> {
         Ok(Self { action, known, tokens: tokens(action)?.into_iter().peekable() })
     }
 

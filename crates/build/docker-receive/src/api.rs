@@ -112,7 +112,7 @@ async fn receive(
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct FetchParams {
     /// Its name, as `FROM` of a Dockerfile has it.
     image: String,
 }
@@ -120,7 +120,7 @@ struct Wanted {
 /// Takes an image of a registry in, for builds on top of it. The body is the login for it, or null.
 async fn fetch_image(
     State(shared): State<Arc<Shared>>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<FetchParams>,
     axum::Json(login): axum::Json<Option<Login>>,
 ) -> Result<axum::Json<flynn_dockerfile::Image>, Error> {
     // In a task of its own, as above.

@@ -1,8 +1,8 @@
 //! Builds images by Dockerfiles (`docs.docker.com/reference/dockerfile`).
 //!
 //! [`Dockerfile::parse`] gives the stages with their [`Step`]s; what is in them may name variables, which are put in where
-//! the step is carried out. [`Dockerfile::plan`] says what is built in which order, [`Dockerfile::course`] what comes of a
-//! [`Part`] and by which keys its steps are known again. [`build()`] does one part, in a job whose file system is the image
+//! the step is carried out. [`Dockerfile::plan`] says what is built in which order, [`Dockerfile::plan_stage`] what comes of a
+//! [`BuildStage`] and by which keys its steps are known again. [`build()`] does one part, in a job whose file system is the image
 //! so far, above which [`tools`] has put this program: what the steps change becomes layers.
 //!
 //! **Invariant:** what a Dockerfile asks for and nobody does is an error with its line, never left out in silence.
@@ -14,7 +14,6 @@ mod add;
 mod build;
 mod caches;
 mod copy;
-mod course;
 mod difference;
 mod digests;
 mod error;
@@ -29,6 +28,7 @@ mod order;
 mod plan;
 mod repository;
 mod settings;
+mod stage_plan;
 mod steps;
 pub mod tools;
 mod users;
@@ -39,7 +39,6 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 
 pub use build::{WORK, build};
-pub use course::{Course, Sources};
 pub use digests::Digests;
 pub use error::{BuildError, StepError};
 pub use ignored::{IGNORE_FILES, Ignored};
@@ -47,8 +46,9 @@ pub use image::Image;
 pub use instruction::{Command, Copy, Document, Instruction, Run};
 pub use mount::{Mount, Mounted, Secret};
 pub use order::Order;
-pub use plan::{Base, Part};
+pub use plan::{Base, BuildStage};
 pub use repository::Repository;
+pub use stage_plan::{Sources, StagePlan};
 
 use instruction::{Parsed, triggered};
 
@@ -124,7 +124,7 @@ impl Dockerfile {
     ///
     /// # Errors
     /// One that is not supported.
-    pub fn begin(&mut self, part: &Part, base: &Image) -> Result<(), Mistake> {
+    pub fn begin(&mut self, part: &BuildStage, base: &Image) -> Result<(), Mistake> {
         let Some(stage) = part.stage.and_then(|stage| self.stages.get_mut(stage)) else { return Ok(()) };
         let line = stage.line;
         let step = |text: &String| {

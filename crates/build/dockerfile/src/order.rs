@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Image, Part};
+use crate::{BuildStage, Image};
 
 /// What the job starts from.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct Order {
     /// The text of the `.dockerignore`.
     pub ignored: String,
     /// What of the Dockerfile is to be done.
-    pub part: Part,
+    pub part: BuildStage,
     /// What the part builds on.
     pub base: Image,
     /// So many steps are done: the job's file system is what they have left.

@@ -10,7 +10,7 @@ use crate::{Dockerfile, Instruction, Mistake, Mounted, Stage};
 /// A stage, or an image of which only files are wanted. Each is for a job of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Part {
+pub struct BuildStage {
     pub base: Base,
     /// Number of the stage in the Dockerfile.
     pub stage: Option<usize>,
@@ -38,7 +38,7 @@ impl Dockerfile {
     ///
     /// # Errors
     /// The name of a base is none.
-    pub fn plan(&self, given: &BTreeMap<String, String>) -> Result<Vec<Part>, Mistake> {
+    pub fn plan(&self, given: &BTreeMap<String, String>) -> Result<Vec<BuildStage>, Mistake> {
         let globals = self.globals(given)?;
         let base = |stage: &Stage| {
             let base = expand(&stage.base, &|name| globals.get(name).cloned());
@@ -46,7 +46,7 @@ impl Dockerfile {
         };
         let bases = self.stages.iter().map(base).collect::<Result<Vec<_>, _>>()?;
         let needed = self.needed(&bases);
-        let (mut parts, mut built) = (Vec::<Part>::new(), BTreeMap::new());
+        let (mut parts, mut built) = (Vec::<BuildStage>::new(), BTreeMap::new());
         for number in needed {
             let stage = &self.stages[number];
             let mut sources = BTreeMap::new();
@@ -69,7 +69,7 @@ impl Dockerfile {
                 (None, name) => Base::Image(name.to_owned()),
             };
             built.insert(number, parts.len());
-            parts.push(Part { base, stage: Some(number), sources, ..Part::default() });
+            parts.push(BuildStage { base, stage: Some(number), sources, ..BuildStage::default() });
         }
         if let Some(last) = parts.last_mut() {
             last.is_image = true;
@@ -78,7 +78,7 @@ impl Dockerfile {
     }
 
     /// The earlier parts that a part takes files of after so many of its steps, by the names that it has for them.
-    pub fn needs(&self, part: &Part, done: usize) -> BTreeMap<String, usize> {
+    pub fn needs(&self, part: &BuildStage, done: usize) -> BTreeMap<String, usize> {
         let taken = self.steps(part).iter().skip(done).flat_map(|step| taken(&step.instruction));
         let names = taken.filter_map(|taken| taken.from);
         names.filter_map(|name| Some((name.to_owned(), *part.sources.get(name)?))).collect()
@@ -108,7 +108,7 @@ impl Dockerfile {
 }
 
 /// Files from outside of the image.
-pub(crate) struct Taken<'a> {
+pub(crate) struct CopySource<'a> {
     /// Another stage or an image, instead of the code.
     pub(crate) from: Option<&'a str>,
     /// As they are written.
@@ -116,15 +116,15 @@ pub(crate) struct Taken<'a> {
 }
 
 /// What a step takes from elsewhere.
-pub(crate) fn taken(instruction: &Instruction) -> Vec<Taken<'_>> {
+pub(crate) fn taken(instruction: &Instruction) -> Vec<CopySource<'_>> {
     match instruction {
         Instruction::Copy(copy) => {
             let paths = copy.sources.iter().map(String::as_str);
-            vec![Taken { from: copy.from.as_deref(), paths: paths.collect() }]
+            vec![CopySource { from: copy.from.as_deref(), paths: paths.collect() }]
         }
         Instruction::Run(run) => {
             let files = run.mounts.iter().filter_map(|mount| match &mount.what {
-                Mounted::Files { from, source } => Some(Taken { from: from.as_deref(), paths: vec![source] }),
+                Mounted::Files { from, source } => Some(CopySource { from: from.as_deref(), paths: vec![source] }),
                 _ => None,
             });
             files.collect()
@@ -134,10 +134,10 @@ pub(crate) fn taken(instruction: &Instruction) -> Vec<Taken<'_>> {
 }
 
 /// The part that is just this image.
-fn image(parts: &mut Vec<Part>, name: &str) -> usize {
+fn image(parts: &mut Vec<BuildStage>, name: &str) -> usize {
     let base = Base::Image(name.to_owned());
     parts.iter().position(|part| part.stage.is_none() && part.base == base).unwrap_or_else(|| {
-        parts.push(Part { base, ..Part::default() });
+        parts.push(BuildStage { base, ..BuildStage::default() });
         parts.len() - 1
     })
 }
@@ -160,20 +160,20 @@ mod tests {
         let plan = Dockerfile::parse(text).unwrap().plan(&BTreeMap::new()).unwrap();
         let set = |paths: &[&str]| paths.iter().map(|path| (*path).to_owned()).collect();
         let wanted = [
-            Part {
+            BuildStage {
                 base: Base::Image("go:1".into()),
                 stage: Some(0),
                 gives: set(&["/out", "/etc"]),
                 is_image: true,
-                ..Part::default()
+                ..BuildStage::default()
             },
-            Part { base: Base::Part(0), stage: Some(2), gives: set(&[""]), ..Part::default() },
-            Part { base: Base::Image("uv:1".into()), gives: set(&["/uv"]), ..Part::default() },
-            Part {
+            BuildStage { base: Base::Part(0), stage: Some(2), gives: set(&[""]), ..BuildStage::default() },
+            BuildStage { base: Base::Image("uv:1".into()), gives: set(&["/uv"]), ..BuildStage::default() },
+            BuildStage {
                 stage: Some(3),
                 sources: [("0".into(), 0), ("uv:1".into(), 2), ("more".into(), 1)].into(),
                 is_image: true,
-                ..Part::default()
+                ..BuildStage::default()
             },
         ];
         assert_eq!(plan, wanted);

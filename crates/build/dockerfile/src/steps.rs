@@ -84,7 +84,7 @@ impl Work<'_> {
         let target = self.settings.place(&text);
         if copy.adds {
             // What is fetched stays as it is.
-            for Found { file, .. } in
+            for SourceFile { file, .. } in
                 files.extract_if(.., |it| it.file.starts_with(source) && add::is_archive(&it.file))
             {
                 add::unpack(&file, &target, copy.owner.is_some().then_some(owner).flatten())
@@ -101,7 +101,7 @@ impl Work<'_> {
             fs::create_dir_all(folder).map_err(FileError::at("make", folder))?;
         }
         let place = |name: &Path| if into { target.join(name) } else { target.clone() };
-        for Found { file, attributes, place: kept } in &files {
+        for SourceFile { file, attributes, place: kept } in &files {
             let to = match kept {
                 Some(kept) => target.join(kept),
                 None if file.is_dir() => target.clone(),
@@ -131,7 +131,7 @@ impl Work<'_> {
     }
 
     /// The files that the sources mean; those that are somewhere else are fetched.
-    fn files(&self, copy: &Copy, attributes: Attributes, left_out: &Ignored) -> Result<Vec<Found>, StepError> {
+    fn files(&self, copy: &Copy, attributes: Attributes, left_out: &Ignored) -> Result<Vec<SourceFile>, StepError> {
         let (source, of_git) = self.source(copy.from.as_deref());
         let mut files = Vec::new();
         for (number, name) in copy.sources.iter().enumerate() {
@@ -140,13 +140,13 @@ impl Work<'_> {
                 let (folder, checksum) = (self.folder.join(format!("fetched{number}")), copy.checksum.as_deref());
                 if is_repository(&name) {
                     let file = add::clone(&name, checksum, &folder, &self.receiver)?;
-                    files.push(Found { file, attributes, place: None });
+                    files.push(SourceFile { file, attributes, place: None });
                     continue;
                 }
                 let file = add::fetch(&name, checksum, &folder)?;
                 // Docker gives it to its owner alone.
                 let mode = attributes.mode.or(Some(0o600.into()));
-                files.push(Found { file, attributes: Attributes { mode, ..attributes }, place: None });
+                files.push(SourceFile { file, attributes: Attributes { mode, ..attributes }, place: None });
                 continue;
             }
             let found = copy::find(source, &name, copy.keeps_folders);
@@ -159,7 +159,7 @@ impl Work<'_> {
                 |file: &Path| file != source && left_out.has(&file.file_name().unwrap_or_default().to_string_lossy());
             files.extend(found.into_iter().filter(|file| !is_left_out(file)).map(|file| {
                 let place = copy.keeps_folders.then(|| kept(&file, source, &name));
-                Found { file, attributes, place }
+                SourceFile { file, attributes, place }
             }));
         }
         Ok(files)
@@ -167,7 +167,7 @@ impl Work<'_> {
 }
 
 /// A file on its way into the image.
-struct Found {
+struct SourceFile {
     file: PathBuf,
     attributes: Attributes,
     /// Where it will be in the target, if it keeps its folders.

@@ -17,8 +17,8 @@ use crate::output::Output;
 use crate::receiver::{Config, Delivery, receive};
 use crate::release;
 use crate::repositories::Copy;
-use crate::source::{Origin, Place};
-use crate::turns::Turn;
+use crate::source::{GitLocation, Origin};
+use crate::turns::PushLock;
 
 /// Pieces of output on their way to the client.
 const PIECES: usize = 64;
@@ -39,7 +39,7 @@ pub(crate) async fn text(
 }
 
 /// Builds and deploys the commit that runs, or else the newest one. The answer is its output, as events.
-pub(crate) fn rebuild(config: Config, app: App, copy: Arc<Copy>, turn: Turn) -> Response {
+pub(crate) fn rebuild(config: Config, app: App, copy: Arc<Copy>, push_lock: PushLock) -> Response {
     let (pieces, events) = mpsc::channel(PIECES);
     tokio::spawn(async move {
         let left = CancellationToken::new();
@@ -53,7 +53,7 @@ pub(crate) fn rebuild(config: Config, app: App, copy: Arc<Copy>, turn: Turn) -> 
                 building.await
             }
         };
-        turn.end().await;
+        push_lock.end().await;
         if let Err(reason) = built {
             let _ = pieces.send(Err(reason)).await; // or nobody reads any more
         }
@@ -73,7 +73,7 @@ async fn deliver(config: &Config, app: App, copy: &Copy, out: &Output, left: &Ca
             let commit = ["rev-parse", "--verify", "--quiet", &format!("{known}^{{commit}}")];
             let commit = git::output(copy.folder(), &commit).await;
             let commit = commit.map_err(|_| format!("nothing was pushed to {} yet", app.name))?;
-            Delivery::of_commit(config, &app.id, &commit, &Place::below(copy.folder()), folder.path()).await
+            Delivery::of_commit(config, &app.id, &commit, &GitLocation::below(copy.folder()), folder.path()).await
         }
     };
     receive(config, &delivery.map_err(|err| words(&err))?, out, left).await.map_err(|err| words(&err))

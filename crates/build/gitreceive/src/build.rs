@@ -35,16 +35,16 @@ use crate::source;
 const LAYERS: &str = "/slugs/layers";
 
 /// Listens for the job of one build, until it is dropped.
-pub(crate) struct Desk {
+pub(crate) struct BuildJobApi {
     /// With a secret that only the job gets.
     pub(crate) url: String,
-    work: Arc<Work>,
+    work: Arc<ApiState>,
     _open: DropGuard,
     _serving: AbortOnDropHandle<io::Result<()>>,
 }
 
 /// What a job gets that builds a part of a Dockerfile.
-pub(crate) struct Container {
+pub(crate) struct StageJob {
     pub(crate) order: Order,
     /// Of the part.
     pub(crate) number: usize,
@@ -62,9 +62,9 @@ pub(crate) struct Progress {
     pub(crate) steps: BTreeMap<usize, Vec<ImageLayer>>,
 }
 
-struct Work {
+struct ApiState {
     order: BuildOrder,
-    container: Option<Container>,
+    container: Option<StageJob>,
     /// A tar.
     source: PathBuf,
     /// That the slug may have: those of the order, and what the job has sent.
@@ -74,17 +74,17 @@ struct Work {
     result: Mutex<Option<BuildResult>>,
 }
 
-impl Desk {
+impl BuildJobApi {
     pub(crate) async fn open(
         config: &Config,
         order: BuildOrder,
-        container: Option<Container>,
+        container: Option<StageJob>,
         source: &Path,
     ) -> io::Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0)).await?;
         let address = SocketAddr::new(config.ip, listener.local_addr()?.port());
         let closed = CancellationToken::new();
-        let work = Arc::new(Work {
+        let work = Arc::new(ApiState {
             layers: Mutex::new(order.layers.clone()),
             order,
             container,
@@ -121,11 +121,11 @@ impl Desk {
     }
 }
 
-async fn order_of(State(work): State<Arc<Work>>) -> axum::Json<BuildOrder> {
+async fn order_of(State(work): State<Arc<ApiState>>) -> axum::Json<BuildOrder> {
     axum::Json(work.order.clone())
 }
 
-async fn source_of(State(work): State<Arc<Work>>) -> Result<Response, Failure> {
+async fn source_of(State(work): State<Arc<ApiState>>) -> Result<Response, Failure> {
     let file = tokio::fs::File::open(&work.source).await.map_err(|err| internal("read the source", &err))?;
     Ok(Body::from_stream(ReaderStream::with_capacity(file, 256 << 10)).into_response())
 }
@@ -135,7 +135,7 @@ fn cache_of(app_id: &str) -> String {
     format!("/{app_id}-cache.tgz")
 }
 
-async fn cache(State(work): State<Arc<Work>>) -> Result<Response, Failure> {
+async fn cache(State(work): State<Arc<ApiState>>) -> Result<Response, Failure> {
     let found = work.config.blobstore.get(&cache_of(&work.order.app_id)).await;
     match found.map_err(|err| internal("fetch the cache", &err))? {
         Some(file) => Ok(Body::from_stream(file.bytes).into_response()),
@@ -143,7 +143,7 @@ async fn cache(State(work): State<Arc<Work>>) -> Result<Response, Failure> {
     }
 }
 
-async fn keep(State(work): State<Arc<Work>>, body: Body) -> Result<(), Failure> {
+async fn keep(State(work): State<Arc<ApiState>>, body: Body) -> Result<(), Failure> {
     let kept = work.config.blobstore.put_stream(&cache_of(&work.order.app_id), pieces(body)).await;
     kept.map_err(|err| internal("store the cache", &err).into())
 }
@@ -153,7 +153,7 @@ fn pieces(body: Body) -> impl Stream<Item = io::Result<Bytes>> + Send {
 }
 
 async fn add_layer(
-    State(work): State<Arc<Work>>,
+    State(work): State<Arc<ApiState>>,
     extract::Path(id): extract::Path<String>,
     extract::Query(about): extract::Query<NewLayer>,
     body: Body,
@@ -202,7 +202,7 @@ async fn receive(path: &Path, body: Body) -> io::Result<()> {
 }
 
 /// The layers are those that the receiver knows, whatever the job says of them.
-async fn finish(State(work): State<Arc<Work>>, Json(mut result): Json<BuildResult>) -> Result<(), Failure> {
+async fn finish(State(work): State<Arc<ApiState>>, Json(mut result): Json<BuildResult>) -> Result<(), Failure> {
     let known = work.layers.lock().unwrap_or_else(PoisonError::into_inner).clone();
     for layer in &mut result.layers {
         let same = known.iter().find(|known| known.id == layer.id);
@@ -212,19 +212,19 @@ async fn finish(State(work): State<Arc<Work>>, Json(mut result): Json<BuildResul
     Ok(())
 }
 
-impl Work {
-    fn container(&self) -> Result<&Container, ApiError> {
+impl ApiState {
+    fn container(&self) -> Result<&StageJob, ApiError> {
         self.container.as_ref().ok_or_else(|| ApiError::object_not_found("this build has no Dockerfile"))
     }
 }
 
-async fn container_of(State(work): State<Arc<Work>>) -> Result<axum::Json<Order>, Failure> {
+async fn container_of(State(work): State<Arc<ApiState>>) -> Result<axum::Json<Order>, Failure> {
     Ok(axum::Json(work.container()?.order.clone()))
 }
 
 /// Passes a tar on, which becomes a layer like those of images that people send.
 async fn add_image_layer(
-    State(work): State<Arc<Work>>,
+    State(work): State<Arc<ApiState>>,
     extract::Path(id): extract::Path<String>,
     body: Body,
 ) -> Result<(), Failure> {
@@ -236,20 +236,23 @@ async fn add_image_layer(
     Ok(())
 }
 
-async fn done(State(work): State<Arc<Work>>, Json(steps): Json<usize>) -> Result<(), Failure> {
+async fn done(State(work): State<Arc<ApiState>>, Json(steps): Json<usize>) -> Result<(), Failure> {
     let mut progress = work.container()?.progress.lock().unwrap_or_else(PoisonError::into_inner);
     let layers = progress.layers.clone();
     progress.steps.insert(steps, layers);
     Ok(())
 }
 
-async fn give(State(work): State<Arc<Work>>, body: Body) -> Result<(), Failure> {
+async fn give(State(work): State<Arc<ApiState>>, body: Body) -> Result<(), Failure> {
     let container = work.container()?;
     let received = receive(&container.files.join(container.number.to_string()), body).await;
     received.map_err(|err| internal("receive files", &err).into())
 }
 
-async fn given(State(work): State<Arc<Work>>, extract::Path(part): extract::Path<usize>) -> Result<Response, Failure> {
+async fn given(
+    State(work): State<Arc<ApiState>>,
+    extract::Path(part): extract::Path<usize>,
+) -> Result<Response, Failure> {
     let file = tokio::fs::File::open(work.container()?.files.join(part.to_string())).await;
     let file = file.map_err(|err| internal("read what an earlier stage gave", &err))?;
     Ok(Body::from_stream(ReaderStream::with_capacity(file, 256 << 10)).into_response())
@@ -257,7 +260,7 @@ async fn given(State(work): State<Arc<Work>>, extract::Path(part): extract::Path
 
 /// Fetches with the keys that submodules are fetched with.
 async fn repository(
-    State(work): State<Arc<Work>>,
+    State(work): State<Arc<ApiState>>,
     extract::Query(wanted): extract::Query<Repository>,
 ) -> Result<Response, Failure> {
     work.container()?;
@@ -270,7 +273,7 @@ async fn repository(
 }
 
 /// An answer that ends when nobody waits for the build any more.
-async fn alive(State(work): State<Arc<Work>>) -> Body {
+async fn alive(State(work): State<Arc<ApiState>>) -> Body {
     let closed = work.closed.clone().cancelled_owned();
     Body::from_stream(futures_util::stream::once(closed).map(|()| Ok::<_, io::Error>(Bytes::new())))
 }

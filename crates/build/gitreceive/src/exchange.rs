@@ -21,14 +21,14 @@ use tracing::{debug, warn};
 use crate::git::git;
 use crate::hook;
 use crate::repositories::{Copy, Repositories};
-use crate::turns::Turn;
+use crate::turns::PushLock;
 
 /// Pieces of an answer on their way to the client.
 const PIECES: usize = 8;
 const PIECE: usize = 64 << 10;
 
 /// What a client asks of a repository.
-pub(crate) struct Question {
+pub(crate) struct GitRequest {
     pub(crate) method: Method,
     /// Below the repository: `/info/refs`.
     pub(crate) path: &'static str,
@@ -44,11 +44,11 @@ pub(crate) struct Push {
     /// Folder of the hook.
     pub(crate) hooks: PathBuf,
     /// The right to push, given back at the end; or why this push is refused.
-    pub(crate) turn: Result<Turn, String>,
+    pub(crate) push_lock: Result<PushLock, String>,
 }
 
 /// Starts git and gives the head of its answer. The rest goes on in a task of its own, also when the client leaves.
-pub(crate) async fn answer(copy: Arc<Copy>, question: Question, push: Option<Push>) -> io::Result<Response> {
+pub(crate) async fn answer(copy: Arc<Copy>, question: GitRequest, push: Option<Push>) -> io::Result<Response> {
     let lifeline = push.as_ref().map(|_| Lifeline::new()).transpose()?;
     let mut child = start(&copy, &question, push.as_ref(), lifeline.as_ref())?;
     let missing = || io::Error::other("git has no input or output");
@@ -62,7 +62,7 @@ pub(crate) async fn answer(copy: Arc<Copy>, question: Question, push: Option<Pus
         input.abort();
         let succeeded = child.wait().await.is_ok_and(|status| status.success());
         let mut end = packets.end(succeeded, push.is_some());
-        let Some(Push { app_id, repositories, turn: Ok(turn), .. }) = push else {
+        let Some(Push { app_id, repositories, push_lock: Ok(push_lock), .. }) = push else {
             return drop(pieces.send(end).await);
         };
         if let Err(err) = repositories.store(&app_id, &copy).await {
@@ -78,14 +78,14 @@ pub(crate) async fn answer(copy: Arc<Copy>, question: Question, push: Option<Pus
         if let Err(err) = repositories.compact(&app_id).await {
             warn!(app_id, reason = flynn_types::error::with_causes(&err), "a repository is not packed anew");
         }
-        turn.end().await;
+        push_lock.end().await;
     });
     let mut response = Response::new(Body::from_stream(ReceiverStream::new(body)));
     (*response.status_mut(), *response.headers_mut()) = (status, headers);
     Ok(response)
 }
 
-fn start(copy: &Copy, question: &Question, push: Option<&Push>, lifeline: Option<&Lifeline>) -> io::Result<Child> {
+fn start(copy: &Copy, question: &GitRequest, push: Option<&Push>, lifeline: Option<&Lifeline>) -> io::Result<Child> {
     let hooks = push.map(|push| push.hooks.display().to_string());
     let mut command = git(copy.folder(), &[("core.hooksPath", hooks.as_deref().unwrap_or("/dev/null"))]);
     let text = |name: HeaderName| question.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -106,7 +106,7 @@ fn start(copy: &Copy, question: &Question, push: Option<&Push>, lifeline: Option
         .stdout(Stdio::piped());
     if let (Some(push), Some(lifeline)) = (push, lifeline) {
         command.env(hook::APP, &push.app_id).env(hook::LIFELINE, lifeline.folder.path().join(SOCKET));
-        if let Err(reason) = &push.turn {
+        if let Err(reason) = &push.push_lock {
             command.env(hook::REFUSAL, reason);
         }
     }

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::git::{self, GitError};
 use crate::output::Output;
 use crate::receiver::{Config, Delivery, ReceiveError, receive};
-use crate::source::{Place, SourceError};
+use crate::source::{GitLocation, SourceError};
 use crate::updates::{self, Decision, Refusal, Update};
 
 /// Variable of the hook: id of the app that is pushed to.
@@ -72,7 +72,7 @@ pub async fn pre_receive(
     let connection = UnixStream::connect(lifeline).await.map_err(HookError::Lifeline)?;
     let _watching = AbortOnDropHandle::new(tokio::spawn(watch(connection, left.clone())));
     let folder = tempfile::tempdir().map_err(HookError::Input)?;
-    let delivery = Delivery::of_commit(config, &app, &commit, &Place::in_hook(vars), folder.path()).await?;
+    let delivery = Delivery::of_commit(config, &app, &commit, &GitLocation::in_hook(vars), folder.path()).await?;
     Ok(receive(config, &delivery, out, &left).await?)
 }
 

@@ -15,7 +15,7 @@ use tokio_util::io::ReaderStream;
 
 use crate::blocking::blocking;
 use crate::container::ContainerError;
-use crate::receiver::{Config, Site};
+use crate::receiver::{BuildContext, Config};
 use crate::release::BUILDER;
 
 fn asking(what: &'static str) -> impl FnOnce(ClientError) -> ContainerError {
@@ -27,7 +27,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// Has an image of a registry taken in, with the login that the app has for it.
-pub(crate) async fn fetch(site: &Site<'_>, name: &str) -> Result<Image, ContainerError> {
+pub(crate) async fn fetch(site: &BuildContext<'_>, name: &str) -> Result<Image, ContainerError> {
     site.out.say(&format!("-----> Fetching {name}..."));
     let image: Reference = name.parse().map_err(|err: InvalidReference| ContainerError::Wrong(err.to_string()))?;
     // In the environment of builds, which no job of the app gets, and neither does that of the build.

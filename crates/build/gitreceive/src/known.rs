@@ -13,10 +13,10 @@ use crate::history;
 /// Most states that a build which failed adds to those of earlier ones.
 const MOST: usize = 500;
 
-/// States of files by the keys of [`flynn_dockerfile::Course`].
+/// States of files by the keys of [`flynn_dockerfile::StagePlan`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Known {
+pub(crate) struct BuildCache {
     /// Their layers, bottom first.
     pub(crate) layers: BTreeMap<String, Vec<ImageLayer>>,
     /// Digests, by their paths, of the files that later parts copy of them. The files are kept, too.
@@ -39,7 +39,7 @@ fn list(app_id: &str) -> String {
     format!("{}/known.json", folder(app_id))
 }
 
-impl Known {
+impl BuildCache {
     /// Nothing, where what is there cannot be read: the steps are done again.
     pub(crate) async fn read(blobstore: &Blobstore, app_id: &str) -> Self {
         let read = async {

@@ -18,13 +18,13 @@ struct Sink {
     to: Box<dyn Write + Send>,
     /// Before each line.
     prefix: &'static [u8],
-    kept: Kept,
+    kept: Transcript,
     at_start: bool,
 }
 
 /// What was written, without the prefixes: all of it, or beginning and end.
 #[derive(Default)]
-struct Kept {
+struct Transcript {
     begin: Vec<u8>,
     end: VecDeque<u8>,
     /// Bytes between the two that are gone.
@@ -43,7 +43,7 @@ impl Output {
     }
 
     fn new(to: impl Write + Send + 'static, prefix: &'static [u8]) -> Self {
-        Self(Arc::new(Mutex::new(Sink { to: Box::new(to), prefix, kept: Kept::default(), at_start: true })))
+        Self(Arc::new(Mutex::new(Sink { to: Box::new(to), prefix, kept: Transcript::default(), at_start: true })))
     }
 
     /// A line of its own.
@@ -64,7 +64,7 @@ impl Output {
     }
 }
 
-impl Kept {
+impl Transcript {
     fn add(&mut self, bytes: &[u8]) {
         let room = KEPT.saturating_sub(self.begin.len());
         let (begin, end) = bytes.split_at(bytes.len().min(room));

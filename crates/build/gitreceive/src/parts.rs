@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use flynn_dockerfile::{
-    Base, Course, Digests, Dockerfile, IGNORE_FILES, Ignored, Image, Order, Part, Sources, WORK, tools,
+    Base, BuildStage, Digests, Dockerfile, IGNORE_FILES, Ignored, Image, Order, Sources, StagePlan, WORK, tools,
 };
 use flynn_types::build::{BuildKind, BuildOrder, BuildResult};
 use flynn_types::controller::{NewJob, VolumeReq};
@@ -19,11 +19,11 @@ use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::blocking::blocking;
-use crate::build::{Container, Progress};
+use crate::build::{Progress, StageJob};
 use crate::container::ContainerError;
 use crate::images;
-use crate::known::{self, Known};
-use crate::receiver::{ReceiveError, Site, run};
+use crate::known::{self, BuildCache};
+use crate::receiver::{BuildContext, ReceiveError, run};
 
 /// The process type that images of code get.
 const PROCESS: &str = "web";
@@ -32,7 +32,7 @@ const BUFFER: usize = 256 << 10;
 /// Builds the image; gives the id of its artifact, too. `variables` are the app's. What was done until `cancelled` is known
 /// to the next build.
 pub(crate) async fn build(
-    site: &Site<'_>,
+    site: &BuildContext<'_>,
     text: &str,
     variables: BTreeMap<String, String>,
     cancelled: &CancellationToken,
@@ -40,26 +40,26 @@ pub(crate) async fn build(
     let file = Dockerfile::parse(text).map_err(ContainerError::from)?;
     let plan = file.plan(&variables).map_err(ContainerError::from)?;
     let source = site.delivery.source.clone();
-    let (ignored, digests) = blocking(move || look(&source)).await.map_err(ContainerError::Read)??;
+    let (ignored, digests) = blocking(move || read_context(&source)).await.map_err(ContainerError::Read)??;
     let order = Order { dockerfile: text.to_owned(), ignored, variables, ..Order::default() };
-    let before = Known::read(&site.config.blobstore, &site.app.id).await;
+    let old_cache = BuildCache::read(&site.config.blobstore, &site.app.id).await;
     let folder = tempfile::tempdir().map_err(ContainerError::Read)?;
-    let mut works = Works {
+    let mut build = DockerfileBuild {
         site,
         file,
         order,
         digests,
         folder,
-        before,
-        now: Known::default(),
+        old_cache,
+        new_cache: BuildCache::default(),
         images: Vec::new(),
         given: Vec::new(),
         keys: Vec::new(),
-        under_way: None,
+        running_job: None,
     };
-    let built = cancelled.run_until_cancelled(works.all(plan)).await.unwrap_or(Err(ReceiveError::Cancelled));
+    let built = cancelled.run_until_cancelled(build.run(plan)).await.unwrap_or(Err(ReceiveError::Cancelled));
     // What a failed build has done need not be done again either.
-    works.remember(built.is_ok()).await;
+    build.save_cache(built.is_ok()).await;
     let (image, artifact) = built?;
     let result = BuildResult {
         kind: BuildKind::Container,
@@ -71,7 +71,7 @@ pub(crate) async fn build(
 }
 
 /// The text of the code's `.dockerignore`, and what of the code is left.
-fn look(source: &Path) -> Result<(String, Digests), ContainerError> {
+fn read_context(source: &Path) -> Result<(String, Digests), ContainerError> {
     let open = || File::open(source).map(|file| BufReader::with_capacity(BUFFER, file));
     let read = || {
         let mut texts = IGNORE_FILES.map(|_| None);
@@ -94,8 +94,8 @@ fn look(source: &Path) -> Result<(String, Digests), ContainerError> {
 }
 
 /// A build on its way.
-struct Works<'a> {
-    site: &'a Site<'a>,
+struct DockerfileBuild<'a> {
+    site: &'a BuildContext<'a>,
     file: Dockerfile,
     /// What the orders of all parts have.
     order: Order,
@@ -103,9 +103,9 @@ struct Works<'a> {
     digests: Digests,
     /// Has the files that parts give to later ones, by the parts' numbers.
     folder: tempfile::TempDir,
-    before: Known,
+    old_cache: BuildCache,
     /// What this build has done, or found done.
-    now: Known,
+    new_cache: BuildCache,
     /// What has come of each part.
     images: Vec<Image>,
     /// Digests of what each gives, by its paths.
@@ -113,20 +113,20 @@ struct Works<'a> {
     /// What the last state of each is known by, if it can be known again.
     keys: Vec<Option<String>>,
     /// How far the job has come that runs, and the keys of its steps.
-    under_way: Option<(Arc<Mutex<Progress>>, Vec<String>)>,
+    running_job: Option<(Arc<Mutex<Progress>>, Vec<String>)>,
 }
 
-impl Works<'_> {
-    async fn all(&mut self, plan: Vec<Part>) -> Result<(Image, String), ReceiveError> {
+impl DockerfileBuild<'_> {
+    async fn run(&mut self, plan: Vec<BuildStage>) -> Result<(Image, String), ReceiveError> {
         for (number, part) in plan.into_iter().enumerate() {
-            self.part(number, part).await?;
+            self.build_stage(number, part).await?;
         }
         let image = self.images.pop().ok_or(ReceiveError::NoResult)?;
         let artifact = images::create(self.site.config, &image).await?;
         Ok((image, artifact))
     }
 
-    async fn part(&mut self, number: usize, mut part: Part) -> Result<(), ReceiveError> {
+    async fn build_stage(&mut self, number: usize, mut part: BuildStage) -> Result<(), ReceiveError> {
         let base = match &part.base {
             Base::Scratch => Image::default(),
             Base::Part(number) => self.images[*number].clone(),
@@ -134,41 +134,46 @@ impl Works<'_> {
         };
         self.file.begin(&part, &base).map_err(ContainerError::from)?;
         let sources = Sources { code: &self.digests, given: &self.given };
-        let course = self.file.course(&part, &base, &self.order.variables, sources).map_err(ContainerError::from)?;
-        let last = course.keys.get(course.steps).cloned();
-        let (done, mut layers) = self.latest(&course, &base).await?;
+        let stage_plan =
+            self.file.plan_stage(&part, &base, &self.order.variables, sources).map_err(ContainerError::from)?;
+        let last = stage_plan.keys.get(stage_plan.steps).cloned();
+        let (done, mut layers) = self.cached_layers(&stage_plan, &base).await?;
         let mut given = match &last {
-            Some(key) => self.kept(key, &part).await?,
+            Some(key) => self.cached_outputs(key, &part).await?,
             None => None,
         };
         let has_files = given.is_some() || part.gives.is_empty();
-        let is_done = has_files && (done == course.steps || !part.is_image);
-        let known = if is_done { course.steps } else { done };
+        let is_done = has_files && (done == stage_plan.steps || !part.is_image);
+        let known = if is_done { stage_plan.steps } else { done };
         if known > 0 {
-            self.site.out.say(&format!("-----> {known} of {} steps were done by an earlier build", course.steps));
+            self.site.out.say(&format!("-----> {known} of {} steps were done by an earlier build", stage_plan.steps));
         }
         if !is_done {
             part.sources = self.file.needs(&part, done);
             for source in part.sources.values() {
-                self.bring(*source).await?;
+                self.fetch_outputs(*source).await?;
             }
             let order = Order { part: part.clone(), base, done, ..self.order.clone() };
-            layers = self.work(number, order, layers, &course).await?;
+            layers = self.run_stage_job(number, order, layers, &stage_plan).await?;
             if !part.gives.is_empty() {
-                given = Some(self.keep(number, &part, last.as_deref()).await?);
+                given = Some(self.store_outputs(number, &part, last.as_deref()).await?);
             }
         }
-        self.images.push(Image { layers, ..course.image });
+        self.images.push(Image { layers, ..stage_plan.image });
         self.given.push(given.unwrap_or_default());
         self.keys.push(last);
         Ok(())
     }
 
     /// How many steps need not be done, and the layers that they have left.
-    async fn latest(&mut self, course: &Course, base: &Image) -> Result<(usize, Vec<ImageLayer>), ContainerError> {
+    async fn cached_layers(
+        &mut self,
+        stage_plan: &StagePlan,
+        base: &Image,
+    ) -> Result<(usize, Vec<ImageLayer>), ContainerError> {
         let mut found = None;
-        for (steps, key) in course.keys.iter().enumerate().rev() {
-            let Some(layers) = self.before.layers.get(key) else { continue };
+        for (steps, key) in stage_plan.keys.iter().enumerate().rev() {
+            let Some(layers) = self.old_cache.layers.get(key) else { continue };
             if found.is_none() {
                 let mut are_there = true;
                 for layer in layers.iter().filter(|layer| !base.layers.contains(layer)) {
@@ -177,41 +182,45 @@ impl Works<'_> {
                 found = are_there.then(|| (steps, layers.clone()));
             }
             if found.is_some() {
-                self.now.layers.insert(key.clone(), layers.clone());
+                self.new_cache.layers.insert(key.clone(), layers.clone());
             }
         }
-        if let Some(first) = course.keys.first() {
-            self.now.layers.insert(first.clone(), base.layers.clone());
+        if let Some(first) = stage_plan.keys.first() {
+            self.new_cache.layers.insert(first.clone(), base.layers.clone());
         }
         Ok(found.filter(|(steps, _)| *steps > 0).unwrap_or_else(|| (0, base.layers.clone())))
     }
 
     /// Digests of what a part gives, if an earlier build has kept it.
-    async fn kept(&mut self, key: &str, part: &Part) -> Result<Option<BTreeMap<String, String>>, ReceiveError> {
-        let given = self.before.given.get(key);
+    async fn cached_outputs(
+        &mut self,
+        key: &str,
+        part: &BuildStage,
+    ) -> Result<Option<BTreeMap<String, String>>, ReceiveError> {
+        let given = self.old_cache.given.get(key);
         let has_all = |given: &&BTreeMap<String, String>| part.gives.iter().all(|path| given.contains_key(path));
         let Some(given) = given.filter(has_all).filter(|given| !given.is_empty()) else { return Ok(None) };
         let files = self.site.config.blobstore.version(&known::files(&self.site.app.id, key)).await;
         if files.map_err(ReceiveError::Store)?.is_none() {
             return Ok(None);
         }
-        self.now.given.insert(key.to_owned(), given.clone());
+        self.new_cache.given.insert(key.to_owned(), given.clone());
         Ok(Some(given.clone()))
     }
 
     /// Runs the job of a part; gives the layers of its file system.
-    async fn work(
+    async fn run_stage_job(
         &mut self,
         number: usize,
         order: Order,
         layers: Vec<ImageLayer>,
-        course: &Course,
+        stage_plan: &StagePlan,
     ) -> Result<Vec<ImageLayer>, ReceiveError> {
         let config = self.site.config;
-        if self.now.program.is_none() {
-            self.now.program = Some(images::program(config).await?);
+        if self.new_cache.program.is_none() {
+            self.new_cache.program = Some(images::program(config).await?);
         }
-        let all = layers.iter().chain(&self.now.program).cloned().collect();
+        let all = layers.iter().chain(&self.new_cache.program).cloned().collect();
         let image = images::create_for_builds(config, &self.site.app.id, all).await?;
         let job = NewJob {
             artifact_ids: vec![image],
@@ -221,10 +230,10 @@ impl Works<'_> {
         };
         let progress = Arc::new(Mutex::new(Progress { layers, ..Progress::default() }));
         let files = self.folder.path().to_owned();
-        let container = Container { order, number, files, progress: Arc::clone(&progress) };
+        let container = StageJob { order, number, files, progress: Arc::clone(&progress) };
         // What else an order has is for buildpacks, and some of it secret: here commands can read all that their job can.
         let order = BuildOrder { app_id: self.site.app.id.clone(), ..BuildOrder::default() };
-        self.under_way = Some((progress, course.keys.clone()));
+        self.running_job = Some((progress, stage_plan.keys.clone()));
         let ended = run(self.site, order, Some(container), job).await;
         let layers = self.note_progress();
         ended.map(|_| layers)
@@ -232,19 +241,19 @@ impl Works<'_> {
 
     /// Takes down what the last job has done; gives the layers of its file system.
     fn note_progress(&mut self) -> Vec<ImageLayer> {
-        let Some((progress, keys)) = self.under_way.take() else { return Vec::new() };
+        let Some((progress, keys)) = self.running_job.take() else { return Vec::new() };
         let progress = std::mem::take(&mut *progress.lock().unwrap_or_else(PoisonError::into_inner));
         for (steps, layers) in progress.steps {
-            self.now.layers.extend(keys.get(steps).map(|key| (key.clone(), layers)));
+            self.new_cache.layers.extend(keys.get(steps).map(|key| (key.clone(), layers)));
         }
         progress.layers
     }
 
     /// Keeps what a part gives; gives its digests.
-    async fn keep(
+    async fn store_outputs(
         &mut self,
         number: usize,
-        part: &Part,
+        part: &BuildStage,
         key: Option<&str>,
     ) -> Result<BTreeMap<String, String>, ReceiveError> {
         let path = self.folder.path().join(number.to_string());
@@ -257,7 +266,7 @@ impl Works<'_> {
         let given: BTreeMap<_, _> = part.gives.iter().map(|path| (path.clone(), digests.digest(path))).collect();
         if let Some(key) = key {
             match self.site.config.blobstore.put_file(&known::files(&self.site.app.id, key), &path).await {
-                Ok(()) => drop(self.now.given.insert(key.to_owned(), given.clone())),
+                Ok(()) => drop(self.new_cache.given.insert(key.to_owned(), given.clone())),
                 Err(err) => tracing::warn!(err = with_causes(&err), "files of a stage are not kept"),
             }
         }
@@ -265,7 +274,7 @@ impl Works<'_> {
     }
 
     /// Has the files there that an earlier part gives.
-    async fn bring(&self, part: usize) -> Result<(), ReceiveError> {
+    async fn fetch_outputs(&self, part: usize) -> Result<(), ReceiveError> {
         let path = self.folder.path().join(part.to_string());
         if path.exists() {
             return Ok(());
@@ -282,16 +291,16 @@ impl Works<'_> {
     }
 
     /// Leaves to the next build what it may need, and nothing else. A build does not fail for this.
-    async fn remember(mut self, is_whole: bool) {
+    async fn save_cache(mut self, is_whole: bool) {
         self.note_progress();
-        let Self { site, before, now, .. } = self;
+        let Self { site, old_cache, new_cache, .. } = self;
         let (config, app_id) = (site.config, &site.app.id);
-        let mut now = if is_whole { now } else { now.with(&before) };
-        now.program = now.program.or_else(|| before.program.clone());
+        let mut new_cache = if is_whole { new_cache } else { new_cache.with(&old_cache) };
+        new_cache.program = new_cache.program.or_else(|| old_cache.program.clone());
         let remembered = async {
             // Layers are kept as long as an image has them.
-            let kept = images::create_for_builds(config, app_id, now.all_layers()).await?;
-            now.write(&config.blobstore, app_id, &before).await.map_err(ReceiveError::Store)?;
+            let kept = images::create_for_builds(config, app_id, new_cache.all_layers()).await?;
+            new_cache.write(&config.blobstore, app_id, &old_cache).await.map_err(ReceiveError::Store)?;
             config.controller.delete_build_images(app_id, &kept).await.map_err(ReceiveError::Store)
         };
         if let Err(err) = remembered.await {

@@ -16,7 +16,7 @@ use flynn_types::router::RouteKind;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::build::{Container, Desk, layer_url};
+use crate::build::{BuildJobApi, StageJob, layer_url};
 use crate::container::{self, ContainerError};
 use crate::contents::Contents;
 use crate::deploy::{self, DeployError};
@@ -26,7 +26,7 @@ use crate::job::{self, JobError};
 use crate::output::Output;
 use crate::parts;
 use crate::release::{self, BUILDER, Changes, RELEASE_PHASE, WEB};
-use crate::source::{self, Origin, Place, SourceError, Ssh};
+use crate::source::{self, GitLocation, Origin, SourceError, Ssh};
 use crate::stack::{Stack, Stacks, UnknownStack};
 
 /// Where the blob store has manifests of slugs.
@@ -81,7 +81,7 @@ impl Delivery {
         config: &Config,
         app_id: &str,
         commit: &str,
-        place: &Place<'_>,
+        place: &GitLocation<'_>,
         folder: &Path,
     ) -> Result<Self, SourceError> {
         let source = folder.join("source.tar");
@@ -101,7 +101,7 @@ impl Delivery {
         let (source, clone) = (folder.join("source.tar"), folder.join("clone"));
         std::fs::create_dir(&clone)?;
         let commit = source::fetch(origin, &clone, config.ssh()).await?;
-        source::archive(&Place::below(&clone), &commit, &source, config.ssh()).await?;
+        source::archive(&GitLocation::below(&clone), &commit, &source, config.ssh()).await?;
         let Origin { url, branch, revision } = origin;
         let changes = Changes::of_code(&[
             (release::CLONE_URL, url),
@@ -184,7 +184,7 @@ async fn build_and_deploy(
         out.say(&warning);
     }
     let dockerfile = container::dockerfile(contents, previous.as_ref(), &env)?;
-    let site = Site { config, app, previous: previous.as_ref(), delivery, out };
+    let site = BuildContext { config, app, previous: previous.as_ref(), delivery, out };
     let (result, artifacts) = match &dockerfile {
         Some(text) => parts::build(&site, text, env, cancelled).await?,
         None => cancelled.run_until_cancelled(build(&site, &stack)).await.ok_or(ReceiveError::Cancelled)??,
@@ -223,7 +223,7 @@ fn seconds(time: Duration) -> String {
 }
 
 /// What is built, and who reads of it.
-pub(crate) struct Site<'a> {
+pub(crate) struct BuildContext<'a> {
     pub(crate) config: &'a Config,
     pub(crate) app: &'a App,
     pub(crate) previous: Option<&'a Release>,
@@ -232,8 +232,8 @@ pub(crate) struct Site<'a> {
 }
 
 /// Builds a slug; gives the ids of the images that the release has, too.
-async fn build(site: &Site<'_>, stack: &Stack) -> Result<(BuildResult, Vec<String>), ReceiveError> {
-    let Site { config, app, previous, delivery, .. } = site;
+async fn build(site: &BuildContext<'_>, stack: &Stack) -> Result<(BuildResult, Vec<String>), ReceiveError> {
+    let BuildContext { config, app, previous, delivery, .. } = site;
     let env = release::env(*previous, &delivery.changes);
     let order = BuildOrder {
         app_id: app.id.clone(),
@@ -267,16 +267,16 @@ async fn last_layers(config: &Config, previous: Option<&Release>) -> Result<Vec<
 
 /// Runs the job of a build, which says what is its own; gives the slug, if it made one.
 pub(crate) async fn run(
-    site: &Site<'_>,
+    site: &BuildContext<'_>,
     order: BuildOrder,
-    container: Option<Container>,
+    container: Option<StageJob>,
     job: NewJob,
 ) -> Result<Option<BuildResult>, ReceiveError> {
-    let Site { config, app, previous, delivery, out } = site;
-    let desk = Desk::open(config, order, container, &delivery.source).await.map_err(ReceiveError::Listen)?;
+    let BuildContext { config, app, previous, delivery, out } = site;
+    let api = BuildJobApi::open(config, order, container, &delivery.source).await.map_err(ReceiveError::Listen)?;
     let job = NewJob {
         release_id: previous.map_or_else(|| config.release_id.clone(), |release| release.id.clone()),
-        env: BTreeMap::from([(BUILD_URL.to_owned(), desk.url.clone())]),
+        env: BTreeMap::from([(BUILD_URL.to_owned(), api.url.clone())]),
         meta: BTreeMap::from([(metadata::TYPE.to_owned(), BUILDER.to_owned())]),
         resources: resources(config.build_memory, *previous),
         disable_log: true,
@@ -284,7 +284,7 @@ pub(crate) async fn run(
         ..job
     };
     match job::run(&config.controller, &app.id, &job, BUILD_IDLE_TIMEOUT, out).await.map_err(ReceiveError::Job)? {
-        0 => Ok(desk.result()),
+        0 => Ok(api.result()),
         status => Err(ReceiveError::Build(status)),
     }
 }

@@ -17,10 +17,10 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::again;
-use crate::exchange::{self, Push, Question};
+use crate::exchange::{self, GitRequest, Push};
 use crate::receiver::Config;
 use crate::repositories::Repositories;
-use crate::turns::{Peers, Turns};
+use crate::turns::{Peers, PushLocks};
 
 /// How long requests may go on at the end: a deployment that has begun shall end.
 const SHUTDOWN_GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(300);
@@ -60,7 +60,7 @@ struct Shared {
     receiver: Config,
     repositories: Arc<Repositories>,
     hooks: PathBuf,
-    turns: Turns,
+    turns: PushLocks,
     version: String,
 }
 
@@ -77,7 +77,7 @@ pub async fn serve(config: ServerConfig, listener: TcpListener, shutdown: Cancel
         repositories,
         receiver: config.receiver,
         hooks,
-        turns: Turns::new(config.peers),
+        turns: PushLocks::new(config.peers),
         version: config.version,
     };
     let router = Router::new().route("/.well-known/status", get(status)).fallback(answer).with_state(Arc::new(shared));
@@ -151,18 +151,18 @@ async fn exchange(shared: &Arc<Shared>, request: Request) -> Result<Response, Re
     let app = find(&shared.controller, authorization, name, deploys).await?;
     let wanted = match (&parts.method, path, service.as_deref()) {
         _ if check_app_name(name).is_err() => return Err(Refused::Forbidden),
-        (&Method::GET, "info/refs", Some("git-receive-pack" | "git-upload-pack")) => Wanted::Git("/info/refs"),
+        (&Method::GET, "info/refs", Some("git-receive-pack" | "git-upload-pack")) => Endpoint::Git("/info/refs"),
         (&Method::GET, "info/refs", _) => return Err(Refused::Dumb),
-        (&Method::POST, "git-upload-pack", _) => Wanted::Git("/git-upload-pack"),
-        (&Method::POST, "git-receive-pack", _) => Wanted::Git("/git-receive-pack"),
-        (&Method::GET | &Method::POST, "builds", _) => Wanted::Builds(""),
-        (&Method::GET, path, _) if path.starts_with("builds/") => Wanted::Builds(&path["builds/".len()..]),
+        (&Method::POST, "git-upload-pack", _) => Endpoint::Git("/git-upload-pack"),
+        (&Method::POST, "git-receive-pack", _) => Endpoint::Git("/git-receive-pack"),
+        (&Method::GET | &Method::POST, "builds", _) => Endpoint::Builds(""),
+        (&Method::GET, path, _) if path.starts_with("builds/") => Endpoint::Builds(&path["builds/".len()..]),
         _ => return Err(Refused::Forbidden),
     };
     let app = app.ok_or(Refused::UnknownApp)?;
     let (path, pushes) = match wanted {
-        Wanted::Git(path) => (path, path == "/git-receive-pack"),
-        Wanted::Builds(id) => return builds(shared, app, parts.method, id).await,
+        Endpoint::Git(path) => (path, path == "/git-receive-pack"),
+        Endpoint::Builds(id) => return builds(shared, app, parts.method, id).await,
     };
     let broken = |err: &(dyn std::error::Error + 'static)| {
         let reason = flynn_types::error::with_causes(err);
@@ -170,18 +170,18 @@ async fn exchange(shared: &Arc<Shared>, request: Request) -> Result<Response, Re
         Refused::Broken
     };
     // First, so that the repository is what the push before has left.
-    let turn = if pushes { Some(shared.turns.take(&app.id).await.ok_or_else(|| BUSY.to_owned())) } else { None };
+    let push_lock = if pushes { Some(shared.turns.take(&app.id).await.ok_or_else(|| BUSY.to_owned())) } else { None };
     let copy = shared.repositories.open(&app.id).await.map_err(|err| broken(&err))?;
-    let push = turn.map(|turn| {
+    let push = push_lock.map(|push_lock| {
         let (repositories, hooks) = (Arc::clone(&shared.repositories), shared.hooks.clone());
-        Push { app_id: app.id.clone(), repositories, hooks, turn }
+        Push { app_id: app.id.clone(), repositories, hooks, push_lock }
     });
-    let question = Question { method: parts.method, path, query, headers: parts.headers, body };
+    let question = GitRequest { method: parts.method, path, query, headers: parts.headers, body };
     exchange::answer(copy, question, push).await.map_err(|err| broken(&err))
 }
 
 /// What a path below a repository stands for.
-enum Wanted<'a> {
+enum Endpoint<'a> {
     Git(&'static str),
     /// One by its id, or all.
     Builds(&'a str),
@@ -193,11 +193,11 @@ async fn builds(shared: &Shared, app: App, method: Method, id: &str) -> Result<R
         Refused::Broken
     };
     if method == Method::POST {
-        let Some(turn) = shared.turns.take(&app.id).await else {
+        let Some(push_lock) = shared.turns.take(&app.id).await else {
             return Ok((StatusCode::CONFLICT, BUSY).into_response());
         };
         let copy = shared.repositories.open(&app.id).await.map_err(|err| failed(&err))?;
-        return Ok(again::rebuild(shared.receiver.clone(), app, copy, turn));
+        return Ok(again::rebuild(shared.receiver.clone(), app, copy, push_lock));
     }
     if id.is_empty() {
         return again::list(&shared.receiver, &app).await.map_err(|err| failed(&err));

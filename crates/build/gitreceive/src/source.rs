@@ -46,14 +46,14 @@ pub enum SourceError {
 
 /// Where a commit is.
 #[derive(Clone, Debug)]
-pub(crate) struct Place<'a> {
+pub(crate) struct GitLocation<'a> {
     /// `None` in git's hook, whose variables say it.
     folder: Option<&'a Path>,
     /// Folders with objects.
     objects: String,
 }
 
-impl<'a> Place<'a> {
+impl<'a> GitLocation<'a> {
     pub(crate) fn in_hook(vars: &dyn Fn(&str) -> Option<String>) -> Self {
         let objects: Vec<_> = OBJECTS.iter().filter_map(|name| vars(name)).collect();
         Self { folder: None, objects: objects.join(":") }
@@ -139,12 +139,12 @@ pub(crate) async fn fetch_added(wanted: &Repository, folder: &Path, ssh: Ssh<'_>
         return Err(SourceError::OtherCommit { url: wanted.url.clone(), wanted: wanted.commit.clone(), commit });
     }
     let tar = folder.join("code.tar");
-    archive(&Place::below(folder), &commit, &tar, ssh).await?;
+    archive(&GitLocation::below(folder), &commit, &tar, ssh).await?;
     Ok(tar)
 }
 
 /// Writes the files of a commit. Each has the commit's time, so that equal code makes equal images.
-pub(crate) async fn archive(place: &Place<'_>, commit: &str, to: &Path, ssh: Ssh<'_>) -> Result<(), SourceError> {
+pub(crate) async fn archive(place: &GitLocation<'_>, commit: &str, to: &Path, ssh: Ssh<'_>) -> Result<(), SourceError> {
     if place.git(&["cat-file", "-e", &format!("{commit}:.gitmodules")]).await.is_ok() {
         return with_submodules(place, commit, to, ssh).await;
     }
@@ -153,7 +153,7 @@ pub(crate) async fn archive(place: &Place<'_>, commit: &str, to: &Path, ssh: Ssh
 }
 
 /// Git's archives leave submodules out: they are fetched into a work tree of its own.
-async fn with_submodules(place: &Place<'_>, commit: &str, to: &Path, ssh: Ssh<'_>) -> Result<(), SourceError> {
+async fn with_submodules(place: &GitLocation<'_>, commit: &str, to: &Path, ssh: Ssh<'_>) -> Result<(), SourceError> {
     let time = place.git(&["log", "-1", "--format=%ct", commit]).await?;
     let tree = tempfile::tempdir()?;
     let elsewhere = Elsewhere::new(tree.path(), &place.objects, ssh)?;
@@ -267,7 +267,7 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
         let ssh = Ssh { key: key.trim_end(), hosts: &hosts };
         let commit = fetch(&origin, clone.path(), ssh).await.unwrap();
         let tar = clone.path().join("source.tar");
-        archive(&Place::below(clone.path()), &commit, &tar, ssh).await.unwrap();
+        archive(&GitLocation::below(clone.path()), &commit, &tar, ssh).await.unwrap();
         let mut tar = tar::Archive::new(std::fs::File::open(tar).unwrap());
         let names = tar.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
         assert_eq!(names.collect::<Vec<_>>(), [".gitmodules", "lib", "lib/file"]);

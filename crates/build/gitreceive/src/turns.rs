@@ -26,41 +26,41 @@ pub struct Peers {
 
 /// Apps that are pushed to.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct PushLocks {
     here: Arc<Mutex<HashSet<String>>>,
     peers: Option<Peers>,
 }
 
 /// The right to push to an app.
 #[derive(Debug)]
-pub(crate) struct Turn {
-    turns: Turns,
+pub(crate) struct PushLock {
+    turns: PushLocks,
     app_id: String,
 }
 
-impl Turns {
+impl PushLocks {
     pub(crate) fn new(peers: Option<Peers>) -> Self {
         Self { here: Arc::default(), peers }
     }
 
     /// `None` while somebody else goes on having it. Without discovery only this process is asked.
-    pub(crate) async fn take(&self, app_id: &str) -> Option<Turn> {
+    pub(crate) async fn take(&self, app_id: &str) -> Option<PushLock> {
         let end = Instant::now() + LOCK_TIMEOUT;
         loop {
-            let turn = self.try_take(app_id).await;
-            if turn.is_some() || Instant::now() >= end {
-                return turn;
+            let push_lock = self.try_take(app_id).await;
+            if push_lock.is_some() || Instant::now() >= end {
+                return push_lock;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn try_take(&self, app_id: &str) -> Option<Turn> {
+    async fn try_take(&self, app_id: &str) -> Option<PushLock> {
         let free = self.here.lock().unwrap_or_else(PoisonError::into_inner).insert(app_id.to_owned());
-        let turn = free.then(|| Turn { turns: self.clone(), app_id: app_id.to_owned() })?;
+        let push_lock = free.then(|| PushLock { turns: self.clone(), app_id: app_id.to_owned() })?;
         match &self.peers {
             Some(peers) if !peers.take(app_id).await => None,
-            _ => Some(turn),
+            _ => Some(push_lock),
         }
     }
 }
@@ -111,7 +111,7 @@ fn without(mut turns: BTreeMap<String, String>, app_id: &str, job_id: &str) -> O
     })
 }
 
-impl Turns {
+impl PushLocks {
     /// In this order: another push through this process must find the document without this one.
     async fn give_back(self, app_id: String) {
         if let Some(peers) = &self.peers {
@@ -121,7 +121,7 @@ impl Turns {
     }
 }
 
-impl Turn {
+impl PushLock {
     /// Lets the next push begin.
     pub(crate) async fn end(mut self) {
         self.turns.clone().give_back(std::mem::take(&mut self.app_id)).await;
@@ -129,7 +129,7 @@ impl Turn {
 }
 
 /// Where a push fails early, nobody waits for this.
-impl Drop for Turn {
+impl Drop for PushLock {
     fn drop(&mut self) {
         if !self.app_id.is_empty() {
             tokio::spawn(self.turns.clone().give_back(std::mem::take(&mut self.app_id)));
@@ -143,7 +143,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_turn_that_ends_in_a_moment_is_waited_for_and_no_other() {
-        let turns = Turns::new(None);
+        let turns = PushLocks::new(None);
         let first = turns.take("a").await.unwrap();
         assert!(turns.take("b").await.is_some());
         assert!(turns.take("a").await.is_none());

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use tokio::process::Command;
 use tokio_util::io::ReaderStream;
 
-use crate::files::{self, Look, unpack};
+use crate::files::{self, TreeSummary, unpack};
 use crate::folders::Folders;
 use crate::{BuildError, output, user};
 
@@ -19,7 +19,7 @@ use crate::{BuildError, output, user};
 const LONGEST: u64 = 4 << 30;
 
 /// Unpacks what the last build kept, and tells what that is.
-pub(crate) async fn fetch(receiver: &Receiver, folders: &Folders) -> Look {
+pub(crate) async fn fetch(receiver: &Receiver, folders: &Folders) -> TreeSummary {
     let folder = folders.cache();
     let fetched = match receiver.open("/cache", "fetch what the last build kept").await {
         Ok(Some(kept)) => unpack(user::command("tar", &folder), kept).await.map_err(|err| with_causes(&err)),
@@ -37,7 +37,7 @@ pub(crate) async fn fetch(receiver: &Receiver, folders: &Folders) -> Look {
 }
 
 /// Hands the cache to the receiver, unless it is as it was `before`.
-pub(crate) async fn keep(receiver: &Receiver, folders: &Folders, before: Look) {
+pub(crate) async fn keep(receiver: &Receiver, folders: &Folders, before: TreeSummary) {
     let folder = folders.cache();
     match files::look(&folder) {
         Ok(now) if now == before => {}

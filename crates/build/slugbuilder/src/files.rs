@@ -68,7 +68,7 @@ async fn write(child: &mut Child, first: &[u8], mut rest: Download) -> Result<()
 
 /// What a look at a tree gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct TreeSummary {
     /// Of a file with several names, once.
     pub(crate) bytes: u64,
     /// Equal for trees whose files have equal names, sizes and times.
@@ -76,8 +76,8 @@ pub(crate) struct Look {
 }
 
 /// Looks at all files below a folder.
-pub(crate) fn look(folder: &Path) -> io::Result<Look> {
-    let (mut look, mut linked) = (Look::default(), HashSet::new());
+pub(crate) fn look(folder: &Path) -> io::Result<TreeSummary> {
+    let (mut look, mut linked) = (TreeSummary::default(), HashSet::new());
     for_each_file(folder, |path, about| {
         if about.nlink() == 1 || linked.insert(about.ino()) {
             look.bytes += about.len();

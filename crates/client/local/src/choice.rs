@@ -75,9 +75,9 @@ fn unknown(config: &Config, name: &str) -> NoCluster {
     if config.clusters.is_empty() { NoCluster::None } else { NoCluster::Unknown(name.to_owned()) }
 }
 
-type Found<'a> = (Option<&'a Cluster>, String);
+type ClusterAndApp<'a> = (Option<&'a Cluster>, String);
 
-fn find_app<'a>(clusters: &[&'a Cluster], wish: &Wish, git: &Git) -> Result<Found<'a>, NoApp> {
+fn find_app<'a>(clusters: &[&'a Cluster], wish: &Wish, git: &Git) -> Result<ClusterAndApp<'a>, NoApp> {
     if let Some(name) = &wish.app {
         let remote = git.config(&format!("remote.{name}.url"));
         let of_remote = remote.and_then(|url| app_of(clusters, &url));

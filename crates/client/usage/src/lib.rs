@@ -40,7 +40,7 @@ pub enum Rejected {
 
 /// An option that a command knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Known {
+struct OptionSpec {
     short: Option<char>,
     /// Without dashes.
     long: Option<String>,
@@ -48,7 +48,7 @@ struct Known {
     value: Option<String>,
 }
 
-impl Known {
+impl OptionSpec {
     /// What it is called in [`Arguments`] and in messages: its long name if it has one.
     fn name(&self) -> String {
         match (&self.long, self.short) {
@@ -62,7 +62,7 @@ impl Known {
 /// What a command accepts.
 #[derive(Clone, Debug)]
 pub struct Usage {
-    options: Vec<Known>,
+    options: Vec<OptionSpec>,
     lines: Vec<Line>,
 }
 
@@ -104,7 +104,7 @@ impl Usage {
 
     /// All options, as they are written on a command line.
     pub fn options(&self) -> impl Iterator<Item = String> {
-        self.options.iter().map(Known::name)
+        self.options.iter().map(OptionSpec::name)
     }
 
     /// What may stand behind these words, for completion: literal words and `<values>`.
@@ -119,7 +119,7 @@ impl Usage {
     /// What the value is called that must follow these words, because the last one is an option that takes one.
     pub fn value(&self, words: &[String]) -> Option<&str> {
         let (last, before) = words.split_last()?;
-        let is_option = |known: &&Known| {
+        let is_option = |known: &&OptionSpec| {
             known.long.as_ref().is_some_and(|long| *last == format!("--{long}"))
                 || known.short.is_some_and(|short| *last == format!("-{short}"))
         };
@@ -131,7 +131,7 @@ impl Usage {
     /// All that can be asked for.
     fn names(&self) -> Vec<String> {
         let words = self.lines.iter().flat_map(|line| &line.words).map(|word| word.name.clone());
-        words.chain(self.options.iter().map(Known::name)).collect()
+        words.chain(self.options.iter().map(OptionSpec::name)).collect()
     }
 
     /// Options, by their place in the list, and words.
@@ -190,7 +190,7 @@ impl Usage {
 
     /// The option of this name, or the only one that begins so.
     fn long(&self, name: &str) -> Result<usize, Rejected> {
-        let long = |known: &Known, fits: &dyn Fn(&str) -> bool| known.long.as_deref().is_some_and(fits);
+        let long = |known: &OptionSpec, fits: &dyn Fn(&str) -> bool| known.long.as_deref().is_some_and(fits);
         let those = |fits: &dyn Fn(&str) -> bool| -> Vec<usize> {
             (0..self.options.len()).filter(|at| long(&self.options[*at], fits)).collect()
         };

@@ -1,6 +1,6 @@
 //! Usage texts, taken apart.
 
-use crate::Known;
+use crate::OptionSpec;
 
 /// One way to use a command.
 #[derive(Clone, Debug, Default)]
@@ -44,11 +44,11 @@ pub(crate) fn usage(command: &str, text: &str) -> Vec<String> {
 }
 
 /// The described options: names up to two spaces, then what they are for.
-pub(crate) fn options(text: &str) -> Vec<Known> {
+pub(crate) fn options(text: &str) -> Vec<OptionSpec> {
     let described = text.lines().map(str::trim).filter(|line| line.starts_with('-'));
     let option = |line: &str| {
         let names = line.split("  ").next().unwrap_or_default().replace([',', '='], " ");
-        let mut known = Known::default();
+        let mut known = OptionSpec::default();
         for name in names.split_whitespace() {
             if let Some(long) = name.strip_prefix("--") {
                 known.long = Some(long.to_owned());
@@ -65,7 +65,7 @@ pub(crate) fn options(text: &str) -> Vec<Known> {
 }
 
 /// What a usage line says.
-pub(crate) fn line(text: &str, options: &[Known]) -> Line {
+pub(crate) fn line(text: &str, options: &[OptionSpec]) -> Line {
     let spaced = text.replace('[', " [ ").replace(']', " ] ").replace("...", " ... ");
     let (mut line, mut depth) = (Line::default(), 0);
     let mut tokens = spaced.split_whitespace();
@@ -77,7 +77,7 @@ pub(crate) fn line(text: &str, options: &[Known]) -> Line {
             "--" => line.words.push(Word { name: token.to_owned(), optional: depth > 0, repeated: false }),
             option if option.starts_with('-') => {
                 let (name, attached) = option.split_once('=').map_or((option, false), |(name, _)| (name, true));
-                let is_named = |known: &Known| {
+                let is_named = |known: &OptionSpec| {
                     known.short.is_some_and(|short| name == format!("-{short}"))
                         || known.long.as_ref().is_some_and(|long| name == format!("--{long}"))
                 };

@@ -50,7 +50,7 @@ pub fn pool_with(
         ("tcp_keepalives_count", "3"),
         ("tcp_user_timeout", "10s"),
     ]);
-    let told = Arc::new(Told::default());
+    let told = Arc::new(ReadOnlyLog::default());
     let told_at_begin = Arc::clone(&told);
     PgPoolOptions::new()
         .max_connections(MAX_CONNECTIONS)
@@ -83,9 +83,9 @@ pub fn pool_with(
 
 /// Tells once that the database takes no writes, and once that it does again.
 #[derive(Default)]
-struct Told(AtomicBool);
+struct ReadOnlyLog(AtomicBool);
 
-impl Told {
+impl ReadOnlyLog {
     fn tell(&self, checked: &Result<(), sqlx::Error>) {
         let fails = checked.is_err();
         if self.0.swap(fails, Ordering::Relaxed) == fails {

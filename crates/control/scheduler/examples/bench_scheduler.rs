@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use flynn_scheduler::event::{Answer, HostListing, HostNews, Report, Start, Write};
-use flynn_scheduler::world::{Found, Needs, Phase};
+use flynn_scheduler::world::{AdoptedJob, Needs, Phase};
 use flynn_scheduler::{Action, Event, Time, World, plan};
 use flynn_types::controller::{App, ExpandedFormation, ProcessType, Release};
 use flynn_types::host::JobStatus;
@@ -79,7 +79,7 @@ fn report(world: &World, job: Uuid, status: JobStatus) -> Event {
         error: None,
         needs: Needs::default(),
         volumes: Vec::new(),
-        found: Found::default(),
+        found: AdoptedJob::default(),
     };
     Event::HostJob { host, report: Box::new(report) }
 }

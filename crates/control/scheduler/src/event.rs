@@ -9,7 +9,7 @@ use flynn_types::router::StreamEvent;
 use uuid::Uuid;
 
 use crate::time::Time;
-use crate::world::{FormationKey, Found, Mounted, Needs};
+use crate::world::{AdoptedJob, FormationKey, Mounted, Needs};
 
 /// What the scheduler learns.
 #[derive(Clone, Debug)]
@@ -226,7 +226,7 @@ pub struct Report {
     pub error: Option<String>,
     pub needs: Needs,
     pub volumes: Vec<Mounted>,
-    pub found: Found,
+    pub found: AdoptedJob,
 }
 
 impl Report {
@@ -253,7 +253,7 @@ impl Report {
             error: active.error.clone(),
             needs: Needs::of(&job.resources),
             volumes: job.config.volumes.iter().map(mounted).collect(),
-            found: Found { args: job.config.args.clone(), meta },
+            found: AdoptedJob { args: job.config.args.clone(), meta },
         })
     }
 }

@@ -7,7 +7,7 @@ use crate::action::{Action, Claim};
 use crate::reason::Reason;
 use crate::time::Time;
 use crate::world::{
-    Check, Fetch, FormationIndex, HostIndex, Job, JobIndex, Listing, Mounted, Phase, Save, Stop, Telling, Timer,
+    Check, Fetch, FormationIndex, HostIndex, Job, JobIndex, Listing, Mounted, Phase, ReportState, Save, Stop, Timer,
     Volume, World,
 };
 
@@ -69,13 +69,13 @@ impl World {
             Action::TellScale { formation, .. } => {
                 let known = self.formations[*formation].known.as_mut();
                 if let Some(scale) = known.and_then(|known| known.scale.as_mut()) {
-                    scale.told = Telling::InFlight;
+                    scale.told = ReportState::InFlight;
                 }
             }
             Action::ExplainScale { formation, .. } => {
                 let known = self.formations[*formation].known.as_mut();
                 if let Some(scale) = known.and_then(|known| known.scale.as_mut()) {
-                    scale.explained = Telling::InFlight;
+                    scale.explained = ReportState::InFlight;
                 }
             }
             Action::Fetch { formation } => self.formations[*formation].fetch = Fetch::InFlight,

@@ -96,7 +96,7 @@ impl<P> Clone for World<P> {
 
 /// What is known about a running peer.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Known {
+pub struct PeerSnapshot {
     pub peer: PeerInfo,
     /// What the database was told to be last.
     pub config: Option<Config>,
@@ -119,7 +119,7 @@ pub enum PeerFailed {
 #[derive(Debug)]
 pub struct Peer {
     commands: mpsc::Sender<Command>,
-    known: watch::Receiver<Known>,
+    known: watch::Receiver<PeerSnapshot>,
     task: JoinHandle<Result<(), PeerFailed>>,
     _stop: DropGuard,
 }
@@ -134,14 +134,14 @@ enum Command {
 #[derive(Clone, Debug)]
 pub struct Handle {
     commands: mpsc::Sender<Command>,
-    known: watch::Receiver<Known>,
+    known: watch::Receiver<PeerSnapshot>,
 }
 
 impl Peer {
     /// Starts a peer whose database is stopped.
     pub fn start<P: Position>(state: State, views: impl Views, world: World<P>) -> Self {
         let (commands, inbox) = mpsc::channel(4); // one operator at a time; more wait
-        let (tell, known) = watch::channel(Known::default());
+        let (tell, known) = watch::channel(PeerSnapshot::default());
         let stop = CancellationToken::new();
         let span = tracing::info_span!("peer", id = %state.me().id);
         let driver = Driver { state, work: Work::new(world), tell, retry_pending: None, failed: None };
@@ -160,12 +160,12 @@ impl Peer {
 }
 
 impl Handle {
-    pub fn known(&self) -> Known {
+    pub fn known(&self) -> PeerSnapshot {
         self.known.borrow().clone()
     }
 
     /// Follows what is known.
-    pub fn watch(&self) -> watch::Receiver<Known> {
+    pub fn watch(&self) -> watch::Receiver<PeerSnapshot> {
         self.known.clone()
     }
 
@@ -185,7 +185,7 @@ impl Handle {
 struct Driver<P> {
     state: State,
     work: Work<P>,
-    tell: watch::Sender<Known>,
+    tell: watch::Sender<PeerSnapshot>,
     retry_pending: Option<GoTime>,
     failed: Option<&'static str>,
 }
@@ -243,7 +243,7 @@ impl<P: Position> Driver<P> {
     }
 
     fn tell(&self) {
-        let known = Known {
+        let known = PeerSnapshot {
             peer: PeerInfo {
                 id: self.state.me().id.clone(),
                 role: self.state.role(),

@@ -2,7 +2,7 @@
 //! losing all memory it works equally well.
 
 mod attempt;
-mod look;
+mod renewal_check;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{error, info, warn};
 
 use self::attempt::{Attempt, Ended, Orders, Outcome};
-use self::look::Look;
+use self::renewal_check::RenewalCheck;
 use crate::domain::Domain;
 use crate::metrics::AcmeMetrics;
 use crate::next::{Action, next};
@@ -301,7 +301,8 @@ impl Loop {
         managed.issued.as_ref().filter(|issued| issued.directory == orders.settings.directory)?;
         let again_at = self.looks.get(domain).filter(|again_at| now < **again_at).copied();
         if again_at.is_none() && !self.looking {
-            let look = Look { orders: Arc::clone(orders), lease: Arc::clone(lease), managed: Arc::clone(managed) };
+            let look =
+                RenewalCheck { orders: Arc::clone(orders), lease: Arc::clone(lease), managed: Arc::clone(managed) };
             self.attempts.spawn(look.run());
             self.running.insert(domain.clone());
             self.looking = true;

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::keys::Keys;
 use crate::path;
 use crate::respond::plan;
-use crate::store::{Found, Store};
+use crate::store::{ContentSource, Store};
 
 const OFFSET: &str = "blobstore-offset";
 const COPY_FROM: &str = "blobstore-copy-from";
@@ -88,9 +88,9 @@ async fn root(store: &Store, parts: &Parts) -> Result<Response, Error> {
 
 async fn get(store: &Store, name: &str, headers: &HeaderMap, send_file: &SendFile) -> Result<Response, Error> {
     let opened = match store.open(name).await? {
-        Found::Here(opened) => opened,
+        ContentSource::Here(opened) => opened,
         // The store evaluates conditions and ranges: clients send them there, too.
-        Found::Elsewhere(url) => {
+        ContentSource::Elsewhere(url) => {
             return Ok((StatusCode::FOUND, [(header::LOCATION, url.as_str())]).into_response());
         }
     };

@@ -35,7 +35,7 @@ pub(crate) struct File {
 
 /// Where a content is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ContentLocation {
     LargeObject(Oid),
     /// In the backend that the row names.
     Object(Uuid),
@@ -53,7 +53,7 @@ pub(crate) struct Measured {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Arrived<'a> {
     LargeObject(Oid),
-    /// [`expect`] has made the row.
+    /// [`reserve`] has made the row.
     Object {
         row: Uuid,
         backend: &'a str,
@@ -110,11 +110,11 @@ impl Measured {
 
 impl File {
     /// `None` when the row tells none, as after a write that a Go process never ended.
-    pub(crate) fn place(&self) -> Option<Place> {
+    pub(crate) fn place(&self) -> Option<ContentLocation> {
         if self.backend == POSTGRES {
-            self.file_oid.map(Place::LargeObject)
+            self.file_oid.map(ContentLocation::LargeObject)
         } else {
-            self.external_id.map(Place::Object)
+            self.external_id.map(ContentLocation::Object)
         }
     }
 
@@ -167,7 +167,7 @@ pub(crate) async fn lock_name(connection: &mut PgConnection, name: &str) -> Resu
 }
 
 /// Makes the row of a content outside of the database that is about to be written. Gives its id.
-pub(crate) async fn expect(
+pub(crate) async fn reserve(
     connection: &mut PgConnection,
     name: &str,
     content_type: &str,
@@ -183,7 +183,7 @@ pub(crate) async fn expect(
 
 /// Gives a name to a content; the caller has locked the name. Gives what has lost its name; `None` when the content has
 /// taken too long.
-pub(crate) async fn name(
+pub(crate) async fn assign_name(
     connection: &mut PgConnection,
     name: &str,
     content_type: &str,
@@ -219,7 +219,11 @@ pub(crate) async fn name(
 }
 
 /// Records that a content has grown in its place.
-pub(crate) async fn grown(connection: &mut PgConnection, file: Uuid, measured: &Measured) -> Result<(), sqlx::Error> {
+pub(crate) async fn record_append(
+    connection: &mut PgConnection,
+    file: Uuid,
+    measured: &Measured,
+) -> Result<(), sqlx::Error> {
     // What the Go implementation recorded of its hash is of the shorter content.
     let update = sqlx::query(
         "UPDATE files SET size = $2, sha512 = $3, sha256 = $4, sha512_state = NULL, updated_at = now()
@@ -231,7 +235,7 @@ pub(crate) async fn grown(connection: &mut PgConnection, file: Uuid, measured: &
 
 /// Records that the content of a file has moved, with all else as it was. The old content is of no use after `grace`.
 /// Gives what is of no use at once; `None` when there is no such file any more.
-pub(crate) async fn moved(
+pub(crate) async fn record_move(
     connection: &mut PgConnection,
     file: &File,
     measured: &Measured,
@@ -255,7 +259,7 @@ pub(crate) async fn moved(
     if update.execute(&mut *connection).await?.rows_affected() == 0 {
         return Ok(None);
     }
-    if let (Some(Place::LargeObject(oid)), Old::Removed) = (file.place(), old) {
+    if let (Some(ContentLocation::LargeObject(oid)), Old::Removed) = (file.place(), old) {
         sqlx::query("SELECT lo_unlink($1)").bind(oid).execute(connection).await?;
         return Ok(Some(Vec::new()));
     }
@@ -271,7 +275,7 @@ pub(crate) async fn moved(
 }
 
 /// Takes the name from a file and from all below it. Gives what has lost its name.
-pub(crate) async fn unname(connection: &mut PgConnection, name: &str) -> Result<Vec<Unnamed>, sqlx::Error> {
+pub(crate) async fn remove_name(connection: &mut PgConnection, name: &str) -> Result<Vec<Unnamed>, sqlx::Error> {
     let update = sqlx::query_as(
         "UPDATE files SET deleted_at = now()
          WHERE deleted_at IS NULL AND (name = $1 OR starts_with(name, $1 || '/'))
@@ -295,7 +299,7 @@ pub(crate) async fn list(connection: &mut PgConnection, directory: &str) -> Resu
 
 /// The next contents outside of the database that are of no use any more, behind a row; with those that are kept when
 /// `old` says that they go.
-pub(crate) async fn useless(
+pub(crate) async fn orphans(
     connection: &mut PgConnection,
     old: Old,
     after: Uuid,

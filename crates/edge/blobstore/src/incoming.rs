@@ -91,16 +91,16 @@ impl Measure {
 pub(crate) struct Measuring {
     size: u64,
     pieces: mpsc::Sender<Bytes>,
-    turn: JoinHandle<Turn>,
+    turn: JoinHandle<HashState>,
 }
 
 /// What goes from thread to thread.
-struct Turn {
+struct HashState {
     measure: Measure,
     pieces: mpsc::Receiver<Bytes>,
 }
 
-impl Turn {
+impl HashState {
     fn begin(mut self) -> JoinHandle<Self> {
         tokio::task::spawn_blocking(move || {
             while let Ok(piece) = self.pieces.try_recv() {
@@ -114,7 +114,7 @@ impl Turn {
 impl Measuring {
     pub(crate) fn new(hash: Hash) -> Self {
         let (sender, pieces) = mpsc::channel(WAITING);
-        Self { size: 0, pieces: sender, turn: Turn { measure: Measure::new(hash), pieces }.begin() }
+        Self { size: 0, pieces: sender, turn: HashState { measure: Measure::new(hash), pieces }.begin() }
     }
 
     /// Waits only when there is much that was not measured yet.

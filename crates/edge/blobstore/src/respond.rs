@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::conditions::{Validators, Verdict, http_date, judge};
 use crate::files::File;
-use crate::ranges::{Wanted, wanted};
+use crate::ranges::{RequestedRanges, wanted};
 
 /// A part of an answer's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub(crate) fn plan(file: &File, headers: &HeaderMap) -> Plan {
         Verdict::NotModified => Plan::new(StatusCode::NOT_MODIFIED),
         Verdict::Answer { ranges } => {
             let range = headers.get(header::RANGE).filter(|_| ranges).and_then(|value| value.to_str().ok());
-            content(&file.content_type, size, range.map_or(Wanted::All, |value| wanted(value, size)))
+            content(&file.content_type, size, range.map_or(RequestedRanges::All, |value| wanted(value, size)))
         }
     };
     plan.set(header::LAST_MODIFIED, &http_date(validators.modified));
@@ -67,20 +67,20 @@ pub(crate) fn plan(file: &File, headers: &HeaderMap) -> Plan {
     plan
 }
 
-fn content(content_type: &str, size: u64, wanted: Wanted) -> Plan {
+fn content(content_type: &str, size: u64, wanted: RequestedRanges) -> Plan {
     let mut plan = match wanted {
-        Wanted::Unsatisfiable => {
+        RequestedRanges::Unsatisfiable => {
             let mut plan = Plan::new(StatusCode::RANGE_NOT_SATISFIABLE);
             plan.set(header::CONTENT_RANGE, &format!("bytes */{size}"));
             return plan;
         }
-        Wanted::All => {
+        RequestedRanges::All => {
             let mut plan = Plan::new(StatusCode::OK);
             plan.set(header::CONTENT_TYPE, content_type);
             plan.parts.push_back(Part::Content(0..size));
             plan
         }
-        Wanted::Parts(parts) => match parts.as_slice() {
+        RequestedRanges::Parts(parts) => match parts.as_slice() {
             [range] => {
                 let mut plan = Plan::new(StatusCode::PARTIAL_CONTENT);
                 plan.set(header::CONTENT_TYPE, content_type);

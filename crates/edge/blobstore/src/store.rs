@@ -9,7 +9,7 @@ mod draft;
 mod moving;
 mod reading;
 
-pub(crate) use self::reading::Found;
+pub(crate) use self::reading::ContentSource;
 
 use axum::body::Body;
 use http::HeaderMap;
@@ -95,7 +95,7 @@ impl Store {
     /// Removes a file and everything below it.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
         let mut transaction = begin(&self.pool).await?;
-        let unnamed = files::unname(&mut transaction, name).await?;
+        let unnamed = files::remove_name(&mut transaction, name).await?;
         transaction.commit().await?;
         self.remove(unnamed).await;
         Ok(())

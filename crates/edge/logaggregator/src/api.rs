@@ -22,7 +22,7 @@ use crate::frames;
 use crate::message::write_missing;
 use crate::query::Query;
 use crate::reader::Reader;
-use crate::store::{Place, Store};
+use crate::store::{ReadPosition, Store};
 
 /// Ours: the Go implementation's snapshots have another format and a name without the end.
 const SNAPSHOT: &str = "application/vnd.flynn.logaggregator-snapshot.frames";
@@ -81,13 +81,14 @@ async fn snapshot(State(shared): State<Shared>) -> Response {
 /// before it in channels that were read earlier.
 fn all_messages(store: Arc<Store>) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     let (channels, before) = store.channels();
-    let places = channels.into_iter().map(move |name| (name, Place::Buffered { after: Bound::Unbounded, before }));
+    let places =
+        channels.into_iter().map(move |name| (name, ReadPosition::Buffered { after: Bound::Unbounded, before }));
     let left: VecDeque<_> = places.collect();
     futures_util::stream::unfold((store, left), |(store, mut left)| async {
         loop {
             let (name, place) = left.pop_front()?;
             let (batch, behind) = store.take(&name, place, |_| true);
-            if matches!(behind, Place::Buffered { .. }) {
+            if matches!(behind, ReadPosition::Buffered { .. }) {
                 left.push_front((name, behind));
             }
             if !batch.is_empty() {

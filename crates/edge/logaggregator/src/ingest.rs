@@ -89,7 +89,7 @@ pub(crate) struct Frames {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct DecodedBatch {
     pub(crate) messages: Vec<Message>,
     /// Why the first message was rejected that was.
     pub(crate) rejected: Option<Rejected>,
@@ -114,14 +114,14 @@ impl Frames {
     }
 
     /// All whole messages that are there.
-    pub(crate) fn take(&mut self) -> Taken {
-        let mut taken = Taken::default();
+    pub(crate) fn take(&mut self) -> DecodedBatch {
+        let mut taken = DecodedBatch::default();
         loop {
             match frames::next(&mut self.buffer).map(|frame| frame.map(|frame| Message::parse(&frame))) {
                 Ok(Some(Ok(message))) => taken.messages.push(message),
                 Ok(Some(Err(reason))) => taken.rejected = taken.rejected.or(Some(reason)),
                 Ok(None) => return taken,
-                Err(broken) => return Taken { broken: Some(broken), ..taken },
+                Err(broken) => return DecodedBatch { broken: Some(broken), ..taken },
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::query::Query;
-use crate::store::{BATCH, Store, Taken};
+use crate::store::{BATCH, ReadBatch, Store};
 
 /// New messages are gathered for so long (flushed every 50 ms), unless there are enough for a
 /// batch before: in this time a busy app logs more than is kept.
@@ -30,7 +30,7 @@ impl Reader {
     }
 
     /// The next messages; `None` at the end, which a follower never reaches. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Taken> {
+    pub(crate) async fn next(&mut self) -> Option<ReadBatch> {
         while !self.ended {
             let arrived = self.changed.as_mut().map_or(0, |changed| *changed.borrow_and_update());
             let taken = self.store.next(&self.channel, self.number)?;

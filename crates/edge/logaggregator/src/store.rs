@@ -32,7 +32,7 @@ pub(crate) type Batch = Vec<Arc<Message>>;
 
 /// Where a reader is in a channel.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ReadPosition {
     /// In the order of time, among those that had arrived before a certain arrival.
     Buffered { after: Bound<Key>, before: u64 },
     /// In the order of arrival, from a certain one on.
@@ -41,7 +41,7 @@ pub(crate) enum Place {
 
 /// What a reader gets at once.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct ReadBatch {
     /// What was gone in front of the messages.
     pub(crate) missing: Option<Missing>,
     pub(crate) messages: Batch,
@@ -125,12 +125,17 @@ impl Store {
 
     /// The place in front of the last `count` messages that match, or of all.
     #[cfg(test)]
-    fn begin(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> Place {
+    fn begin(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> ReadPosition {
         self.lock().begin(channel, count, matches)
     }
 
     /// The next messages that match, and the place behind them. An empty batch with a live place is the end for now.
-    pub(crate) fn take(&self, channel: &str, place: Place, matches: impl Fn(&Message) -> bool) -> (Batch, Place) {
+    pub(crate) fn take(
+        &self,
+        channel: &str,
+        place: ReadPosition,
+        matches: impl Fn(&Message) -> bool,
+    ) -> (Batch, ReadPosition) {
         self.lock().take(channel, place, matches)
     }
 
@@ -151,14 +156,14 @@ impl Store {
     }
 
     /// The next messages for a reader; `None` when the channel has ended.
-    pub(crate) fn next(&self, channel: &str, reader: u64) -> Option<Taken> {
+    pub(crate) fn next(&self, channel: &str, reader: u64) -> Option<ReadBatch> {
         let mut inner = self.lock();
         let mut reading = inner.channels.get_mut(channel)?.readers.remove(&reader)?;
         let (messages, place) = inner.take(channel, reading.place, |message| reading.filter.matches(message));
         reading.place = place;
         let missing = Some(std::mem::take(&mut reading.missing)).filter(|missing| missing.messages > 0);
         inner.channels.get_mut(channel)?.readers.insert(reader, reading);
-        Some(Taken { missing, messages, is_live: matches!(place, Place::Live { .. }) })
+        Some(ReadBatch { missing, messages, is_live: matches!(place, ReadPosition::Live { .. }) })
     }
 
     /// Tells of arrivals in a channel from now on, also when it is empty still. The caller calls [`Store::leave`].
@@ -188,25 +193,25 @@ impl Store {
 }
 
 impl Inner {
-    fn begin(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> Place {
+    fn begin(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> ReadPosition {
         let before = self.arrivals;
         let after = match (self.channels.get(channel), count) {
-            (None, _) | (_, Some(0)) => return Place::Live { from: before },
+            (None, _) | (_, Some(0)) => return ReadPosition::Live { from: before },
             (Some(_), None) => Bound::Unbounded,
             (Some(channel), Some(count)) => channel.start_of_last(count, matches),
         };
-        Place::Buffered { after, before }
+        ReadPosition::Buffered { after, before }
     }
 
-    fn take(&self, channel: &str, place: Place, matches: impl Fn(&Message) -> bool) -> (Batch, Place) {
-        let live = Place::Live { from: self.arrivals };
+    fn take(&self, channel: &str, place: ReadPosition, matches: impl Fn(&Message) -> bool) -> (Batch, ReadPosition) {
+        let live = ReadPosition::Live { from: self.arrivals };
         match (self.channels.get(channel), place) {
-            (None, Place::Buffered { before, .. }) => (Vec::new(), Place::Live { from: before }),
-            (None, Place::Live { .. }) => (Vec::new(), live),
-            (Some(channel), Place::Buffered { after, before }) => channel.buffered(after, before, matches),
-            (Some(channel), Place::Live { from }) => {
+            (None, ReadPosition::Buffered { before, .. }) => (Vec::new(), ReadPosition::Live { from: before }),
+            (None, ReadPosition::Live { .. }) => (Vec::new(), live),
+            (Some(channel), ReadPosition::Buffered { after, before }) => channel.buffered(after, before, matches),
+            (Some(channel), ReadPosition::Live { from }) => {
                 let (batch, from) = channel.live(from, matches);
-                (batch, from.map_or(live, |from| Place::Live { from }))
+                (batch, from.map_or(live, |from| ReadPosition::Live { from }))
             }
         }
     }

@@ -63,14 +63,14 @@ async fn figures(State(api): State<Api>) -> impl IntoResponse {
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct EventParams {
     /// Names of events, with commas between.
     #[serde(default)]
     types: String,
 }
 
 /// Events of the kinds that are asked for; without any there are only keep-alives.
-async fn events(State(api): State<Api>, Query(wanted): Query<Wanted>) -> Response {
+async fn events(State(api): State<Api>, Query(wanted): Query<EventParams>) -> Response {
     let wanted: Vec<String> = wanted.types.split(',').map(|name| name.trim().to_owned()).collect();
     let events = api.shared.events.subscribe();
     let asked = events.filter(move |event| std::future::ready(wanted.iter().any(|name| name == event.event.as_str())));

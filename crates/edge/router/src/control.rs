@@ -11,9 +11,9 @@ use rustls::sign::CertifiedKey;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
-use crate::http::secure::hsts;
+use crate::http::https_redirect::hsts;
 use crate::names::{Names, NeededNames};
-use crate::route::{BackendProtocol, HttpRoute, InvalidRoute, Place, TcpRoute, place};
+use crate::route::{BackendProtocol, HttpRoute, InvalidRoute, RouteBinding, TcpRoute, place};
 use crate::service::Service;
 use crate::shared::{Shared, Snapshot};
 use crate::source::{Change, Membership};
@@ -98,15 +98,15 @@ impl Control {
     pub(crate) async fn run(mut self, mut changes: mpsc::Receiver<Change>) {
         let mut batch = Vec::new();
         while changes.recv_many(&mut batch, BATCH).await > 0 {
-            let mut breath = Breath::default();
+            let mut budget = YieldBudget::default();
             for change in batch.drain(..) {
-                self.apply(change, &mut breath).await;
+                self.apply(change, &mut budget).await;
             }
             self.publish();
         }
     }
 
-    async fn apply(&mut self, change: Change, breath: &mut Breath) {
+    async fn apply(&mut self, change: Change, budget: &mut YieldBudget) {
         match change {
             Change::Everything { routes, services } => {
                 let told: BTreeSet<Box<str>> = services.iter().map(|membership| membership.service.clone()).collect();
@@ -119,10 +119,10 @@ impl Control {
                 self.memberships.extend(known);
                 self.withdrawn.extend(gone);
                 self.told_with_routes = told;
-                self.replace(routes, breath).await;
+                self.replace(routes, budget).await;
                 services.iter().for_each(|membership| self.update(membership));
             }
-            Change::Routes(routes) => self.replace(routes.into_iter().map(Arc::new).collect(), breath).await,
+            Change::Routes(routes) => self.replace(routes.into_iter().map(Arc::new).collect(), budget).await,
             Change::Set(route) => self.set(Arc::from(route)),
             Change::Remove { id } => self.remove(&id),
             Change::Automatic(view) => self.take_automatic(view),
@@ -133,7 +133,7 @@ impl Control {
                 }
             }
         }
-        breath.take().await;
+        budget.take().await;
     }
 
     fn update(&self, membership: &Membership) {
@@ -143,17 +143,17 @@ impl Control {
         }
     }
 
-    async fn replace(&mut self, routes: Vec<Arc<Route>>, breath: &mut Breath) {
+    async fn replace(&mut self, routes: Vec<Arc<Route>>, budget: &mut YieldBudget) {
         let listed: HashSet<&str> = routes.iter().map(|route| &*route.id).collect();
         let gone: Vec<_> = self.routes.keys().filter(|id| !listed.contains(&***id)).cloned().collect();
         self.invalid.retain(|id| listed.contains(&**id));
         for id in gone {
             self.remove(&id);
-            breath.take().await;
+            budget.take().await;
         }
         for route in routes {
             self.set(route);
-            breath.take().await;
+            budget.take().await;
         }
         self.next.synced = true;
     }
@@ -175,17 +175,17 @@ impl Control {
         }
     }
 
-    fn checked(&self, route: &Route) -> Result<Place, InvalidRoute> {
+    fn checked(&self, route: &Route) -> Result<RouteBinding, InvalidRoute> {
         let place = place(route)?;
         match place {
-            Place::Tcp { port, .. } if self.shared.settings.owns(port) => {
+            RouteBinding::Tcp { port, .. } if self.shared.settings.owns(port) => {
                 Err(InvalidRoute::OwnPort { id: (*route.id).into(), port })
             }
             place => Ok(place),
         }
     }
 
-    fn put(&mut self, route: Arc<Route>, place: Place) {
+    fn put(&mut self, route: Arc<Route>, place: RouteBinding) {
         let id: Arc<str> = (*route.id).into();
         let former = self.routes.remove(&id);
         // The new one first: a name that stays is never given up.
@@ -201,8 +201,8 @@ impl Control {
             self.certificates_left += 1;
         }
         match place {
-            Place::Http { mount, protocol } => self.mount(&route, mount, protocol),
-            Place::Tcp { port, proxy_header } => {
+            RouteBinding::Http { mount, protocol } => self.mount(&route, mount, protocol),
+            RouteBinding::Tcp { port, proxy_header } => {
                 let service = self.service(&route.service);
                 let metrics = self.shared.metrics.route(&id, &route.service);
                 let tcp = TcpRoute { id: Arc::clone(&id), service, leader: route.leader, proxy_header, metrics };
@@ -262,7 +262,7 @@ impl Control {
         }
         let changed = |route: &&Arc<Route>| issued(&before, route) != issued(&self.automatic, route);
         for route in self.routes.values().filter(changed).cloned().collect::<Vec<_>>() {
-            if let Ok(Place::Http { mount, protocol }) = place(&route) {
+            if let Ok(RouteBinding::Http { mount, protocol }) = place(&route) {
                 self.mount(&route, mount, protocol);
             }
         }
@@ -373,17 +373,17 @@ fn issued<'a>(view: &'a View, route: &Route) -> Option<&'a Issued> {
 }
 
 /// Lets other tasks run while a long list is taken in.
-struct Breath {
+struct YieldBudget {
     last: Instant,
 }
 
-impl Default for Breath {
+impl Default for YieldBudget {
     fn default() -> Self {
         Self { last: Instant::now() }
     }
 }
 
-impl Breath {
+impl YieldBudget {
     async fn take(&mut self) {
         if self.last.elapsed() >= YIELD_INTERVAL {
             tokio::task::yield_now().await;

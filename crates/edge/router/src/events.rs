@@ -12,7 +12,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::task::TaskTracker;
 
-use crate::former::Former;
+use crate::predecessor::PredecessorRequests;
 use crate::service::{Backend, Members};
 
 /// Events that a subscriber may be behind; who is further behind is disconnected and has to begin anew.
@@ -26,7 +26,7 @@ pub(crate) struct Events {
     live: broadcast::Sender<StreamEvent>,
     drains: TaskTracker,
     /// Set before the router serves.
-    former: OnceLock<Arc<Former>>,
+    former: OnceLock<Arc<PredecessorRequests>>,
 }
 
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Events {
     }
 
     /// Backends count as drained when this process has released them too.
-    pub(crate) fn replaces(&self, former: Arc<Former>) {
+    pub(crate) fn replaces(&self, former: Arc<PredecessorRequests>) {
         let _ = self.former.set(former); // there is one at most
     }
 

@@ -24,7 +24,6 @@ mod chunks;
 mod control;
 pub mod cookie;
 mod events;
-mod former;
 #[cfg(fuzzing)]
 pub mod fuzz;
 mod guard;
@@ -33,6 +32,7 @@ mod http;
 mod listen;
 mod metrics;
 mod names;
+mod predecessor;
 mod proxied;
 pub mod proxy_protocol;
 mod route;
@@ -50,7 +50,7 @@ mod watchdog;
 mod worker;
 
 pub use cookie::{CookieKey, InvalidCookieKey};
-pub use former::Former;
+pub use predecessor::PredecessorRequests;
 pub use route::InvalidRoute;
 pub use router::{ListenError, Router, Serving};
 pub use settings::{HttpPort, Limits, Settings};

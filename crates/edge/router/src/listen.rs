@@ -128,10 +128,10 @@ async fn greet(
     };
     let peer = source.unwrap_or(peer);
     let trusted = settings.is_trusted(peer.ip());
-    let _seat = match (limits.connections_per_client, trusted) {
+    let _permit = match (limits.connections_per_client, trusted) {
         (None, _) | (_, Some(true)) => None,
-        (Some(most), _) => Some(worker.shared.crowd.enter(peer.ip(), most).ok_or_else(|| {
-            worker.shared.metrics.clients_ended.crowd.inc();
+        (Some(most), _) => Some(worker.shared.limiter.acquire(peer.ip(), most).ok_or_else(|| {
+            worker.shared.metrics.clients_ended.too_many_connections.inc();
             io::Error::other("the client has too many connections")
         })?),
     };

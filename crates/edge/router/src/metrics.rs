@@ -42,7 +42,7 @@ pub(crate) struct ClientsEnded {
     /// Frames of HTTP/2 for nothing.
     pub(crate) flood: Counter,
     /// Connections of one address.
-    pub(crate) crowd: Counter,
+    pub(crate) too_many_connections: Counter,
 }
 
 impl ClientsEnded {
@@ -57,7 +57,7 @@ impl ClientsEnded {
             slow_response: counter("slow_response"),
             large_body: counter("large_body"),
             flood: counter("flood"),
-            crowd: counter("crowd"),
+            too_many_connections: counter("crowd"),
         }
     }
 }

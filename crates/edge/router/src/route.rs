@@ -74,13 +74,13 @@ pub(crate) enum BackendProtocol {
 
 /// Where a route belongs, and how its backends are spoken to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum RouteBinding {
     Http { mount: Mount, protocol: BackendProtocol },
     Tcp { port: u16, proxy_header: Option<ProxyVersion> },
 }
 
 /// Checks a route and finds its place. Pure.
-pub(crate) fn place(route: &Route) -> Result<Place, InvalidRoute> {
+pub(crate) fn place(route: &Route) -> Result<RouteBinding, InvalidRoute> {
     let id = || Box::<str>::from(&*route.id);
     if route.id.is_empty() {
         return Err(InvalidRoute::NoId);
@@ -97,7 +97,7 @@ pub(crate) fn place(route: &Route) -> Result<Place, InvalidRoute> {
                 "v2" => Some(ProxyVersion::V2),
                 version => return Err(InvalidRoute::ProxyProtocol { id: id(), version: version.into() }),
             };
-            Ok(Place::Tcp { port: route.port, proxy_header })
+            Ok(RouteBinding::Tcp { port: route.port, proxy_header })
         }
         RouteKind::Http => {
             let domain = canonical(&route.domain);
@@ -116,7 +116,7 @@ pub(crate) fn place(route: &Route) -> Result<Place, InvalidRoute> {
                 "h2c" => BackendProtocol::H2c,
                 protocol => return Err(InvalidRoute::BackendProtocol { id: id(), protocol: protocol.into() }),
             };
-            Ok(Place::Http { mount: Mount { port: route.port, domain: domain.into(), path }, protocol })
+            Ok(RouteBinding::Http { mount: Mount { port: route.port, domain: domain.into(), path }, protocol })
         }
     }
 }
@@ -133,14 +133,14 @@ fn is_domain(domain: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn http(domain: &str, path: &str) -> Result<Place, InvalidRoute> {
+    fn http(domain: &str, path: &str) -> Result<RouteBinding, InvalidRoute> {
         let route = Route { id: "r".into(), service: "s".into(), ..Route::default() };
         place(&Route { domain: domain.into(), path: path.into(), ..route })
     }
 
     #[test]
     fn places_are_canonical() {
-        let mount = |domain: &str, path: &str| Place::Http {
+        let mount = |domain: &str, path: &str| RouteBinding::Http {
             mount: Mount { port: 0, domain: domain.into(), path: path.into() },
             protocol: BackendProtocol::Http1,
         };
@@ -159,13 +159,13 @@ mod tests {
         let tcp = Route { id: "r".into(), service: "s".into(), kind: RouteKind::Tcp, ..Route::default() };
         assert_eq!(place(&tcp), Err(InvalidRoute::NoPort("r".into())));
         let tcp = Route { port: 3000, ..tcp };
-        assert_eq!(place(&tcp), Ok(Place::Tcp { port: 3000, proxy_header: None }));
+        assert_eq!(place(&tcp), Ok(RouteBinding::Tcp { port: 3000, proxy_header: None }));
         let with = |version: &str| place(&Route { proxy_protocol: version.into(), ..tcp.clone() });
-        assert_eq!(with("v2"), Ok(Place::Tcp { port: 3000, proxy_header: Some(ProxyVersion::V2) }));
+        assert_eq!(with("v2"), Ok(RouteBinding::Tcp { port: 3000, proxy_header: Some(ProxyVersion::V2) }));
         assert!(matches!(with("v3"), Err(InvalidRoute::ProxyProtocol { .. })));
         let http = Route { id: "r".into(), service: "s".into(), domain: "a".into(), ..Route::default() };
         let with = |protocol: &str| place(&Route { backend_protocol: protocol.into(), ..http.clone() });
-        assert!(matches!(with("h2c"), Ok(Place::Http { protocol: BackendProtocol::H2c, .. })));
+        assert!(matches!(with("h2c"), Ok(RouteBinding::Http { protocol: BackendProtocol::H2c, .. })));
         assert!(matches!(with("h3"), Err(InvalidRoute::BackendProtocol { .. })));
     }
 }

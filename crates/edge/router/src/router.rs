@@ -20,10 +20,10 @@ use tracing::{info, warn};
 use crate::api::api;
 use crate::control::{Control, Views};
 use crate::events::Events;
-use crate::former::Former;
-use crate::guard::Crowd;
+use crate::guard::ConnectionLimiter;
 use crate::listen::Port;
 use crate::metrics::RouterMetrics;
+use crate::predecessor::PredecessorRequests;
 use crate::settings::Settings;
 use crate::shared::{Drain, Shared, Snapshot};
 use crate::sockets::Sockets;
@@ -66,7 +66,7 @@ impl Router {
             snapshot: ArcSwap::from_pointee(Snapshot::default()),
             metrics: RouterMetrics::new(metrics),
             events: Events::new(),
-            crowd: Crowd::new(),
+            limiter: ConnectionLimiter::new(),
             contact: Arc::default(),
             drain: OnceLock::new(),
             https_port: OnceLock::new(),
@@ -118,7 +118,7 @@ impl Router {
     }
 
     /// This router replaces another process, which may have requests in flight for a while.
-    pub fn replaces(&self, former: Arc<Former>) {
+    pub fn replaces(&self, former: Arc<PredecessorRequests>) {
         self.shared.events.replaces(former);
     }
 

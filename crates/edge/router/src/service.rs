@@ -15,7 +15,7 @@ use crate::balance::{Rank, choose};
 use crate::source::Instance;
 
 /// Failures in a row, with a connection at hand, until a backend is ejected; one failure to connect is enough.
-const PATIENCE: u32 = 3;
+const EJECTION_THRESHOLD: u32 = 3;
 /// Longest time that a backend is passed over.
 const MAX_EJECTION_DURATION: Duration = Duration::from_secs(30);
 
@@ -155,7 +155,7 @@ impl Backend {
     /// It did not let us connect (`connected` is false), or did not answer as HTTP demands.
     pub(crate) fn failed(&self, connected: bool) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
-        let rounds = if connected { failures.saturating_sub(PATIENCE - 1) } else { failures };
+        let rounds = if connected { failures.saturating_sub(EJECTION_THRESHOLD - 1) } else { failures };
         if rounds > 0 {
             let until = elapsed_ms() + u64::try_from(ejection(rounds).as_millis()).unwrap_or(u64::MAX);
             self.ejected_until.fetch_max(until, Ordering::Relaxed);

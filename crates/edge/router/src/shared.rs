@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use tokio_util::sync::CancellationToken;
 
 use crate::events::Events;
-use crate::guard::Crowd;
+use crate::guard::ConnectionLimiter;
 use crate::metrics::RouterMetrics;
 use crate::route::{HttpRoute, TcpRoute};
 use crate::settings::Settings;
@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     pub(crate) snapshot: ArcSwap<Snapshot>,
     pub(crate) metrics: RouterMetrics,
     pub(crate) events: Arc<Events>,
-    pub(crate) crowd: Arc<Crowd>,
+    pub(crate) limiter: Arc<ConnectionLimiter>,
     /// With the controller, where routes come from there.
     pub(crate) contact: Arc<Contact>,
     /// How the router ends; set before `draining` is cancelled.

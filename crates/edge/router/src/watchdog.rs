@@ -124,7 +124,7 @@ impl Watchdog {
 
 fn watch(workers: &[Arc<Pulse>], limit: Duration, stopped: &mpsc::Receiver<()>, stalled: &CancellationToken) {
     let pause = (limit / 4).clamp(HEARTBEAT_INTERVAL, Duration::from_secs(1));
-    let mut looks: Vec<Look> = workers.iter().map(|_| Look::default()).collect();
+    let mut looks: Vec<HeartbeatTracker> = workers.iter().map(|_| HeartbeatTracker::default()).collect();
     let mut last = Instant::now();
     while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(pause) {
         let now = Instant::now();
@@ -133,12 +133,12 @@ fn watch(workers: &[Arc<Pulse>], limit: Duration, stopped: &mpsc::Receiver<()>, 
         last = now;
         for (number, (worker, look)) in workers.iter().zip(&mut looks).enumerate() {
             match look.at(worker.beats.load(Ordering::Relaxed), now, limit, all_paused) {
-                Seen::Stalled => {
+                Liveness::Stalled => {
                     error!(worker = number, "worker stands still for {limit:?}: {}", worker.report());
                     stalled.cancel();
                 }
-                Seen::Recovered => warn!(worker = number, "worker goes on"),
-                Seen::Nothing => {}
+                Liveness::Recovered => warn!(worker = number, "worker goes on"),
+                Liveness::Nothing => {}
             }
         }
     }
@@ -146,32 +146,32 @@ fn watch(workers: &[Arc<Pulse>], limit: Duration, stopped: &mpsc::Receiver<()>, 
 
 /// What is known of a worker's beats.
 #[derive(Debug, Default)]
-struct Look {
+struct HeartbeatTracker {
     beats: u64,
     since: Option<Instant>,
     is_stalled: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Seen {
+enum Liveness {
     Nothing,
     /// For the first time.
     Stalled,
     Recovered,
 }
 
-impl Look {
-    fn at(&mut self, beats: u64, now: Instant, limit: Duration, all_paused: bool) -> Seen {
+impl HeartbeatTracker {
+    fn at(&mut self, beats: u64, now: Instant, limit: Duration, all_paused: bool) -> Liveness {
         let since = *self.since.get_or_insert(now);
         if beats != self.beats || all_paused {
             (self.beats, self.since) = (beats, Some(now));
-            return if std::mem::take(&mut self.is_stalled) { Seen::Recovered } else { Seen::Nothing };
+            return if std::mem::take(&mut self.is_stalled) { Liveness::Recovered } else { Liveness::Nothing };
         }
         if now.duration_since(since) < limit || self.is_stalled {
-            return Seen::Nothing;
+            return Liveness::Nothing;
         }
         self.is_stalled = true;
-        Seen::Stalled
+        Liveness::Stalled
     }
 }
 
@@ -182,18 +182,18 @@ mod tests {
     #[test]
     fn a_worker_that_does_not_beat_is_told_once() {
         let (begin, limit) = (Instant::now(), Duration::from_secs(10));
-        let mut look = Look::default();
+        let mut look = HeartbeatTracker::default();
         for (second, beats, all_paused, expected) in [
-            (0, 1, false, Seen::Nothing),
-            (9, 1, false, Seen::Nothing),
-            (10, 1, false, Seen::Stalled),
-            (20, 1, false, Seen::Nothing),
-            (21, 2, false, Seen::Recovered),
-            (22, 3, false, Seen::Nothing),
+            (0, 1, false, Liveness::Nothing),
+            (9, 1, false, Liveness::Nothing),
+            (10, 1, false, Liveness::Stalled),
+            (20, 1, false, Liveness::Nothing),
+            (21, 2, false, Liveness::Recovered),
+            (22, 3, false, Liveness::Nothing),
             // The whole process was stopped for an hour.
-            (3622, 3, true, Seen::Nothing),
-            (3631, 3, false, Seen::Nothing),
-            (3632, 3, false, Seen::Stalled),
+            (3622, 3, true, Liveness::Nothing),
+            (3631, 3, false, Liveness::Nothing),
+            (3632, 3, false, Liveness::Stalled),
         ] {
             let now = begin + Duration::from_secs(second);
             assert_eq!(look.at(beats, now, limit, all_paused), expected, "{second}");

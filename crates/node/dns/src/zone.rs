@@ -55,14 +55,14 @@ impl Zone {
         answer.authoritative();
         let zone_at = query.name.offset(before);
         match find(query, before, directory) {
-            Found::Apex => {}
-            Found::Unknown => {
+            LookupResult::Apex => {}
+            LookupResult::Unknown => {
                 answer.code(rcode::SERVFAIL);
                 return;
             }
-            Found::Nothing => answer.code(rcode::NXDOMAIN),
-            Found::One(instance) => one(query, transport, &instance, answer),
-            Found::Many { service, instances, proto } => {
+            LookupResult::Nothing => answer.code(rcode::NXDOMAIN),
+            LookupResult::One(instance) => one(query, transport, &instance, answer),
+            LookupResult::Many { service, instances, proto } => {
                 let many = Many { zone: self, service, transport, instances: &instances, proto };
                 many.answer(query, scratch, answer);
             }
@@ -75,7 +75,7 @@ impl Zone {
     }
 }
 
-enum Found<'a> {
+enum LookupResult<'a> {
     /// The zone itself.
     Apex,
     Nothing,
@@ -89,30 +89,32 @@ enum Found<'a> {
     },
 }
 
-fn find<'a>(query: &'a Query<'_>, before: usize, directory: &dyn Directory) -> Found<'a> {
+fn find<'a>(query: &'a Query<'_>, before: usize, directory: &dyn Directory) -> LookupResult<'a> {
     let name = &query.name;
     let (label, proto, part): (&[u8], Option<&[u8]>, Part<'_>) = match before {
-        0 => return Found::Apex,
+        0 => return LookupResult::Apex,
         1 => (name.label(0), None, Part::All),
         2 => match (name.label(0), name.label(1)) {
             ([b'_', service @ ..], [b'_', proto @ ..]) => (service, Some(proto), Part::All),
             (b"leader", service) => (service, None, Part::Leader),
-            _ => return Found::Nothing,
+            _ => return LookupResult::Nothing,
         },
         3 if name.label(2) == b"_i" => (name.label(1), None, Part::Instance(name.label(0))),
-        _ => return Found::Nothing,
+        _ => return LookupResult::Nothing,
     };
-    let Some(service) = std::str::from_utf8(label).ok().filter(|name| !name.is_empty()) else { return Found::Nothing };
+    let Some(service) = std::str::from_utf8(label).ok().filter(|name| !name.is_empty()) else {
+        return LookupResult::Nothing;
+    };
     let Some(view) = directory.service(service) else {
-        return if directory.is_complete() { Found::Nothing } else { Found::Unknown };
+        return if directory.is_complete() { LookupResult::Nothing } else { LookupResult::Unknown };
     };
     match part {
-        Part::All if view.instances.is_empty() => Found::Nothing,
-        Part::All => Found::Many { service, instances: view.instances, proto },
-        Part::Leader => view.leader.map_or(Found::Nothing, Found::One),
+        Part::All if view.instances.is_empty() => LookupResult::Nothing,
+        Part::All => LookupResult::Many { service, instances: view.instances, proto },
+        Part::Leader => view.leader.map_or(LookupResult::Nothing, LookupResult::One),
         Part::Instance(id) => {
             let found = view.instances.iter().find(|instance| instance.id.as_bytes().eq_ignore_ascii_case(id));
-            found.map_or(Found::Nothing, |instance| Found::One(instance.clone().into()))
+            found.map_or(LookupResult::Nothing, |instance| LookupResult::One(instance.clone().into()))
         }
     }
 }

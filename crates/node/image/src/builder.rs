@@ -133,7 +133,7 @@ impl Builder {
         for (image, recipe) in &chain {
             progress.event(Event::Image { name: image, layers: recipe.layers.len() });
             for (index, layer) in recipe.layers.iter().enumerate() {
-                let place = Place { image, layer: index + 1, progress };
+                let place = LayerContext { image, layer: index + 1, progress };
                 let built = self.layer(&cache, layer, &place);
                 layers.push(built.map_err(|err| BuildError::Layer { image: image.clone(), layer: index + 1, err })?);
             }
@@ -178,7 +178,7 @@ impl Builder {
         Ok(chain)
     }
 
-    fn layer(&self, cache: &Cache, recipe: &LayerRecipe, place: &Place<'_>) -> Result<ImageLayer, LayerError> {
+    fn layer(&self, cache: &Cache, recipe: &LayerRecipe, place: &LayerContext<'_>) -> Result<ImageLayer, LayerError> {
         let tool = squashfs::tool_version()?;
         if let Some(bootstrap) = &recipe.bootstrap {
             return self.bootstrapped(cache, recipe, bootstrap, &tool, place);
@@ -201,7 +201,7 @@ impl Builder {
         cache: &Cache,
         recipe: &LayerRecipe,
         tool: &str,
-        place: &Place<'_>,
+        place: &LayerContext<'_>,
     ) -> Result<ImageLayer, LayerError> {
         place.step("collecting files");
         let mut packages = Packages::new(&cache.work_dir());
@@ -264,7 +264,7 @@ impl Builder {
         recipe: &LayerRecipe,
         bootstrap: &Bootstrap,
         tool: &str,
-        place: &Place<'_>,
+        place: &LayerContext<'_>,
     ) -> Result<ImageLayer, LayerError> {
         let debian = Debian::new(bootstrap)?;
         let resolve_key = hash(&canonical_json(&(FORMAT, recipe)));
@@ -305,13 +305,13 @@ impl Inputs<'_> {
 }
 
 /// Which layer is being built, and who watches.
-struct Place<'a> {
+struct LayerContext<'a> {
     image: &'a str,
     layer: usize,
     progress: &'a dyn Progress,
 }
 
-impl Place<'_> {
+impl LayerContext<'_> {
     fn step(&self, what: &str) {
         self.progress.event(Event::Step { image: self.image, layer: self.layer, what });
     }
@@ -321,10 +321,10 @@ impl Place<'_> {
 fn cached_or_built(
     cache: &Cache,
     key: &str,
-    place: &Place<'_>,
+    place: &LayerContext<'_>,
     build: impl FnOnce(&Path) -> Result<(), LayerError>,
 ) -> Result<ImageLayer, LayerError> {
-    let Place { image, layer, progress } = *place;
+    let LayerContext { image, layer, progress } = *place;
     let _lock = cache.lock(key)?;
     if let Some(found) = cache.layer(key) {
         progress.event(Event::Cached { image, layer, id: &found.id });

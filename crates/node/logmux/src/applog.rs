@@ -19,14 +19,14 @@ use crate::published::{AppEnd, Backup};
 
 /// Where an app's files are.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct LogLocation {
     /// App id, empty for jobs without one.
     pub(crate) app: String,
     pub(crate) log_dir: PathBuf,
     pub(crate) state_dir: PathBuf,
 }
 
-impl Place {
+impl LogLocation {
     pub(crate) fn log(&self) -> PathBuf {
         self.log_dir.join(log_file_name(&self.app))
     }
@@ -79,7 +79,7 @@ impl Batch {
 
 #[derive(Debug)]
 pub(crate) struct AppLog {
-    place: Place,
+    place: LogLocation,
     file: File,
     state: LogState,
     backup: Option<Backup>,
@@ -101,7 +101,7 @@ pub(crate) struct Rotation {
 
 impl AppLog {
     /// Opens the log and brings file and journal into agreement.
-    pub(crate) fn open(place: Place) -> io::Result<Self> {
+    pub(crate) fn open(place: LogLocation) -> io::Result<Self> {
         let (journal, contents) = Journal::open(&place.journal())?;
         let (file, inode, len) = open_log(&place.log())?;
         let backup = backups_of(&place.log_dir, &place.app)?.pop();

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use flynn_types::id::JobId;
 
-use crate::applog::{AppLog, Batch, Place, Rotation, Stamp, Writing, apps_in, backups_of};
+use crate::applog::{AppLog, Batch, LogLocation, Rotation, Stamp, Writing, apps_in, backups_of};
 use crate::journal::{JobCursor, JobEntry};
 use crate::message::Source;
 use crate::published::Published;
@@ -121,8 +121,8 @@ impl Writer {
         }
     }
 
-    pub(crate) fn place(&self, app: &str) -> Place {
-        Place { app: app.to_owned(), log_dir: self.log_dir.clone(), state_dir: self.state_dir.clone() }
+    pub(crate) fn place(&self, app: &str) -> LogLocation {
+        LogLocation { app: app.to_owned(), log_dir: self.log_dir.clone(), state_dir: self.state_dir.clone() }
     }
 
     /// Deletes files that nobody wrote to for longer than logs are kept.

@@ -12,7 +12,7 @@ use flynn_types::controller::ExpandedFormation;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::action::{Certificate, Known, Made, pin};
+use crate::action::{AppState, Certificate, GeneratedSecret, pin};
 use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::{Manifest, Step};
 use crate::state::State;
@@ -56,7 +56,7 @@ pub(crate) type OldApps = BTreeMap<String, Old>;
 
 impl Old {
     /// Gives a new release its place in the old app, with the settings and the databases that this had.
-    pub(crate) fn keep(self, known: &mut Known) {
+    pub(crate) fn keep(self, known: &mut AppState) {
         known.resources.retain(|it| !self.env.contains_key(&format!("FLYNN_{}", it.provider.name.to_uppercase())));
         known.app.id.clone_from(&self.id);
         known.release.app_id = self.id;
@@ -147,7 +147,7 @@ pub(crate) fn keep_secrets(state: &mut State, apps: &OldApps) -> Result<()> {
         if let Some(value) = value(app, name) {
             // While keys are changed there are several; the first is the one to use.
             let data = value.split(',').next().unwrap_or_default().to_owned();
-            state.plan_once(step, || Made { data })?;
+            state.plan_once(step, || GeneratedSecret { data })?;
         }
     }
     if let (Some(cert), Some(key)) = (value("router", "TLSCERT"), value("router", "TLSKEY")) {
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_new_release_has_the_settings_of_the_old_one() {
         let env = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let mut known = Known::default();
+        let mut known = AppState::default();
         known.release.env = env(&[("SINGLETON", "false"), ("AUTH_KEY", "new"), ("ADDED", "since")]);
         known.resources = vec![Provisioned::planned(Provider { name: "postgres".into(), ..Provider::default() })];
         let old = env(&[("SINGLETON", "true"), ("AUTH_KEY", "old"), ("FLYNN_POSTGRES", "postgres"), ("X", "1")]);

@@ -137,7 +137,7 @@ impl Run {
     /// The key of the cluster's controller.
     pub(crate) fn controller_key(&self) -> Result<String> {
         let step = self.key_step.as_deref().unwrap_or("controller-key");
-        let made: crate::action::Made = self.state.data(step)?;
+        let made: crate::action::GeneratedSecret = self.state.data(step)?;
         Ok(made.data)
     }
 

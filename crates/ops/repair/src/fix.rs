@@ -5,9 +5,9 @@ use std::time::Duration;
 use flynn_types::error::with_causes;
 use tokio::time::Instant;
 
+use crate::backoff::{Circumstances, RestartBackoff};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
-use crate::patience::{Circumstances, Patience};
 use crate::plan::missing;
 
 /// Longest until everything runs: what the databases need, and the controller after them.
@@ -29,7 +29,7 @@ pub struct Fix {
 /// Too few hosts, parts that no host remembers, or not well within five minutes; says what is missing.
 pub async fn fix(cluster: &Cluster, options: Fix, mut tell: impl FnMut(&str)) -> Result<()> {
     let deadline = Instant::now() + REPAIR_TIMEOUT;
-    let mut patience = Patience::default();
+    let mut backoff = RestartBackoff::default();
     let mut said = String::new();
     loop {
         let view = cluster.look().await?;
@@ -48,7 +48,7 @@ pub async fn fix(cluster: &Cluster, options: Fix, mut tell: impl FnMut(&str)) ->
         }
         let waits = missing.is_empty();
         for (part, start) in
-            patience.due(missing, Instant::now(), Circumstances { now: true, ..Circumstances::default() })
+            backoff.due(missing, Instant::now(), Circumstances { now: true, ..Circumstances::default() })
         {
             let Some(start) = start else { continue };
             let (host, lost) = (&start.host, &start.job.job.id);

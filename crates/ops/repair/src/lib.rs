@@ -10,16 +10,16 @@
 
 #![forbid(unsafe_code)]
 
+mod backoff;
 mod cluster;
 mod error;
 mod fix;
 mod monitor;
-mod patience;
 mod plan;
 
+pub use backoff::{Circumstances, RestartBackoff};
 pub use cluster::{Cluster, View};
 pub use error::Error;
 pub use fix::{Fix, fix};
 pub use monitor::{SERVICE, monitor};
-pub use patience::{Circumstances, Patience};
 pub use plan::{Missing, Part, Start, missing};

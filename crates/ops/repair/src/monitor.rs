@@ -11,9 +11,9 @@ use serde::Deserialize;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, info, warn};
 
+use crate::backoff::{Circumstances, RestartBackoff};
 use crate::cluster::{CONTROLLER, Cluster, SCHEDULER};
 use crate::error::Result;
-use crate::patience::{Circumstances, Patience};
 use crate::plan::missing;
 
 /// Service of the monitors; its metadata, which bootstrap writes, says whether they repair.
@@ -32,28 +32,28 @@ struct Settings {
 
 /// Repairs the cluster whenever this host, registered as `own`, is the one to do it. Does not end.
 pub async fn monitor(cluster: Cluster, own: Instance) {
-    let mut heard = Heard::new(&cluster);
+    let mut heard = DiscoveryState::new(&cluster);
     while !heard.settings().enabled {
         heard.more().await;
     }
     let _registration = cluster.discoverd().register(SERVICE, own.clone());
-    let (mut led, mut patience) = (false, Patience::default());
+    let (mut led, mut backoff) = (false, RestartBackoff::default());
     let mut looks = tokio::time::interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let (settings, leads) = (heard.settings(), heard.leader() == Some(&own.id));
         if leads != std::mem::replace(&mut led, leads) {
-            patience = Patience::default();
+            backoff = RestartBackoff::default();
         }
         let acts = leads && settings.enabled;
         if heard.is_well() {
             // What was missing is no more.
-            patience.due(Vec::new(), Instant::now(), Circumstances::default());
+            backoff.due(Vec::new(), Instant::now(), Circumstances::default());
         }
         tokio::select! {
             () = heard.more() => {}
             _ = looks.tick(), if acts && !heard.is_well() => {
-                if let Err(err) = look(&cluster, settings, &mut patience).await {
+                if let Err(err) = look(&cluster, settings, &mut backoff).await {
                     // Discovery without a leader is told by discovery itself.
                     debug!(err = with_causes(&err), "the cluster cannot be looked at");
                 }
@@ -63,13 +63,13 @@ pub async fn monitor(cluster: Cluster, own: Instance) {
 }
 
 /// What discovery has told so far.
-struct Heard {
+struct DiscoveryState {
     monitors: Watch,
     controllers: Watch,
     schedulers: Watch,
 }
 
-impl Heard {
+impl DiscoveryState {
     fn new(cluster: &Cluster) -> Self {
         let watch = |service| cluster.discoverd().watch(service);
         Self { monitors: watch(SERVICE), controllers: watch(CONTROLLER), schedulers: watch(SCHEDULER) }
@@ -100,10 +100,10 @@ impl Heard {
     }
 }
 
-async fn look(cluster: &Cluster, settings: Settings, patience: &mut Patience) -> Result<()> {
+async fn look(cluster: &Cluster, settings: Settings, backoff: &mut RestartBackoff) -> Result<()> {
     let view = cluster.look().await?;
     let seen = Circumstances { scheduler: view.scheduler, incomplete: view.hosts.len() < settings.hosts, now: false };
-    for (part, start) in patience.due(missing(&view), Instant::now(), seen) {
+    for (part, start) in backoff.due(missing(&view), Instant::now(), seen) {
         let Some(start) = start else {
             let silent = view.silent.join("; ");
             error!(%part, silent, "does not run, and no host that answers remembers a job of it");

@@ -192,7 +192,7 @@ impl<'a> Restore<'a> {
                 continue;
             }
             let artifact = saved.artifacts.get(id).ok_or_else(|| wrong(format!("the backup lacks image {id}")))?;
-            self.is_there(artifact)?;
+            self.check_available(artifact)?;
             let new = Artifact { id: String::new(), created_at: None, ..artifact.clone() };
             let made = self.cluster.client.create_artifact(&new).await.doing(|| format!("make image {id}"))?.id;
             known.insert(id.clone(), made.clone());
@@ -202,7 +202,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Fails if a layer of the image is a file that could not be copied.
-    fn is_there(&self, artifact: &Artifact) -> Result<()> {
+    fn check_available(&self, artifact: &Artifact) -> Result<()> {
         let missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
         let rootfs = artifact.manifest.iter().flat_map(|manifest| &manifest.rootfs);
         for layer in rootfs.flat_map(|rootfs| &rootfs.layers) {

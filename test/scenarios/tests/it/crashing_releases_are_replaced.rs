@@ -117,7 +117,7 @@ fn a_release_that_runs_in_part_is_replaced_without_a_failed_request() {
 }
 
 /// The command fails within a time, and says this.
-fn is_told(person: &Person<'_>, words: &[&str], (least, most): (u64, u64), parts: &[&str]) {
+fn assert_fails_with(person: &Person<'_>, words: &[&str], (least, most): (u64, u64), parts: &[&str]) {
     let began = Instant::now();
     let Printed { status, stderr, .. } = person.flynn(words.iter().copied()).unwrap();
     let took = began.elapsed();
@@ -148,7 +148,7 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
             let app = app(platform, "one-by-one", "crashing");
             let release = platform.release(&app, "echo cannot find the configuration; exit 3").unwrap();
             platform.set_release(&app, &release).unwrap();
-            is_told(person, &["-a", "crashing", "scale", "web=2"], (0, 30), CRASHED);
+            assert_fails_with(person, &["-a", "crashing", "scale", "web=2"], (0, 30), CRASHED);
             wait_until(CHANGE_TIMEOUT, "the jobs are listed with the reason", || {
                 let jobs = person.flynn(["-a", "crashing", "ps"]).map_err(|err| err.to_string())?.text();
                 if jobs.contains("REASON") && jobs.contains("exit status 3") { Ok(()) } else { Err(jobs) }
@@ -158,7 +158,7 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
         scope.spawn(|| {
             running("picky");
             let reason = "cannot start a web job: no host has tag disk=nvme";
-            is_told(person, &["-a", "picky", "scale", "web=2,disk=nvme"], (28, 50), &[reason]);
+            assert_fails_with(person, &["-a", "picky", "scale", "web=2,disk=nvme"], (28, 50), &[reason]);
             let jobs = person.flynn(["-a", "picky", "ps"]).unwrap().text();
             assert_contains(&jobs, &["no host has tag disk=nvme"]);
             // The wish can be taken back.
@@ -170,14 +170,19 @@ fn commands_end_with_the_reason_why_jobs_do_not_run() {
             web["resources"] = json!({"memory": {"request": 1_i64 << 50, "limit": 1_i64 << 50}});
             let greedy = platform.release_of(&app, busybox(), web).unwrap();
             let reason = "it requests 1PB of memory, and the largest host, host1, has ";
-            is_told(person, &["-a", "greedy", "release", "rollback", "--yes", &greedy.id], (28, 50), &[reason]);
+            assert_fails_with(
+                person,
+                &["-a", "greedy", "release", "rollback", "--yes", &greedy.id],
+                (28, 50),
+                &[reason],
+            );
             platform.wait_answer("greedy", "well", CHANGE_TIMEOUT).unwrap();
             platform.set_release(&app, &greedy).unwrap();
-            is_told(person, &["-a", "greedy", "scale", "web=1"], (28, 50), &[reason]);
+            assert_fails_with(person, &["-a", "greedy", "scale", "web=1"], (28, 50), &[reason]);
         });
         scope.spawn(|| {
             running("configured");
-            is_told(person, &["-a", "configured", "env", "set", "BROKEN=yes"], (0, 40), CRASHED);
+            assert_fails_with(person, &["-a", "configured", "env", "set", "BROKEN=yes"], (0, 40), CRASHED);
             platform.wait_answer("configured", "well", CHANGE_TIMEOUT).unwrap();
         });
         scope.spawn(|| {

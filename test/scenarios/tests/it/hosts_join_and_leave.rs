@@ -10,7 +10,7 @@ use flynn_types::host::JobStatus;
 const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(4);
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Silence in seconds after which a voter is replaced; in earnest it is a minute.
-const PATIENCE: &str = "8";
+const REPLACE_VOTERS_AFTER: &str = "8";
 /// Longest until a voter that does not return is replaced.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -52,7 +52,10 @@ fn a_host_with_an_empty_disk_joins_again() {
 #[test]
 #[expect(clippy::print_stderr, reason = "the times are a result")]
 fn a_dead_voter_is_replaced_by_a_spare_host() {
-    let daemon = Daemon { args: vec!["--replace-voters-after".to_owned(), PATIENCE.to_owned()], ..Daemon::default() };
+    let daemon = Daemon {
+        args: vec!["--replace-voters-after".to_owned(), REPLACE_VOTERS_AFTER.to_owned()],
+        ..Daemon::default()
+    };
     let cluster = cluster(ClusterOptions { hosts: 4, daemon, ..ClusterOptions::default() }).unwrap();
     let leader = raft_leader(Node::of(cluster.host(0))).unwrap();
     let voters = block_on(Node::of(cluster.host(0)).discoverd().raft_peers()).unwrap();

@@ -23,7 +23,7 @@ const DOCUMENT: &str = "kept";
 
 /// What clients were told.
 #[derive(Debug, Default)]
-struct Told {
+struct Acknowledged {
     volumes: BTreeSet<String>,
     jobs: BTreeMap<String, Job>,
     stopped: BTreeSet<String>,
@@ -36,7 +36,7 @@ struct Told {
     jobs_may_fail: bool,
 }
 
-impl Told {
+impl Acknowledged {
     /// Whether the document may be this now.
     fn allows(&self, found: Option<&Revision<u64>>) -> bool {
         found == self.document.as_ref() || found.is_some_and(|found| self.doubtful.contains(&found.value))
@@ -55,7 +55,7 @@ enum Before {
 struct Routine<'a> {
     cluster: &'a Cluster,
     node: Node<'a>,
-    told: Told,
+    told: Acknowledged,
     before: Inventory,
     values: u64,
 }
@@ -76,7 +76,7 @@ impl<'a> Routine<'a> {
         let node = Node::of(cluster.host(0));
         let before = node.baseline().unwrap();
         node.host.stop_daemon().unwrap();
-        Self { cluster, node, told: Told::default(), before, values: 0 }
+        Self { cluster, node, told: Acknowledged::default(), before, values: 0 }
     }
 
     fn state(&self) -> PathBuf {
@@ -88,7 +88,7 @@ impl<'a> Routine<'a> {
         self.node.host.kill().unwrap();
         std::fs::remove_file(self.node.host.dir().join("disk.img")).unwrap();
         self.node.host.boot().unwrap();
-        self.told = Told::default();
+        self.told = Acknowledged::default();
     }
 
     fn is_dead(&self) -> bool {
@@ -225,7 +225,7 @@ impl<'a> Routine<'a> {
                 .unwrap();
             }
         }
-        self.told = Told { document: self.told.document.take(), ..Told::default() };
+        self.told = Acknowledged { document: self.told.document.take(), ..Acknowledged::default() };
         node.wait_no_leaks(&self.before).unwrap();
         let left = temporary_files(&self.state());
         assert!(left.is_empty(), "temporary files are left: {left:?}");

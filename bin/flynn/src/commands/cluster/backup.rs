@@ -29,7 +29,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         let file = target.scratch()?;
         let counted = Counted::new(file.try_clone()?, arguments.has("--quiet"));
         let dumped = attach::pipe(&controller, dump.app, job, Box::new(io::empty()), Box::new(counted)).await;
-        let dumped = dumped.and_then(|()| is_whole(dump, &file));
+        let dumped = dumped.and_then(|()| check_complete(dump, &file));
         dumped.map_err(|failure| failed(dump.what, failure))?;
         archive.file(dump.member, &file)?;
     }
@@ -69,7 +69,7 @@ fn failed(what: &str, failure: Failure) -> Failure {
     Failure::new(format!("error dumping {what} database: {reason}"))
 }
 
-fn is_whole(dump: &Dump, mut file: &File) -> Result<(), Failure> {
+fn check_complete(dump: &Dump, mut file: &File) -> Result<(), Failure> {
     file.rewind()?;
     Ok(dump.check(file)?)
 }

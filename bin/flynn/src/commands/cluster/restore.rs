@@ -39,7 +39,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let dump = Counted::new(dump, arguments.has("--quiet")).of(length);
     let input: Source = Box::new(io::Cursor::new(first).chain(dump).chain(Answer { answer, rest: Vec::new() }));
     let outcome = Arc::new(Mutex::new(Outcome::Unasked));
-    let told = Told {
+    let told = RestoreOutput {
         line: Vec::new(),
         answers: Some(answers),
         agreed: arguments.has("--yes"),
@@ -152,7 +152,7 @@ impl Backup {
 }
 
 /// What the job prints, line by line: first its plan. The answer to that goes to its input.
-struct Told {
+struct RestoreOutput {
     line: Vec<u8>,
     answers: Option<mpsc::Sender<bool>>,
     agreed: bool,
@@ -160,7 +160,7 @@ struct Told {
     outcome: Arc<Mutex<Outcome>>,
 }
 
-impl Write for Told {
+impl Write for RestoreOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.line.extend_from_slice(bytes);
         while let Some(end) = self.line.iter().position(|byte| *byte == b'\n') {
@@ -175,7 +175,7 @@ impl Write for Told {
     }
 }
 
-impl Told {
+impl RestoreOutput {
     fn hear(&mut self, line: &[u8]) -> io::Result<()> {
         let outcome = match self.answers.take() {
             Some(answers) => {

@@ -15,21 +15,21 @@ const ARCHITECTURE: &str = "amd64";
 const ENGINES: [&str; 2] = ["docker", "podman"];
 
 /// An image, and what belongs to it as long as it is read.
-pub(super) struct Found {
+pub(super) struct OpenedImage {
     pub(super) image: Image,
     _saved: Option<tempfile::TempPath>,
 }
 
 /// Looks for an image: an archive of this name, what a local engine has, what a registry has.
-pub(super) async fn find(name: &str) -> Result<Found, Failure> {
+pub(super) async fn find(name: &str) -> Result<OpenedImage, Failure> {
     if is_archive(Path::new(name)) {
-        return Ok(Found { image: Image::from_archive(Path::new(name), ARCHITECTURE)?, _saved: None });
+        return Ok(OpenedImage { image: Image::from_archive(Path::new(name), ARCHITECTURE)?, _saved: None });
     }
     for engine in ENGINES {
         if has(engine, name) {
             output::say(&format!("exporting image with '{engine} save {name}'"));
             let saved = save(engine, name)?;
-            return Ok(Found { image: Image::from_archive(&saved, ARCHITECTURE)?, _saved: Some(saved) });
+            return Ok(OpenedImage { image: Image::from_archive(&saved, ARCHITECTURE)?, _saved: Some(saved) });
         }
     }
     let reference: Reference = name.parse().map_err(|err: flynn_oci::InvalidReference| {
@@ -45,7 +45,7 @@ pub(super) async fn find(name: &str) -> Result<Found, Failure> {
         }
         err => err.into(),
     })?;
-    Ok(Found { image, _saved: None })
+    Ok(OpenedImage { image, _saved: None })
 }
 
 /// Names of images are no files but by chance; folders are archives only when they look like it.

@@ -4,7 +4,7 @@ use flynn_oci::{Digest, Image};
 use serde_json::json;
 use tar::{Builder, EntryType, Header};
 
-use crate::made::Made;
+use crate::made::TestImage;
 
 fn tar(files: &[(&str, &[u8])], links: &[(&str, &str)]) -> Vec<u8> {
     let mut tar = Builder::new(Vec::new());
@@ -36,7 +36,7 @@ fn read(bytes: &[u8]) -> Result<Image, String> {
 
 #[tokio::test]
 async fn archives_of_old_and_new_engines_are_read() {
-    let made = Made::new();
+    let made = TestImage::new();
     let [below, above] = &made.layers;
     let saved = json!([{"Config": "c.json", "RepoTags": null, "Layers": ["a/layer.tar", "b/layer.tar"]}]).to_string();
     let files: [(&str, &[u8]); 4] =

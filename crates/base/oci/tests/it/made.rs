@@ -5,12 +5,12 @@ use futures_util::TryStreamExt as _;
 use serde_json::{Value, json};
 
 /// An image with two layers, whose contents are no tars: nobody looks into them here.
-pub(crate) struct Made {
+pub(crate) struct TestImage {
     pub(crate) config: Vec<u8>,
     pub(crate) layers: [Vec<u8>; 2],
 }
 
-impl Made {
+impl TestImage {
     pub(crate) fn new() -> Self {
         let layers = [b"below".repeat(10), b"above".repeat(100_000)];
         let ids = layers.each_ref().map(|layer| Digest::of(layer));

@@ -8,7 +8,7 @@ use flynn_oci::{Digest, Image, Login, Reference};
 use http::{Method, Request, Response, StatusCode, header};
 use tempfile::TempDir;
 
-use crate::made::Made;
+use crate::made::TestImage;
 
 /// The registry that everybody runs (Debian's `docker-registry`; `script/setup` installs it), for one user.
 struct Registry {
@@ -54,7 +54,7 @@ impl Registry {
         answer
     }
 
-    async fn push(&self, made: &Made) {
+    async fn push(&self, made: &TestImage) {
         for bytes in [&made.config, &made.layers[0], &made.layers[1]] {
             let begun = self.send(Method::POST, "/v2/team/shop/blobs/uploads/", "", Vec::new()).await;
             let place = begun.headers()[header::LOCATION].to_str().unwrap();
@@ -77,7 +77,7 @@ impl Drop for Registry {
 
 #[tokio::test]
 async fn an_image_is_fetched_by_who_may() {
-    let (registry, made) = (Registry::start().await, Made::new());
+    let (registry, made) = (Registry::start().await, TestImage::new());
     registry.push(&made).await;
     let fetch = |name: &str, password: Option<&str>| {
         let reference: Reference = format!("{}/{name}", registry.address).parse().unwrap();

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::{self, DefaultBodyLimit, State};
 use axum::routing::{get, post, put};
-use flynn_dockerfile::{Base, Dockerfile, Image, Order, Part, Repository, tools};
+use flynn_dockerfile::{Base, BuildStage, Dockerfile, Image, Order, Repository, tools};
 use flynn_types::build::BUILD_URL;
 use http::StatusCode;
 use sha2::{Digest as _, Sha256};
@@ -40,7 +40,7 @@ const ON_BUILD: &str = "COPY pages/index.html /triggered";
 
 /// What a receiver has, and what its jobs have sent.
 #[derive(Default)]
-struct Desk {
+struct FakeReceiver {
     order: Order,
     source: Vec<u8>,
     number: usize,
@@ -51,41 +51,51 @@ struct Desk {
     steps: Vec<usize>,
 }
 
-type Shared = State<Arc<Mutex<Desk>>>;
+type Shared = State<Arc<Mutex<FakeReceiver>>>;
 
-fn api(desk: &Arc<Mutex<Desk>>) -> Router {
-    let add_layer = async |State(desk): Shared, extract::Path(id): extract::Path<String>, body: Bytes| {
+fn api(fake_receiver: &Arc<Mutex<FakeReceiver>>) -> Router {
+    let add_layer = async |State(fake_receiver): Shared, extract::Path(id): extract::Path<String>, body: Bytes| {
         assert_eq!(hex::encode(Sha256::digest(&body)), id);
-        desk.lock().unwrap().layers.push(body);
+        fake_receiver.lock().unwrap().layers.push(body);
     };
-    let give = async |State(desk): Shared, body: Bytes| {
-        let mut desk = desk.lock().unwrap();
-        let number = desk.number;
-        desk.files.insert(number, body);
+    let give = async |State(fake_receiver): Shared, body: Bytes| {
+        let mut fake_receiver = fake_receiver.lock().unwrap();
+        let number = fake_receiver.number;
+        fake_receiver.files.insert(number, body);
     };
-    let given = async |State(desk): Shared, extract::Path(part): extract::Path<usize>| {
-        desk.lock().unwrap().files[&part].clone()
+    let given = async |State(fake_receiver): Shared, extract::Path(part): extract::Path<usize>| {
+        fake_receiver.lock().unwrap().files[&part].clone()
     };
-    let cache = async |State(desk): Shared| desk.lock().unwrap().cache.clone().ok_or(StatusCode::NOT_FOUND);
+    let cache =
+        async |State(fake_receiver): Shared| fake_receiver.lock().unwrap().cache.clone().ok_or(StatusCode::NOT_FOUND);
     // Any repository has the code itself.
-    let repository = async |State(desk): Shared, extract::Query(wanted): extract::Query<Repository>| {
+    let repository = async |State(fake_receiver): Shared, extract::Query(wanted): extract::Query<Repository>| {
         assert!(wanted.url.ends_with("/code.git") && wanted.reference == "v1", "{wanted:?}");
-        desk.lock().unwrap().source.clone()
+        fake_receiver.lock().unwrap().source.clone()
     };
     let alive = async || Body::from_stream(futures_util::stream::pending::<std::io::Result<Bytes>>());
     Router::new()
-        .route("/dockerfile", get(async |State(desk): Shared| axum::Json(desk.lock().unwrap().order.clone())))
-        .route("/source", get(async |State(desk): Shared| desk.lock().unwrap().source.clone()))
-        .route("/cache", get(cache).put(async |State(desk): Shared, body| desk.lock().unwrap().cache = Some(body)))
+        .route(
+            "/dockerfile",
+            get(async |State(fake_receiver): Shared| axum::Json(fake_receiver.lock().unwrap().order.clone())),
+        )
+        .route("/source", get(async |State(fake_receiver): Shared| fake_receiver.lock().unwrap().source.clone()))
+        .route(
+            "/cache",
+            get(cache).put(async |State(fake_receiver): Shared, body| fake_receiver.lock().unwrap().cache = Some(body)),
+        )
         .route("/image-layer/{id}", put(add_layer))
         .route("/files", put(give))
         .route("/files/{part}", get(given))
-        .route("/steps", post(async |State(desk): Shared, axum::Json(all)| desk.lock().unwrap().steps.push(all)))
+        .route(
+            "/steps",
+            post(async |State(fake_receiver): Shared, axum::Json(all)| fake_receiver.lock().unwrap().steps.push(all)),
+        )
         .route("/repository", get(repository))
         .route("/alive", get(alive))
         .route("/fetched", get(async || "fetched\n"))
         .layer(DefaultBodyLimit::disable())
-        .with_state(Arc::clone(desk))
+        .with_state(Arc::clone(fake_receiver))
 }
 
 /// What the command of a job runs: this program, with this name as its argument.
@@ -105,7 +115,7 @@ fn sh(folder: &Path, line: &str) -> String {
 /// A folder with code, and who has it built.
 struct Workshop {
     folder: tempfile::TempDir,
-    desk: Arc<Mutex<Desk>>,
+    fake_receiver: Arc<Mutex<FakeReceiver>>,
     url: String,
 }
 
@@ -117,15 +127,15 @@ impl Workshop {
         sh(folder.path(), code);
         tools::pack(std::fs::File::create(folder.path().join("tools.tar")).unwrap()).unwrap();
         let source = std::fs::read(folder.path().join("code.tar")).unwrap();
-        let desk = Arc::new(Mutex::new(Desk { source, ..Desk::default() }));
+        let fake_receiver = Arc::new(Mutex::new(FakeReceiver { source, ..FakeReceiver::default() }));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(axum::serve(listener, api(&desk)).into_future());
-        Self { folder, desk, url }
+        tokio::spawn(axum::serve(listener, api(&fake_receiver)).into_future());
+        Self { folder, fake_receiver, url }
     }
 
-    fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.desk.lock().unwrap()
+    fn fake_receiver(&self) -> MutexGuard<'_, FakeReceiver> {
+        self.fake_receiver.lock().unwrap()
     }
 
     /// The file system of a part's job.
@@ -144,7 +154,7 @@ impl Workshop {
     }
 
     /// Runs the job of a part after so many of its steps; gives what people read.
-    async fn build(&self, number: usize, root: &Path, part: &Part, done: usize) -> String {
+    async fn build(&self, number: usize, root: &Path, part: &BuildStage, done: usize) -> String {
         let variables = [("WORD", "hello"), ("KEY", "hidden")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let on_build = if number == 0 { vec![ON_BUILD.to_owned()] } else { Vec::new() };
         let order = Order {
@@ -156,8 +166,8 @@ impl Workshop {
             variables: variables.into(),
         };
         {
-            let mut desk = self.desk();
-            (desk.order, desk.number) = (order, number);
+            let mut fake_receiver = self.fake_receiver();
+            (fake_receiver.order, fake_receiver.number) = (order, number);
         }
         let mounts = "mount -t proc proc proc; mount --bind /dev dev; mount -t tmpfs work .flynn/work";
         let line = format!("{mounts}; exec chroot . {}", tools::COMMAND.join(" "));
@@ -183,23 +193,23 @@ async fn stages_become_an_image() {
         "{said}"
     );
     // After the first command: the layer is for the next build alone. Its commands need not run again.
-    let told = |desk: MutexGuard<'_, Desk>| (desk.steps.clone(), desk.layers.len());
-    assert_eq!(told(workshop.desk()), (vec![6], 1));
+    let told = |fake_receiver: MutexGuard<'_, FakeReceiver>| (fake_receiver.steps.clone(), fake_receiver.layers.len());
+    assert_eq!(told(workshop.fake_receiver()), (vec![6], 1));
     let said = workshop.build(0, &root, build, 6).await;
     assert!(said.contains("-----> RUN id") && !said.contains("COPY"), "{said}");
 
     let root = workshop.root(1, &last.base);
     workshop.build(1, &root, last, 0).await;
-    assert_eq!(told(workshop.desk()), (vec![6, 7], 2));
-    let desk = workshop.desk();
+    assert_eq!(told(workshop.fake_receiver()), (vec![6, 7], 2));
+    let fake_receiver = workshop.fake_receiver();
     let image = workshop.folder.path().join("image");
     std::fs::create_dir(&image).unwrap();
-    std::fs::write(image.join("layer.tar"), &desk.layers[1]).unwrap();
+    std::fs::write(image.join("layer.tar"), &fake_receiver.layers[1]).unwrap();
     let texts = sh(&image, "tar -xf layer.tar; cat www/index.html www/who www/fetched");
     assert_eq!(texts, "a page\n0 hello there  hiddena page\nme\nfetched\n");
     let files = sh(&image, "find cloned data www kept -type f | sort | xargs stat -c '%n %u:%g %a'");
     let wanted = "cloned/index.html 5:6 644\ncloned/secret 5:6 644\ndata/file 5:6 644\nkept/pages/index.html 0:0 644\nwww/fetched 0:0 640\nwww/index.html 7:8 644\n\
                   www/who 7:8 644\n";
     assert_eq!(files, wanted);
-    assert!(desk.cache.as_ref().is_some_and(|tar| tar.windows(4).any(|bytes| bytes == b"kept")));
+    assert!(fake_receiver.cache.as_ref().is_some_and(|tar| tar.windows(4).any(|bytes| bytes == b"kept")));
 }

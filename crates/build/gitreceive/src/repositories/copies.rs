@@ -14,11 +14,11 @@ pub(crate) const AGE: Duration = Duration::from_secs(3600);
 /// Copies by name. What is in use outlives its place here.
 #[derive(Debug)]
 pub(crate) struct Copies<T> {
-    kept: HashMap<String, Kept<T>>,
+    kept: HashMap<String, CacheEntry<T>>,
 }
 
 #[derive(Debug)]
-struct Kept<T> {
+struct CacheEntry<T> {
     copy: Arc<T>,
     bytes: u64,
     used: Instant,
@@ -43,7 +43,7 @@ impl<T> Copies<T> {
 
     /// Replaces the copy of this name.
     pub(crate) fn insert(&mut self, name: &str, copy: Arc<T>, bytes: u64, now: Instant) {
-        self.kept.insert(name.to_owned(), Kept { copy, bytes, used: now });
+        self.kept.insert(name.to_owned(), CacheEntry { copy, bytes, used: now });
         self.evict(now);
     }
 

@@ -19,7 +19,7 @@ use crate::error::{Error, Result, invalid};
 use crate::input::Input;
 use crate::shared::Shared;
 use crate::store;
-use scale::Wanted;
+use scale::FormationUpdate;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -99,7 +99,8 @@ async fn set(
     if processes.is_empty() {
         processes = release.processes.keys().map(|kind| (kind.clone(), 0)).collect();
     }
-    let wanted = Wanted { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
+    let wanted =
+        FormationUpdate { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
     scale::check(&wanted, &release, "processes")?;
     scale::apply(&mut change, &app, &release, wanted).await?;
     let stored = store::formation::find(change.sql(), store::id(&app.id)?, store::id(&release.id)?).await?;
@@ -126,7 +127,7 @@ async fn put_request(
     let request = if request.state == ScaleRequestState::Pending && !error.is_empty() {
         scale::explain(&mut change, &app, &release, &request.id, error).await?
     } else if request.state == ScaleRequestState::Pending {
-        let wanted = Wanted { processes: request.new_processes, tags: request.new_tags };
+        let wanted = FormationUpdate { processes: request.new_processes, tags: request.new_tags };
         if wanted.processes.is_none() && wanted.tags.is_none() {
             return Err(invalid("", "scale request must have either processes or tags set"));
         }

@@ -50,7 +50,7 @@ async fn recovers(controller: &Controller, name: &str) {
 }
 
 /// What was acknowledged is there, and each app with its event.
-async fn is_whole(controller: &Controller, acknowledged: &BTreeSet<String>) {
+async fn assert_consistent(controller: &Controller, acknowledged: &BTreeSet<String>) {
     let apps: Vec<App> = controller.get("/apps").await.json();
     let names: BTreeSet<_> = apps.iter().map(|app| app.name.clone()).collect();
     let lost: Vec<_> = acknowledged.difference(&names).collect();
@@ -125,7 +125,7 @@ async fn a_server_that_is_killed_under_writes_loses_none_that_was_acknowledged()
         writer.await.unwrap();
     }
     let acknowledged = acknowledged.lock().unwrap().clone();
-    is_whole(&controller, &acknowledged).await;
+    assert_consistent(&controller, &acknowledged).await;
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn a_full_disk_is_told_and_writes_go_on_when_there_is_space() {
     server.start_again().await; // one that could not write its log has ended
     recovers(&controller, "last").await;
     acknowledged.insert("last".to_owned());
-    is_whole(&controller, &acknowledged).await;
+    assert_consistent(&controller, &acknowledged).await;
 }
 
 #[tokio::test]
@@ -173,7 +173,7 @@ async fn when_no_connections_are_left_clients_hear_that_they_may_ask_again() {
     assert!(said.contains("database"), "{said}");
     drop(others);
     recovers(&controller, "last").await;
-    is_whole(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
+    assert_consistent(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
 }
 
 /// Lets the whole server take no writes, or takes that back.
@@ -202,7 +202,7 @@ async fn a_server_that_takes_no_writes_is_waited_for_and_then_told_of() {
     assert!(!refused.is_empty());
     read_only(&server, false).await;
     recovers(&controller, "last").await;
-    is_whole(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
+    assert_consistent(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
 }
 
 /// The way to a server, which may lose everything without a word.

@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     async fn host(&self, id: &str, behaviour: Behaviour) -> TestHost {
-        let host = TestHost { behaviour, seen: Arc::new(watch::Sender::new(Seen::default())) };
+        let host = TestHost { behaviour, seen: Arc::new(watch::Sender::new(Observed::default())) };
         let router = axum::Router::new()
             .route("/host/jobs/{id}", put(add).delete(stop).get(read))
             .route("/attach", post(attach))
@@ -88,7 +88,7 @@ enum Behaviour {
 }
 
 #[derive(Default)]
-struct Seen {
+struct Observed {
     jobs: Vec<flynn_types::host::Job>,
     stopped: Vec<String>,
 }
@@ -96,11 +96,11 @@ struct Seen {
 #[derive(Clone)]
 struct TestHost {
     behaviour: Behaviour,
-    seen: Arc<watch::Sender<Seen>>,
+    seen: Arc<watch::Sender<Observed>>,
 }
 
 impl TestHost {
-    async fn wait(&self, what: impl Fn(&Seen) -> bool) {
+    async fn wait(&self, what: impl Fn(&Observed) -> bool) {
         let mut seen = self.seen.subscribe();
         let waited = tokio::time::timeout(flynn_patience::seconds(30), seen.wait_for(|seen| what(seen)));
         waited.await.expect("the host is asked in time").unwrap();

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use crate::fixture::Controller;
 
 /// What a provider was asked, oldest first.
-type Asked = Arc<Mutex<Vec<String>>>;
+type RequestLog = Arc<Mutex<Vec<String>>>;
 
 /// A provider: makes numbered resources, unless it is told to refuse.
-async fn provider() -> (String, Asked) {
-    let asked = Asked::default();
-    let make = async |State(asked): State<Asked>, axum::Json(config): axum::Json<Value>| {
+async fn provider() -> (String, RequestLog) {
+    let asked = RequestLog::default();
+    let make = async |State(asked): State<RequestLog>, axum::Json(config): axum::Json<Value>| {
         let mut asked = asked.lock().unwrap();
         asked.push(format!("make {config}"));
         if config["refuse"] == true {
@@ -21,7 +21,7 @@ async fn provider() -> (String, Asked) {
         }
         axum::Json(json!({ "id": config["id"].as_str().unwrap_or("/r/1 ü"), "env": { "URL": "x" } })).into_response()
     };
-    let unmake = async |State(asked): State<Asked>, Query(query): Query<Value>| {
+    let unmake = async |State(asked): State<RequestLog>, Query(query): Query<Value>| {
         asked.lock().unwrap().push(format!("unmake {}", query["id"].as_str().unwrap()));
     };
     use axum::response::IntoResponse as _;

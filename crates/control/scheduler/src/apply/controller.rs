@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::event::{Fetched, Write};
 use crate::time::Time;
-use crate::world::{Fetch, Formation, FormationIndex, FormationKey, PLACE_TIMEOUT, Phase, Telling, Timer, World};
+use crate::world::{Fetch, Formation, FormationIndex, FormationKey, PLACE_TIMEOUT, Phase, ReportState, Timer, World};
 
 /// After a question or a word to the controller that failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ impl World {
         match outcome {
             Write::Done | Write::Refused => known.scale = None,
             Write::Failed => {
-                scale.told = Telling::Again(now + RETRY_DELAY);
+                scale.told = ReportState::Again(now + RETRY_DELAY);
                 self.wake(now + RETRY_DELAY, Timer::Formation(index));
             }
         }
@@ -129,8 +129,8 @@ impl World {
         let known = self.formations[index].known.as_mut().and_then(|known| known.scale.as_mut());
         let Some(scale) = known.filter(|scale| scale.id == request) else { return };
         scale.explained = match outcome {
-            Write::Done | Write::Refused => Telling::Done,
-            Write::Failed => Telling::Again(now + RETRY_DELAY),
+            Write::Done | Write::Refused => ReportState::Done,
+            Write::Failed => ReportState::Again(now + RETRY_DELAY),
         };
         self.wake(now + RETRY_DELAY, Timer::Formation(index));
     }

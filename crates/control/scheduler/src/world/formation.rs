@@ -58,7 +58,7 @@ impl Needs {
 pub struct Formation {
     pub key: FormationKey,
     /// `None` until the controller told: jobs of it were seen on a host.
-    pub known: Option<Known>,
+    pub known: Option<FormationSpec>,
     /// Ordered by name.
     pub(crate) types: Vec<TypeState>,
     /// When the last news of it arrived.
@@ -72,7 +72,7 @@ pub struct Formation {
 
 /// What the controller says of a formation.
 #[derive(Clone)]
-pub struct Known {
+pub struct FormationSpec {
     pub app: Arc<App>,
     pub release: Arc<Release>,
     pub artifacts: Arc<Vec<Artifact>>,
@@ -195,13 +195,14 @@ impl Formation {
     }
 
     pub(crate) fn is_critical(&self) -> bool {
-        let databases = |known: &Known| known.release.env.get("SIRENIA_PROCESS").is_some_and(|name| !name.is_empty());
+        let databases =
+            |known: &FormationSpec| known.release.env.get("SIRENIA_PROCESS").is_some_and(|name| !name.is_empty());
         self.known.as_ref().is_some_and(|known| known.app.is_critical() && !databases(known))
     }
 
     /// Whether jobs of the type are members of a database cluster, which moves them itself.
     pub(crate) fn is_database(&self, kind: &str) -> bool {
-        let of = |known: &Known| known.release.env.get("SIRENIA_PROCESS").is_some_and(|name| name == kind);
+        let of = |known: &FormationSpec| known.release.env.get("SIRENIA_PROCESS").is_some_and(|name| name == kind);
         self.known.as_ref().is_some_and(of)
     }
 
@@ -229,7 +230,7 @@ impl Formation {
             Some(told) if told.id == request.id => told,
             _ => PendingScale::new(request, self.heard),
         });
-        self.known = Some(Known {
+        self.known = Some(FormationSpec {
             app: Arc::new(app.clone()),
             release: Arc::new(release.clone()),
             artifacts: Arc::new(news.artifacts.clone()),

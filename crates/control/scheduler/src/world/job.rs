@@ -57,13 +57,13 @@ pub struct Job {
     /// The host of a job that is over: its record, and its output, are found by it.
     pub(crate) ended_on: Option<HostId>,
     /// What its host said of a job that was not created here.
-    pub(crate) found: Option<Box<Found>>,
+    pub(crate) found: Option<Box<AdoptedJob>>,
     pub(crate) save: Save,
 }
 
 /// What only the host knows of a job that was found there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct AdoptedJob {
     pub args: Vec<String>,
     pub meta: BTreeMap<String, String>,
 }

@@ -16,9 +16,9 @@ use flynn_types::controller::Sink;
 use flynn_types::id::HostId;
 use uuid::Uuid;
 
-pub use formation::{Formation, FormationIndex, FormationKey, Known, Needs};
+pub use formation::{Formation, FormationIndex, FormationKey, FormationSpec, Needs};
 pub use host::{CHECK_INTERVAL, COOLDOWN_PERIOD, Host, HostIndex};
-pub use job::{Found, Job, JobIndex, Mounted, Phase, Stop};
+pub use job::{AdoptedJob, Job, JobIndex, Mounted, Phase, Stop};
 pub use routing::ROUTER_TIMEOUT;
 pub use volume::Volume;
 
@@ -27,7 +27,7 @@ pub(crate) use host::{Check, Listing, UNTOLD_MAX_JOBS};
 pub(crate) use ids::{Ids, Tombstones};
 pub(crate) use job::Save;
 pub(crate) use marks::Timer;
-pub(crate) use scale::{PLACE_TIMEOUT, PendingScale, Telling};
+pub(crate) use scale::{PLACE_TIMEOUT, PendingScale, ReportState};
 
 use crate::arena::Arena;
 use crate::time::Time;

@@ -15,11 +15,11 @@ pub(crate) const PLACE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(crate) struct PendingScale {
     pub(crate) id: String,
-    pub(crate) told: Telling,
+    pub(crate) told: ReportState,
     /// When this scheduler heard of it.
     pub(crate) since: Time,
     /// Why it is not complete.
-    pub(crate) explained: Telling,
+    pub(crate) explained: ReportState,
     awaited: Awaited,
 }
 
@@ -32,7 +32,7 @@ enum Awaited {
 
 /// How far the telling of something is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Telling {
+pub(crate) enum ReportState {
     Due,
     InFlight,
     /// Failed; tried again then.
@@ -40,7 +40,7 @@ pub(crate) enum Telling {
     Done,
 }
 
-impl Telling {
+impl ReportState {
     pub(crate) fn is_due(self, now: Time) -> bool {
         match self {
             Self::Due => true,
@@ -53,7 +53,7 @@ impl Telling {
 impl PendingScale {
     pub(crate) fn new(request: &ScaleRequest, since: Time) -> Self {
         let awaited = Awaited::by(request);
-        Self { id: request.id.clone(), told: Telling::Due, since, explained: Telling::Due, awaited }
+        Self { id: request.id.clone(), told: ReportState::Due, since, explained: ReportState::Due, awaited }
     }
 
     pub(crate) fn stuck_at(&self, job: &Job) -> Time {

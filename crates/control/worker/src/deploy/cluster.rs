@@ -57,7 +57,7 @@ pub(super) enum ClusterError {
 }
 
 /// What discovery has.
-struct Known {
+struct ServiceSnapshot {
     state: Option<ClusterState>,
     instances: Vec<Instance>,
 }
@@ -113,14 +113,14 @@ impl Cluster {
         Ok(())
     }
 
-    async fn known(&self) -> Result<Known, ClusterError> {
+    async fn known(&self) -> Result<ServiceSnapshot, ClusterError> {
         let meta = match self.discovery.meta(&self.service).await {
             Err(err) if err.is_not_found() => None,
             other => other.map_err(|err| self.away(err))?,
         };
         let state = meta.as_ref().map(ClusterState::from_meta).transpose().map_err(|err| self.unreadable(err))?;
         let instances = self.discovery.instances(&self.service).await.map_err(|err| self.away(err))?;
-        Ok(Known { state: state.flatten(), instances })
+        Ok(ServiceSnapshot { state: state.flatten(), instances })
     }
 
     fn away(&self, err: DiscoverdError) -> ClusterError {
@@ -136,7 +136,7 @@ impl Cluster {
 /// Each registered peer once, with its role and how much it has.
 fn peers(
     key: &IdKey,
-    known: &Known,
+    known: &ServiceSnapshot,
     statuses: &BTreeMap<PeerId, Status>,
     release_of: impl Fn(&Instance) -> Option<Release>,
 ) -> Peers {
@@ -226,7 +226,7 @@ mod tests {
         // The sync's job was replaced: the instance of the one before is still there.
         let names = [("d", "new"), ("b", "new"), ("p", "old"), ("s", "old"), ("s", "new"), ("a", "x"), ("u", "old")];
         let instances = names.iter().zip(1..).map(|((name, release), index)| instance(name, release, index)).collect();
-        let known = Known { state: Some(state), instances };
+        let known = ServiceSnapshot { state: Some(state), instances };
         let statuses = [
             says("p", Some("s"), |database| database.read_write = true),
             says("s", Some("gone"), |_| {}),

@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::cluster::{Cluster, ClusterError};
-use super::evidence;
-use super::next::{Change, Plan, Release, Seen};
+use super::database_preflight;
+use super::failure_report;
+use super::next::{Change, ObservedState, Plan, Release};
 use super::step::{Awaited, Down, Effect, Event, Limit, State, begin, step};
-use super::store::{self, Deployment, Told};
-use super::trial;
-use crate::queue::{Ear, Heard, Lease, LeaseError, QUERY_TIMEOUT};
+use super::store::{self, AppEvent, Deployment};
+use crate::queue::{Lease, LeaseError, Notification, QUERY_TIMEOUT, Subscription};
 
 /// How long old jobs may take to come back before the new ones go.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ pub(super) struct Driver {
     pub(super) controller: Client,
     pub(super) lease: Arc<Lease>,
     pub(super) stop: CancellationToken,
-    pub(super) ear: Ear,
+    pub(super) subscription: Subscription,
     pub(super) deployment: Deployment,
     pub(super) plan: Plan,
     /// Of the plan's database.
@@ -148,7 +148,7 @@ impl Driver {
         self.sql(|| store::tell(&self.pool, &self.deployment, event.clone())).await
     }
 
-    async fn look(&self) -> Result<Seen, Paused> {
+    async fn look(&self) -> Result<ObservedState, Paused> {
         let mut seen = self.sql(|| store::look(&self.pool, &self.deployment)).await?;
         if let Some(cluster) = &self.cluster {
             let (old, new) = (self.deployment.old_release, self.deployment.new_release);
@@ -218,7 +218,7 @@ impl Driver {
                 }
             }
             Effect::Save { reason, culprit } => {
-                let reason = evidence::with(self, reason, culprit.as_ref()).await;
+                let reason = failure_report::with(self, reason, culprit.as_ref()).await;
                 self.sql(|| store::save_failure(&self.pool, self.deployment.id, &reason)).await.map(Event::Saved)
             }
             Effect::Remove => {
@@ -235,7 +235,7 @@ impl Driver {
                     return Ok(Event::Told);
                 };
                 cluster.end_trials().await.map_err(Paused::Peers)?; // of a worker that was killed
-                let tried = trial::run(self, cluster, database).await?;
+                let tried = database_preflight::run(self, cluster, database).await?;
                 self.tried = tried.is_ok();
                 Ok(tried.map_or_else(Event::Refused, |()| Event::Told))
             }
@@ -320,13 +320,13 @@ impl Driver {
             let pause = POLL_INTERVAL.min(wait.until.saturating_duration_since(Instant::now()));
             tokio::select! {
                 () = self.stop.cancelled() => {}
-                () = self.ear.wait(|heard| heard == Heard::Event(app) || heard == Heard::Jobs) => {}
+                () = self.subscription.wait(|heard| heard == Notification::Event(app) || heard == Notification::Jobs) => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
     }
 
-    fn event(&self, told: &Told, awaited: &str) -> Option<Event> {
+    fn event(&self, told: &AppEvent, awaited: &str) -> Option<Event> {
         if !told.is_job {
             if told.object_id != awaited {
                 return None;

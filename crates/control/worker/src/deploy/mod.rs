@@ -5,18 +5,18 @@
 //! goes on with another one where it was. Only that it goes back, and why, is kept in the deployment's row.
 //! Peers of a replicated database are replaced as [`peers`] says, which needs [`cluster`] to see them.
 
-mod back;
 mod cluster;
+mod database_preflight;
+mod database_rollback;
 mod driver;
-mod evidence;
+mod failure_report;
 pub mod next;
 pub mod peers;
 pub mod step;
 mod store;
+mod strategy;
 #[cfg(test)]
 mod tests;
-mod trial;
-mod way;
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ async fn begin(
 ) -> Result<(), Paused> {
     let given_up = (job.error_count >= TRIES).then(|| format!("given up after {TRIES} tries"));
     let mut failure = deployment.failure.clone();
-    let plan = match way::plan(context, &deployment).await? {
+    let plan = match strategy::plan(context, &deployment).await? {
         Ok(plan) => plan,
         Err(reason) => {
             failure = failure.or(Some(reason));
@@ -78,7 +78,7 @@ async fn begin(
     };
     let cluster = plan.database.as_ref().zip(context.discovery.as_ref());
     let cluster = cluster.map(|(database, discovery)| Cluster::new(discovery, database));
-    let (pool, controller, ear) = (context.pool.clone(), context.controller.clone(), context.wake.subscribe());
-    let driver = Driver { pool, controller, lease, stop, ear, deployment, plan, cluster, tried: false };
+    let (pool, controller, subscription) = (context.pool.clone(), context.controller.clone(), context.wake.subscribe());
+    let driver = Driver { pool, controller, lease, stop, subscription, deployment, plan, cluster, tried: false };
     driver.run(failure.or(given_up)).await
 }

@@ -68,7 +68,7 @@ impl Formation {
 
 /// What is there.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedState {
     pub old: Formation,
     pub new: Formation,
     /// The app has the new release.
@@ -81,7 +81,7 @@ pub struct Seen {
     pub tried: bool,
 }
 
-impl Seen {
+impl ObservedState {
     /// The wait for a change that was asked for, if there is one.
     pub(super) fn pending(&self) -> Option<Next> {
         let of = |release, formation: &Formation| {
@@ -132,7 +132,7 @@ pub enum Then {
 }
 
 /// The next step.
-pub fn next(plan: &Plan, seen: &Seen) -> Next {
+pub fn next(plan: &Plan, seen: &ObservedState) -> Next {
     if plan.same_release {
         return Next::Done;
     }
@@ -161,7 +161,7 @@ pub(super) fn goal(plan: &Plan, kind: &str) -> i64 {
 
 /// Orders the replacement of [`Plan::rolling`]. Neither request can be fulfilled without the other. The new release comes
 /// first: without it, the scheduler would stop all old jobs at once.
-fn begin_rolling(plan: &Plan, seen: &Seen) -> Option<Next> {
+fn begin_rolling(plan: &Plan, seen: &ObservedState) -> Option<Next> {
     let goals = || plan.rolling.iter().map(|kind| (kind.clone(), goal(plan, kind))).filter(|(_, goal)| *goal > 0);
     let (release, counts) = if goals().any(|(kind, goal)| seen.new.count(&kind) != goal) {
         (Release::New, goals().collect())
@@ -173,7 +173,7 @@ fn begin_rolling(plan: &Plan, seen: &Seen) -> Option<Next> {
     Some(Next::Scale { change: change(plan, seen, release, counts), rising: release == Release::New, then: Then::GoOn })
 }
 
-fn all_at_once(plan: &Plan, seen: &Seen) -> Next {
+fn all_at_once(plan: &Plan, seen: &ObservedState) -> Next {
     let goals = plan.types.iter().map(|kind| (kind.clone(), goal(plan, kind)));
     let missing = goals.filter(|(kind, goal)| seen.new.count(kind) != *goal);
     let counts: Processes = missing.collect();
@@ -185,7 +185,7 @@ fn all_at_once(plan: &Plan, seen: &Seen) -> Next {
 }
 
 /// What is left of the old release: also types that were scaled up meanwhile.
-fn stop_old(seen: &Seen, then: Then) -> Next {
+fn stop_old(seen: &ObservedState, then: Then) -> Next {
     let running = seen.old.counts.iter().filter(|(_, count)| **count > 0);
     let counts: Processes = running.map(|(kind, _)| (kind.clone(), 0)).collect();
     if counts.is_empty() {
@@ -194,7 +194,7 @@ fn stop_old(seen: &Seen, then: Then) -> Next {
     Next::Scale { change: Change { release: Release::Old, counts, tags: None }, rising: false, then }
 }
 
-fn stepwise(plan: &Plan, seen: &Seen, first: Release, batch: i64) -> Next {
+fn stepwise(plan: &Plan, seen: &ObservedState, first: Release, batch: i64) -> Next {
     for (kind, total) in &plan.counts {
         let (old, new) = (seen.old.count(kind), seen.new.count(kind));
         if let Some((release, count)) = of_type(first, batch, (*total, goal(plan, kind)), (old, new)) {
@@ -222,7 +222,7 @@ fn of_type(first: Release, batch: i64, (total, goal): (i64, i64), (old, new): (i
     }
 }
 
-pub(super) fn scale(plan: &Plan, seen: &Seen, release: Release, mut counts: Processes, rising: bool) -> Next {
+pub(super) fn scale(plan: &Plan, seen: &ObservedState, release: Release, mut counts: Processes, rising: bool) -> Next {
     if rising && plan.database.is_none() {
         // The scheduler waits for the types that a request names: those that were started before have to run still.
         for (kind, count) in &seen.new.counts {
@@ -233,7 +233,7 @@ pub(super) fn scale(plan: &Plan, seen: &Seen, release: Release, mut counts: Proc
 }
 
 /// The first change of the new release's formation gives it its tags.
-fn change(plan: &Plan, seen: &Seen, release: Release, counts: Processes) -> Change {
+fn change(plan: &Plan, seen: &ObservedState, release: Release, counts: Processes) -> Change {
     let is_made = release == Release::New && !seen.new.exists;
     let tags = is_made.then(|| {
         let known = plan.tags.iter().filter(|(kind, _)| plan.types.contains(*kind));

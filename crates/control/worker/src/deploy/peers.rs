@@ -7,7 +7,7 @@
 
 use flynn_types::sirenia::Role;
 
-use super::next::{Next, Plan, Release, Seen, Then, goal, scale};
+use super::next::{Next, ObservedState, Plan, Release, Then, goal, scale};
 
 /// The database of an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl Peers {
 }
 
 /// The next step with the database, `None` once all of its peers are of the new release and have everything.
-pub(super) fn next(plan: &Plan, database: &Database, seen: &Seen) -> Option<Next> {
+pub(super) fn next(plan: &Plan, database: &Database, seen: &ObservedState) -> Option<Next> {
     let kind = &database.kind;
     let total = goal(plan, kind);
     if total == 0 {
@@ -128,7 +128,7 @@ pub(super) fn next(plan: &Plan, database: &Database, seen: &Seen) -> Option<Next
 
 /// A single peer. The controller's own database may be what goes away here: so the job that comes is ordered first, and
 /// waits for the volume; nobody could order it later.
-fn alone(plan: &Plan, kind: &str, seen: &Seen, (old, new): (i64, i64)) -> Option<Next> {
+fn alone(plan: &Plan, kind: &str, seen: &ObservedState, (old, new): (i64, i64)) -> Option<Next> {
     if old > 0 && new == 0 && !seen.tried && !plan.returns {
         return Some(Next::Try);
     }
@@ -149,7 +149,7 @@ fn alone(plan: &Plan, kind: &str, seen: &Seen, (old, new): (i64, i64)) -> Option
     })
 }
 
-fn rolling(plan: &Plan, kind: &str, seen: &Seen, total: i64, (old, new): (i64, i64)) -> Option<Next> {
+fn rolling(plan: &Plan, kind: &str, seen: &ObservedState, total: i64, (old, new): (i64, i64)) -> Option<Next> {
     let peers = &seen.peers;
     // One has left, and its job waits for its end.
     let has_left = peers.of(Release::Old) < old;
@@ -187,7 +187,13 @@ fn rolling(plan: &Plan, kind: &str, seen: &Seen, total: i64, (old, new): (i64, i
     leaves.map(|peer| Next::Leave(peer.addr.clone()))
 }
 
-fn one(plan: &Plan, kind: &str, seen: &Seen, (release, before, count): (Release, i64, i64), then: Then) -> Next {
+fn one(
+    plan: &Plan,
+    kind: &str,
+    seen: &ObservedState,
+    (release, before, count): (Release, i64, i64),
+    then: Then,
+) -> Next {
     let rising = release == Release::New && count > before;
     match scale(plan, seen, release, [(kind.to_owned(), count)].into(), rising) {
         Next::Scale { change, rising, .. } => Next::Scale { change, rising, then },

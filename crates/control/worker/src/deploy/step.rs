@@ -3,8 +3,8 @@
 
 use flynn_types::controller::Processes;
 
-use super::back;
-use super::next::{Change, Next, Plan, Release, Seen, Then, next};
+use super::database_rollback;
+use super::next::{Change, Next, ObservedState, Plan, Release, Then, next};
 use super::peers::Unsettled;
 
 /// How often a job of the new release may be started again. The scheduler mostly says before that it keeps crashing.
@@ -26,7 +26,7 @@ pub struct Down {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    Seen(Seen),
+    Seen(ObservedState),
     /// A change of a formation was accepted.
     Requested(String),
     /// A request ended: fulfilled, or replaced by another.
@@ -198,8 +198,8 @@ pub fn step(plan: &Plan, state: State, event: Event) -> Stepped {
             (State::Restoring { reason, request: Some(request) }, None)
         }
         (State::Restoring { reason, request }, event) => restoring(reason, request, &event),
-        (State::Returning { reason, way }, event) => back::step(plan, reason, *way, event),
-        (State::Stranded { reason }, Event::Seen(seen)) => back::stranded(reason, &seen),
+        (State::Returning { reason, way }, event) => database_rollback::step(plan, reason, *way, event),
+        (State::Stranded { reason }, Event::Seen(seen)) => database_rollback::stranded(reason, &seen),
         (State::Removing { reason }, Event::Removed) => finish(Outcome::Failed(reason)),
         (State::Removing { reason }, Event::Refused(also)) => {
             finish(Outcome::Failed(format!("{reason}\nthe new release's formation stays: {also}")))
@@ -213,7 +213,7 @@ pub fn step(plan: &Plan, state: State, event: Event) -> Stepped {
     }
 }
 
-fn decide(plan: &Plan, seen: &Seen) -> Stepped {
+fn decide(plan: &Plan, seen: &ObservedState) -> Stepped {
     match next(plan, seen) {
         Next::Await { release, request } => (State::Waiting { request, rising: release == Release::New }, None),
         Next::Scale { change, rising, then } => (State::Scaling { rising, then }, Some(Effect::Scale(change))),
@@ -285,7 +285,7 @@ fn restore(plan: &Plan, reason: String) -> Stepped {
         return finish(Outcome::Failed(reason));
     }
     if plan.database.is_some() {
-        return back::begin(reason);
+        return database_rollback::begin(reason);
     }
     let counts: Processes = plan.counts.clone();
     if counts.is_empty() {

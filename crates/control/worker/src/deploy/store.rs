@@ -9,7 +9,7 @@ use sqlx::types::Json;
 use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
 
-use super::next::{Formation, Plan, Rollout, Seen};
+use super::next::{Formation, ObservedState, Plan, Rollout};
 use super::peers::Database;
 use super::step::Outcome;
 use crate::events::{self, NewEvent};
@@ -164,7 +164,7 @@ fn counts(processes: Option<Json<Option<Processes>>>) -> Processes {
 }
 
 /// Both formations and what is asked of them, at one moment.
-pub(super) async fn look(pool: &PgPool, deployment: &Deployment) -> Result<Seen, sqlx::Error> {
+pub(super) async fn look(pool: &PgPool, deployment: &Deployment) -> Result<ObservedState, sqlx::Error> {
     let rows = sqlx::query(
         "SELECT d.cancelled_at IS NOT NULL AS cancelled, a.release_id IS NOT DISTINCT FROM d.new_release_id AS switched,
             f.release_id, f.processes, s.scale_request_id, s.created_at,
@@ -175,7 +175,7 @@ pub(super) async fn look(pool: &PgPool, deployment: &Deployment) -> Result<Seen,
          LEFT JOIN scale_requests s ON s.app_id = f.app_id AND s.release_id = f.release_id AND s.state = 'pending'
          WHERE d.deployment_id = $1 ORDER BY s.created_at",
     );
-    let mut seen = Seen::default();
+    let mut seen = ObservedState::default();
     let timeout = deployment.timeout_seconds as f64;
     for row in rows.bind(deployment.id).bind(timeout).fetch_all(pool).await? {
         (seen.cancelled, seen.switched) = (row.try_get("cancelled")?, row.try_get("switched")?);
@@ -226,7 +226,7 @@ pub(super) async fn begin_of(pool: &PgPool, request: &str) -> Result<i64, sqlx::
 }
 
 /// An event of an app.
-pub(super) struct Told {
+pub(super) struct AppEvent {
     pub(super) id: i64,
     pub(super) is_job: bool,
     pub(super) object_id: String,
@@ -234,7 +234,7 @@ pub(super) struct Told {
 }
 
 /// What was told of an app's jobs and scale requests after an event, oldest first.
-pub(super) async fn told(pool: &PgPool, app: Uuid, after: i64) -> Result<Vec<Told>, sqlx::Error> {
+pub(super) async fn told(pool: &PgPool, app: Uuid, after: i64) -> Result<Vec<AppEvent>, sqlx::Error> {
     let rows = sqlx::query(
         "SELECT event_id, object_type = 'job' AS is_job, object_id, data FROM events
          WHERE app_id = $1 AND event_id > $2 AND object_type IN ('job', 'scale_request') AND data IS NOT NULL
@@ -242,7 +242,7 @@ pub(super) async fn told(pool: &PgPool, app: Uuid, after: i64) -> Result<Vec<Tol
     );
     let rows = rows.bind(app).bind(after).bind(PAGE).fetch_all(pool).await?;
     let told = rows.iter().map(|row| {
-        Ok(Told {
+        Ok(AppEvent {
             id: row.try_get("event_id")?,
             is_job: row.try_get("is_job")?,
             object_id: row.try_get("object_id")?,

@@ -8,9 +8,9 @@ use flynn_types::router::{Certificate, Route, RouteKind};
 use super::{Failure, Working};
 
 /// What makes a route another one.
-type Place = (String, u16, String);
+type RouteKey = (String, u16, String);
 
-fn place(route: &Route) -> Place {
+fn place(route: &Route) -> RouteKey {
     (route.domain.to_lowercase(), route.port, route.path.clone())
 }
 
@@ -23,7 +23,7 @@ fn moved(domain: &str, old: &str, new: &str) -> Option<String> {
 
 /// The routes to create, those of whole domains before those of paths, which need them.
 fn siblings(routes: &[Route], migration: &DomainMigration, certificate: &TlsCert) -> Vec<Route> {
-    let mut taken: BTreeSet<Place> = routes.iter().map(place).collect();
+    let mut taken: BTreeSet<RouteKey> = routes.iter().map(place).collect();
     let old_certificate = migration.old_tls_cert.as_ref().map(|old| old.cert.trim()).filter(|cert| !cert.is_empty());
     let mut sorted: Vec<_> = routes.iter().filter(|route| route.kind == RouteKind::Http).collect();
     sorted.sort_by_key(|route| (route.path.len(), place(route)));

@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use super::session::{Session, Taken};
-use super::wake::{Heard, Wake};
+use super::notifications::{Notification, Wake};
+use super::session::{ClaimedJob, Session};
 use super::{Job, Lease, LeaseError};
 
 /// How often the queue is looked at when nothing is heard of: jobs to be tried again are not told of.
@@ -56,7 +56,7 @@ impl Dispatch {
     {
         let mut session = Session::new(self.pool.clone());
         let mut running = Running::default();
-        let mut ear = wake.subscribe();
+        let mut subscription = wake.subscribe();
         let mut backoff = Backoff::new(Duration::from_millis(100), MAX_RETRY_DELAY);
         let mut failed = false;
         loop {
@@ -64,7 +64,7 @@ impl Dispatch {
             while !self.shutdown.is_cancelled() && running.tasks.len() < self.slots {
                 let asked = Instant::now();
                 match session.take(&running.full(self.limits)).await {
-                    Ok(Some(Taken { job, locked_until })) => {
+                    Ok(Some(ClaimedJob { job, locked_until })) => {
                         let lease = Arc::new(Lease::new(self.pool.clone(), job.id, locked_until, asked));
                         running.start(job.clone(), Arc::clone(&lease), work(job, lease));
                     }
@@ -85,7 +85,7 @@ impl Dispatch {
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 Some(id) = running.next() => session.release(id).await,
-                () = ear.wait(|heard| heard == Heard::Jobs) => {}
+                () = subscription.wait(|heard| heard == Notification::Jobs) => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }

@@ -9,15 +9,15 @@
 
 mod dispatch;
 mod lease;
+mod notifications;
 mod session;
-mod wake;
 
 use serde_json::Value;
 use sqlx::PgConnection;
 
 pub(crate) use dispatch::{Dispatch, Ended};
 pub(crate) use lease::{Lease, LeaseError, QUERY_TIMEOUT};
-pub(crate) use wake::{Ear, Heard, Wake};
+pub(crate) use notifications::{Notification, Subscription, Wake};
 
 /// The queue of jobs that nobody tries any more.
 pub(crate) const GIVEN_UP: &str = "failed";

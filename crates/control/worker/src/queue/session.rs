@@ -12,7 +12,7 @@ use super::lease::{LEASE_SECONDS, QUERY_TIMEOUT};
 const LOOKED_AT: i64 = 100;
 
 /// A job with its lease's end, by which the lease is known.
-pub(crate) struct Taken {
+pub(crate) struct ClaimedJob {
     pub(crate) job: Job,
     pub(crate) locked_until: DateTime<Utc>,
 }
@@ -30,7 +30,7 @@ impl Session {
     }
 
     /// Takes the first job that is due and free, but none of `except`.
-    pub(crate) async fn take(&mut self, except: &[&str]) -> Result<Option<Taken>, sqlx::Error> {
+    pub(crate) async fn take(&mut self, except: &[&str]) -> Result<Option<ClaimedJob>, sqlx::Error> {
         let taken = tokio::time::timeout(QUERY_TIMEOUT, self.try_take(except)).await;
         let taken = taken.unwrap_or(Err(sqlx::Error::PoolTimedOut));
         if taken.is_err() {
@@ -39,7 +39,7 @@ impl Session {
         taken
     }
 
-    async fn try_take(&mut self, except: &[&str]) -> Result<Option<Taken>, sqlx::Error> {
+    async fn try_take(&mut self, except: &[&str]) -> Result<Option<ClaimedJob>, sqlx::Error> {
         let own: Vec<i64> = self.locked.iter().copied().collect();
         let sql = self.connection().await?;
         let due = sqlx::query(
@@ -69,7 +69,7 @@ impl Session {
                 (row.try_get("job_class")?, row.try_get("args")?, row.try_get("error_count")?);
             let locked_until = row.try_get("locked_until")?;
             self.locked.insert(id);
-            return Ok(Some(Taken { job: Job { id, class, args, error_count }, locked_until }));
+            return Ok(Some(ClaimedJob { job: Job { id, class, args, error_count }, locked_until }));
         }
         Ok(None)
     }

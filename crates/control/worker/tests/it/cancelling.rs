@@ -43,7 +43,7 @@ async fn cancel(cluster: &Cluster, deployment: &Deployment) {
 }
 
 /// All is as it was before, and told so.
-async fn is_back(cluster: &Cluster, held: &Held) {
+async fn assert_rolled_back(cluster: &Cluster, held: &Held) {
     let end = cluster.over(&held.deployment).await;
     assert_eq!((end.status, end.error.as_str()), (Some(DeploymentStatus::Failed), "deployment cancelled"));
     assert_eq!(cluster.get::<App>(&format!("/apps/{}", held.app.id)).await.release_id, held.old.id);
@@ -66,7 +66,7 @@ async fn a_deployment_is_cancelled_at_any_step() {
         // The worker hears of it at once, and not when the scheduler has done its step.
         asked(&cluster, &held.deployment, step + 1).await;
         scheduler.allow(1000);
-        is_back(&cluster, &held).await;
+        assert_rolled_back(&cluster, &held).await;
         let requests = cluster.requests(&held.deployment).await;
         assert_eq!(requests[..step], STEPS[..step]);
         assert_eq!(requests[step], RESTORES);
@@ -89,7 +89,7 @@ async fn a_worker_that_is_killed_while_it_takes_a_deployment_back_leaves_that_to
     worker.kill().await;
     scheduler.allow(1000);
     let _worker = cluster.worker().await;
-    is_back(&cluster, &held).await;
+    assert_rolled_back(&cluster, &held).await;
     let requests = cluster.requests(&held.deployment).await;
     assert_eq!(requests[..3], STEPS[..3]);
     assert!(
@@ -109,7 +109,7 @@ async fn what_no_worker_has_taken_yet_or_waits_to_be_tried_again_is_cancelled_to
     let held = Held { app, old, new, deployment };
     cancel(&cluster, &held.deployment).await;
     let _worker = cluster.worker().await;
-    is_back(&cluster, &held).await;
+    assert_rolled_back(&cluster, &held).await;
     assert!(scheduler.done(&held.deployment).iter().all(|done| !done.contains("down old")), "nothing was touched");
     let late = cluster.http.send(http::Method::DELETE, &format!("/deployments/{}", held.deployment.id)).await;
     let refused = late.expect_err("it is over").to_string();

@@ -133,7 +133,7 @@ impl Rig {
         self.discovery.lock().unwrap().cluster.as_ref().map_or("none".into(), text)
     }
 
-    fn known(&self, number: usize) -> flynn_sirenia::driver::Known {
+    fn known(&self, number: usize) -> flynn_sirenia::driver::PeerSnapshot {
         self.peers[number].as_ref().unwrap().handle().known()
     }
 

@@ -5,7 +5,7 @@
 //! no controller answers. Writes wait for a controller for a while, and say the term of the lease: the controller refuses
 //! those of earlier terms, whoever has sent them and however late they come.
 
-mod kept;
+mod disk_cache;
 mod lease;
 mod record;
 
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
-use self::kept::Kept;
+use self::disk_cache::DiskCache;
 use self::lease::ControllerLease;
 use super::{Contents, Lease, Store, StoreError};
 use crate::challenge::Challenge;
@@ -47,14 +47,14 @@ pub struct ControllerStore {
 
 struct Shared {
     endpoints: Endpoints,
-    known: watch::Sender<Known>,
+    known: watch::Sender<RecordCache>,
     /// The change that was read last.
     read: watch::Sender<u64>,
 }
 
 /// What is known of the controller's records.
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct RecordCache {
     domains: BTreeMap<Domain, Entry>,
     /// All changes up to this one are known.
     revision: i64,
@@ -71,7 +71,7 @@ struct Entry {
     challenge: Option<Arc<Challenge>>,
 }
 
-impl Known {
+impl RecordCache {
     /// Takes a record over, unless a newer state of it is known. Where the authority is not told it is `directory`.
     fn take(&mut self, record: &AcmeRecord, directory: &str) {
         let domain = match record.certificate.domain.parse::<Domain>() {
@@ -130,15 +130,15 @@ impl ControllerStore {
     /// When the folder cannot be read or made.
     pub async fn start(endpoints: Endpoints, folder: Option<PathBuf>) -> Result<Self, StoreError> {
         let kept = match folder {
-            Some(folder) => Some(Kept::open(folder).await?),
+            Some(folder) => Some(DiskCache::open(folder).await?),
             None => None,
         };
-        let domains = kept.iter().flat_map(Kept::known).map(|managed| {
+        let domains = kept.iter().flat_map(DiskCache::known).map(|managed| {
             (managed.domain.clone(), Entry { revision: 0, managed: Arc::clone(managed), challenge: None })
         });
-        let known = watch::Sender::new(Known { domains: domains.collect(), ..Known::default() });
+        let known = watch::Sender::new(RecordCache { domains: domains.collect(), ..RecordCache::default() });
         let shared = Arc::new(Shared { endpoints, known, read: watch::Sender::new(0) });
-        let keeping = kept::keep(kept, shared.known.subscribe());
+        let keeping = disk_cache::keep(kept, shared.known.subscribe());
         let tasks = [tokio::spawn(follow(Arc::clone(&shared))), tokio::spawn(keeping)];
         Ok(Self { shared, _tasks: tasks.map(AbortOnDropHandle::new) })
     }
@@ -255,7 +255,7 @@ impl Shared {
             }
         }
         // All there are: nothing is forgotten before the last page is there.
-        let mut all = Known { config: Some(page.config.clone()), ..Known::default() };
+        let mut all = RecordCache { config: Some(page.config.clone()), ..RecordCache::default() };
         loop {
             all.advance(&page, &directory);
             if !page.more {

@@ -44,21 +44,21 @@ pub struct FolderStore {
     /// Names this process's file of wanted domains.
     process: String,
     external_account: Option<ExternalAccount>,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<FolderSnapshot>>,
 }
 
 /// What was read so far.
 #[derive(Default)]
-struct Seen {
+struct FolderSnapshot {
     certificates: Cache<Managed>,
     challenges: Cache<Challenge>,
-    wanted: Cache<Wanted>,
+    wanted: Cache<DesiredDomains>,
     stamps: Option<[Stamp; 3]>,
 }
 
 /// The domains that one process wants.
 #[derive(Debug, Serialize, Deserialize)]
-struct Wanted {
+struct DesiredDomains {
     told_at: DateTime<Utc>,
     domains: BTreeSet<Domain>,
 }
@@ -125,7 +125,7 @@ impl Store for FolderStore {
     }
 
     async fn want(&self, domains: &BTreeSet<Domain>) -> Result<(), StoreError> {
-        write(self.wanted_file(), &Wanted { told_at: Utc::now(), domains: domains.clone() }).await
+        write(self.wanted_file(), &DesiredDomains { told_at: Utc::now(), domains: domains.clone() }).await
     }
 
     async fn lead(&self) -> Result<Option<Arc<dyn Lease>>, StoreError> {
@@ -153,7 +153,7 @@ impl Store for FolderStore {
     }
 }
 
-impl Seen {
+impl FolderSnapshot {
     fn read(&mut self, folder: &Path) -> io::Result<Contents> {
         // Before the files: a change in between is seen by the next look.
         self.stamps = Some(stamps(folder)?);

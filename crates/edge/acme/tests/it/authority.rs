@@ -12,16 +12,16 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 
 /// Seconds that the authority asks to wait.
-pub(crate) const PAUSE: i64 = 7200;
+pub(crate) const RETRY_AFTER_SECONDS: i64 = 7200;
 
 pub(crate) struct Authority {
     address: SocketAddr,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<RequestLog>>,
 }
 
 /// What the authority was asked.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct RequestLog {
     pub(crate) orders: Vec<Value>,
     /// Certificates about whose renewal somebody wanted to know.
     pub(crate) looks: Vec<String>,
@@ -32,7 +32,7 @@ impl Authority {
     pub(crate) async fn start(window: Option<[String; 2]>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        let seen = Arc::<Mutex<Seen>>::default();
+        let seen = Arc::<Mutex<RequestLog>>::default();
         let book = Arc::clone(&seen);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -42,7 +42,7 @@ impl Authority {
         Self { address, seen }
     }
 
-    pub(crate) fn seen(&self) -> Seen {
+    pub(crate) fn seen(&self) -> RequestLog {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -58,7 +58,7 @@ impl Authority {
     }
 }
 
-async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2]>, seen: Arc<Mutex<Seen>>) {
+async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2]>, seen: Arc<Mutex<RequestLog>>) {
     let mut stream = BufReader::new(stream);
     loop {
         let (mut head, mut length) = (String::new(), 0);
@@ -93,7 +93,7 @@ async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2
                 let problem = json!({
                     "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many certificates already issued",
                 });
-                ("429 Too Many Requests", format!("Retry-After: {PAUSE}\r\n"), problem.to_string())
+                ("429 Too Many Requests", format!("Retry-After: {RETRY_AFTER_SECONDS}\r\n"), problem.to_string())
             }
             (other, Some([start, end])) if other.starts_with("/renewal/") => {
                 let certificate = other.trim_start_matches("/renewal/").to_owned();

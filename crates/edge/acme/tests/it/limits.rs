@@ -10,7 +10,7 @@ use flynn_acme::{Engine, Failure};
 use flynn_telemetry::Metrics;
 use tokio::sync::watch;
 
-use crate::authority::{Authority, PAUSE};
+use crate::authority::{Authority, RETRY_AFTER_SECONDS};
 
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -44,7 +44,10 @@ async fn an_authority_that_asks_for_a_pause_gets_it() {
     );
     let first = failure(&store, "a.example.com").await;
     let pause = (first.retry_at - first.last_error_at).num_seconds();
-    assert_eq!((pause, first.problem.as_deref()), (PAUSE, Some("urn:ietf:params:acme:error:rateLimited")));
+    assert_eq!(
+        (pause, first.problem.as_deref()),
+        (RETRY_AFTER_SECONDS, Some("urn:ietf:params:acme:error:rateLimited"))
+    );
     assert!(
         first.last_error.contains("too many certificates") && first.last_error.contains("when the limit"),
         "{first:?}"

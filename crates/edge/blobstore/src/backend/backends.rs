@@ -10,7 +10,7 @@ use std::time::Duration;
 use sqlx::PgPool;
 use tracing::{info, warn};
 
-use super::records::{self, Known, Naming, Record};
+use super::records::{self, Naming, Record, StoredBackends};
 use super::settings::{Definition, Kind, Settings};
 use super::volumes::{Member, Volumes};
 use super::{Backend, BackendError, POSTGRES, bucket};
@@ -49,7 +49,7 @@ impl Backends {
             info!(name, "Configured additional backend: {name} ({kind})");
         }
         let used = loop {
-            let known = Known::read(&mut *flynn_database::acquire(pool).await?).await?;
+            let known = StoredBackends::read(&mut *flynn_database::acquire(pool).await?).await?;
             let used = used(settings, &known, &same_stores(settings, &known, pool).await?);
             for name in &used.changed {
                 if let Some(definition) = used.backends.get(name) {
@@ -60,7 +60,7 @@ impl Backends {
             let mut transaction = flynn_database::begin(pool).await?;
             sqlx::query("LOCK TABLE backends IN EXCLUSIVE MODE").execute(&mut *transaction).await?;
             // Others may have started meanwhile, and used the same names.
-            if Known::read(&mut transaction).await?.records == known.records {
+            if StoredBackends::read(&mut transaction).await?.records == known.records {
                 records::save(&mut transaction, &used.backends, &used.default).await?;
                 transaction.commit().await?;
                 break used;
@@ -155,7 +155,7 @@ impl Backends {
 /// Decides which backends are in use, and under which names: the default, and those that have contents, be they configured or
 /// only recorded. Pure. `same_stores` are configured backends
 /// that are known under another address.
-fn used(settings: &Settings, known: &Known, same_stores: &BTreeSet<String>) -> Used {
+fn used(settings: &Settings, known: &StoredBackends, same_stores: &BTreeSet<String>) -> Used {
     let mut used = Used {
         default: POSTGRES.to_owned(),
         backends: BTreeMap::new(),
@@ -198,7 +198,11 @@ fn used(settings: &Settings, known: &Known, same_stores: &BTreeSet<String>) -> U
 }
 
 /// Finds configured backends that have the contents of recorded ones with another address.
-async fn same_stores(settings: &Settings, known: &Known, pool: &PgPool) -> Result<BTreeSet<String>, BackendError> {
+async fn same_stores(
+    settings: &Settings,
+    known: &StoredBackends,
+    pool: &PgPool,
+) -> Result<BTreeSet<String>, BackendError> {
     let mut same = BTreeSet::new();
     for (configured, definition) in &settings.backends {
         if let (Naming::Moved { old, .. }, Kind::Bucket(provider)) =
@@ -223,7 +227,7 @@ async fn same_stores(settings: &Settings, known: &Known, pool: &PgPool) -> Resul
 }
 
 /// Fails when the folder was for new contents until now, and is not here.
-async fn check_folder(used: &Used, known: &Known, pool: &PgPool) -> Result<(), BackendError> {
+async fn check_folder(used: &Used, known: &StoredBackends, pool: &PgPool) -> Result<(), BackendError> {
     let is_left = |record: &&Record| record.is_default && record.name != used.default;
     let Some(record) = known.records.iter().find(is_left) else { return Ok(()) };
     let (name, definition) = (&record.name, record.definition.as_ref());

@@ -27,7 +27,7 @@ pub(crate) struct Record {
 
 /// What the database knows of backends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct StoredBackends {
     pub(crate) records: Vec<Record>,
     /// Backends that rows of contents name.
     pub(crate) used: BTreeSet<String>,
@@ -43,7 +43,7 @@ pub(crate) enum Naming {
     Moved { old: String, new: String },
 }
 
-impl Known {
+impl StoredBackends {
     pub(crate) async fn read(connection: &mut PgConnection) -> Result<Self, sqlx::Error> {
         let records = sqlx::query_as("SELECT name, parameters, is_default FROM backends ORDER BY name");
         let records: Vec<Row> = records.fetch_all(&mut *connection).await?;

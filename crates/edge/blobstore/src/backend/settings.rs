@@ -66,7 +66,7 @@ pub(crate) enum Kind {
 
 /// What is said of one backend.
 #[derive(Clone, Copy)]
-pub(crate) struct Said<'a> {
+pub(crate) struct ParameterReader<'a> {
     name: &'a str,
     parameters: &'a Parameters,
 }
@@ -191,7 +191,7 @@ fn is_name(text: &str) -> bool {
 
 impl Definition {
     pub(crate) fn read(name: &str, parameters: Parameters) -> Result<Self, SettingsError> {
-        let kind = Said { name, parameters: &parameters }.kind()?;
+        let kind = ParameterReader { name, parameters: &parameters }.kind()?;
         Ok(Self { parameters, kind })
     }
 }
@@ -229,7 +229,7 @@ impl Kind {
     }
 }
 
-impl Said<'_> {
+impl ParameterReader<'_> {
     fn kind(&self) -> Result<Kind, SettingsError> {
         let name = || self.name.to_owned();
         if self.name == POSTGRES {

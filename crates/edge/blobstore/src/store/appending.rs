@@ -10,7 +10,7 @@ use super::{Store, begin};
 use crate::backend::{PIECE, large_object};
 use crate::digest::Hash;
 use crate::error::Error;
-use crate::files::{self, File, Place};
+use crate::files::{self, ContentLocation, File};
 use crate::incoming::{Incoming, Measure, position};
 
 impl Store {
@@ -23,8 +23,8 @@ impl Store {
         let file = files::find(&mut transaction, name).await?.ok_or(Error::NotFound)?;
         ends_at(&file, offset)?;
         match file.place().ok_or(Error::NotFound)? {
-            Place::LargeObject(object) => grow(transaction, file, object, first, incoming).await,
-            Place::Object(_) => {
+            ContentLocation::LargeObject(object) => grow(transaction, file, object, first, incoming).await,
+            ContentLocation::Object(_) => {
                 transaction.rollback().await?;
                 self.rewrite(name, offset, first, incoming).await
             }
@@ -68,7 +68,7 @@ async fn grow(
         measure.add(&bytes);
         piece = incoming.next().await?;
     }
-    files::grown(&mut transaction, file.file_id, &measure.end()).await?;
+    files::record_append(&mut transaction, file.file_id, &measure.end()).await?;
     Ok(transaction.commit().await?)
 }
 

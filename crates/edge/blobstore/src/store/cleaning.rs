@@ -37,7 +37,7 @@ impl Store {
     pub(crate) async fn clean_up(&self, old: Old, concurrency: usize) -> Result<(u64, u64), Error> {
         let (mut gone, mut left, mut after, mut unknown) = (0, 0, Uuid::nil(), BTreeSet::new());
         loop {
-            let rows = files::useless(&mut *flynn_database::acquire(&self.pool).await?, old, after, ROWS).await?;
+            let rows = files::orphans(&mut *flynn_database::acquire(&self.pool).await?, old, after, ROWS).await?;
             let Some(last) = rows.last() else { break };
             after = last.row;
             for backend in rows.iter().map(|unnamed| &unnamed.backend).collect::<BTreeSet<_>>() {

@@ -34,10 +34,10 @@ pub(crate) struct Whole<'a> {
     name: &'a str,
     content_type: &'a str,
     pub(crate) measured: Measured,
-    place: Place<'a>,
+    place: Destination<'a>,
 }
 
-enum Place<'a> {
+enum Destination<'a> {
     Database(Transaction<'static, Postgres>, Oid),
     Outside(Outside<'a>),
 }
@@ -104,7 +104,7 @@ impl Store {
     ) -> Result<Outside<'a>, Error> {
         let object = Uuid::new_v4();
         let mut connection = flynn_database::acquire(&self.pool).await?;
-        let row = files::expect(&mut connection, name, content_type, backend_name, object).await?;
+        let row = files::reserve(&mut connection, name, content_type, backend_name, object).await?;
         let (backend, pool, tasks) = (backend.clone(), self.pool.clone(), self.tasks.clone());
         Ok(Outside { backend, backend_name, object, row, pool, tasks, named: false })
     }
@@ -112,17 +112,17 @@ impl Store {
     /// A second content with the bytes of a file, in the same backend.
     pub(crate) async fn duplicate<'a>(&'a self, file: &'a File, name: &'a str) -> Result<Whole<'a>, Error> {
         let place = match file.place().ok_or(Error::NotFound)? {
-            files::Place::LargeObject(object) => {
+            files::ContentLocation::LargeObject(object) => {
                 let mut transaction = begin(&self.pool).await?;
                 let copy = large_object::copy(&mut transaction, object, file.size).await?;
-                Place::Database(transaction, copy)
+                Destination::Database(transaction, copy)
             }
-            files::Place::Object(object) => {
+            files::ContentLocation::Object(object) => {
                 let backend = self.backends.of(&file.backend).await?;
                 let outside = self.expect(name, &file.content_type, (&file.backend, &backend)).await?;
                 let size = file.size.unsigned_abs();
                 outside.backend.copy(object, outside.object, size, &file.content_type).await?;
-                Place::Outside(outside)
+                Destination::Outside(outside)
             }
         };
         Ok(Whole { name, content_type: &file.content_type, measured: file.measured(), place })
@@ -132,8 +132,8 @@ impl Store {
     pub(crate) async fn settle(&self, whole: Whole<'_>, purpose: Purpose<'_>) -> Result<(), Error> {
         let Whole { name, content_type, measured, place } = whole;
         let (mut transaction, arrived, outside) = match place {
-            Place::Database(transaction, object) => (transaction, Arrived::LargeObject(object), None),
-            Place::Outside(outside) => {
+            Destination::Database(transaction, object) => (transaction, Arrived::LargeObject(object), None),
+            Destination::Outside(outside) => {
                 let arrived =
                     Arrived::Object { row: outside.row, backend: outside.backend_name, object: outside.object };
                 (begin(&self.pool).await?, arrived, Some(outside))
@@ -144,11 +144,11 @@ impl Store {
         let unnamed = match purpose {
             Purpose::Move(file, old) => {
                 let grace = self.backends.grace(&file.backend);
-                let moved = files::moved(&mut transaction, file, &measured, arrived, old, grace).await?;
+                let moved = files::record_move(&mut transaction, file, &measured, arrived, old, grace).await?;
                 moved.ok_or(Error::NotFound)?
             }
             Purpose::Replace(_) | Purpose::Add | Purpose::Append(_) => {
-                let named = files::name(&mut transaction, name, content_type, &measured, arrived).await?;
+                let named = files::assign_name(&mut transaction, name, content_type, &measured, arrived).await?;
                 named.ok_or(Error::Late)?
             }
         };
@@ -214,10 +214,10 @@ impl<'a> Draft<'a> {
     pub(crate) async fn finish(mut self) -> Result<Whole<'a>, Error> {
         let measured = self.measured().await?;
         let place = match self.place {
-            Written::Database(transaction, object) => Place::Database(transaction, object),
+            Written::Database(transaction, object) => Destination::Database(transaction, object),
             Written::Outside(writing, outside) => {
                 writing.finish().await?;
-                Place::Outside(outside)
+                Destination::Outside(outside)
             }
         };
         Ok(Whole { name: self.name, content_type: self.content_type, measured, place })
@@ -230,14 +230,14 @@ impl Whole<'_> {
         let hash = self.measured.digest.as_ref().map_or(Hash::Sha512, |digest| digest.hash);
         let mut measure = Measure::new(hash);
         match &mut self.place {
-            Place::Database(transaction, object) => loop {
+            Destination::Database(transaction, object) => loop {
                 let piece = large_object::read(transaction, *object, position(measure.size()), PIECE).await?;
                 if piece.is_empty() {
                     break;
                 }
                 measure.add(&piece);
             },
-            Place::Outside(outside) => {
+            Destination::Outside(outside) => {
                 let mut reading = outside.backend.read(outside.object).await?;
                 loop {
                     let piece = reading.read(measure.size(), PIECE).await?;

@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::{Store, patient};
 use crate::backend::{Backend, PIECE, Reading, large_object};
 use crate::error::Error;
-use crate::files::{self, File, Measured, Place};
+use crate::files::{self, ContentLocation, File, Measured};
 use crate::incoming::position;
 use crate::respond::Part;
 
@@ -22,7 +22,7 @@ use crate::respond::Part;
 const TRIES: u32 = 5;
 
 /// Where a content can be had.
-pub(crate) enum Found {
+pub(crate) enum ContentSource {
     Here(Opened),
     /// At an address of an object store, for a while.
     Elsewhere(Url),
@@ -48,20 +48,20 @@ enum Looked {
 
 impl Store {
     /// A file for who can also be sent elsewhere.
-    pub(crate) async fn open(&self, name: &str) -> Result<Found, Error> {
+    pub(crate) async fn open(&self, name: &str) -> Result<ContentSource, Error> {
         let mut tries = 0;
         loop {
             let (file, object) = match self.look(name).await? {
-                Looked::Opened(opened) => return Ok(Found::Here(opened)),
+                Looked::Opened(opened) => return Ok(ContentSource::Here(opened)),
                 Looked::Outside(file, object) => (file, object),
             };
             if let Backend::Bucket(bucket) = self.backends.of(&file.backend).await?
                 && let Some(address) = bucket.address(object).await?
             {
-                return Ok(Found::Elsewhere(address));
+                return Ok(ContentSource::Elsewhere(address));
             }
             if let Some(opened) = self.read_outside(file, object, &mut tries).await? {
-                return Ok(Found::Here(opened));
+                return Ok(ContentSource::Here(opened));
             }
         }
     }
@@ -87,10 +87,10 @@ impl Store {
         patient(&mut transaction).await?;
         let file = files::find(&mut transaction, name).await?.ok_or(Error::NotFound)?;
         match file.place().ok_or(Error::NotFound)? {
-            Place::LargeObject(object) => {
+            ContentLocation::LargeObject(object) => {
                 Ok(Looked::Opened(Opened { file, content: Content::LargeObject(transaction, object) }))
             }
-            Place::Object(object) => {
+            ContentLocation::Object(object) => {
                 transaction.rollback().await?;
                 Ok(Looked::Outside(file, object))
             }

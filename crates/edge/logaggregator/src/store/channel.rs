@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::reading::Reading;
-use super::{BATCH, BATCH_LEN, Batch, MESSAGES, Place};
+use super::{BATCH, BATCH_LEN, Batch, MESSAGES, ReadPosition};
 use crate::message::Message;
 
 /// What a message takes besides its bytes: its fields, its places in two orders, and what the allocator adds.
@@ -34,14 +34,14 @@ impl Key {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct BufferedMessage {
     message: Arc<Message>,
     arrival: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Channel {
-    messages: BTreeMap<Key, Kept>,
+    messages: BTreeMap<Key, BufferedMessage>,
     /// Keys by arrival, ascending; some may be gone from `messages`.
     arrivals: VecDeque<(u64, Key)>,
     /// Bytes of messages, with what they take besides.
@@ -98,7 +98,7 @@ impl Channel {
         }
         self.bytes += size(&message);
         self.arrived += 1;
-        self.messages.insert(key, Kept { message: Arc::new(message), arrival });
+        self.messages.insert(key, BufferedMessage { message: Arc::new(message), arrival });
         self.arrivals.push_back((arrival, key));
         if self.arrivals.len() > MESSAGES {
             self.arrivals.pop_front();
@@ -141,23 +141,23 @@ impl Channel {
         after: Bound<Key>,
         before: u64,
         matches: impl Fn(&Message) -> bool,
-    ) -> (Batch, Place) {
-        let mut batch = Taken::default();
+    ) -> (Batch, ReadPosition) {
+        let mut batch = BatchBuilder::default();
         for (key, kept) in self.messages.range((after, Bound::Unbounded)) {
             if kept.arrival >= before || !matches(&kept.message) {
                 continue;
             }
             batch.push(&kept.message);
             if batch.is_full() {
-                return (batch.messages, Place::Buffered { after: Bound::Excluded(*key), before });
+                return (batch.messages, ReadPosition::Buffered { after: Bound::Excluded(*key), before });
             }
         }
-        (batch.messages, Place::Live { from: before })
+        (batch.messages, ReadPosition::Live { from: before })
     }
 
     /// The next messages in the order of arrival, and where to go on when there may be more.
     pub(super) fn live(&self, from: u64, matches: impl Fn(&Message) -> bool) -> (Batch, Option<u64>) {
-        let mut batch = Taken::default();
+        let mut batch = BatchBuilder::default();
         let begin = self.arrivals.partition_point(|(arrival, _)| *arrival < from);
         for (arrival, key) in self.arrivals.range(begin..) {
             let Some(kept) = self.messages.get(key).filter(|kept| matches(&kept.message)) else { continue };
@@ -175,12 +175,12 @@ fn size(message: &Message) -> usize {
 }
 
 #[derive(Default)]
-struct Taken {
+struct BatchBuilder {
     messages: Batch,
     bytes: usize,
 }
 
-impl Taken {
+impl BatchBuilder {
     fn push(&mut self, message: &Arc<Message>) {
         self.bytes += message.raw().len();
         self.messages.push(Arc::clone(message));

@@ -2,7 +2,7 @@
 
 use std::ops::{Bound, RangeBounds as _};
 
-use super::Place;
+use super::ReadPosition;
 use super::channel::Key;
 use crate::message::Message;
 use crate::query::Filter;
@@ -21,7 +21,7 @@ pub(super) struct Reading {
     pub(super) filter: Filter,
     /// Also wants what arrives after its begin.
     pub(super) follow: bool,
-    pub(super) place: Place,
+    pub(super) place: ReadPosition,
     pub(super) missing: Missing,
 }
 
@@ -37,9 +37,9 @@ impl Reading {
     /// Whether a message is still to be read.
     fn wants(&self, key: &Key, arrival: u64) -> bool {
         match self.place {
-            Place::Live { from } => self.follow && arrival >= from,
-            Place::Buffered { before, .. } if arrival >= before => self.follow,
-            Place::Buffered { after, .. } => (after, Bound::Unbounded).contains(key),
+            ReadPosition::Live { from } => self.follow && arrival >= from,
+            ReadPosition::Buffered { before, .. } if arrival >= before => self.follow,
+            ReadPosition::Buffered { after, .. } => (after, Bound::Unbounded).contains(key),
         }
     }
 }

@@ -18,12 +18,13 @@ fn sized(app: &str, host: &str, second: u32, seq: u64, text: &str) -> Message {
 }
 
 /// All there is behind a place, and the place then.
-fn rest(store: &Store, app: &str, mut place: Place) -> (Vec<u64>, Place) {
+fn rest(store: &Store, app: &str, mut place: ReadPosition) -> (Vec<u64>, ReadPosition) {
     let mut seqs = Vec::new();
     loop {
         let (batch, behind) = store.take(app, place, |_| true);
         seqs.extend(batch.iter().map(|message| message.seq));
-        if batch.is_empty() && matches!(behind, Place::Live { .. }) && matches!(place, Place::Live { .. }) {
+        if batch.is_empty() && matches!(behind, ReadPosition::Live { .. }) && matches!(place, ReadPosition::Live { .. })
+        {
             return (seqs, behind);
         }
         place = behind;
@@ -127,10 +128,10 @@ fn the_last_lines_that_match_are_found_among_others() {
     let place = store.begin("a", Some(3), even);
     let (batch, place) = store.take("a", place, even);
     assert_eq!(batch.iter().map(|message| message.seq).collect::<Vec<_>>(), [2994, 2996, 2998]);
-    assert!(matches!(place, Place::Live { .. }));
+    assert!(matches!(place, ReadPosition::Live { .. }));
     let none = |_: &Message| false;
     let (batch, place) = store.take("a", store.begin("a", Some(3), none), none);
-    assert!(batch.is_empty() && matches!(place, Place::Live { .. }));
+    assert!(batch.is_empty() && matches!(place, ReadPosition::Live { .. }));
 }
 
 #[test]

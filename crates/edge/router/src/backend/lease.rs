@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 
 use super::Upload;
 use super::h2c::{Multiplexed, Stream};
-use super::http1::{Connection, Download, Home, Tunnel};
+use super::http1::{Connection, Download, PoolReturn, Tunnel};
 use crate::route::BackendProtocol;
 use crate::service::Backend;
 use crate::worker::Worker;
@@ -37,15 +37,15 @@ pub(crate) enum NoAnswer {
 }
 
 impl Lease {
-    /// A connection that was used before and is open; `surely`, also in this moment, for requests that are not sent twice.
+    /// A connection that was used before and is open; `force_peek`, also in this moment, for requests that are not sent twice.
     pub(crate) fn pooled(
         worker: &Worker,
         backend: &Arc<Backend>,
         protocol: BackendProtocol,
-        surely: bool,
+        force_peek: bool,
     ) -> Option<Self> {
         match protocol {
-            BackendProtocol::Http1 => worker.pool.take(backend.id, surely).map(Self::Http1),
+            BackendProtocol::Http1 => worker.pool.take(backend.id, force_peek).map(Self::Http1),
             BackendProtocol::H2c => worker.pool.multiplexed.take(backend).map(Self::H2c),
         }
     }
@@ -70,7 +70,7 @@ impl Lease {
         self,
         head: &Parts,
         upload: &Rc<Upload>,
-        home: Option<Home>,
+        home: Option<PoolReturn>,
     ) -> Result<Response<BackendBody>, NoAnswer> {
         match self {
             Self::Http1(connection) => {

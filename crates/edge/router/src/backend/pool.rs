@@ -34,12 +34,12 @@ impl Pool {
         Self { per_backend, ..Self::default() }
     }
 
-    /// The connection that was used last. Spoilt ones met on the way are dropped; `surely`, also those of this moment.
-    pub(super) fn take(&self, backend: u64, surely: bool) -> Option<Connection> {
+    /// The connection that was used last. Spoilt ones met on the way are dropped; `force_peek`, also those of this moment.
+    pub(super) fn take(&self, backend: u64, force_peek: bool) -> Option<Connection> {
         let mut backends = self.backends.borrow_mut();
         let idle = &mut backends.get_mut(&backend)?.idle;
         let mut connections = std::iter::from_fn(|| idle.pop_back()).map(|idle| idle.connection);
-        connections.find(|connection| !connection.is_spoilt(surely))
+        connections.find(|connection| !connection.is_stale(force_peek))
     }
 
     /// Keeps a connection whose response was read to its end.
@@ -60,7 +60,7 @@ impl Pool {
     pub(crate) fn expire(&self, limit: Duration) {
         let now = Instant::now();
         self.backends.borrow_mut().retain(|_, of| {
-            of.idle.retain(|idle| !idle.connection.is_spoilt(false) && now.duration_since(idle.since) < limit);
+            of.idle.retain(|idle| !idle.connection.is_stale(false) && now.duration_since(idle.since) < limit);
             !of.idle.is_empty() && !of.backend.is_gone()
         });
         self.multiplexed.expire(limit);

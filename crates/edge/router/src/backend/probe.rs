@@ -23,7 +23,7 @@ const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Ends when the backend is found to hang, for a request that has waited there for a while.
-pub(crate) async fn hangs(backend: &Arc<Backend>, limits: &Limits) {
+pub(crate) async fn wait_until_hung(backend: &Arc<Backend>, limits: &Limits) {
     while !backend.is_stuck() {
         let quiet = backend.quiet_for();
         if quiet < limits.backend_silence {

@@ -10,7 +10,7 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
-use super::pace::Pace;
+use super::min_rate::Pace;
 use crate::headers::strip_trailers;
 use crate::settings::Limits;
 

@@ -14,7 +14,7 @@ use super::half_closed::HalfClosed;
 use super::linger::Linger;
 use super::scan::Scanner;
 use super::stall::Stall;
-use super::{Connection, Conversation, Refusal, STAND_IN};
+use super::{Connection, ConnectionState, Refusal, STAND_IN};
 use crate::metrics::ClientsEnded;
 use crate::settings::Limits;
 
@@ -24,7 +24,7 @@ const SMALL: usize = 2048;
 /// A connection whose reader sees only sound request heads, and its end when the client is too slow.
 pub(crate) struct Guarded<S> {
     stream: S,
-    conversation: Arc<Conversation>,
+    connection_state: Arc<ConnectionState>,
     limits: Limits,
     scanner: Scanner,
     /// Read but not passed on: first what is cleared, then the begin of a head.
@@ -50,12 +50,12 @@ enum Closing {
 }
 
 impl<S> Guarded<S> {
-    pub(crate) fn new(stream: S, conversation: Arc<Conversation>, limits: Limits, ended: ClientsEnded) -> Self {
+    pub(crate) fn new(stream: S, connection_state: Arc<ConnectionState>, limits: Limits, ended: ClientsEnded) -> Self {
         Self {
             stall: Stall::new(limits.response_pause),
             ended,
             stream,
-            conversation,
+            connection_state,
             limits,
             scanner: Scanner::default(),
             held: BytesMut::new(),
@@ -91,12 +91,12 @@ impl<S> Guarded<S> {
 
     /// When waiting for the client is over, if nothing comes; `None` while it may take its time.
     fn deadline(&self) -> Option<Instant> {
-        if !self.scanner.at_head() || !self.conversation.is_idle() {
+        if !self.scanner.at_head() || !self.connection_state.is_idle() {
             return None;
         }
         Some(match self.head_since {
             Some(since) => since + self.limits.request_head,
-            None => self.conversation.idle_since() + self.limits.idle,
+            None => self.connection_state.idle_since() + self.limits.idle,
         })
     }
 
@@ -208,7 +208,7 @@ impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
         self.held.truncate(at);
         self.held.extend_from_slice(STAND_IN);
         self.cleared = self.held.len();
-        self.conversation.refuse(refusal);
+        self.connection_state.refuse(refusal);
         self.closing = Closing::Refused;
     }
 }
@@ -224,7 +224,7 @@ fn accept_bare_end(read: io::Result<()>) -> io::Result<()> {
 impl<S> Guarded<S> {
     /// Whether a request was passed on whose answer is not complete. hyper may not have begun with it yet.
     fn has_unanswered(&self) -> bool {
-        !self.conversation.is_idle() || self.conversation.requests() < self.scanner.heads()
+        !self.connection_state.is_idle() || self.connection_state.requests() < self.scanner.heads()
     }
 
     /// Lets a write that makes no progress fail. What follows an upgrade may take as long as it likes.

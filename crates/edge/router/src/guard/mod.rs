@@ -1,7 +1,7 @@
 //! Stands between a client's connection and hyper: passes on only request heads that are sound, and limits idle time.
 
-mod conversation;
-mod crowd;
+mod connection_limit;
+mod connection_state;
 mod frames;
 mod half_closed;
 mod http2;
@@ -12,8 +12,8 @@ mod stall;
 
 use tokio::net::TcpStream;
 
-pub(crate) use conversation::{Busy, Conversation};
-pub(crate) use crowd::Crowd;
+pub(crate) use connection_limit::ConnectionLimiter;
+pub(crate) use connection_state::{ConnectionState, RequestGuard};
 pub(crate) use http2::GuardedHttp2;
 pub(crate) use io::Guarded;
 pub(crate) use scan::{MAX_FIELDS, MAX_HEAD};

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::backend::{
-    BackendBody, Home, IDLE_THRESHOLD, Lease, NoAnswer, POLL_INTERVAL, Upload, UploadFailure, hangs, is_away, pass_over,
+    BackendBody, IDLE_THRESHOLD, Lease, NoAnswer, POLL_INTERVAL, PoolReturn, Upload, UploadFailure, pass_over,
+    wait_until_hung, wait_until_unreachable,
 };
 use crate::http::page::Reason;
 use crate::http::record::Record;
@@ -27,7 +28,7 @@ use crate::worker::Worker;
 const RESENDS: usize = 2;
 /// Requests that may not move wait for a host that is gone so many times as long as others for a backend that hangs: it may be
 /// cut off for a moment only.
-const PATIENCE: u32 = 2;
+const UNREACHABLE_TIMEOUT_FACTOR: u32 = 2;
 
 /// What is tried.
 pub(super) struct Attempts<'a> {
@@ -192,7 +193,7 @@ impl Attempts<'_> {
         let (limits, begin) = (&self.worker.shared.settings.limits, Instant::now());
         let silence =
             Some(limits.backend_silence).filter(|silence| !silence.is_zero() && *silence < limits.response_head);
-        let home = || Home { worker: Rc::clone(self.worker), backend: Arc::clone(backend) };
+        let home = || PoolReturn { worker: Rc::clone(self.worker), backend: Arc::clone(backend) };
         let home = (self.route.keep_alive && !self.upgrade).then(home);
         let mut response = pin!(lease.send(head, self.upload, home));
         // One alarm for nearly all, which are answered by then.
@@ -203,7 +204,7 @@ impl Attempts<'_> {
                 biased;
                 response = response.as_mut() => response,
                 () = self.overdue(begin + limits.response_head, limits.response_head) => return Err(NoResponse::Silent),
-                reason = self.is_in_vain(backend, tried, movable, silence.map(|silence| begin + silence)) => return Err(reason),
+                reason = self.wait_until_hopeless(backend, tried, movable, silence.map(|silence| begin + silence)) => return Err(reason),
             },
         };
         match response {
@@ -215,7 +216,7 @@ impl Attempts<'_> {
     }
 
     /// Ends when waiting for the backend is in vain: it is away, or hangs and the request may move to another one.
-    async fn is_in_vain(
+    async fn wait_until_hopeless(
         &self,
         backend: &Arc<Backend>,
         tried: &[u64],
@@ -225,17 +226,17 @@ impl Attempts<'_> {
         let limits = &self.worker.shared.settings.limits;
         let Some(patient_until) = patient_until else { return std::future::pending().await };
         if !movable {
-            is_away(backend, limits, limits.backend_silence * PATIENCE).await;
+            wait_until_unreachable(backend, limits, limits.backend_silence * UNREACHABLE_TIMEOUT_FACTOR).await;
             return NoResponse::Away;
         }
         loop {
-            let hangs = async {
+            let wait_until_hung = async {
                 tokio::time::sleep_until(patient_until).await;
-                hangs(backend, limits).await;
+                wait_until_hung(backend, limits).await;
             };
             tokio::select! {
-                () = is_away(backend, limits, Duration::ZERO) => pass_over(backend, limits),
-                () = hangs => {}
+                () = wait_until_unreachable(backend, limits, Duration::ZERO) => pass_over(backend, limits),
+                () = wait_until_hung => {}
             }
             if self.route.service.has_other(self.route.leader, tried, backend.id) {
                 return NoResponse::Stuck;

@@ -11,7 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
 use crate::backend::BackendBody;
-use crate::guard::Busy;
+use crate::guard::RequestGuard;
 use crate::headers::strip_trailers;
 use crate::http::record::Record;
 
@@ -27,7 +27,7 @@ pub(crate) enum ResponseError {
 /// The body of a response, and what has to last until it is passed on.
 pub(crate) struct ResponseBody {
     content: Content,
-    _busy: Busy,
+    _busy: RequestGuard,
 }
 
 enum Content {
@@ -94,15 +94,15 @@ impl Relayed {
 }
 
 impl ResponseBody {
-    pub(crate) fn page(bytes: Bytes, busy: Busy) -> Self {
+    pub(crate) fn page(bytes: Bytes, busy: RequestGuard) -> Self {
         Self { content: Content::Page((!bytes.is_empty()).then_some(bytes)), _busy: busy }
     }
 
-    pub(crate) fn relayed(relayed: Relayed, busy: Busy) -> Self {
+    pub(crate) fn relayed(relayed: Relayed, busy: RequestGuard) -> Self {
         Self { content: Content::Relayed(Box::new(relayed)), _busy: busy }
     }
 
-    pub(crate) fn shared(relayed: Rc<RefCell<Relayed>>, busy: Busy) -> Self {
+    pub(crate) fn shared(relayed: Rc<RefCell<Relayed>>, busy: RequestGuard) -> Self {
         Self { content: Content::Shared(relayed), _busy: busy }
     }
 }

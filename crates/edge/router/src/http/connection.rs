@@ -14,9 +14,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::debug;
 
-use crate::guard::{Connection, Conversation, Guarded, GuardedHttp2, MAX_HEAD};
+use crate::guard::{Connection, ConnectionState, Guarded, GuardedHttp2, MAX_HEAD};
 use crate::headers::Via;
-use crate::http::exchange::{Exchange, answer};
+use crate::http::exchange::{ConnectionContext, answer};
 use crate::http::stalls::Stalls;
 use crate::worker::Worker;
 
@@ -49,13 +49,13 @@ pub(crate) async fn serve<S>(worker: &Rc<Worker>, stream: S, origin: Rc<Origin>,
 where
     S: Connection + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let conversation = Conversation::new();
+    let connection_state = ConnectionState::new();
     let (limits, metrics) = (&worker.shared.settings.limits, &worker.shared.metrics);
     let stalls = http2.then(|| Stalls::new(limits.response_pause, metrics.clients_ended.slow_response.clone()));
-    let exchange = Rc::new(Exchange {
+    let exchange = Rc::new(ConnectionContext {
         worker: Rc::clone(worker),
         origin,
-        conversation: Arc::clone(&conversation),
+        connection_state: Arc::clone(&connection_state),
         stalls: stalls.clone(),
     });
     let service = service_fn(move |request: Request<Incoming>| {
@@ -72,26 +72,26 @@ where
         let connection = builder.serve_connection(TokioIo::new(guarded), service);
         let mut connection = pin!(connection);
         let idle = async {
-            conversation.idle_for(limits.request_head, limits.idle).await;
-            if conversation.requests() == 0 {
+            connection_state.idle_for(limits.request_head, limits.idle).await;
+            if connection_state.requests() == 0 {
                 metrics.clients_ended.slow_head.inc();
             }
         };
         tokio::select! {
             ended = connection.as_mut() => ended,
-            () = stalls.mind(&conversation) => return,
+            () = stalls.mind(&connection_state) => return,
             // Loses nothing: the client is told twice, and what it sent before the second time is answered (RFC 9113
             // section 6.8).
             () = async { tokio::select! { () = draining.cancelled() => {}, () = idle => {} } } => {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     ended = cut_off(worker, connection) => ended,
-                    () = unanswered(&conversation) => return,
+                    () = unanswered(&connection_state) => return,
                 }
             }
         }
     } else {
-        let guarded = Guarded::new(stream, conversation, limits.clone(), metrics.clients_ended.clone());
+        let guarded = Guarded::new(stream, connection_state, limits.clone(), metrics.clients_ended.clone());
         let mut builder = server::conn::http1::Builder::new();
         builder.max_buf_size(MAX_HEAD + 64 * 1024);
         let connection = builder.serve_connection(TokioIo::new(guarded), service).with_upgrades();
@@ -110,10 +110,10 @@ where
 }
 
 /// Waits until there are no requests and the client was given time to close.
-async fn unanswered(conversation: &Conversation) {
+async fn unanswered(connection_state: &ConnectionState) {
     loop {
         tokio::time::sleep(GOAWAY_TIMEOUT).await;
-        if conversation.is_idle() {
+        if connection_state.is_idle() {
             return;
         }
     }

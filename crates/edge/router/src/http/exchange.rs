@@ -9,14 +9,14 @@ use http::header::{ACCEPT, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOS
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 
-use crate::guard::{Busy, Conversation, MAX_FIELDS, REFUSED_METHOD, Refusal};
+use crate::guard::{ConnectionState, MAX_FIELDS, REFUSED_METHOD, Refusal, RequestGuard};
 use crate::headers::{X_REQUEST_ID, is_acceptable_request_id};
 use crate::http::Origin;
 use crate::http::body::ResponseBody;
+use crate::http::https_redirect::{STRICT_TRANSPORT_SECURITY, redirect};
 use crate::http::page::{HEALTH_PATH, Reason, page};
 use crate::http::record::{Line, Record};
 use crate::http::relay::relay;
-use crate::http::secure::{STRICT_TRANSPORT_SECURITY, redirect};
 use crate::http::stalls::Stalls;
 use crate::route::HttpRoute;
 use crate::table::{DEFAULT_PORTS, host_name};
@@ -24,18 +24,18 @@ use crate::watchdog::Activity;
 use crate::worker::Worker;
 
 /// What the requests of a connection share.
-pub(crate) struct Exchange {
+pub(crate) struct ConnectionContext {
     pub(crate) worker: Rc<Worker>,
     pub(crate) origin: Rc<Origin>,
-    pub(crate) conversation: Arc<Conversation>,
+    pub(crate) connection_state: Arc<ConnectionState>,
     /// Of HTTP/2 only.
     pub(crate) stalls: Option<Rc<Stalls>>,
 }
 
 /// Answers a request. Nothing fails: what cannot be relayed gets a page that says so.
-pub(crate) async fn answer(exchange: &Exchange, request: Request<Incoming>) -> Response<ResponseBody> {
+pub(crate) async fn answer(exchange: &ConnectionContext, request: Request<Incoming>) -> Response<ResponseBody> {
     exchange.worker.pulse.note(Activity::Request);
-    let busy = exchange.conversation.request();
+    let busy = exchange.connection_state.request();
     let version = request.version();
     let mut response = match decide(exchange, &request) {
         Decision::Page(reason) => exchange.own_answer(reason, None, &request, busy),
@@ -81,12 +81,12 @@ enum Decision {
 }
 
 /// What is to be done with a request.
-fn decide(exchange: &Exchange, request: &Request<Incoming>) -> Decision {
+fn decide(exchange: &ConnectionContext, request: &Request<Incoming>) -> Decision {
     let shared = &exchange.worker.shared;
     match request.method().as_str() {
         REFUSED_METHOD if request.version() < Version::HTTP_2 => {
             shared.metrics.requests_refused.inc();
-            return Decision::Page(Reason::Refused(exchange.conversation.refusal()));
+            return Decision::Page(Reason::Refused(exchange.connection_state.refusal()));
         }
         "CONNECT" => return Decision::Page(Reason::NoTunnels),
         _ => {}
@@ -145,7 +145,12 @@ fn refusal_of_http2(request: &Request<Incoming>) -> Option<Refusal> {
 }
 
 /// Where a request is sent that should have come by HTTPS. Additional ports have no counterpart.
-fn redirect_to(exchange: &Exchange, route: &HttpRoute, request: &Request<Incoming>, host: &str) -> Option<HeaderValue> {
+fn redirect_to(
+    exchange: &ConnectionContext,
+    route: &HttpRoute,
+    request: &Request<Incoming>,
+    host: &str,
+) -> Option<HeaderValue> {
     if !route.https_redirect || exchange.origin.is_tls() || exchange.origin.port_key != DEFAULT_PORTS {
         return None;
     }
@@ -195,14 +200,14 @@ pub(super) fn fresh_request_id() -> HeaderValue {
     HeaderValue::from_str(uuid.hyphenated().encode_lower(&mut text)).expect("a UUID is a header value")
 }
 
-impl Exchange {
+impl ConnectionContext {
     /// Answers without asking a backend. What was refused before it was understood has no line in the access log.
     fn own_answer(
         &self,
         reason: Reason,
         route: Option<&HttpRoute>,
         request: &Request<Incoming>,
-        busy: Busy,
+        busy: RequestGuard,
     ) -> Response<ResponseBody> {
         let id = request_id(request.headers());
         let nobody = || Arc::from("");
@@ -231,7 +236,7 @@ impl Exchange {
         reason: Reason,
         accept: Option<&HeaderValue>,
         request_id: &HeaderValue,
-        busy: Busy,
+        busy: RequestGuard,
     ) -> Response<ResponseBody> {
         let unavailable = self.worker.shared.settings.unavailable_page.as_ref().map(|page| &page.0);
         page(reason, accept, request_id, unavailable).map(|bytes: Bytes| ResponseBody::page(bytes, busy))

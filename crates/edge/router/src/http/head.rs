@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri, Version};
 use hyper::body::Incoming;
 
 use crate::headers::{fold_cookies, rewrite_request};
-use crate::http::exchange::{Exchange, fresh_request_id, without_user};
+use crate::http::exchange::{ConnectionContext, fresh_request_id, without_user};
 use crate::route::BackendProtocol;
 
 /// Headers that HTTP/2 forbids (RFC 9113 section 8.2.2).
@@ -24,7 +24,7 @@ const NOT_IN_HTTP2: [HeaderName; 5] = [
 /// Turns a client's request head into the backend's. Gives the request id.
 pub(super) fn make_head(
     head: &mut Parts,
-    exchange: &Exchange,
+    exchange: &ConnectionContext,
     body: &Incoming,
     protocol: BackendProtocol,
 ) -> HeaderValue {

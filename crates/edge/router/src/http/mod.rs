@@ -5,10 +5,10 @@ mod body;
 mod connection;
 mod exchange;
 mod head;
+pub(crate) mod https_redirect;
 mod page;
 mod record;
 mod relay;
-pub(crate) mod secure;
 mod stalls;
 mod tunnel;
 

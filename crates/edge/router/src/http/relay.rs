@@ -12,11 +12,11 @@ use hyper_util::rt::TokioIo;
 
 use crate::backend::{BackendBody, Tunnel, Upload};
 use crate::cookie;
-use crate::guard::Busy;
+use crate::guard::RequestGuard;
 use crate::headers::{rewrite_response, wants_upgrade};
 use crate::http::attempts::Attempts;
 use crate::http::body::{Relayed, ResponseBody};
-use crate::http::exchange::Exchange;
+use crate::http::exchange::ConnectionContext;
 use crate::http::head::{make_head, strip_for_http2};
 use crate::http::page::Reason;
 use crate::http::record::{Line, Record};
@@ -26,10 +26,10 @@ use crate::worker::Worker;
 
 /// Relays a request and gives what the client gets.
 pub(super) async fn relay(
-    exchange: &Exchange,
+    exchange: &ConnectionContext,
     route: &Arc<HttpRoute>,
     mut request: Request<Incoming>,
-    busy: Busy,
+    busy: RequestGuard,
 ) -> Response<ResponseBody> {
     let settings = &exchange.worker.shared.settings;
     // HTTP/1.0 and HTTP/2 have no upgrades.
@@ -87,10 +87,10 @@ pub(super) async fn relay(
 
 /// Puts a response together with what has to last until it is read.
 fn pass_on(
-    exchange: &Exchange,
+    exchange: &ConnectionContext,
     mut response: Response<BackendBody>,
     record: Record,
-    busy: Busy,
+    busy: RequestGuard,
 ) -> Response<ResponseBody> {
     let Some(stalls) = &exchange.stalls else {
         return response.map(|incoming| ResponseBody::relayed(Relayed::new(incoming, record), busy));

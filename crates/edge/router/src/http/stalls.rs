@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
-use crate::guard::Conversation;
+use crate::guard::ConnectionState;
 use crate::http::body::Relayed;
 
 /// Streams that are noted before those that have ended are forgotten.
@@ -34,11 +34,11 @@ impl Stalls {
     }
 
     /// Lets go of backends whose response is not taken. Ends when that is so of all there are.
-    pub(crate) async fn mind(&self, conversation: &Conversation) {
+    pub(crate) async fn mind(&self, connection_state: &ConnectionState) {
         loop {
             tokio::time::sleep(self.limit / 4).await;
             let given_up = self.give_up();
-            if given_up > 0 && given_up >= conversation.busy() {
+            if given_up > 0 && given_up >= connection_state.busy() {
                 return;
             }
         }

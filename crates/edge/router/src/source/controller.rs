@@ -4,9 +4,9 @@
 //! is opened again, at another controller if there is one, and goes on after the last event that was seen; the list is
 //! read again when that cannot be, and every few minutes in any case.
 
-mod contact;
+mod connection_status;
 mod endpoints;
-mod kept;
+mod route_cache;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use rand::Rng as _;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
-pub use contact::Contact;
+pub use connection_status::Contact;
 pub use endpoints::locate;
-pub use kept::{Kept, KeptError};
+pub use route_cache::{KeptError, RouteCache};
 
 use super::{Change, Changes};
 
@@ -32,8 +32,8 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Tells the controller's routes until nobody listens. They are also kept on disk where that is wished.
-pub async fn follow(endpoints: Endpoints, changes: Changes, kept: Option<Kept>, contact: Arc<Contact>) {
-    let (listener, keeper) = (changes.clone(), kept.map(Kept::keeper));
+pub async fn follow(endpoints: Endpoints, changes: Changes, kept: Option<RouteCache>, contact: Arc<Contact>) {
+    let (listener, keeper) = (changes.clone(), kept.map(RouteCache::keeper));
     let follower = Follower { endpoints, changes, keeper, contact, seen: None, list_at: Instant::now() };
     tokio::select! {
         () = follower.run() => {}
@@ -44,7 +44,7 @@ pub async fn follow(endpoints: Endpoints, changes: Changes, kept: Option<Kept>, 
 struct Follower {
     endpoints: Endpoints,
     changes: Changes,
-    keeper: Option<kept::Keeper>,
+    keeper: Option<route_cache::Keeper>,
     contact: Arc<Contact>,
     /// The last event that was told.
     seen: Option<i64>,
@@ -76,7 +76,7 @@ impl Follower {
         while let Some(endpoint) = Endpoint::choose(&mut self.endpoints, last.as_ref()).await {
             let mut works = || {
                 backoff.reset();
-                contact.is_there();
+                contact.mark_connected();
                 if std::mem::take(&mut is_told) {
                     info!(controller = endpoint.url, "routes are followed again");
                 }
@@ -86,7 +86,7 @@ impl Follower {
                 ended = self.session(&endpoint, &mut works) => ended,
                 () = endpoint.gone(&mut watched) => Ended::Moved,
             };
-            contact.is_lost();
+            contact.mark_disconnected();
             let pause = match &ended {
                 Ended::NobodyListens => return,
                 Ended::Moved | Ended::Rewound => Duration::ZERO,

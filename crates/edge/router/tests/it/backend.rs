@@ -18,14 +18,14 @@ use crate::rig::LOOPBACK;
 
 /// A request as a backend got it.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ReceivedRequest {
     pub(crate) target: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     pub(crate) trailers: Option<HeaderMap>,
 }
 
-impl Seen {
+impl ReceivedRequest {
     pub(crate) fn header(&self, name: &str) -> &str {
         let values: Vec<_> = self.headers.get_all(name).iter().collect();
         assert!(values.len() < 2, "{name} is one header: {values:?}");
@@ -37,7 +37,7 @@ impl Seen {
 pub(crate) struct Backend {
     pub(crate) address: SocketAddr,
     connections: Arc<AtomicUsize>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<ReceivedRequest>>>,
     task: JoinHandle<()>,
 }
 
@@ -54,7 +54,9 @@ impl Backend {
     }
 
     /// Answers with what `answer` makes of a request.
-    pub(crate) async fn answering(answer: impl Fn(&Seen) -> Response<Full<Bytes>> + Send + Sync + 'static) -> Self {
+    pub(crate) async fn answering(
+        answer: impl Fn(&ReceivedRequest) -> Response<Full<Bytes>> + Send + Sync + 'static,
+    ) -> Self {
         let answer = Arc::new(answer);
         let seen = Arc::new(Mutex::new(Vec::new()));
         let book = Arc::clone(&seen);
@@ -74,7 +76,7 @@ impl Backend {
                             },
                         );
                         let target = head.uri.to_string();
-                        let seen = Seen { target, headers: head.headers, body, trailers };
+                        let seen = ReceivedRequest { target, headers: head.headers, body, trailers };
                         let response = answer(&seen);
                         lock(&book).push(seen);
                         Ok::<_, Infallible>(response)
@@ -121,12 +123,12 @@ impl Backend {
     }
 
     /// All requests so far.
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
         lock(&self.seen).clone()
     }
 
     /// The last request.
-    pub(crate) fn last(&self) -> Seen {
+    pub(crate) fn last(&self) -> ReceivedRequest {
         lock(&self.seen).last().expect("a request came").clone()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use flynn_controller::{Config, Discovery, serve};
 use flynn_discoverd::Discoverd;
 use flynn_router::source::Change;
-use flynn_router::source::controller::{Endpoint, Kept, follow, locate};
+use flynn_router::source::controller::{Endpoint, RouteCache, follow, locate};
 use flynn_router::{Limits, Settings};
 use flynn_test_postgres::Database;
 use flynn_types::controller::App;
@@ -121,7 +121,7 @@ impl Cluster {
         Self::of(database, controller, endpoint, None).await
     }
 
-    async fn of(database: Database, controller: Controller, endpoint: Endpoint, kept: Option<Kept>) -> Self {
+    async fn of(database: Database, controller: Controller, endpoint: Endpoint, kept: Option<RouteCache>) -> Self {
         let created = controller.http().send_json(Method::POST, "/apps", &json!({ "name": "shop" })).await;
         let backend = Backend::named("app").await;
         // Shorter than any outage of these tests.
@@ -140,7 +140,7 @@ impl Cluster {
     }
 
     /// Waits until the host is served, or is not.
-    async fn is_served(&self, host: &str, served: bool) {
+    async fn wait_until_served(&self, host: &str, served: bool) {
         let expected = if served { "200 app" } else { "404 Not Found\n" };
         eventually(expected.to_owned(), async || self.rig.get(host).await).await;
     }
@@ -148,7 +148,7 @@ impl Cluster {
 
 impl Cluster {
     /// Waits until the router's status says so.
-    async fn is_healthy(&self, healthy: bool) {
+    async fn wait_until_healthy(&self, healthy: bool) {
         let api = self.rig.serving.api_address().expect("there is an API");
         let status = async || {
             let answer = Client::connect(api).await.get("router", "/.well-known/status").await;
@@ -198,7 +198,7 @@ async fn routes_and_certificates_of_the_controller_are_served_as_they_change() {
     let (domain, cert, key) = ("a.example.com", &pair.chain, &pair.key);
     let route = json!({ "type": "http", "domain": domain, "service": "s", "tls_cert": cert, "tls_key": key });
     let route = cluster.create(route).await;
-    cluster.is_served("a.example.com", true).await;
+    cluster.wait_until_served("a.example.com", true).await;
     let https = || authority.get(cluster.rig.https(), "a.example.com");
     assert_eq!(https().await, Ok("200 app".into()));
     // What is not said of the certificate leaves it.
@@ -214,7 +214,7 @@ async fn routes_and_certificates_of_the_controller_are_served_as_they_change() {
     cluster.controller.change(&cluster.app, &changed).await;
     eventually(Ok("200 other".into()), async || renewed.get(cluster.rig.https(), "a.example.com").await).await;
     cluster.controller.delete(&cluster.app, &route).await;
-    cluster.is_served("a.example.com", false).await;
+    cluster.wait_until_served("a.example.com", false).await;
 }
 
 #[tokio::test]
@@ -242,7 +242,7 @@ async fn tcp_routes_get_a_port_that_is_served_at_once_and_again_by_others() {
 async fn a_controller_that_moves_is_followed_to_where_it_is() {
     let cluster = Cluster::start().await;
     cluster.create(http_route("a.org")).await;
-    cluster.is_served("a.org", true).await;
+    cluster.wait_until_served("a.org", true).await;
     // The former one hangs at its address, as one on a lost host does: its stream never ends.
     let moved = Controller::start(&cluster.database).await;
     let hanging = Backend::scripted(|mut peer| async move {
@@ -255,15 +255,15 @@ async fn a_controller_that_moves_is_followed_to_where_it_is() {
         known(former);
         known(moved.endpoint());
         let route = moved.create(&cluster.app, http_route("b.org")).await;
-        cluster.is_served("b.org", true).await;
+        cluster.wait_until_served("b.org", true).await;
         moved.delete(&cluster.app, &route).await;
-        cluster.is_served("b.org", false).await;
+        cluster.wait_until_served("b.org", false).await;
     }
     // One that ends properly is left for another at once.
     cluster.endpoints.send_replace(vec![cluster.controller.endpoint(), moved.endpoint()]);
     moved.stop().await;
     cluster.create(http_route("c.org")).await;
-    cluster.is_served("c.org", true).await;
+    cluster.wait_until_served("c.org", true).await;
 }
 
 #[tokio::test]
@@ -280,7 +280,7 @@ async fn controllers_are_found_in_discoverd_with_their_key_wherever_they_are_by_
     let located = tokio::spawn(locate(discovery.clone(), None, cluster.endpoints.clone()));
     let _located = AbortOnDropHandle::new(located);
     cluster.create(http_route("0.org")).await;
-    cluster.is_served("0.org", true).await;
+    cluster.wait_until_served("0.org", true).await;
     let next = Controller::registered(&cluster.database, Some(&discovery)).await;
     let Cluster { controller, app, rig, _source, backend: _backend, .. } = cluster;
     controller.stop().await;
@@ -297,7 +297,7 @@ async fn what_changes_while_the_stream_is_broken_is_made_up_for() {
     let through = endpoint(cut.address);
     let cluster = Cluster::of(database, controller, through, None).await;
     let mut route = cluster.create(http_route("0.org")).await;
-    cluster.is_served("0.org", true).await;
+    cluster.wait_until_served("0.org", true).await;
     // In the first round nothing but the list is sure to have been seen; later ones resume after an event.
     for round in 1..=5 {
         cut.open.send_replace(false);
@@ -305,11 +305,11 @@ async fn what_changes_while_the_stream_is_broken_is_made_up_for() {
         let (gone, host) = (std::mem::take(&mut route).domain, format!("{round}.org"));
         route = cluster.create(http_route(&host)).await;
         assert_eq!(cluster.rig.get(&gone).await, "200 app", "what is known is served meanwhile");
-        cluster.is_healthy(false).await;
+        cluster.wait_until_healthy(false).await;
         cut.open.send_replace(true);
-        cluster.is_served(&host, true).await;
-        cluster.is_served(&gone, false).await;
-        cluster.is_healthy(true).await;
+        cluster.wait_until_served(&host, true).await;
+        cluster.wait_until_served(&gone, false).await;
+        cluster.wait_until_healthy(true).await;
     }
 }
 
@@ -326,7 +326,7 @@ async fn a_change_before_the_first_event_of_a_stream_is_made_up_for() {
         let host = format!("{round}.org");
         insert_quietly(&cluster.database, &cluster.app, &host).await;
         cut.open.send_replace(true);
-        cluster.is_served(&host, true).await;
+        cluster.wait_until_served(&host, true).await;
     }
 }
 
@@ -345,7 +345,7 @@ async fn a_database_that_was_taken_back_does_not_make_routers_deaf() {
     let cluster = Cluster::start().await;
     for name in ["a", "b", "c"] {
         let route = cluster.create(http_route(&format!("{name}.org"))).await;
-        cluster.is_served(&route.domain, true).await;
+        cluster.wait_until_served(&route.domain, true).await;
     }
     let Cluster { database, app, endpoints, .. } = &cluster;
     let mut sql = database.connect().await;
@@ -353,7 +353,7 @@ async fn a_database_that_was_taken_back_does_not_make_routers_deaf() {
     let restored = Controller::start(database).await;
     endpoints.send_replace(vec![restored.endpoint()]);
     restored.create(app, http_route("d.org")).await;
-    cluster.is_served("d.org", true).await;
+    cluster.wait_until_served("d.org", true).await;
 }
 
 #[tokio::test]
@@ -361,7 +361,7 @@ async fn routes_that_cannot_be_used_harm_no_other_of_five_thousand() {
     let database = database().await;
     let controller = Controller::start(&database).await;
     let (endpoint, kept) = (controller.endpoint(), tempfile::tempdir().expect("a folder"));
-    let kept = Kept::new(kept.path().join("routes.json"));
+    let kept = RouteCache::new(kept.path().join("routes.json"));
     let app: App = {
         let created = controller.http().send_json(Method::POST, "/apps", &json!({ "name": "many" })).await;
         created.expect("an app")
@@ -377,9 +377,9 @@ async fn routes_that_cannot_be_used_harm_no_other_of_five_thousand() {
     sql.execute("SET session_replication_role = replica").await.expect("no rules");
     sql.execute(AssertSqlSafe(many)).await.expect("rows");
     let cluster = Cluster::of(database, controller, endpoint, Some(kept)).await;
-    cluster.is_served("5000.org", true).await;
-    cluster.is_served("1.org", true).await;
-    cluster.is_served("77.org", false).await;
+    cluster.wait_until_served("5000.org", true).await;
+    cluster.wait_until_served("1.org", true).await;
+    cluster.wait_until_served("77.org", false).await;
     assert_eq!(cluster.rig.metric("flynn_router_routes "), Some(4999.0));
     assert_eq!(cluster.rig.metric("flynn_router_routes_invalid "), Some(1.0));
     assert!(!cluster.backend.seen().is_empty());
@@ -390,10 +390,10 @@ async fn what_was_known_is_served_while_no_controller_answers() {
     let database = database().await;
     let controller = Controller::start(&database).await;
     let folder = tempfile::tempdir().expect("a folder");
-    let (endpoint, kept) = (controller.endpoint(), Kept::new(folder.path().join("routes.json")));
+    let (endpoint, kept) = (controller.endpoint(), RouteCache::new(folder.path().join("routes.json")));
     let cluster = Cluster::of(database, controller, endpoint, Some(kept.clone())).await;
     cluster.create(http_route("a.org")).await;
-    cluster.is_served("a.org", true).await;
+    cluster.wait_until_served("a.org", true).await;
     let known = async || kept.read().await.expect("a file").unwrap_or_default();
     eventually(1, async || known().await.len()).await;
     let Cluster { controller, database, app, endpoints, .. } = cluster;

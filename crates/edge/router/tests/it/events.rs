@@ -152,7 +152,7 @@ async fn a_silent_stream_has_comments_and_nothing_else() {
 #[tokio::test]
 async fn a_backend_is_drained_when_the_former_process_has_released_it_too() {
     let addresses: [std::net::SocketAddr; 2] = [1, 2].map(|port| ([10, 0, 0, 1], port).into());
-    let former = std::sync::Arc::new(flynn_router::Former::default());
+    let former = std::sync::Arc::new(flynn_router::PredecessorRequests::default());
     let routes = vec![draining("example.com", "s")];
     let rig = Rig::replacing(&former, routes, vec![members("s", &addresses)]).await;
     let mut subscriber = Subscriber::new(&rig, "backend-down,backend-drained").await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_router::source::{Change, Changes, Instance, Membership};
-use flynn_router::{CookieKey, Former, HttpPort, Limits, Router, Serving, Settings, Sockets};
+use flynn_router::{CookieKey, HttpPort, Limits, PredecessorRequests, Router, Serving, Settings, Sockets};
 use flynn_telemetry::Metrics;
 use flynn_types::router::{Route, RouteKind};
 
@@ -53,7 +53,11 @@ impl Rig {
     }
 
     /// A router that has taken over from another process.
-    pub(crate) async fn replacing(former: &Arc<Former>, routes: Vec<Route>, services: Vec<Membership>) -> Self {
+    pub(crate) async fn replacing(
+        former: &Arc<PredecessorRequests>,
+        routes: Vec<Route>,
+        services: Vec<Membership>,
+    ) -> Self {
         Self::of(settings(), Some(former), routes, services).await
     }
 
@@ -63,7 +67,7 @@ impl Rig {
 
     async fn of(
         settings: Settings,
-        former: Option<&Arc<Former>>,
+        former: Option<&Arc<PredecessorRequests>>,
         routes: Vec<Route>,
         services: Vec<Membership>,
     ) -> Self {

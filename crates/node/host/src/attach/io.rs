@@ -12,7 +12,7 @@ use flynn_types::host::attach::Frame;
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
-use super::Gone;
+use super::Disconnected;
 
 /// Reads frames of a client.
 pub(super) struct FrameReader<R> {
@@ -46,12 +46,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    async fn fill(&mut self) -> Result<(), Gone> {
+    async fn fill(&mut self) -> Result<(), Disconnected> {
         match self.reader.read_buf(&mut self.buffer).await {
             Ok(n) if n > 0 => Ok(()),
             _ => {
                 self.closed = true;
-                Err(Gone)
+                Err(Disconnected)
             }
         }
     }
@@ -86,9 +86,9 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self { writer }
     }
 
-    pub(super) async fn send(&mut self, frame: Frame) -> Result<(), Gone> {
-        self.writer.write_all(&frame.encode()).await.map_err(|_| Gone)?;
-        self.writer.flush().await.map_err(|_| Gone)
+    pub(super) async fn send(&mut self, frame: Frame) -> Result<(), Disconnected> {
+        self.writer.write_all(&frame.encode()).await.map_err(|_| Disconnected)?;
+        self.writer.flush().await.map_err(|_| Disconnected)
     }
 
     pub(super) fn into_rest(self) -> W {

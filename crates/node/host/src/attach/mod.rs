@@ -23,13 +23,13 @@ use tracing::debug;
 
 use self::input::Input;
 use self::io::{FrameReader, FrameWriter};
-use crate::jobs::{Live, Runner, Turn};
+use crate::jobs::{AttachGuard, Live, Runner};
 
 pub(crate) use own::serve_own;
 
 /// The client is gone, or spoke what is no attach protocol.
 #[derive(Debug)]
-pub(crate) struct Gone;
+pub(crate) struct Disconnected;
 
 /// Serves one connection after the 101 response, to its end.
 pub(crate) async fn serve<S>(runner: Arc<Runner>, request: AttachRequest, stream: S)
@@ -62,7 +62,7 @@ struct Session {
 /// Where a client attaches.
 enum Point {
     /// The turn is kept until the client is attached: the job waits for it.
-    Container(ActiveJob, Live, Option<Turn>),
+    Container(ActiveJob, Live, Option<AttachGuard>),
     /// The job has ended.
     Past(ActiveJob),
 }
@@ -76,7 +76,7 @@ impl Session {
         &self,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         match self.find(reader, writer).await? {
             Point::Past(job) if job.status == JobStatus::Failed => {
                 writer.send(Frame::Error(job.error.unwrap_or_else(|| "unknown failure".into()))).await
@@ -95,7 +95,7 @@ impl Session {
         &self,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
-    ) -> Result<Point, Gone> {
+    ) -> Result<Point, Disconnected> {
         let mut told = false;
         loop {
             // First the gate, then the job: a job that ends in between closes the gate and so wakes us.
@@ -124,7 +124,7 @@ impl Session {
                 turn = turn => turn,
                 () = reader.closed() => {
                     self.runner.gate.sweep(&self.id);
-                    return Err(Gone);
+                    return Err(Disconnected);
                 }
             };
             // Without a turn the job failed before its start, which the next look shows.
@@ -137,7 +137,11 @@ impl Session {
     }
 
     /// The job has ended: its stored output, if any, to the last line, which may still be on its way into the log.
-    async fn past<W: AsyncWrite + Unpin>(&self, job: &ActiveJob, writer: &mut FrameWriter<W>) -> Result<(), Gone> {
+    async fn past<W: AsyncWrite + Unpin>(
+        &self,
+        job: &ActiveJob,
+        writer: &mut FrameWriter<W>,
+    ) -> Result<(), Disconnected> {
         let config = &job.job.config;
         if config.tty || self.wants(attach::FLAG_STDIN) {
             return writer.send(Frame::Error(attach::NOT_RUNNING.into())).await;
@@ -153,10 +157,10 @@ impl Session {
     async fn terminal<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
         live: &Live,
-        turn: Option<Turn>,
+        turn: Option<AttachGuard>,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         let (input, output) = match io::open_terminal(&live.container).await {
             Ok(ends) => ends,
             Err(reason) => return writer.send(Frame::Error(reason)).await,
@@ -187,10 +191,10 @@ impl Session {
     async fn pipes<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
         live: &Live,
-        turn: Option<Turn>,
+        turn: Option<AttachGuard>,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         let Ok(pipes) = live.container.take_output().await else {
             return writer.send(Frame::Error(attach::ALREADY_ATTACHED.into())).await;
         };
@@ -209,10 +213,10 @@ impl Session {
         &self,
         job: &ActiveJob,
         live: Live,
-        turn: Option<Turn>,
+        turn: Option<AttachGuard>,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         let mut input = match self.open_input(&live).await {
             Ok(input) => input,
             Err(reason) => return writer.send(Frame::Error(reason)).await,
@@ -232,8 +236,8 @@ impl Session {
         &self,
         input: &mut Input,
         reader: &mut FrameReader<R>,
-        output: impl Future<Output = Result<(), Gone>>,
-    ) -> Result<(), Gone> {
+        output: impl Future<Output = Result<(), Disconnected>>,
+    ) -> Result<(), Disconnected> {
         let mut output = pin!(output);
         tokio::select! {
             ended = &mut output => return ended,
@@ -243,7 +247,7 @@ impl Session {
         input.close();
         tokio::select! {
             ended = &mut output => ended,
-            () = reader.closed(), if looks_on => Err(Gone),
+            () = reader.closed(), if looks_on => Err(Disconnected),
         }
     }
 
@@ -274,7 +278,7 @@ impl Session {
     }
 
     /// The output has ended.
-    async fn finish<W: AsyncWrite + Unpin>(&self, tty: bool, writer: &mut FrameWriter<W>) -> Result<(), Gone> {
+    async fn finish<W: AsyncWrite + Unpin>(&self, tty: bool, writer: &mut FrameWriter<W>) -> Result<(), Disconnected> {
         if tty || self.wants(attach::FLAG_STREAM) {
             return self.report_end(writer).await;
         }
@@ -289,17 +293,17 @@ impl Session {
     }
 
     /// Waits for the job's final state and reports it.
-    async fn report_end<W: AsyncWrite + Unpin>(&self, writer: &mut FrameWriter<W>) -> Result<(), Gone> {
+    async fn report_end<W: AsyncWrite + Unpin>(&self, writer: &mut FrameWriter<W>) -> Result<(), Disconnected> {
         let mut events = self.runner.book.subscribe();
         let job = loop {
             match self.runner.book.get(&self.id) {
                 Some(job) if !job.status.is_active() => break job,
                 Some(_) => {}
-                None => return Err(Gone),
+                None => return Err(Disconnected),
             }
             // A lagging receiver just looks again.
             if let Err(tokio::sync::broadcast::error::RecvError::Closed) = events.recv().await {
-                return Err(Gone);
+                return Err(Disconnected);
             }
         };
         let frame = match job.status {

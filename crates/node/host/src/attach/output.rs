@@ -15,7 +15,7 @@ use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
-use super::Gone;
+use super::Disconnected;
 use super::io::FrameWriter;
 
 /// Longest payload of one frame, in bytes.
@@ -45,7 +45,7 @@ pub(super) fn open_log(
 pub(super) async fn copy_lines<W: AsyncWrite + Unpin>(
     mut lines: Lines,
     writer: &mut FrameWriter<W>,
-) -> Result<(), Gone> {
+) -> Result<(), Disconnected> {
     while let Some(line) = lines.next().await {
         match line {
             Ok((stream, text)) => writer.send(Frame::Data { stream, payload: text.into() }).await?,
@@ -61,7 +61,7 @@ pub(super) async fn copy_lines<W: AsyncWrite + Unpin>(
 }
 
 /// Bytes as they come, to the end of `source`.
-pub(super) async fn copy<R, W>(mut source: R, stream: u8, writer: &mut FrameWriter<W>) -> Result<(), Gone>
+pub(super) async fn copy<R, W>(mut source: R, stream: u8, writer: &mut FrameWriter<W>) -> Result<(), Disconnected>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -84,7 +84,7 @@ pub(super) async fn copy_pipes<W: AsyncWrite + Unpin>(
     pipes: [OwnedFd; 3],
     wanted: [bool; 3],
     writer: &mut FrameWriter<W>,
-) -> Result<(), Gone> {
+) -> Result<(), Disconnected> {
     let (sender, mut frames) = mpsc::channel(QUEUE);
     let streams = [attach::STREAM_STDOUT, attach::STREAM_STDERR, attach::STREAM_INIT_LOG];
     let [stdout, stderr, init_log] = pipes;

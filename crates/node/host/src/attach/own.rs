@@ -14,7 +14,7 @@ use tokio::net::UnixStream;
 use tracing::debug;
 
 use super::io::{FrameReader, FrameWriter};
-use super::{Gone, Point, Session};
+use super::{Disconnected, Point, Session};
 use crate::jobs::{Live, Runner};
 
 /// Between two looks for the monitor of a job that has ended.
@@ -43,7 +43,7 @@ where
             debug!(job_id = request.job_id, ?joined, "the connection with the job's client has ended");
         }
         Ok(None) => writer.close().await,
-        Err(Gone) => debug!(job_id = request.job_id, "the job's client or its monitor is gone"),
+        Err(Disconnected) => debug!(job_id = request.job_id, "the job's client or its monitor is gone"),
     }
 }
 
@@ -55,7 +55,10 @@ async fn join<S: AsyncRead + AsyncWrite + Unpin>(client: S, early: &[u8], monito
     flynn_http::join(client, monitor).await
 }
 
-async fn refuse<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, reason: String) -> Result<Option<OwnedFd>, Gone> {
+async fn refuse<W: AsyncWrite + Unpin>(
+    writer: &mut FrameWriter<W>,
+    reason: String,
+) -> Result<Option<OwnedFd>, Disconnected> {
     writer.send(Frame::Error(reason)).await?;
     Ok(None)
 }
@@ -66,7 +69,7 @@ impl Session {
         &self,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
-    ) -> Result<Option<OwnedFd>, Gone> {
+    ) -> Result<Option<OwnedFd>, Disconnected> {
         let (live, turn) = match self.find(reader, writer).await? {
             Point::Container(_, live, turn) => (live, turn),
             Point::Past(job) => match self.left_behind().await {
@@ -82,7 +85,7 @@ impl Session {
             Ok(monitor) => monitor,
             Err(err @ CallError::Refused(_)) => return refuse(writer, format!("host: {err}")).await,
             // Just now it ends, or belongs to the next daemon: who comes again learns which.
-            Err(CallError::Disconnected | CallError::Timeout) => return Err(Gone),
+            Err(CallError::Disconnected | CallError::Timeout) => return Err(Disconnected),
         };
         writer.send(Frame::Success).await?;
         drop(turn);

@@ -12,7 +12,7 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Held by an attacher while it attaches; the job starts when all are dropped.
 #[derive(Debug)]
-pub(crate) struct Turn(#[expect(dead_code, reason = "held to be dropped")] mpsc::Sender<()>);
+pub(crate) struct AttachGuard(#[expect(dead_code, reason = "held to be dropped")] mpsc::Sender<()>);
 
 #[derive(Default)]
 pub(crate) struct Gate {
@@ -21,7 +21,7 @@ pub(crate) struct Gate {
 
 #[derive(Default)]
 struct Inner {
-    waiting: BTreeMap<JobId, Vec<oneshot::Sender<Turn>>>,
+    waiting: BTreeMap<JobId, Vec<oneshot::Sender<AttachGuard>>>,
     /// Jobs that are past their gate.
     open: BTreeSet<JobId>,
 }
@@ -32,7 +32,7 @@ impl Gate {
     }
 
     /// Waits for the job's gate; `None` when it is open already. The receiver fails when the job failed before.
-    pub(crate) fn wait(&self, id: &JobId) -> Option<oneshot::Receiver<Turn>> {
+    pub(crate) fn wait(&self, id: &JobId) -> Option<oneshot::Receiver<AttachGuard>> {
         let mut inner = self.lock();
         if inner.open.contains(id) {
             return None;
@@ -51,7 +51,7 @@ impl Gate {
             let mut inner = self.lock();
             inner.open.insert(id.clone());
             for waiting in inner.waiting.remove(id).unwrap_or_default() {
-                let _ = waiting.send(Turn(turn.clone())); // who gave up needs no turn
+                let _ = waiting.send(AttachGuard(turn.clone())); // who gave up needs no turn
             }
         }
         drop(turn);

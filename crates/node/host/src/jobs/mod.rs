@@ -13,7 +13,7 @@ mod table;
 mod upkeep;
 
 pub(crate) use book::{JobBook, RecordError};
-pub(crate) use gate::{Gate, Turn};
+pub(crate) use gate::{AttachGuard, Gate};
 pub(crate) use queue::StartQueue;
 pub use runner::NetworkSlot;
 pub(crate) use runner::{Live, LiveJobs, Runner};

@@ -69,15 +69,15 @@ async fn attach(address: Address, id: &'static str) -> Attachment<TcpStream> {
 
 /// What a job has said to its end.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Heard {
+struct JobOutput {
     stdout: Vec<u8>,
     stderr: Vec<u8>,
     end: Option<Frame>,
 }
 
 /// Gives the job its input, and takes all that it says.
-async fn converse(job: &mut Attachment<TcpStream>, input: &[u8]) -> Heard {
-    let (mut heard, mut pieces) = (Heard::default(), input.chunks(50_000).chain([&[][..]]));
+async fn converse(job: &mut Attachment<TcpStream>, input: &[u8]) -> JobOutput {
+    let (mut heard, mut pieces) = (JobOutput::default(), input.chunks(50_000).chain([&[][..]]));
     let all = async {
         loop {
             while job.has_room()
@@ -191,7 +191,7 @@ async fn a_client_learns_how_its_job_ended_while_no_daemon_was_there() {
     assert_eq!(host.ended("host1-1").await.exit_status, Some(5));
     *address.lock().unwrap() = host.address;
     let heard = converse(&mut job, b"").await;
-    assert_eq!(heard, Heard { stdout: b"last\n".to_vec(), stderr: vec![], end: Some(Frame::Exit(5)) });
+    assert_eq!(heard, JobOutput { stdout: b"last\n".to_vec(), stderr: vec![], end: Some(Frame::Exit(5)) });
     job.leave().await;
     host.job_when("host1-1", |_| !world.dir.join("run/container/host1-1").exists()).await;
     let gone = loop {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use flynn_types::id::is_path_safe;
 
-use super::Place;
+use super::LogLocation;
 use crate::message::{Frame, Message, first_frame, frames};
 
 /// Time in the name of a backup.
@@ -28,7 +28,7 @@ pub(crate) fn log_file_name(app: &str) -> String {
     format!("{app}.log")
 }
 
-pub(super) fn backup_path(place: &Place, micros: i64) -> PathBuf {
+pub(super) fn backup_path(place: &LogLocation, micros: i64) -> PathBuf {
     let mut micros = micros;
     loop {
         let time = DateTime::<Utc>::from_timestamp_micros(micros).unwrap_or_default().format(BACKUP_TIME);

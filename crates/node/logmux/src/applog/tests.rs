@@ -15,7 +15,8 @@ impl Fixture {
     }
 
     fn open(&self) -> AppLog {
-        let place = Place { app: "app".into(), log_dir: self.dir.path().into(), state_dir: self.dir.path().into() };
+        let place =
+            LogLocation { app: "app".into(), log_dir: self.dir.path().into(), state_dir: self.dir.path().into() };
         AppLog::open(place).unwrap()
     }
 

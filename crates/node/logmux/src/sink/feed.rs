@@ -11,7 +11,7 @@ use rand::Rng as _;
 use tokio::time::{Instant, timeout};
 
 use super::config::Target;
-use super::merge::{Key, Merger, Taken};
+use super::merge::{BatchProgress, Key, Merger};
 use super::render::Renderer;
 use super::transport::{Connection as Wire, Outgoing, connect};
 use super::{Connection, Progress, cursors, lock_of};
@@ -144,7 +144,7 @@ impl Feed {
     }
 
     /// Reads and renders the next messages.
-    async fn take(&mut self, mut merger: Merger) -> io::Result<(Merger, Taken, Outgoing)> {
+    async fn take(&mut self, mut merger: Merger) -> io::Result<(Merger, BatchProgress, Outgoing)> {
         let ends = self.writer.published.all();
         let Some(mut renderer) = self.renderer.take() else { return Err(io::Error::other("renderer is lost")) };
         let work = tokio::task::spawn_blocking(move || {
@@ -165,7 +165,7 @@ impl Feed {
         Ok((merger, taken?, outgoing))
     }
 
-    fn advance(&self, taken: Taken) {
+    fn advance(&self, taken: BatchProgress) {
         if taken.positions.is_empty() && taken.dropped == 0 {
             return;
         }

@@ -21,7 +21,7 @@ pub(super) type Key = (i64, u32);
 
 /// What a batch of messages did to the sink's place.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct BatchProgress {
     pub(super) positions: BTreeMap<String, Position>,
     pub(super) messages: u64,
     /// Messages that were gone before they could be read.
@@ -86,8 +86,8 @@ impl Merger {
         &mut self,
         ends: &BTreeMap<String, AppEnd>,
         mut each: impl FnMut(&str, &[u8], Option<&Message<'_>>, u64) -> bool,
-    ) -> io::Result<Taken> {
-        let mut taken = Taken::default();
+    ) -> io::Result<BatchProgress> {
+        let mut taken = BatchProgress::default();
         self.positions.retain(|app, _| ends.contains_key(app)); // logs that were deleted
         for (app, end) in ends {
             if !self.heads.contains_key(app) {
@@ -132,7 +132,7 @@ impl Merger {
     }
 
     /// Puts the app's next message in line, if there is one.
-    fn advance(&mut self, app: &str, mut head: Head, end: &AppEnd, taken: &mut Taken) -> io::Result<()> {
+    fn advance(&mut self, app: &str, mut head: Head, end: &AppEnd, taken: &mut BatchProgress) -> io::Result<()> {
         let mut attempts = 0;
         while head.messages.is_empty() {
             let read = head.tail.read(end, CHUNK)?;

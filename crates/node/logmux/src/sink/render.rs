@@ -17,11 +17,11 @@ const CACHED: usize = 1000;
 pub(super) struct Renderer {
     core: Weak<Core>,
     target: Target,
-    cache: HashMap<String, Arc<Known>>,
+    cache: HashMap<String, Arc<ProcessFields>>,
 }
 
 /// What is sent for all messages of a process.
-struct Known {
+struct ProcessFields {
     app_name: String,
     prefix: String,
 }
@@ -89,7 +89,7 @@ impl Renderer {
     }
 }
 
-fn known(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app_name: &str) -> Known {
+fn known(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app_name: &str) -> ProcessFields {
     let (id, process_type) = message.job();
     let job = core.upgrade().and_then(|core| core.job(id));
     let job = job.unwrap_or_else(|| {
@@ -111,7 +111,7 @@ fn known(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app_name: &s
     });
     let prefix = prefix.unwrap_or_default();
     // A newline would end the message for the receiver.
-    Known { app_name: field(name, 48), prefix: prefix.replace(['\n', '\r'], " ") }
+    ProcessFields { app_name: field(name, 48), prefix: prefix.replace(['\n', '\r'], " ") }
 }
 
 fn finish(config: &Syslog, prefix: &str, text: &[u8], out: &mut Vec<u8>) {

@@ -6,7 +6,7 @@ use flynn_types::image::Artifact;
 use serde::Deserialize;
 
 use super::Outcome;
-use super::jobs::Known;
+use super::jobs::AppState;
 use super::resource;
 use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
@@ -24,9 +24,9 @@ pub(crate) struct AddApp {
 impl AddApp {
     pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
         if run.state.is_done(&step.id) {
-            return Outcome::secret(&run.state.data::<Known>(&step.id)?);
+            return Outcome::secret(&run.state.data::<AppState>(&step.id)?);
         }
-        let mut known: Known = run.state.data(&self.from_step)?;
+        let mut known: AppState = run.state.data(&self.from_step)?;
         let App { strategy, deploy_timeout, meta, .. } = self.app;
         if !strategy.is_empty() {
             known.app.strategy = strategy;
@@ -51,7 +51,7 @@ impl AddApp {
 }
 
 /// Creates app, artifacts and release, or finds those of an earlier run.
-pub(crate) async fn create(known: &mut Known, controller: &Controller) -> Result<()> {
+pub(crate) async fn create(known: &mut AppState, controller: &Controller) -> Result<()> {
     let name = known.app.name.clone();
     match controller.create_app(&App { release_id: String::new(), ..known.app.clone() }).await {
         Ok(_) => {}
@@ -75,7 +75,7 @@ pub(crate) async fn create(known: &mut Known, controller: &Controller) -> Result
     }
 }
 
-pub(crate) async fn current(known: &Known, controller: &Controller) -> Result<()> {
+pub(crate) async fn current(known: &AppState, controller: &Controller) -> Result<()> {
     let set = controller.set_app_release(&known.app.id, &known.release.id).await;
     set.doing(|| format!("set the release of app {}", known.app.name))
 }

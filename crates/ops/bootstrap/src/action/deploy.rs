@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::Outcome;
 use super::app;
-use super::jobs::{Known, Parts};
+use super::jobs::{AppState, Parts};
 use super::resource;
 use crate::cluster::POLL_INTERVAL;
 use crate::error::{Doing as _, Result, wrong};
@@ -29,11 +29,11 @@ pub(crate) struct DeployApp {
 impl DeployApp {
     pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
         if run.state.is_done(&step.id) {
-            return Outcome::secret(&run.state.data::<Known>(&step.id)?);
+            return Outcome::secret(&run.state.data::<AppState>(&step.id)?);
         }
         let mut known = match run.state.planned(&step.id)? {
             Some(known) => known,
-            None => Known::new(self.parts, run),
+            None => AppState::new(self.parts, run),
         };
         run.state.plan(&step.id, &known)?;
         resource::provision(&mut known, step, run).await?;
@@ -62,7 +62,7 @@ impl ScaleApp {
         if run.state.is_done(&step.id) {
             return Ok(Outcome::nothing());
         }
-        let known: Known = run.state.data(&self.app_step)?;
+        let known: AppState = run.state.data(&self.app_step)?;
         let processes: Processes = self.processes.into_iter().map(|(kind, count)| (kind, run.count(count))).collect();
         let controller = run.controller().await?;
         if self.wait {
@@ -74,7 +74,7 @@ impl ScaleApp {
     }
 }
 
-async fn put(known: &Known, processes: Processes, controller: &Controller) -> Result<()> {
+async fn put(known: &AppState, processes: Processes, controller: &Controller) -> Result<()> {
     let formation = Formation {
         app_id: known.app.id.clone(),
         release_id: known.release.id.clone(),
@@ -85,7 +85,7 @@ async fn put(known: &Known, processes: Processes, controller: &Controller) -> Re
 }
 
 /// Scales and waits until the scheduler says that it is done.
-async fn scale(known: &Known, processes: Processes, controller: &Controller) -> Result<()> {
+async fn scale(known: &AppState, processes: Processes, controller: &Controller) -> Result<()> {
     if processes.values().all(|count| *count == 0) {
         return Ok(());
     }

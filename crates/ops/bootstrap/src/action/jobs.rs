@@ -50,7 +50,7 @@ pub(crate) struct Parts {
 /// An app with ids, and what was made for it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Known {
+pub(crate) struct AppState {
     pub(crate) app: App,
     pub(crate) release: Release,
     pub(crate) artifacts: Vec<Artifact>,
@@ -68,7 +68,7 @@ pub(crate) struct Planned {
     volumes: Vec<VolumeBinding>,
 }
 
-impl Known {
+impl AppState {
     /// Chooses ids for what has none.
     pub(crate) fn new(parts: Parts, run: &Run) -> Self {
         let Parts { mut app, mut release, mut artifacts, processes, resources } = parts;
@@ -108,12 +108,12 @@ impl RunApp {
         Outcome::secret(&known)
     }
 
-    fn plan(self, run: &Run) -> Result<Known> {
+    fn plan(self, run: &Run) -> Result<AppState> {
         let mut known = if self.app_step.is_empty() {
-            Known::new(self.parts, run)
+            AppState::new(self.parts, run)
         } else {
             let processes = self.parts.processes.into_iter().map(|(kind, count)| (kind, run.count(count))).collect();
-            Known { processes, resources: Vec::new(), ..run.state.data(&self.app_step)? }
+            AppState { processes, resources: Vec::new(), ..run.state.data(&self.app_step)? }
         };
         known.jobs = place(&known, &run.cluster.hosts)?;
         Ok(known)
@@ -121,7 +121,7 @@ impl RunApp {
 }
 
 /// Omnipresent types on all hosts, others in turn on hosts in random order.
-fn place(known: &Known, hosts: &[Host]) -> Result<Vec<Planned>> {
+fn place(known: &AppState, hosts: &[Host]) -> Result<Vec<Planned>> {
     let mut order: Vec<_> = hosts.iter().collect();
     order.shuffle(&mut rand::rng());
     let mut turn = order.iter().cycle();
@@ -152,7 +152,7 @@ fn place(known: &Known, hosts: &[Host]) -> Result<Vec<Planned>> {
 }
 
 /// Sees to it that the planned jobs run: they, or what their hosts made of them after a reboot. All start at once.
-async fn ensure(known: &mut Known, step: &Step, run: &mut Run) -> Result<()> {
+async fn ensure(known: &mut AppState, step: &Step, run: &mut Run) -> Result<()> {
     let deadline = Instant::now() + run.options.job_timeout;
     let mut missing = Vec::new();
     for index in 0..known.jobs.len() {
@@ -183,7 +183,7 @@ async fn ensure(known: &mut Known, step: &Step, run: &mut Run) -> Result<()> {
 }
 
 /// Under which id the planned job runs, or is to be started, and whether it runs.
-async fn look(known: &Known, index: usize, host: &Host) -> Result<(Uuid, bool)> {
+async fn look(known: &AppState, index: usize, host: &Host) -> Result<(Uuid, bool)> {
     let active = host.client.jobs(true).await.doing(|| format!("ask host {} for its jobs", host.id))?;
     if let Some(uuid) = found(known, index, &active) {
         return Ok((uuid, true));
@@ -199,7 +199,7 @@ async fn look(known: &Known, index: usize, host: &Host) -> Result<(Uuid, bool)> 
 }
 
 /// A job that is active in place of the planned one, and of no other.
-fn found(known: &Known, index: usize, active: &BTreeMap<String, ActiveJob>) -> Option<Uuid> {
+fn found(known: &AppState, index: usize, active: &BTreeMap<String, ActiveJob>) -> Option<Uuid> {
     let planned = &known.jobs[index];
     let others: BTreeSet<Uuid> = known.jobs.iter().map(|job| job.uuid).filter(|uuid| *uuid != planned.uuid).collect();
     let is_one = |job: &&ActiveJob| {
@@ -216,7 +216,7 @@ fn found(known: &Known, index: usize, active: &BTreeMap<String, ActiveJob>) -> O
     uuids.first().copied()
 }
 
-async fn start(known: &Known, planned: &Planned, host: &Host) -> Result<()> {
+async fn start(known: &AppState, planned: &Planned, host: &Host) -> Result<()> {
     for volume in &planned.volumes {
         create_volume(known, planned, volume, host).await?;
     }
@@ -230,7 +230,7 @@ async fn start(known: &Known, planned: &Planned, host: &Host) -> Result<()> {
     }
 }
 
-async fn create_volume(known: &Known, planned: &Planned, volume: &VolumeBinding, host: &Host) -> Result<()> {
+async fn create_volume(known: &AppState, planned: &Planned, volume: &VolumeBinding, host: &Host) -> Result<()> {
     match host.client.volume(&volume.volume).await {
         Ok(_) => return Ok(()),
         Err(err) if err.is_not_found() => {}

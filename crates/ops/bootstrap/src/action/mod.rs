@@ -17,12 +17,12 @@ use crate::error::{Doing as _, Result, wrong};
 use crate::manifest::Step;
 use crate::run::Run;
 
-pub(crate) use jobs::Known;
+pub(crate) use jobs::AppState;
 pub(crate) use key::{Certificate, pin};
 #[cfg(test)]
 pub(crate) use resource::Provisioned;
 pub(crate) use restore::Restored;
-pub(crate) use secret::Made;
+pub(crate) use secret::GeneratedSecret;
 
 /// What a step made.
 pub(crate) struct Outcome {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::jobs::Known;
+use super::jobs::AppState;
 use super::{Outcome, key};
 use crate::cluster::{self, POLL_INTERVAL};
 use crate::error::{Doing as _, Result, wrong};
@@ -49,7 +49,7 @@ struct Answer {
 
 /// Makes what is not made yet; the release gets its environment. An interruption between a provider's answer and the
 /// moment when it is written down leaves one resource behind that nobody uses.
-pub(crate) async fn provision(known: &mut Known, step: &Step, run: &mut Run) -> Result<()> {
+pub(crate) async fn provision(known: &mut AppState, step: &Step, run: &mut Run) -> Result<()> {
     for index in 0..known.resources.len() {
         if known.resources[index].resource.external_id.is_empty() {
             let Provider { name, url, .. } = known.resources[index].provider.clone();
@@ -71,7 +71,7 @@ pub(crate) async fn provision(known: &mut Known, step: &Step, run: &mut Run) -> 
 }
 
 /// Tells the controller of an app's resources.
-pub(crate) async fn record(known: &Known, controller: &Controller) -> Result<()> {
+pub(crate) async fn record(known: &AppState, controller: &Controller) -> Result<()> {
     for Provisioned { provider, resource } in &known.resources {
         let provider = ensure_provider(provider, controller).await?;
         let resource =
@@ -125,7 +125,7 @@ impl AddRoute {
         if run.state.is_done(&step.id) {
             return Ok(Outcome::nothing());
         }
-        let known: Known = run.state.data(&self.app_step)?;
+        let known: AppState = run.state.data(&self.app_step)?;
         let mut route = self.route;
         if !self.cert_step.is_empty() {
             let made: key::Certificate = run.state.data(&self.cert_step)?;

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::Outcome;
-use super::jobs::Known;
+use super::jobs::AppState;
 use super::wait::SireniaWait;
 use crate::backup::{self, OldApps, Progress};
 use crate::cluster::Host;
@@ -96,7 +96,7 @@ impl Restore {
     }
 }
 
-fn job(host: &Host, postgres: &Known, told: [(&str, String); 2]) -> Job {
+fn job(host: &Host, postgres: &AppState, told: [(&str, String); 2]) -> Job {
     let image = postgres.artifacts.first();
     let entrypoint = image.and_then(|it| it.manifest.as_ref()?.entrypoint("")).cloned().unwrap_or_default();
     let mut env: BTreeMap<String, String> = entrypoint.env;

@@ -43,13 +43,13 @@ enum Encoding {
 
 /// What the step makes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Made {
+pub(crate) struct GeneratedSecret {
     pub(crate) data: String,
 }
 
 impl GenRandom {
     pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
-        let made: Made = run.state.plan_once(&step.id, || Made { data: self.make() })?;
+        let made: GeneratedSecret = run.state.plan_once(&step.id, || GeneratedSecret { data: self.make() })?;
         let shown = run.options.show_secrets.then(|| made.data.clone());
         Ok(Outcome { shown, ..Outcome::secret(&made)? })
     }

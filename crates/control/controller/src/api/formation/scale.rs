@@ -9,13 +9,13 @@ use crate::error::{Error, Result, invalid};
 use crate::store;
 
 /// What shall change; `None` stays as it is.
-pub(super) struct Wanted {
+pub(super) struct FormationUpdate {
     pub(super) processes: Option<Processes>,
     pub(super) tags: Option<Tags>,
 }
 
 /// Types must be those of the release, and counts not below zero.
-pub(super) fn check(wanted: &Wanted, release: &Release, field: &str) -> Result<()> {
+pub(super) fn check(wanted: &FormationUpdate, release: &Release, field: &str) -> Result<()> {
     let processes = wanted.processes.iter().flatten();
     let unknown =
         processes.clone().map(|(kind, _)| kind.as_str()).filter(|kind| !release.processes.contains_key(*kind));
@@ -36,7 +36,12 @@ pub(super) fn check(wanted: &Wanted, release: &Release, field: &str) -> Result<(
 }
 
 /// Cancels older requests, records the new one, and changes the formation, merging it with what is there.
-pub(super) async fn apply(change: &mut Change, app: &App, release: &Release, wanted: Wanted) -> Result<ScaleRequest> {
+pub(super) async fn apply(
+    change: &mut Change,
+    app: &App,
+    release: &Release,
+    wanted: FormationUpdate,
+) -> Result<ScaleRequest> {
     let (app_id, release_id) = (store::id(&app.id)?, store::id(&release.id)?);
     let old = store::formation::find(change.sql(), app_id, release_id).await?.map(|stored| stored.formation);
     let old = old.unwrap_or_default();
@@ -113,7 +118,7 @@ pub(crate) async fn scale_to_zero(change: &mut Change, app: &App, release: &Rele
     let found = store::formation::find(change.sql(), app_id, release_id).await?;
     let Some(found) = found.filter(|stored| !stored.deleted) else { return Ok(false) };
     let processes = found.formation.processes.into_keys().map(|kind| (kind, 0)).collect();
-    apply(change, app, release, Wanted { processes: Some(processes), tags: None }).await?;
+    apply(change, app, release, FormationUpdate { processes: Some(processes), tags: None }).await?;
     store::formation::delete(change.sql(), app_id, release_id).await?;
     Ok(true)
 }

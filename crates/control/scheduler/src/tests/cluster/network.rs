@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::{Cluster, HostJob};
 use crate::Action;
 use crate::event::{Answer, Event, Fetched, HostListing, LookUp, Report, Start, Write};
-use crate::world::{FormationKey, Found, Mounted, World};
+use crate::world::{AdoptedJob, FormationKey, Mounted, World};
 use flynn_types::controller::volume_meta;
 
 /// How long an unanswered request is waited for.
@@ -131,7 +131,7 @@ impl Request {
                 error: None,
                 needs: known.needs,
                 volumes: volumes.clone(),
-                found: Found::default(),
+                found: AdoptedJob::default(),
             }));
         }
         self

@@ -3,7 +3,7 @@
 use flynn_types::sirenia::Role;
 
 use super::*;
-use crate::deploy::next::{Formation, Seen};
+use crate::deploy::next::{Formation, ObservedState};
 use crate::deploy::peers::{Data, Database, Peer, Peers};
 use crate::deploy::step::{Awaited, Down, Effect, Event, Outcome, State, begin, step};
 
@@ -195,7 +195,7 @@ impl World {
         (0..self.volumes.len()).filter(of).collect()
     }
 
-    fn look(&self) -> Seen {
+    fn look(&self) -> ObservedState {
         let listed = |volume: usize| match volume {
             _ if self.deposed.contains(&volume) => Role::Deposed,
             _ if self.primary == volume => Role::Primary,
@@ -214,7 +214,7 @@ impl World {
             Peer { addr: volume.to_string(), release, role: listed(volume), data }
         };
         let list = order.chain(others).filter(|volume| self.present(*volume)).map(peer).collect();
-        Seen {
+        ObservedState {
             old: self.counts[0].clone(),
             new: self.counts[1].clone(),
             switched: self.app_is_new,
@@ -460,7 +460,7 @@ fn a_cancelled_deployment_of_a_database_ends_complete_or_as_it_began() {
 fn a_cluster_that_is_not_well_is_left_alone_and_named() {
     let plan = database(3);
     let world = World::new(3);
-    let why = |change: &dyn Fn(&mut Seen)| {
+    let why = |change: &dyn Fn(&mut ObservedState)| {
         let mut seen = world.look();
         change(&mut seen);
         let (state, effect) = step(&plan, State::Looking, Event::Seen(seen));

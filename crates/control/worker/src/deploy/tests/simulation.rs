@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::deploy::next::{Change, Formation, Seen};
+use crate::deploy::next::{Change, Formation, ObservedState};
 use crate::deploy::step::{Awaited, Effect, Event, Outcome, State, begin, step};
 
 const HISTORIES: u64 = 3000;
@@ -47,12 +47,12 @@ impl World {
 
     fn perform(&mut self, effect: &Effect) -> Event {
         match effect {
-            Effect::Look => Event::Seen(Seen {
+            Effect::Look => Event::Seen(ObservedState {
                 old: self.old.clone(),
                 new: self.new.clone(),
                 switched: self.app_is_new,
                 cancelled: self.cancelled,
-                ..Seen::default()
+                ..ObservedState::default()
             }),
             Effect::Scale(change) => Event::Requested(self.scale(change)),
             Effect::Switch => {

@@ -1,11 +1,11 @@
 use super::*;
-use crate::deploy::next::{Change, Formation, Next, Seen, Then, next};
+use crate::deploy::next::{Change, Formation, Next, ObservedState, Then, next};
 use crate::deploy::peers::Database;
 use crate::deploy::step::{Awaited, Down, Effect, Event, Outcome, State, begin, step};
 
 /// What a deployment does to formations when every request is fulfilled: `+` and `-` with type and number.
 fn course(plan: &Plan) -> Vec<String> {
-    let mut seen = Seen::default();
+    let mut seen = ObservedState::default();
     (seen.old.exists, seen.old.counts) = (true, plan.counts.clone());
     let mut steps = Vec::new();
     loop {
@@ -100,10 +100,10 @@ fn what_is_there_already_is_not_done_again() {
     let stopped = Formation { exists: true, counts: counts(&[("p", 0)]), pending: None };
     for rollout in [ONE_BY_ONE, DOWN_FIRST, Rollout::AllAtOnce] {
         let mut plan = plan(rollout, &[("p", 2)]);
-        let seen = Seen { old: stopped.clone(), new: target.clone(), ..Seen::default() };
+        let seen = ObservedState { old: stopped.clone(), new: target.clone(), ..ObservedState::default() };
         assert_eq!(next(&plan, &seen), Next::Done);
         // The new release alone does not tell that all is done.
-        let seen = Seen { old: target.clone(), ..seen };
+        let seen = ObservedState { old: target.clone(), ..seen };
         assert_ne!(next(&plan, &seen), Next::Done);
         plan.same_release = true;
         assert_eq!(next(&plan, &seen), Next::Done);
@@ -116,9 +116,9 @@ fn the_new_formation_gets_the_tags_when_it_is_made() {
     plan.tags =
         [("p".to_owned(), [("disk".to_owned(), "ssd".to_owned())].into()), ("gone".to_owned(), Default::default())]
             .into();
-    let mut seen = Seen::default();
+    let mut seen = ObservedState::default();
     (seen.old.exists, seen.old.counts) = (true, counts(&[("p", 1)]));
-    let tags = |seen: &Seen| match next(&plan, seen) {
+    let tags = |seen: &ObservedState| match next(&plan, seen) {
         Next::Scale { change: Change { tags, .. }, .. } => tags,
         next => panic!("{next:?}"),
     };
@@ -129,7 +129,7 @@ fn the_new_formation_gets_the_tags_when_it_is_made() {
 
 #[test]
 fn a_request_under_way_is_waited_for_and_not_repeated() {
-    let mut seen = Seen::default();
+    let mut seen = ObservedState::default();
     (seen.old.exists, seen.old.counts) = (true, counts(&[("p", 2)]));
     seen.new = Formation { exists: true, counts: counts(&[("p", 1)]), pending: Some("r".into()) };
     for rollout in [ONE_BY_ONE, DOWN_FIRST, Rollout::AllAtOnce] {
@@ -148,7 +148,7 @@ fn a_request_under_way_is_waited_for_and_not_repeated() {
 fn waiting(plan: &Plan) -> State {
     let (state, effect) = begin(plan, None);
     assert_eq!(effect, Some(Effect::Look));
-    let mut seen = Seen::default();
+    let mut seen = ObservedState::default();
     (seen.old.exists, seen.old.counts) = (true, plan.counts.clone());
     let (state, effect) = step(plan, state, Event::Seen(seen));
     assert!(matches!(effect, Some(Effect::Scale(_))));
@@ -253,7 +253,7 @@ fn a_failure_gives_the_old_release_its_jobs_back_and_removes_the_new_formation()
 #[test]
 fn what_all_at_once_cannot_stop_leaves_the_new_jobs_up() {
     let plan = plan(Rollout::AllAtOnce, &[("p", 1)]);
-    let mut seen = Seen::default();
+    let mut seen = ObservedState::default();
     (seen.old.exists, seen.old.counts) = (true, plan.counts.clone());
     (seen.new.exists, seen.new.counts) = (true, plan.counts.clone());
     let (state, effect) = step(&plan, State::Looking, Event::Seen(seen));

@@ -74,7 +74,7 @@ async fn what_processes_want_is_known_while_they_live() {
     drop(two);
     until(&one, |contents| contents.wanted == domains(&["a.example.com", "b.example.com"])).await;
     // A process that was killed leaves its file; it counts for a while only.
-    let old = Wanted { told_at: Utc::now() - TimeDelta::days(1), domains: domains(&["d.example.com"]) };
+    let old = DesiredDomains { told_at: Utc::now() - TimeDelta::days(1), domains: domains(&["d.example.com"]) };
     write(folder.path().join(WANTED).join("dead.json"), &old).await.unwrap();
     assert!(!one.read().await.unwrap().wanted.contains(&"d.example.com".parse().unwrap()));
 }

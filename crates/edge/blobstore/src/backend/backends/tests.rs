@@ -23,8 +23,8 @@ fn record(name: &str, settings: &Settings, is_default: bool) -> Record {
     Record { name: name.to_owned(), definition, is_default }
 }
 
-fn known(records: &[Record], used: &[&str]) -> Known {
-    Known { records: records.to_vec(), used: used.iter().map(|name| (*name).to_owned()).collect() }
+fn known(records: &[Record], used: &[&str]) -> StoredBackends {
+    StoredBackends { records: records.to_vec(), used: used.iter().map(|name| (*name).to_owned()).collect() }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use url::Url;
 
 use super::connection::Connector;
 use super::{Bucket, client};
-use crate::backend::settings::{Said, Secret, SettingsError};
+use crate::backend::settings::{ParameterReader, Secret, SettingsError};
 
 /// A container and how to use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) struct Azure {
 }
 
 impl Azure {
-    pub(crate) fn read(said: &Said<'_>) -> Result<Self, SettingsError> {
+    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         Ok(Self {
             container: said.needed("container")?.to_owned(),
             account: said.needed("account_name")?.to_owned(),

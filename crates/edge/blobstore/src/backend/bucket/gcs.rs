@@ -6,7 +6,7 @@ use url::Url;
 
 use super::connection::Connector;
 use super::{Bucket, client};
-use crate::backend::settings::{Said, Secret, SettingsError};
+use crate::backend::settings::{ParameterReader, Secret, SettingsError};
 
 /// A bucket and how to use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) struct Gcs {
 }
 
 impl Gcs {
-    pub(crate) fn read(said: &Said<'_>) -> Result<Self, SettingsError> {
+    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         // Somebody must have said that there is one: else the machine's metadata would be waited for in vain.
         let key = match said.text("key") {
             None if said.text("attached_service_account") == Some("true") => None,

@@ -14,7 +14,7 @@ use url::Url;
 
 use super::connection::Connector;
 use super::{Bucket, SIGNED_URL_TTL, client, retry};
-use crate::backend::settings::{Parameters, Said, Secret, SettingsError};
+use crate::backend::settings::{ParameterReader, Parameters, Secret, SettingsError};
 
 /// Region of stores that have none, and the one that Go's client of Minio takes.
 const REGION: &str = "us-east-1";
@@ -81,7 +81,7 @@ pub(crate) fn add_platform(parameters: &mut Parameters, vars: &BTreeMap<String, 
 }
 
 impl S3 {
-    pub(crate) fn read(said: &Said<'_>) -> Result<Self, SettingsError> {
+    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         let endpoint = said.endpoint()?;
         let region = said.text("region").or(said.text("location")).or(endpoint.as_ref().map(|_| REGION));
         let virtual_hosted = match said.text("addressing_style") {
@@ -100,7 +100,7 @@ impl S3 {
     }
 
     /// Like [`S3::read`] for `backend=minio`, which has an endpoint and makes its bucket.
-    pub(crate) fn read_minio(said: &Said<'_>) -> Result<Self, SettingsError> {
+    pub(crate) fn read_minio(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         said.needed("endpoint")?;
         Ok(Self { make: true, ..Self::read(said)? })
     }
@@ -163,7 +163,7 @@ impl S3 {
 }
 
 impl Keys {
-    fn read(said: &Said<'_>) -> Result<Self, SettingsError> {
+    fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         if said.text("access_key_id").is_none() && said.text("secret_access_key").is_none() {
             return Self::role(said);
         }
@@ -175,7 +175,7 @@ impl Keys {
     }
 
     /// Without keys somebody must have said that there is a role: else the machine's metadata would be waited for in vain.
-    fn role(said: &Said<'_>) -> Result<Self, SettingsError> {
+    fn role(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         let told =
             ROLE.iter().filter_map(|(variable, key)| Some((*key, said.text(&variable.to_lowercase())?.to_owned())));
         match told.collect::<Vec<_>>() {

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::incoming::Incoming;
 
 #[derive(Deserialize)]
-struct Wanted {
+struct ReadParams {
     /// Bytes before it are left out.
     #[serde(default)]
     from: u64,
@@ -45,7 +45,7 @@ fn own<'a>(volumes: &'a [Volumes], id: Uuid, headers: &HeaderMap) -> Result<(&'a
 async fn read(
     State(volumes): State<Vec<Volumes>>,
     Path((volume, content)): Path<(Uuid, Uuid)>,
-    Query(Wanted { from }): Query<Wanted>,
+    Query(ReadParams { from }): Query<ReadParams>,
     request: Request,
 ) -> Result<Response, Error> {
     let (_, own) = own(&volumes, volume, request.headers())?;

@@ -28,7 +28,7 @@ use self::own::Own;
 use self::peer::Peers;
 pub(crate) use self::place::NoPlace;
 pub(crate) use self::writing::Writing;
-use super::settings::{Said, SettingsError};
+use super::settings::{ParameterReader, SettingsError};
 use super::{PIECE, Reading};
 use crate::digest::Hash;
 use crate::error::Error;
@@ -47,7 +47,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(crate) fn read(said: &Said<'_>) -> Result<Self, SettingsError> {
+    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         Ok(Self { path: said.path()?, lost_after: said.seconds("lost_after", LOST_AFTER)? })
     }
 }

@@ -33,7 +33,7 @@ pub(super) const SPACE: usize = 16 * 1024;
 pub(crate) struct Connection(pub(super) TcpStream);
 
 /// Where a connection goes when its response was read to the end.
-pub(crate) struct Home {
+pub(crate) struct PoolReturn {
     pub(crate) worker: Rc<Worker>,
     pub(crate) backend: Arc<Backend>,
 }
@@ -43,12 +43,12 @@ impl Connection {
         dial(address, limit).await.map(Self)
     }
 
-    /// Whether its backend has left it, or has said what nobody asked for. `surely`: also when that happened in this moment,
+    /// Whether its backend has left it, or has said what nobody asked for. `force_peek`: also when that happened in this moment,
     /// which costs a system call.
-    pub(crate) fn is_spoilt(&self, surely: bool) -> bool {
+    pub(crate) fn is_stale(&self, force_peek: bool) -> bool {
         let is_told = self.0.poll_read_ready(&mut Context::from_waker(Waker::noop())).is_ready();
         let peek = || SockRef::from(&self.0).peek(&mut [MaybeUninit::uninit()]);
-        (is_told || surely) && !peek().is_err_and(|err| err.kind() == io::ErrorKind::WouldBlock)
+        (is_told || force_peek) && !peek().is_err_and(|err| err.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// Sends a request and waits for the head of its response. The rest of the request is sent meanwhile, and after that as
@@ -57,7 +57,7 @@ impl Connection {
         self,
         head: &Parts,
         body: UploadBody,
-        home: Option<Home>,
+        home: Option<PoolReturn>,
     ) -> Result<Response<Download>, NoAnswer> {
         let (mut stream, mut sending, mut reader) = (self.0, Sending::new(head, body), Reader::default());
         let answer = poll_fn(|cx| poll_answer(cx, &mut stream, &mut sending, &mut reader, &head.method)).await;

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, Chain, Join};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-use super::connection::{Connection, Home, SPACE, poll_piece};
+use super::connection::{Connection, PoolReturn, SPACE, poll_piece};
 use super::decode::{Decoded, Decoder};
 
 /// Most bytes read at once.
@@ -31,7 +31,7 @@ pub(crate) struct Download {
     /// `None` when nothing more is read from it.
     source: Option<Source>,
     /// `None` when the connection ends with this response.
-    home: Option<Home>,
+    home: Option<PoolReturn>,
     /// What has come and was not passed on.
     came: Bytes,
     decoder: Decoder,
@@ -42,7 +42,13 @@ pub(crate) struct Download {
 }
 
 impl Download {
-    pub(super) fn new(source: Source, decoder: Decoder, came: Bytes, home: Option<Home>, is_tunnel: bool) -> Self {
+    pub(super) fn new(
+        source: Source,
+        decoder: Decoder,
+        came: Bytes,
+        home: Option<PoolReturn>,
+        is_tunnel: bool,
+    ) -> Self {
         let mut this = Self { source: Some(source), home, came, decoder, space: SPACE, failure: None };
         if !is_tunnel {
             this.leave_when_over();

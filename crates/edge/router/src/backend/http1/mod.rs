@@ -16,7 +16,7 @@ mod pieces;
 mod sending;
 
 pub(super) use connection::Connection;
-pub(crate) use connection::Home;
+pub(crate) use connection::PoolReturn;
 pub(crate) use download::{Download, Tunnel};
 #[cfg(fuzzing)]
 pub(crate) use pieces::read;

@@ -8,7 +8,7 @@ use super::head::Reader;
 
 /// What somebody who reads to the end learns.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ParsedResponse {
     status: u16,
     fields: usize,
     body: Vec<u8>,
@@ -18,8 +18,8 @@ pub(crate) struct Seen {
 }
 
 /// The response to a GET in `bytes`, of which `size` come at a time. `None` when there is no whole head.
-pub(crate) fn read(bytes: &[u8], size: usize) -> Option<Seen> {
-    let (mut reader, mut body, mut seen) = (Reader::default(), None, Seen::default());
+pub(crate) fn read(bytes: &[u8], size: usize) -> Option<ParsedResponse> {
+    let (mut reader, mut body, mut seen) = (Reader::default(), None, ParsedResponse::default());
     for piece in bytes.chunks(size.max(1)) {
         let mut came = Bytes::copy_from_slice(piece);
         if body.is_none() {
@@ -38,7 +38,7 @@ pub(crate) fn read(bytes: &[u8], size: usize) -> Option<Seen> {
 }
 
 /// Whether it may go on.
-fn decode(decoder: &mut Decoder, came: &mut Bytes, seen: &mut Seen) -> bool {
+fn decode(decoder: &mut Decoder, came: &mut Bytes, seen: &mut ParsedResponse) -> bool {
     loop {
         match decoder.decode(came) {
             Ok(Decoded::Data(data)) => seen.body.extend_from_slice(&data),

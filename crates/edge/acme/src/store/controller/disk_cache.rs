@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::error;
 
-use super::Known;
+use super::RecordCache;
 use crate::domain::Domain;
 use crate::managed::Managed;
 use crate::store::files::{self, Cache};
@@ -18,12 +18,12 @@ use crate::store::{StoreError, blocking};
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A folder, and what it has.
-pub(super) struct Kept {
+pub(super) struct DiskCache {
     folder: PathBuf,
     written: BTreeMap<Domain, Arc<Managed>>,
 }
 
-impl Kept {
+impl DiskCache {
     pub(super) async fn open(folder: PathBuf) -> Result<Self, StoreError> {
         let read = blocking({
             let folder = folder.clone();
@@ -67,7 +67,7 @@ fn file(folder: &Path, domain: &Domain) -> PathBuf {
 }
 
 /// Keeps what is known until nobody tells any more.
-pub(super) async fn keep(kept: Option<Kept>, mut known: watch::Receiver<Known>) {
+pub(super) async fn keep(kept: Option<DiskCache>, mut known: watch::Receiver<RecordCache>) {
     let Some(mut kept) = kept else { return };
     let mut failed = false;
     while known.changed().await.is_ok() {

@@ -20,8 +20,8 @@ use tracing::error;
 const VERSION: u32 = 1;
 /// Pause between two writes, in times of what the last one took: many changes that come together are written once, and a
 /// single one soon.
-const PAUSE: u32 = 10;
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+const WRITE_DELAY_FACTOR: u32 = 10;
+const MAX_WRITE_DELAY: Duration = Duration::from_secs(10);
 
 /// Why a file gives no routes.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +36,7 @@ pub enum KeptError {
 
 /// A file of routes.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub struct RouteCache {
     path: PathBuf,
 }
 
@@ -55,7 +55,7 @@ struct Written<'a> {
 
 type Routes = BTreeMap<String, Arc<Route>>;
 
-impl Kept {
+impl RouteCache {
     /// The file may be missing, its folder not.
     pub fn new(path: PathBuf) -> Self {
         Self { path }
@@ -141,7 +141,7 @@ async fn write_all(path: PathBuf, mut told: watch::Receiver<Option<Routes>>) {
             }
             Err(_) => {}
         }
-        tokio::time::sleep((begin.elapsed() * PAUSE).min(MAX_RETRY_DELAY)).await;
+        tokio::time::sleep((begin.elapsed() * WRITE_DELAY_FACTOR).min(MAX_WRITE_DELAY)).await;
     }
 }
 
@@ -166,7 +166,7 @@ mod tests {
         Route { id: id.into(), domain: format!("{id}.example.com"), service: "s".into(), ..Route::default() }
     }
 
-    async fn until_kept(kept: &Kept, ids: &[&str]) {
+    async fn until_kept(kept: &RouteCache, ids: &[&str]) {
         let deadline = Instant::now() + flynn_patience::seconds(20);
         loop {
             let read = kept.read().await.unwrap().unwrap_or_default();
@@ -181,7 +181,7 @@ mod tests {
     #[tokio::test]
     async fn what_was_told_is_kept_for_its_owner_only() {
         let folder = tempfile::tempdir().unwrap();
-        let kept = Kept::new(folder.path().join("routes.json"));
+        let kept = RouteCache::new(folder.path().join("routes.json"));
         assert_eq!(kept.read().await.unwrap(), None);
         let keeper = kept.clone().keeper();
         keeper.set(&route("before-any-list"));
@@ -197,7 +197,7 @@ mod tests {
     #[tokio::test]
     async fn a_route_that_means_nothing_harms_no_other_and_a_file_that_does_says_so() {
         let folder = tempfile::tempdir().unwrap();
-        let kept = Kept::new(folder.path().join("routes.json"));
+        let kept = RouteCache::new(folder.path().join("routes.json"));
         // As version 1 writes it.
         let golden = r#"{"version":1,"routes":[{"type":"quic","id":"a"},{"type":"http","id":"b","service":"s","leader":false,"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z","domain":"b.example.com"}]}"#;
         std::fs::write(&kept.path, golden).unwrap();

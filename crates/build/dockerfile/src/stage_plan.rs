@@ -8,14 +8,14 @@ use sha2::{Digest as _, Sha256};
 
 use crate::plan::taken;
 use crate::settings::Settings;
-use crate::{Digests, Dockerfile, Image, Instruction, Mistake, Part, Step};
+use crate::{BuildStage, Digests, Dockerfile, Image, Instruction, Mistake, Step};
 
 /// Begins all keys: another one when steps leave other files than before.
 const VERSION: u32 = 1;
 
 /// The way from a part's base to its image.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Course {
+pub struct StagePlan {
     /// How many steps there are.
     pub steps: usize,
     /// What the files are made of that so many steps leave: with equal keys, the steps need not be done again. They end
@@ -29,7 +29,7 @@ pub struct Course {
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
     pub code: &'a Digests,
-    /// Digests of what each earlier part gives, by the paths in [`Part::gives`].
+    /// Digests of what each earlier part gives, by the paths in [`BuildStage::gives`].
     pub given: &'a [BTreeMap<String, String>],
 }
 
@@ -38,13 +38,13 @@ impl Dockerfile {
     ///
     /// # Errors
     /// A variable or a port that is none.
-    pub fn course(
+    pub fn plan_stage(
         &self,
-        part: &Part,
+        part: &BuildStage,
         base: &Image,
         variables: &BTreeMap<String, String>,
         sources: Sources<'_>,
-    ) -> Result<Course, Mistake> {
+    ) -> Result<StagePlan, Mistake> {
         let steps = self.steps(part);
         let mut settings = Settings::new(base.clone(), variables.clone(), self.globals(variables)?);
         let mut keys = vec![key(&(VERSION, base))];
@@ -56,11 +56,11 @@ impl Dockerfile {
             let next = next.map(|made_of| key(&(before, &step.instruction, made_of)));
             keys.extend(next);
         }
-        Ok(Course { steps: steps.len(), keys, image: settings.image })
+        Ok(StagePlan { steps: steps.len(), keys, image: settings.image })
     }
 
     /// The steps of a part.
-    pub(crate) fn steps(&self, part: &Part) -> &[Step] {
+    pub(crate) fn steps(&self, part: &BuildStage) -> &[Step] {
         part.stage.and_then(|stage| self.stages.get(stage)).map_or(&[], |stage| &stage.steps)
     }
 }
@@ -70,7 +70,12 @@ fn key(value: &impl Serialize) -> String {
 }
 
 /// What a step depends on besides its words and the step before; `None` if that is known only when it is done.
-fn made_of(step: &Step, part: &Part, settings: &Settings, sources: Sources<'_>) -> Result<Option<Vec<String>>, String> {
+fn made_of(
+    step: &Step,
+    part: &BuildStage,
+    settings: &Settings,
+    sources: Sources<'_>,
+) -> Result<Option<Vec<String>>, String> {
     match &step.instruction {
         Instruction::Arg(arguments) => {
             let values = arguments.iter().map(|(name, _)| settings.arguments.get(name).cloned().unwrap_or_default());
@@ -116,17 +121,17 @@ mod tests {
 
     /// How many steps need not be done again when something has changed.
     fn same(text: &str, variables: &[(&str, &str)], given: &str, src: &str) -> usize {
-        let course = |text: &str, variables: &[(&str, &str)], given: &str, src: &str| {
+        let plan_stage = |text: &str, variables: &[(&str, &str)], given: &str, src: &str| {
             let file = Dockerfile::parse(text).unwrap();
             let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
             let plan = file.plan(&variables).unwrap();
             let given = [[("/out".to_owned(), given.to_owned())].into()];
             let sources = Sources { code: &code(src), given: &given };
-            let course = file.course(&plan[1], &Image::default(), &variables, sources).unwrap();
-            assert_eq!((course.steps, course.image.ports()), (9, vec![80]));
-            course.keys
+            let stage_plan = file.plan_stage(&plan[1], &Image::default(), &variables, sources).unwrap();
+            assert_eq!((stage_plan.steps, stage_plan.image.ports()), (9, vec![80]));
+            stage_plan.keys
         };
-        let (old, new) = (course(TEXT, &[("KEY", "1")], "1", "1"), course(text, variables, given, src));
+        let (old, new) = (plan_stage(TEXT, &[("KEY", "1")], "1", "1"), plan_stage(text, variables, given, src));
         old.iter().zip(&new).take_while(|(old, new)| old == new).count() - 1
     }
 

@@ -14,13 +14,13 @@ use crate::store::Lease;
 /// Pause after an authority or a store did not answer.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
 
-pub(super) struct Look {
+pub(super) struct RenewalCheck {
     pub(super) orders: Arc<Orders>,
     pub(super) lease: Arc<dyn Lease>,
     pub(super) managed: Arc<Managed>,
 }
 
-impl Look {
+impl RenewalCheck {
     /// Asks, and notes a new answer.
     pub(super) async fn run(self) -> Ended {
         let pause = self.ask().await.unwrap_or_else(|err| {

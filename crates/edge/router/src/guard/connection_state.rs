@@ -12,7 +12,7 @@ use super::Refusal;
 ///
 /// All on one thread; atomics only because hyper wants a connection that could be sent to another.
 #[derive(Debug)]
-pub(crate) struct Conversation {
+pub(crate) struct ConnectionState {
     begin: Instant,
     /// Requests that are not answered completely.
     busy: AtomicU32,
@@ -23,7 +23,7 @@ pub(crate) struct Conversation {
     refusal: OnceLock<Refusal>,
 }
 
-impl Conversation {
+impl ConnectionState {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             begin: Instant::now(),
@@ -35,10 +35,10 @@ impl Conversation {
     }
 
     /// A request begins; it ends when the guard is dropped.
-    pub(crate) fn request(self: &Arc<Self>) -> Busy {
+    pub(crate) fn request(self: &Arc<Self>) -> RequestGuard {
         self.busy.fetch_add(1, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
-        Busy(Arc::clone(self))
+        RequestGuard(Arc::clone(self))
     }
 
     /// Requests that are not answered completely.
@@ -87,9 +87,9 @@ impl Conversation {
 
 /// A request that is being answered.
 #[derive(Debug)]
-pub(crate) struct Busy(Arc<Conversation>);
+pub(crate) struct RequestGuard(Arc<ConnectionState>);
 
-impl Drop for Busy {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         let now_ms = u64::try_from(self.0.begin.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.0.idle_since_ms.store(now_ms, Ordering::Relaxed);

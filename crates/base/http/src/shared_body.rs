@@ -23,15 +23,15 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 type Shared = Arc<Mutex<Option<Incoming>>>;
 
 /// The handler's end of a body.
-pub(crate) struct Kept(Shared);
+pub(crate) struct SharedBody(Shared);
 
 /// Our end of a body.
 pub(crate) struct Rest(Shared);
 
 /// Divides a body.
-pub(crate) fn keep(body: Incoming) -> (Kept, Rest) {
+pub(crate) fn keep(body: Incoming) -> (SharedBody, Rest) {
     let shared = Arc::new(Mutex::new(Some(body)));
-    (Kept(Arc::clone(&shared)), Rest(shared))
+    (SharedBody(Arc::clone(&shared)), Rest(shared))
 }
 
 impl Rest {
@@ -54,7 +54,7 @@ impl Rest {
     }
 }
 
-impl Body for Kept {
+impl Body for SharedBody {
     type Data = Bytes;
     type Error = hyper::Error;
 

@@ -19,12 +19,12 @@ enum State {
 
 impl Contact {
     /// All routes are known, and changes are heard.
-    pub(super) fn is_there(&self) {
+    pub(super) fn mark_connected(&self) {
         self.0.send_replace(State::Listed);
     }
 
     /// Changes are not heard any more. What was lost already stays lost since then.
-    pub(super) fn is_lost(&self) {
+    pub(super) fn mark_disconnected(&self) {
         self.0.send_if_modified(|state| match state {
             State::Listed => {
                 *state = State::LostAt(Instant::now());
@@ -57,16 +57,16 @@ mod tests {
     #[tokio::test]
     async fn contact_is_lost_since_it_was_there_last() {
         let contact = Contact::default();
-        contact.is_lost();
+        contact.mark_disconnected();
         assert_eq!(contact.lost_for(), None, "it never was there");
-        contact.is_there();
+        contact.mark_connected();
         contact.first().await;
-        contact.is_lost();
+        contact.mark_disconnected();
         let pause = Duration::from_millis(5);
         tokio::time::sleep(pause).await;
-        contact.is_lost();
+        contact.mark_disconnected();
         assert!(contact.lost_for().is_some_and(|lost| lost >= pause), "{contact:?}");
-        contact.is_there();
+        contact.mark_connected();
         assert_eq!(contact.lost_for(), None);
     }
 }

@@ -21,7 +21,7 @@ const BACKOFF_RESET_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Remembers how long parts are missing, and how often they were started.
 #[derive(Debug, Default)]
-pub struct Patience {
+pub struct RestartBackoff {
     faults: BTreeMap<Part, Fault>,
 }
 
@@ -45,7 +45,7 @@ pub struct Circumstances {
     pub now: bool,
 }
 
-impl Patience {
+impl RestartBackoff {
     /// Of the parts that are missing now, those to start, each with the candidate whose turn it is.
     pub fn due(&mut self, missing: Vec<Missing>, now: Instant, seen: Circumstances) -> Vec<(Part, Option<Start>)> {
         for (part, fault) in &mut self.faults {
@@ -55,7 +55,7 @@ impl Patience {
         }
         self.faults
             .retain(|_, fault| fault.since.is_some() || now.duration_since(fault.seen) < BACKOFF_RESET_THRESHOLD);
-        let patience = if seen.now {
+        let backoff = if seen.now {
             Duration::ZERO
         } else if seen.scheduler {
             SCHEDULED_RESTART_DELAY
@@ -70,7 +70,7 @@ impl Patience {
             let fault = self.faults.entry(part.clone()).or_insert(new);
             fault.seen = now;
             let since = *fault.since.get_or_insert(now);
-            if now.duration_since(since) < patience || now < fault.not_before {
+            if now.duration_since(since) < backoff || now < fault.not_before {
                 continue;
             }
             fault.not_before = now + MIN_BACKOFF.saturating_mul(1 << fault.tries.min(8)).min(MAX_BACKOFF);
@@ -102,13 +102,13 @@ mod tests {
 
     /// Looks once a second, and tells at which seconds what was started.
     fn run(
-        patience: &mut Patience,
+        backoff: &mut RestartBackoff,
         from: Instant,
         seconds: std::ops::Range<u32>,
         seen: Circumstances,
     ) -> Vec<(u32, String)> {
         let looks = seconds.flat_map(|second| {
-            let due = patience.due(scheduler(), from + SECOND * second, seen);
+            let due = backoff.due(scheduler(), from + SECOND * second, seen);
             due.into_iter().map(move |(_, start)| (second, start.unwrap().job.job.id)).collect::<Vec<_>>()
         });
         looks.collect()
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_part_is_started_after_a_while_and_then_less_and_less_often_with_each_release_in_turn() {
-        let started = run(&mut Patience::default(), Instant::now(), 0..100, Circumstances::default());
+        let started = run(&mut RestartBackoff::default(), Instant::now(), 0..100, Circumstances::default());
         let expected = [(3, "new"), (8, "old"), (18, "new"), (38, "old"), (78, "new")];
         assert_eq!(started, expected.map(|(second, id)| (second, id.to_owned())));
     }
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn others_have_their_chance_first() {
         let at_once = Circumstances { now: true, ..Circumstances::default() };
-        let first = |seen| run(&mut Patience::default(), Instant::now(), 0..60, seen).first().unwrap().0;
+        let first = |seen| run(&mut RestartBackoff::default(), Instant::now(), 0..60, seen).first().unwrap().0;
         assert_eq!(first(Circumstances { scheduler: true, ..Circumstances::default() }), 30);
         assert_eq!(first(at_once), 0);
         assert_eq!(first(Circumstances { incomplete: true, ..Circumstances::default() }), 15);
@@ -132,22 +132,22 @@ mod tests {
 
     #[test]
     fn a_part_that_comes_and_goes_is_not_started_all_the_time() {
-        let (mut patience, from, alone) = (Patience::default(), Instant::now(), Circumstances::default());
-        assert_eq!(run(&mut patience, from, 0..5, alone).len(), 1);
-        assert!(patience.due(Vec::new(), from + SECOND * 5, alone).is_empty());
+        let (mut backoff, from, alone) = (RestartBackoff::default(), Instant::now(), Circumstances::default());
+        assert_eq!(run(&mut backoff, from, 0..5, alone).len(), 1);
+        assert!(backoff.due(Vec::new(), from + SECOND * 5, alone).is_empty());
         // Again missing: 5 s after the first start at the earliest, and not before it was missing for 3 s again.
-        assert_eq!(run(&mut patience, from, 6..12, alone), [(9, "old".to_owned())]);
+        assert_eq!(run(&mut backoff, from, 6..12, alone), [(9, "old".to_owned())]);
         // Long there: as if nothing had been.
-        assert!(patience.due(Vec::new(), from + SECOND * 200, alone).is_empty());
-        assert_eq!(run(&mut patience, from, 201..206, alone), [(204, "new".to_owned())]);
+        assert!(backoff.due(Vec::new(), from + SECOND * 200, alone).is_empty());
+        assert_eq!(run(&mut backoff, from, 201..206, alone), [(204, "new".to_owned())]);
     }
 
     #[test]
     fn a_part_that_nobody_remembers_is_told_as_rarely_as_it_would_be_started() {
-        let (mut patience, from) = (Patience::default(), Instant::now());
+        let (mut backoff, from) = (RestartBackoff::default(), Instant::now());
         let missing = || vec![Missing { part: Part::Controller, candidates: Vec::new() }];
         let told: Vec<_> = (0..10)
-            .filter(|second| !patience.due(missing(), from + SECOND * *second, Circumstances::default()).is_empty())
+            .filter(|second| !backoff.due(missing(), from + SECOND * *second, Circumstances::default()).is_empty())
             .collect();
         assert_eq!(told, [3, 8]);
     }

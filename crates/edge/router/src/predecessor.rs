@@ -11,7 +11,7 @@ const MOST: usize = 4096;
 
 /// What a former process still uses.
 #[derive(Debug, Default)]
-pub struct Former(watch::Sender<State>);
+pub struct PredecessorRequests(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -19,7 +19,7 @@ struct State {
     released: BTreeSet<String>,
 }
 
-impl Former {
+impl PredecessorRequests {
     /// The former process has no requests in flight to a backend that is down, by the name that
     /// [`Serving::drained`](crate::Serving::drained) gives it there.
     pub fn released(&self, backend: String) {

@@ -11,25 +11,25 @@ const PARTS: usize = 64;
 
 /// Connections by client.
 #[derive(Debug)]
-pub(crate) struct Crowd {
+pub(crate) struct ConnectionLimiter {
     parts: [Mutex<HashMap<IpAddr, u32>>; PARTS],
     hasher: RandomState,
 }
 
 /// A connection that counts until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Seat {
-    crowd: Arc<Crowd>,
+pub(crate) struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
     client: IpAddr,
 }
 
-impl Crowd {
+impl ConnectionLimiter {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self { parts: std::array::from_fn(|_| Mutex::default()), hasher: RandomState::new() })
     }
 
     /// Counts a connection; `None` when its client has `most` already.
-    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr, most: u32) -> Option<Seat> {
+    pub(crate) fn acquire(self: &Arc<Self>, address: IpAddr, most: u32) -> Option<ConnectionPermit> {
         let client = client(address);
         let mut part = self.part(client).lock().unwrap_or_else(PoisonError::into_inner);
         let count = part.entry(client).or_insert(0);
@@ -37,7 +37,7 @@ impl Crowd {
             return None;
         }
         *count += 1;
-        Some(Seat { crowd: Arc::clone(self), client })
+        Some(ConnectionPermit { limiter: Arc::clone(self), client })
     }
 
     fn part(&self, client: IpAddr) -> &Mutex<HashMap<IpAddr, u32>> {
@@ -46,9 +46,9 @@ impl Crowd {
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut part = self.crowd.part(self.client).lock().unwrap_or_else(PoisonError::into_inner);
+        let mut part = self.limiter.part(self.client).lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = part.get_mut(&self.client) {
             *count -= 1;
             if *count == 0 {
@@ -72,14 +72,14 @@ mod tests {
 
     #[test]
     fn each_client_has_so_many_seats() {
-        let crowd = Crowd::new();
-        let enter = |address: &str| crowd.enter(address.parse().unwrap(), 2);
-        let seats = [enter("10.0.0.1"), enter("::ffff:10.0.0.1"), enter("fe80::1"), enter("fe80::2")];
-        assert!(seats.iter().all(Option::is_some));
-        assert!(enter("10.0.0.1").is_none() && enter("fe80::3").is_none());
-        assert!(enter("10.0.0.2").is_some() && enter("fe80:0:0:1::1").is_some());
-        drop(seats);
-        assert!(enter("10.0.0.1").is_some());
-        assert!(crowd.parts.iter().all(|part| part.lock().unwrap().is_empty()), "nothing is left of who has gone");
+        let limiter = ConnectionLimiter::new();
+        let acquire = |address: &str| limiter.acquire(address.parse().unwrap(), 2);
+        let permits = [acquire("10.0.0.1"), acquire("::ffff:10.0.0.1"), acquire("fe80::1"), acquire("fe80::2")];
+        assert!(permits.iter().all(Option::is_some));
+        assert!(acquire("10.0.0.1").is_none() && acquire("fe80::3").is_none());
+        assert!(acquire("10.0.0.2").is_some() && acquire("fe80:0:0:1::1").is_some());
+        drop(permits);
+        assert!(acquire("10.0.0.1").is_some());
+        assert!(limiter.parts.iter().all(|part| part.lock().unwrap().is_empty()), "nothing is left of who has gone");
     }
 }

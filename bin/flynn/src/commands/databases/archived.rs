@@ -12,7 +12,7 @@ use crate::failure::Failure;
 
 /// A kind of database that archives have.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::commands) struct Kept {
+pub(in crate::commands) struct ArchivedDatabase {
     /// Name of the dump in the archive.
     pub(in crate::commands) member: &'static str,
     /// Who makes such a database.
@@ -24,12 +24,17 @@ pub(in crate::commands) struct Kept {
 }
 
 /// In the order of the archive.
-pub(in crate::commands) const KEPT: [Kept; 2] = [
-    Kept { member: "postgres.dump", provider: "postgres", variable: "FLYNN_POSTGRES", passed: postgres::PASSED },
-    Kept { member: "mysql.dump", provider: "mysql", variable: "FLYNN_MYSQL", passed: super::MYSQL_PASSED },
+pub(in crate::commands) const KEPT: [ArchivedDatabase; 2] = [
+    ArchivedDatabase {
+        member: "postgres.dump",
+        provider: "postgres",
+        variable: "FLYNN_POSTGRES",
+        passed: postgres::PASSED,
+    },
+    ArchivedDatabase { member: "mysql.dump", provider: "mysql", variable: "FLYNN_MYSQL", passed: super::MYSQL_PASSED },
 ];
 
-impl Kept {
+impl ArchivedDatabase {
     /// Whether an app with this environment has such a database.
     pub(in crate::commands) fn is_in(&self, env: &BTreeMap<String, String>) -> bool {
         std::iter::once(&self.variable).chain(&self.passed).all(|name| env.contains_key(*name))

@@ -10,7 +10,7 @@ const REMEMBERED: usize = 20_000;
 
 /// What was shown. Pure.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Deduplicator {
     lines: VecDeque<u64>,
     /// Those that may still come again, with how often.
     expected: HashMap<u64, usize>,
@@ -23,7 +23,7 @@ pub(super) struct Seen {
     begins: bool,
 }
 
-impl Seen {
+impl Deduplicator {
     /// Lines up to this time were there before anybody looked.
     pub(super) fn begin_after(&mut self, time: Option<DateTime<Utc>>) {
         (self.begin, self.last) = (time, time);
@@ -77,9 +77,9 @@ mod tests {
 
     #[test]
     fn a_log_that_is_told_again_repeats_and_loses_nothing() {
-        let mut seen = Seen::default();
+        let mut seen = Deduplicator::default();
         seen.begin_after(at(2));
-        let shown = |seen: &mut Seen, lines: &[(i64, &str)]| -> String {
+        let shown = |seen: &mut Deduplicator, lines: &[(i64, &str)]| -> String {
             lines.iter().filter(|(time, text)| seen.is_new(at(*time), &[text])).map(|(_, text)| *text).collect()
         };
         // The last one of before, then two equal ones at one moment.
@@ -96,21 +96,21 @@ mod tests {
     #[test]
     fn lines_that_are_not_kept_any_more_are_noticed() {
         for (first_line, is_behind_gap) in [(1, false), (5, false), (6, true)] {
-            let mut seen = Seen::default();
+            let mut seen = Deduplicator::default();
             seen.begin_after(at(2));
             assert!(!seen.is_behind_gap(at(5)) && seen.is_new(at(5), &["a"]));
             seen.again();
             assert_eq!(seen.is_behind_gap(at(first_line)), is_behind_gap, "{first_line}");
             assert!(!seen.is_behind_gap(at(7)), "only the first line tells");
         }
-        let mut seen = Seen::default();
+        let mut seen = Deduplicator::default();
         seen.again();
         assert!(!seen.is_behind_gap(at(1)), "there was nothing before");
     }
 
     #[test]
     fn what_came_while_nothing_had_been_shown_is_shown() {
-        let mut seen = Seen::default();
+        let mut seen = Deduplicator::default();
         seen.begin_after(at(2));
         seen.again();
         assert!(!seen.is_new(at(1), &["a"]) && !seen.is_new(at(2), &["b"]) && seen.is_new(at(3), &["c"]));

@@ -21,7 +21,7 @@ const EVENTS: &str = "events";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum Notification {
     /// The queue has changed.
     Jobs,
     /// An event of an app.
@@ -32,7 +32,7 @@ pub(crate) enum Heard {
 
 /// Listens, for all of this process.
 pub(crate) struct Wake {
-    heard: broadcast::Sender<Heard>,
+    heard: broadcast::Sender<Notification>,
     _listening: AbortOnDropHandle<()>,
 }
 
@@ -43,19 +43,19 @@ impl Wake {
         Self { heard, _listening: AbortOnDropHandle::new(listening) }
     }
 
-    pub(crate) fn subscribe(&self) -> Ear {
-        Ear(self.heard.subscribe())
+    pub(crate) fn subscribe(&self) -> Subscription {
+        Subscription(self.heard.subscribe())
     }
 }
 
-pub(crate) struct Ear(broadcast::Receiver<Heard>);
+pub(crate) struct Subscription(broadcast::Receiver<Notification>);
 
-impl Ear {
+impl Subscription {
     /// Waits until there is something that `matters`. Whoever waits looks every now and then all the same.
-    pub(crate) async fn wait(&mut self, matters: impl Fn(Heard) -> bool) {
+    pub(crate) async fn wait(&mut self, matters: impl Fn(Notification) -> bool) {
         loop {
             match self.0.recv().await {
-                Ok(Heard::Anything) | Err(RecvError::Lagged(_)) => return,
+                Ok(Notification::Anything) | Err(RecvError::Lagged(_)) => return,
                 Ok(heard) if matters(heard) => return,
                 Ok(_) => {}
                 Err(RecvError::Closed) => std::future::pending().await,
@@ -64,7 +64,7 @@ impl Ear {
     }
 }
 
-async fn listen(pool: PgPool, heard: broadcast::Sender<Heard>) {
+async fn listen(pool: PgPool, heard: broadcast::Sender<Notification>) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     loop {
         let err = follow(&pool, &heard, || backoff.reset()).await;
@@ -73,11 +73,11 @@ async fn listen(pool: PgPool, heard: broadcast::Sender<Heard>) {
     }
 }
 
-async fn follow(pool: &PgPool, heard: &broadcast::Sender<Heard>, mut works: impl FnMut()) -> sqlx::Error {
+async fn follow(pool: &PgPool, heard: &broadcast::Sender<Notification>, mut works: impl FnMut()) -> sqlx::Error {
     let following = async {
         let mut listener = flynn_database::listen(pool, &[JOBS, EVENTS]).await?;
         works();
-        let _ = heard.send(Heard::Anything); // nobody may want to know
+        let _ = heard.send(Notification::Anything); // nobody may want to know
         loop {
             let Ok(received) = tokio::time::timeout(IDLE_TIMEOUT, listener.try_recv()).await else {
                 // The server's host may be gone without a word.
@@ -87,7 +87,8 @@ async fn follow(pool: &PgPool, heard: &broadcast::Sender<Heard>, mut works: impl
             };
             let Some(notification) = received? else { return Ok(()) };
             let app = notification.payload().split_once(':').and_then(|(_, app)| app.parse().ok());
-            let what = if notification.channel() == JOBS { Some(Heard::Jobs) } else { app.map(Heard::Event) };
+            let what =
+                if notification.channel() == JOBS { Some(Notification::Jobs) } else { app.map(Notification::Event) };
             what.map(|what| heard.send(what));
         }
     };

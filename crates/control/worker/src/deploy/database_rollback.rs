@@ -1,7 +1,7 @@
 //! Rolls back the deployment of a database: the same steps, with the releases exchanged. The usual rollback would stop peers
 //! that others need.
 
-use super::next::{Plan, Seen};
+use super::next::{ObservedState, Plan};
 use super::peers::Peer;
 use super::step::{Down, Effect, Event, Outcome, State, Stepped, finish, step as forward};
 
@@ -21,7 +21,7 @@ pub(super) fn step(plan: &Plan, reason: String, way: State, event: Event) -> Ste
 }
 
 /// The new release's formation goes if it has no jobs; those that it has may be all that keeps the database going.
-pub(super) fn stranded(reason: String, seen: &Seen) -> Stepped {
+pub(super) fn stranded(reason: String, seen: &ObservedState) -> Stepped {
     let left: Vec<_> = seen.new.counts.iter().filter(|(_, count)| **count > 0).collect();
     if left.is_empty() {
         return (State::Removing { reason }, Some(Effect::Remove));
@@ -38,10 +38,10 @@ fn exchanged_plan(plan: &Plan) -> Plan {
 
 fn exchanged_event(event: Event) -> Event {
     match event {
-        Event::Seen(Seen { old, new, mut peers, .. }) => {
+        Event::Seen(ObservedState { old, new, mut peers, .. }) => {
             let exchanged = |peer: Peer| Peer { release: peer.release.map(|release| release.other()), ..peer };
             peers.list = peers.list.into_iter().map(exchanged).collect();
-            Event::Seen(Seen { old: new, new: old, switched: false, cancelled: false, peers, tried: true })
+            Event::Seen(ObservedState { old: new, new: old, switched: false, cancelled: false, peers, tried: true })
         }
         Event::Down(down) => Event::Down(Down { release: down.release.other(), ..down }),
         event => event,

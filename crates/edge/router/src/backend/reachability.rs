@@ -17,7 +17,7 @@ use crate::settings::Limits;
 pub(crate) const IDLE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Ends when nobody was there for `how_long`, for a request that waits there.
-pub(crate) async fn is_away(backend: &Arc<Backend>, limits: &Limits, how_long: Duration) {
+pub(crate) async fn wait_until_unreachable(backend: &Arc<Backend>, limits: &Limits, how_long: Duration) {
     while backend.away_for().is_none_or(|away| away < how_long) {
         let pause = backend.due_in(IDLE_THRESHOLD);
         if !pause.is_zero() {
