@@ -21,9 +21,11 @@ mod api;
 mod backend;
 pub mod balance;
 mod chunks;
+mod context;
 mod control;
 pub mod cookie;
 mod events;
+mod executor;
 #[cfg(fuzzing)]
 pub mod fuzz;
 mod guard;

@@ -13,13 +13,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
+use crate::context::Worker;
 use crate::headers::{Claims, Via};
 use crate::http::{Origin, serve};
 use crate::proxied::read_proxy_header;
 use crate::table::DEFAULT_PORTS;
 use crate::tls::{Acceptor, handshake};
 use crate::watchdog::Activity;
-use crate::worker::Worker;
 
 /// Pause after a failed accept, for example for want of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

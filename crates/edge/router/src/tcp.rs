@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
 use crate::backend::dial;
+use crate::context::Worker;
 use crate::http::{Traffic, copy_both_ways};
 use crate::listen::{Accepted, accept_all};
 use crate::proxy_protocol::header;
@@ -22,7 +23,6 @@ use crate::route::TcpRoute;
 use crate::service::InFlight;
 use crate::shared::Shared;
 use crate::watchdog::Activity;
-use crate::worker::Worker;
 
 /// Pause before a port that could not be bound is tried again.
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(500);

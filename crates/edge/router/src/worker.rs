@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use tracing::error;
 
 use crate::backend::Pool;
+use crate::context::Worker;
 use crate::listen::{Port, serve_port};
 use crate::shared::Shared;
 use crate::sockets::Sockets;
@@ -24,17 +25,6 @@ use crate::watchdog::Pulse;
 
 /// Pause between looks for idle connections that are too old.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-
-/// What the tasks of one thread share.
-pub(crate) struct Worker {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) sockets: Arc<Sockets>,
-    pub(crate) pulse: Arc<Pulse>,
-    pub(crate) pool: Pool,
-    /// Clients' connections; a tunnel is a task of its own.
-    pub(crate) tasks: TaskTracker,
-    pub(crate) slots: Arc<Semaphore>,
-}
 
 /// What a worker is started with.
 pub(crate) struct Start {
@@ -59,7 +49,7 @@ pub(crate) fn start(start: Start) -> io::Result<JoinHandle<()>> {
 async fn run(start: Start) {
     let Start { shared, sockets, pulse, listeners, tickets, changed, share } = start;
     let worker = Rc::new(Worker {
-        pool: Pool::new(shared.settings.limits.pooled_per_backend),
+        pool: Rc::new(Pool::new(shared.settings.limits.pooled_per_backend)),
         tasks: TaskTracker::new(),
         slots: Arc::new(Semaphore::new(shared.settings.limits.connections)),
         shared,

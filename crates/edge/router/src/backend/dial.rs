@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tracing::debug;
 
 use super::UploadBody;
-use crate::http::LocalExecutor;
+use crate::executor::LocalExecutor;
 
 /// A silent backend is asked by the kernel after this pause whether it is still there, and is taken for gone when it does not
 /// answer for as long again: its host may have lost its power, and somebody waits.

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -12,12 +13,11 @@ use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
-use super::Upload;
 use super::h2c::{Multiplexed, Stream};
 use super::http1::{Connection, Download, PoolReturn, Tunnel};
+use super::{Pool, Upload};
 use crate::route::BackendProtocol;
 use crate::service::Backend;
-use crate::worker::Worker;
 
 /// A connection, or a share of one.
 pub(crate) enum Lease {
@@ -39,29 +39,29 @@ pub(crate) enum NoAnswer {
 impl Lease {
     /// A connection that was used before and is open; `force_peek`, also in this moment, for requests that are not sent twice.
     pub(crate) fn pooled(
-        worker: &Worker,
+        pool: &Pool,
         backend: &Arc<Backend>,
         protocol: BackendProtocol,
         force_peek: bool,
     ) -> Option<Self> {
         match protocol {
-            BackendProtocol::Http1 => worker.pool.take(backend.id, force_peek).map(Self::Http1),
-            BackendProtocol::H2c => worker.pool.multiplexed.take(backend).map(Self::H2c),
+            BackendProtocol::Http1 => pool.take(backend.id, force_peek).map(Self::Http1),
+            BackendProtocol::H2c => pool.multiplexed.take(backend).map(Self::H2c),
         }
     }
 
     /// A new connection. One that is `own` is not for other requests.
     pub(crate) async fn open(
-        worker: &Worker,
+        pool: &Pool,
         backend: &Arc<Backend>,
         protocol: BackendProtocol,
         own: bool,
+        limit: Duration,
     ) -> io::Result<Self> {
-        let limit = worker.shared.settings.limits.dial;
         Ok(match (protocol, own) {
             (BackendProtocol::Http1, _) => Self::Http1(Connection::open(backend.address, limit).await?),
             (BackendProtocol::H2c, true) => Self::H2c(Multiplexed::open_own(backend, limit).await?),
-            (BackendProtocol::H2c, false) => Self::H2c(worker.pool.multiplexed.open(backend, limit).await?),
+            (BackendProtocol::H2c, false) => Self::H2c(pool.multiplexed.open(backend, limit).await?),
         })
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use flynn_types::error::with_causes;
 use http::header::CONNECTION;
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -17,17 +17,16 @@ use crate::backend::{
     BackendBody, IDLE_THRESHOLD, Lease, NoAnswer, POLL_INTERVAL, PoolReturn, Upload, UploadFailure, pass_over,
     wait_until_hung, wait_until_unreachable,
 };
+use crate::context::Worker;
 use crate::http::page::Reason;
 use crate::http::record::Record;
+use crate::http::retry::{self, Attempt, BackendVerdict, FailureKind};
 use crate::route::{BackendProtocol, HttpRoute};
 use crate::service::{Backend, InFlight};
 use crate::watchdog::Activity;
-use crate::worker::Worker;
 
-/// Requests that were sent and not answered are sent again so many times.
-const RESENDS: usize = 2;
-/// Requests that may not move wait for a host that is gone so many times as long as others for a backend that hangs: it may be
-/// cut off for a moment only.
+/// A request that must not be retried elsewhere fails after this many `backend_silence` periods without its host, which may
+/// only be cut off briefly.
 const UNREACHABLE_TIMEOUT_FACTOR: u32 = 2;
 
 /// What is tried.
@@ -54,6 +53,18 @@ enum NoResponse {
     Switched,
 }
 
+impl NoResponse {
+    fn kind(&self) -> FailureKind {
+        match self {
+            Self::Failed(NoAnswer::Unsent(_)) => FailureKind::Unsent,
+            Self::Failed(NoAnswer::Refused(_)) => FailureKind::Refused,
+            Self::Failed(NoAnswer::Broken(_)) => FailureKind::Broken,
+            Self::Stuck => FailureKind::Hung,
+            Self::Silent | Self::Away | Self::Switched => FailureKind::Final,
+        }
+    }
+}
+
 impl Attempts<'_> {
     /// The response, and who has given it.
     pub(super) async fn run(
@@ -72,7 +83,7 @@ impl Attempts<'_> {
             let mut pooled = if only_fresh {
                 None
             } else {
-                Lease::pooled(self.worker, &backend, self.route.protocol, !head.method.is_safe())
+                Lease::pooled(&self.worker.pool, &backend, self.route.protocol, !head.method.is_safe())
             };
             // What must not be sent twice waits for nobody: a new connection shows that the host is there, an old one does not.
             if self.route.protocol == BackendProtocol::Http1
@@ -92,13 +103,15 @@ impl Attempts<'_> {
             };
             record.in_flight = Some(in_flight);
             record.used_connection(reused);
-            let repeatable = resent < RESENDS
-                && !self.upgrade
-                && (is_idempotent(&head.method) || self.route.protocol == BackendProtocol::H2c);
-            // A request that a stopped process has may be carried out when it goes on, after newer ones: only what changes
-            // nothing is sent elsewhere meanwhile.
-            let movable = repeatable && !self.upload.is_started() && head.method.is_safe();
-            let failure = match self.send(lease, &head, (&backend, &tried, movable)).await {
+            let attempt = Attempt {
+                method: &head.method,
+                protocol: self.route.protocol,
+                upgrade: self.upgrade,
+                reused,
+                retries: resent,
+            };
+            let movable = attempt.may_abandon() && !self.upload.is_started();
+            let failure = match self.send(lease, &head, &backend, &tried, movable).await {
                 Ok(response) => {
                     backend.succeeded();
                     self.worker.pulse.note(Activity::Response);
@@ -110,22 +123,16 @@ impl Attempts<'_> {
             if let Some(failure) = self.upload.failure() {
                 return Err(self.client_failed(failure, &backend));
             }
-            // A refusal of one request says nothing against its backend.
-            if let NoResponse::Stuck = failure {
-                tried.push(backend.id);
-            } else if !reused && !matches!(failure, NoResponse::Failed(NoAnswer::Refused(_))) {
-                backend.failed(true);
-                tried.push(backend.id);
+            let decision = retry::decide(&attempt, failure.kind(), self.upload.is_started());
+            match decision.backend {
+                BackendVerdict::Keep => {}
+                BackendVerdict::Skip => tried.push(backend.id),
+                BackendVerdict::Penalize => {
+                    backend.failed(true);
+                    tried.push(backend.id);
+                }
             }
-            // What was never looked at is sent again, and so is what changes nothing when it comes twice. Both on a new
-            // connection.
-            let may_repeat = match &failure {
-                NoResponse::Failed(NoAnswer::Refused(_)) | NoResponse::Stuck => repeatable,
-                NoResponse::Failed(NoAnswer::Unsent(_)) if reused => true,
-                NoResponse::Failed(_) => repeatable && is_idempotent(&head.method),
-                NoResponse::Silent | NoResponse::Away | NoResponse::Switched => false,
-            };
-            if !may_repeat || self.upload.is_started() {
+            if !decision.retry {
                 self.give_up(&backend, &with_causes(&failure), resent, 503);
                 return Err(Reason::Unavailable);
             }
@@ -168,7 +175,8 @@ impl Attempts<'_> {
     }
 
     async fn connect(&self, backend: &Arc<Backend>, attempt: usize, own: bool, record: &mut Record) -> Option<Lease> {
-        match Lease::open(self.worker, backend, self.route.protocol, own).await {
+        let timeout = self.worker.shared.settings.limits.dial;
+        match Lease::open(&self.worker.pool, backend, self.route.protocol, own, timeout).await {
             Ok(lease) => {
                 record.connected();
                 Some(lease)
@@ -188,12 +196,14 @@ impl Attempts<'_> {
         &self,
         lease: Lease,
         head: &Parts,
-        (backend, tried, movable): (&Arc<Backend>, &[u64], bool),
+        backend: &Arc<Backend>,
+        tried: &[u64],
+        movable: bool,
     ) -> Result<Response<BackendBody>, NoResponse> {
         let (limits, begin) = (&self.worker.shared.settings.limits, Instant::now());
         let silence =
             Some(limits.backend_silence).filter(|silence| !silence.is_zero() && *silence < limits.response_head);
-        let home = || PoolReturn { worker: Rc::clone(self.worker), backend: Arc::clone(backend) };
+        let home = || PoolReturn { pool: Rc::clone(&self.worker.pool), backend: Arc::clone(backend) };
         let home = (self.route.keep_alive && !self.upgrade).then(home);
         let mut response = pin!(lease.send(head, self.upload, home));
         // One alarm for nearly all, which are answered by then.
@@ -215,7 +225,7 @@ impl Attempts<'_> {
         }
     }
 
-    /// Ends when waiting for the backend is in vain: it is away, or hangs and the request may move to another one.
+    /// Waits until the backend is unreachable, or hangs while the request may move to another one.
     async fn wait_until_hopeless(
         &self,
         backend: &Arc<Backend>,
@@ -230,13 +240,13 @@ impl Attempts<'_> {
             return NoResponse::Away;
         }
         loop {
-            let wait_until_hung = async {
+            let hung = async {
                 tokio::time::sleep_until(patient_until).await;
                 wait_until_hung(backend, limits).await;
             };
             tokio::select! {
                 () = wait_until_unreachable(backend, limits, Duration::ZERO) => pass_over(backend, limits),
-                () = wait_until_hung => {}
+                () = hung => {}
             }
             if self.route.service.has_other(self.route.leader, tried, backend.id) {
                 return NoResponse::Stuck;
@@ -256,9 +266,4 @@ impl Attempts<'_> {
             }
         }
     }
-}
-
-/// Whether a request that comes twice does the same as one that comes once (RFC 9110 section 9.2.2).
-fn is_idempotent(method: &Method) -> bool {
-    [Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE, Method::PUT, Method::DELETE].contains(method)
 }

@@ -1,7 +1,6 @@
 //! One client's connection, HTTP/1 or HTTP/2.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,11 +13,12 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::debug;
 
+use crate::context::Worker;
+use crate::executor::LocalExecutor;
 use crate::guard::{Connection, ConnectionState, Guarded, GuardedHttp2, MAX_HEAD};
-use crate::headers::Via;
-use crate::http::exchange::{ConnectionContext, answer};
+use crate::http::context::{ConnectionContext, Origin};
+use crate::http::handler::answer;
 use crate::http::stalls::Stalls;
-use crate::worker::Worker;
 
 /// How long an HTTP/2 client without requests may take to say good-bye.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,22 +28,6 @@ const MAX_STREAMS: u32 = 250;
 /// Header fields of one HTTP/2 request in bytes. Less than over HTTP/1, because many are in flight on one connection.
 const MAX_HTTP2_FIELDS: u32 = 128 * 1024;
 
-/// Where requests of a connection come from.
-#[derive(Debug)]
-pub(crate) struct Origin {
-    pub(crate) via: Via,
-    pub(crate) peer: SocketAddr,
-    /// Under which port the table has the routes.
-    pub(crate) port_key: u16,
-}
-
-impl Origin {
-    /// Whether the connection to us is encrypted.
-    pub(crate) fn is_tls(&self) -> bool {
-        self.via.proto == "https"
-    }
-}
-
 /// Serves a connection to its end.
 pub(crate) async fn serve<S>(worker: &Rc<Worker>, stream: S, origin: Rc<Origin>, http2: bool)
 where
@@ -52,15 +36,15 @@ where
     let connection_state = ConnectionState::new();
     let (limits, metrics) = (&worker.shared.settings.limits, &worker.shared.metrics);
     let stalls = http2.then(|| Stalls::new(limits.response_pause, metrics.clients_ended.slow_response.clone()));
-    let exchange = Rc::new(ConnectionContext {
+    let context = Rc::new(ConnectionContext {
         worker: Rc::clone(worker),
         origin,
         connection_state: Arc::clone(&connection_state),
         stalls: stalls.clone(),
     });
     let service = service_fn(move |request: Request<Incoming>| {
-        let exchange = Rc::clone(&exchange);
-        async move { Ok::<_, Infallible>(answer(&exchange, request).await) }
+        let context = Rc::clone(&context);
+        async move { Ok::<_, Infallible>(answer(&context, request).await) }
     });
     let (limits, draining) = (&worker.shared.settings.limits, &worker.shared.draining);
     let ended = if let Some(stalls) = stalls {
@@ -122,17 +106,4 @@ async fn unanswered(connection_state: &ConnectionState) {
 /// Goes on until waiting for clients is over.
 async fn cut_off(worker: &Worker, connection: impl Future<Output = hyper::Result<()>>) -> hyper::Result<()> {
     worker.shared.cut_off.run_until_cancelled(connection).await.unwrap_or(Ok(()))
-}
-
-/// Runs HTTP/2 streams on this thread.
-#[derive(Clone, Copy)]
-pub(crate) struct LocalExecutor;
-
-impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor
-where
-    F::Output: 'static,
-{
-    fn execute(&self, future: F) {
-        tokio::task::spawn_local(future);
-    }
 }

@@ -9,7 +9,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri, Version};
 use hyper::body::Incoming;
 
 use crate::headers::{fold_cookies, rewrite_request};
-use crate::http::exchange::{ConnectionContext, fresh_request_id, without_user};
+use crate::http::context::ConnectionContext;
+use crate::http::request::{fresh_request_id, without_user};
 use crate::route::BackendProtocol;
 
 /// Headers that HTTP/2 forbids (RFC 9113 section 8.2.2).
@@ -24,7 +25,7 @@ const NOT_IN_HTTP2: [HeaderName; 5] = [
 /// Turns a client's request head into the backend's. Gives the request id.
 pub(super) fn make_head(
     head: &mut Parts,
-    exchange: &ConnectionContext,
+    context: &ConnectionContext,
     body: &Incoming,
     protocol: BackendProtocol,
 ) -> HeaderValue {
@@ -46,7 +47,7 @@ pub(super) fn make_head(
     head.extensions.clear();
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
-    let request_id = rewrite_request(&mut head.headers, &exchange.origin.via, unix_ms, fresh_request_id);
+    let request_id = rewrite_request(&mut head.headers, &context.origin.via, unix_ms, fresh_request_id);
     match protocol {
         BackendProtocol::H2c => make_http2(head, target),
         BackendProtocol::Http1 if !body.is_end_stream() && !head.headers.contains_key(CONTENT_LENGTH) => {

@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, Request, StatusCode};
 use tracing::info;
 
 use crate::backend::Upload;
-use crate::http::exchange::{ConnectionContext, host};
+use crate::http::request::host;
 use crate::http::tunnel::Traffic;
 use crate::metrics::RouteMetrics;
 use crate::service::{Backend, InFlight};
@@ -106,9 +106,9 @@ impl Drop for Record {
 
 impl Line {
     /// The line of a request that has just come.
-    pub(crate) fn new<B>(exchange: &ConnectionContext, service: &Arc<str>, request: &Request<B>) -> Self {
+    pub(crate) fn new<B>(client: SocketAddr, service: &Arc<str>, request: &Request<B>) -> Self {
         Self {
-            client: exchange.origin.peer,
+            client,
             host: host(request).to_owned(),
             method: request.method().clone(),
             path: request.uri().path().to_owned(),

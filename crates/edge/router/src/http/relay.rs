@@ -11,46 +11,46 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use crate::backend::{BackendBody, Tunnel, Upload};
+use crate::context::Worker;
 use crate::cookie;
 use crate::guard::RequestGuard;
 use crate::headers::{rewrite_response, wants_upgrade};
 use crate::http::attempts::Attempts;
 use crate::http::body::{Relayed, ResponseBody};
-use crate::http::exchange::ConnectionContext;
+use crate::http::context::ConnectionContext;
 use crate::http::head::{make_head, strip_for_http2};
 use crate::http::page::Reason;
 use crate::http::record::{Line, Record};
 use crate::http::tunnel::{Traffic, copy_both_ways};
 use crate::route::{BackendProtocol, HttpRoute};
-use crate::worker::Worker;
 
 /// Relays a request and gives what the client gets.
 pub(super) async fn relay(
-    exchange: &ConnectionContext,
+    context: &ConnectionContext,
     route: &Arc<HttpRoute>,
     mut request: Request<Incoming>,
     busy: RequestGuard,
 ) -> Response<ResponseBody> {
-    let settings = &exchange.worker.shared.settings;
+    let settings = &context.worker.shared.settings;
     // HTTP/1.0 and HTTP/2 have no upgrades.
     let upgrade = request.version() == Version::HTTP_11
         && route.protocol == BackendProtocol::Http1
         && wants_upgrade(request.headers());
     let client_upgrade = upgrade.then(|| hyper::upgrade::on(&mut request));
-    let line = exchange.line(route, &request);
+    let line = context.line(route, &request);
     let pinned = match route.sticky {
         true => cookie::find(request.headers()).and_then(|value| settings.cookie_key.open(value)),
         false => None,
     };
     let (mut head, incoming) = request.into_parts();
-    let request_id = make_head(&mut head, exchange, &incoming, route.protocol);
+    let request_id = make_head(&mut head, context, &incoming, route.protocol);
     let upload = Upload::new(incoming, route.max_body, &settings.limits);
     let line = line.map(|line| Box::new(Line { request_id: request_id.clone(), ..*line }));
     let mut record = Record::new(&route.metrics, Some(Rc::clone(&upload)), line);
     let accept = head.headers.get(ACCEPT).cloned();
-    let attempts = Attempts { worker: &exchange.worker, route, upload: &upload, pinned, upgrade };
+    let attempts = Attempts { worker: &context.worker, route, upload: &upload, pinned, upgrade };
     let answered = if upload.is_too_large() {
-        exchange.worker.shared.metrics.clients_ended.large_body.inc();
+        context.worker.shared.metrics.clients_ended.large_body.inc();
         Err(Reason::BodyTooLarge)
     } else {
         attempts.run(head, &mut record).await
@@ -59,7 +59,7 @@ pub(super) async fn relay(
         Ok(answered) => answered,
         Err(reason) => {
             record.status = reason.status();
-            return exchange.page(reason, accept.as_ref(), &request_id, busy);
+            return context.page(reason, accept.as_ref(), &request_id, busy);
         }
     };
     upload.let_take_its_time();
@@ -74,7 +74,7 @@ pub(super) async fn relay(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let (head, body) = response.into_parts();
         if let Some((client, backend)) = client_upgrade.zip(body.into_tunnel()) {
-            open_tunnel(&exchange.worker, client, backend, record);
+            open_tunnel(&context.worker, client, backend, record);
         }
         return Response::from_parts(head, ResponseBody::page(bytes::Bytes::new(), busy));
     }
@@ -82,17 +82,17 @@ pub(super) async fn relay(
         // Bytes behind the request were not looked at: no other request can follow.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    pass_on(exchange, response, record, busy)
+    pass_on(context, response, record, busy)
 }
 
 /// Puts a response together with what has to last until it is read.
 fn pass_on(
-    exchange: &ConnectionContext,
+    context: &ConnectionContext,
     mut response: Response<BackendBody>,
     record: Record,
     busy: RequestGuard,
 ) -> Response<ResponseBody> {
-    let Some(stalls) = &exchange.stalls else {
+    let Some(stalls) = &context.stalls else {
         return response.map(|incoming| ResponseBody::relayed(Relayed::new(incoming, record), busy));
     };
     strip_for_http2(response.headers_mut());

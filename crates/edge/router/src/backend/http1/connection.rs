@@ -22,9 +22,9 @@ use tracing::debug;
 use super::download::{Download, Source};
 use super::head::{Answer, Reader};
 use super::sending::Sending;
+use crate::backend::Pool;
 use crate::backend::{NoAnswer, UploadBody, dial};
 use crate::service::Backend;
-use crate::worker::Worker;
 
 /// Bytes read at once at first: a head and a small body.
 pub(super) const SPACE: usize = 16 * 1024;
@@ -34,7 +34,7 @@ pub(crate) struct Connection(pub(super) TcpStream);
 
 /// Where a connection goes when its response was read to the end.
 pub(crate) struct PoolReturn {
-    pub(crate) worker: Rc<Worker>,
+    pub(crate) pool: Rc<Pool>,
     pub(crate) backend: Arc<Backend>,
 }
 

@@ -69,7 +69,7 @@ impl Download {
             && let (Some(Source::Whole(stream)), Some(home), true) =
                 (self.source.take(), self.home.take(), self.came.is_empty())
         {
-            home.worker.pool.put(home.backend, Connection(stream));
+            home.pool.put(home.backend, Connection(stream));
         }
     }
 

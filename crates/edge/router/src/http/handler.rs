@@ -1,0 +1,161 @@
+//! Handles one request: finds its route, then relays it, redirects it or answers with a page.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, LOCATION};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use hyper::body::Incoming;
+
+use crate::guard::{MAX_FIELDS, REFUSED_METHOD, Refusal};
+use crate::headers::X_REQUEST_ID;
+use crate::http::body::ResponseBody;
+use crate::http::context::ConnectionContext;
+use crate::http::https_redirect::{STRICT_TRANSPORT_SECURITY, redirect};
+use crate::http::page::{HEALTH_PATH, Reason};
+use crate::http::record::{Line, Record};
+use crate::http::relay::relay;
+use crate::http::request::{host, request_id};
+use crate::route::HttpRoute;
+use crate::table::{DEFAULT_PORTS, host_name};
+use crate::watchdog::Activity;
+
+/// Answers a request. Nothing fails: what cannot be relayed gets a page that says so.
+pub(crate) async fn answer(context: &ConnectionContext, request: Request<Incoming>) -> Response<ResponseBody> {
+    context.worker.pulse.note(Activity::Request);
+    let busy = context.connection_state.request();
+    let version = request.version();
+    let mut response = match decide(context, &request) {
+        Decision::Page(reason) => context.own_answer(reason, None, &request, busy),
+        Decision::Maintenance(route) => context.own_answer(Reason::Maintenance, Some(&route), &request, busy),
+        Decision::Challenge(answer) => {
+            text(StatusCode::OK, answer, request_id(request.headers())).map(|answer| ResponseBody::page(answer, busy))
+        }
+        Decision::Redirect(route, location) => {
+            let id = request_id(request.headers());
+            let line = context.line(&route, &request).map(|line| Box::new(Line { request_id: id.clone(), ..*line }));
+            let mut response = text(StatusCode::PERMANENT_REDIRECT, Bytes::new(), id);
+            response.headers_mut().insert(LOCATION, location);
+            Record::new(&route.metrics, None, line).status = response.status();
+            response.map(|empty| ResponseBody::page(empty, busy))
+        }
+        Decision::Relay(route) => {
+            let mut response = relay(context, &route, request, busy).await;
+            if let Some(hsts) = route.hsts.as_ref().filter(|_| context.origin.is_tls()) {
+                // A backend that says it itself knows better.
+                response.headers_mut().entry(STRICT_TRANSPORT_SECURITY).or_insert_with(|| hsts.clone());
+            }
+            response
+        }
+    };
+    if version < Version::HTTP_2 && context.worker.shared.is_draining() && response.status() != 101 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    if version == Version::HTTP_2 {
+        // Of the pages; HTTP/2 knows no such header.
+        response.headers_mut().remove(CONNECTION);
+    }
+    response
+}
+
+enum Decision {
+    Page(Reason),
+    Maintenance(Arc<HttpRoute>),
+    /// The answer to an authority that verifies a domain.
+    Challenge(Bytes),
+    /// To HTTPS, where the route wants all requests.
+    Redirect(Arc<HttpRoute>, HeaderValue),
+    Relay(Arc<HttpRoute>),
+}
+
+/// What is to be done with a request.
+fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision {
+    let shared = &context.worker.shared;
+    match request.method().as_str() {
+        REFUSED_METHOD if request.version() < Version::HTTP_2 => {
+            shared.metrics.requests_refused.inc();
+            return Decision::Page(Reason::Refused(context.connection_state.refusal()));
+        }
+        "CONNECT" => return Decision::Page(Reason::NoTunnels),
+        _ => {}
+    }
+    if request.version() == Version::HTTP_2
+        && let Some(refusal) = refusal_of_http2(request)
+    {
+        shared.metrics.requests_refused.inc();
+        return Decision::Page(Reason::Refused(refusal));
+    }
+    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
+        return Decision::Page(Reason::OptionsOfRouter);
+    }
+    let host = host(request);
+    let path = request.uri().path();
+    let snapshot = shared.snapshot.load();
+    let name = host_name(host);
+    if let Some(answer) = snapshot.challenges.text(&name, path) {
+        return Decision::Challenge(answer.clone());
+    }
+    if let Some(route) = snapshot.table.find(context.origin.port_key, &name, path) {
+        if route.maintenance {
+            return Decision::Maintenance(Arc::clone(route));
+        }
+        return match redirect_to(context, route, request, host) {
+            Some(location) => Decision::Redirect(Arc::clone(route), location),
+            None => Decision::Relay(Arc::clone(route)),
+        };
+    }
+    if path == HEALTH_PATH {
+        let healthy = snapshot.synced && !shared.is_draining();
+        return Decision::Page(if healthy { Reason::Healthy } else { Reason::Unhealthy });
+    }
+    shared.metrics.requests_unrouted.inc();
+    Decision::Page(Reason::NoRoute)
+}
+
+/// What is wrong with a request that h2 takes for sound, and that would be refused over HTTP/1.
+fn refusal_of_http2(request: &Request<Incoming>) -> Option<Refusal> {
+    let headers = request.headers();
+    // Cookies come in many fields and leave as one.
+    let cookies = headers.get_all(COOKIE).iter().count();
+    if headers.len() - cookies > MAX_FIELDS {
+        return Some(Refusal::HeadTooLarge);
+    }
+    let authority = request.uri().authority().map(|authority| authority.as_str().as_bytes());
+    let mut hosts = headers.get_all(HOST).iter();
+    match (authority, hosts.next(), hosts.next()) {
+        (None, None, _) => Some(Refusal::NoHost),
+        (_, Some(_), Some(_)) => Some(Refusal::Malformed("Host is given twice")),
+        (Some(authority), Some(host), None) if !authority.eq_ignore_ascii_case(host.as_bytes()) => {
+            Some(Refusal::Malformed("Host is other than :authority"))
+        }
+        _ => None,
+    }
+}
+
+/// Where a request is sent that should have come by HTTPS. Additional ports have no counterpart.
+fn redirect_to(
+    context: &ConnectionContext,
+    route: &HttpRoute,
+    request: &Request<Incoming>,
+    host: &str,
+) -> Option<HeaderValue> {
+    if !route.https_redirect || context.origin.is_tls() || context.origin.port_key != DEFAULT_PORTS {
+        return None;
+    }
+    let https_port = context.worker.shared.https_port.get().copied().unwrap_or(443);
+    redirect(host, request.uri().path_and_query().map_or("/", |path| path.as_str()), https_port)
+}
+
+/// A small response of plain text.
+fn text(status: StatusCode, body: Bytes, request_id: HeaderValue) -> Response<Bytes> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let length = response.body().len();
+    let headers = response.headers_mut();
+    if length > 0 {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    }
+    headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
+    headers.insert(X_REQUEST_ID, request_id);
+    response
+}
