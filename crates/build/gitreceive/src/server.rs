@@ -16,11 +16,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::again;
-use crate::exchange::{self, GitRequest, Push};
-use crate::receiver::Config;
-use crate::repositories::Repositories;
-use crate::turns::{Peers, PushLocks};
+use crate::builds_api;
+use crate::config::Config;
+use crate::git::http_backend::{self, GitRequest, Push};
+use crate::git::push_lock::{Peers, PushLocks};
+use crate::git::repositories::Repositories;
 
 /// How long requests may go on at the end: a deployment that has begun shall end.
 const SHUTDOWN_GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(300);
@@ -177,7 +177,7 @@ async fn exchange(shared: &Arc<Shared>, request: Request) -> Result<Response, Re
         Push { app_id: app.id.clone(), repositories, hooks, push_lock }
     });
     let question = GitRequest { method: parts.method, path, query, headers: parts.headers, body };
-    exchange::answer(copy, question, push).await.map_err(|err| broken(&err))
+    http_backend::answer(copy, question, push).await.map_err(|err| broken(&err))
 }
 
 /// What a path below a repository stands for.
@@ -197,12 +197,12 @@ async fn builds(shared: &Shared, app: App, method: Method, id: &str) -> Result<R
             return Ok((StatusCode::CONFLICT, BUSY).into_response());
         };
         let copy = shared.repositories.open(&app.id).await.map_err(|err| failed(&err))?;
-        return Ok(again::rebuild(shared.receiver.clone(), app, copy, push_lock));
+        return Ok(builds_api::rebuild(shared.receiver.clone(), app, copy, push_lock));
     }
     if id.is_empty() {
-        return again::list(&shared.receiver, &app).await.map_err(|err| failed(&err));
+        return builds_api::list(&shared.receiver, &app).await.map_err(|err| failed(&err));
     }
-    again::text(&shared.receiver, &app, id).await.map_err(|err| failed(&err))?.ok_or(Refused::Dumb)
+    builds_api::text(&shared.receiver, &app, id).await.map_err(|err| failed(&err))?.ok_or(Refused::Dumb)
 }
 
 /// Asks the controller with the credentials of the client, which may be for this one app, and only for reading.

@@ -8,9 +8,9 @@ use flynn_http::Followed;
 use flynn_types::controller::{App, DeploymentEvent, Job, JobState, Processes, Release, ScaleRequest};
 use tokio_util::sync::CancellationToken;
 
+use crate::deploy::job_warnings;
+use crate::deploy::release::WEB;
 use crate::output::Output;
-use crate::release::WEB;
-use crate::warnings;
 
 /// Of apps that say nothing else, in seconds.
 const TIMEOUT: i32 = 120;
@@ -41,7 +41,7 @@ pub enum DeployError {
     Abandoned,
 }
 
-fn asking(what: &'static str) -> impl FnOnce(ClientError) -> DeployError {
+fn controller_error(what: &'static str) -> impl FnOnce(ClientError) -> DeployError {
     move |source| DeployError::Controller { what, source }
 }
 
@@ -49,7 +49,8 @@ fn asking(what: &'static str) -> impl FnOnce(ClientError) -> DeployError {
 pub(crate) async fn wait_for_others(controller: &Client, app: &App, out: &Output) -> Result<(), DeployError> {
     let mut is_told = false;
     loop {
-        let deployments = controller.deployments(&app.id).await.map_err(asking("find the app's deployments"))?;
+        let deployments =
+            controller.deployments(&app.id).await.map_err(controller_error("find the app's deployments"))?;
         // The newest come first, and only one at a time goes on.
         if deployments.first().is_none_or(|newest| newest.finished_at.is_some_and(|at| at.is_set())) {
             return Ok(());
@@ -68,7 +69,7 @@ pub(crate) async fn counts(
     release: Option<&Release>,
 ) -> Result<Option<Processes>, DeployError> {
     let Some(release) = release else { return Ok(None) };
-    let formation = controller.counts(&app.id, &release.id).await.map_err(asking("find the app's scale"))?;
+    let formation = controller.counts(&app.id, &release.id).await.map_err(controller_error("find the app's scale"))?;
     Ok(formation.map(|formation| formation.processes))
 }
 
@@ -88,7 +89,7 @@ pub(crate) async fn deploy(
         }
     };
     controller.deploy_to_the_end(&app.id, &next.id, show).await.map_err(|err| match err {
-        flynn_controller_client::DeployError::Request(err) => asking("deploy the release")(err),
+        flynn_controller_client::DeployError::Request(err) => controller_error("deploy the release")(err),
         flynn_controller_client::DeployError::Failed(reason) => DeployError::Failed(reason),
     })?;
     if !is_first || !next.processes.contains_key(WEB) {
@@ -98,7 +99,7 @@ pub(crate) async fn deploy(
     let started = start_web(controller, app, next, out, left).await;
     if started.is_err() {
         out.say("-----> WARN: scaling initial release down to web=0 due to error");
-        controller.delete_formation(&app.id, &next.id).await.map_err(asking("stop the web job"))?;
+        controller.delete_formation(&app.id, &next.id).await.map_err(controller_error("stop the web job"))?;
     }
     started
 }
@@ -111,14 +112,14 @@ async fn start_web(
     out: &Output,
     left: &CancellationToken,
 ) -> Result<(), DeployError> {
-    let newest = controller.newest_event().await.map_err(asking("read the cluster's events"))?;
+    let newest = controller.newest_event().await.map_err(controller_error("read the cluster's events"))?;
     let request = ScaleRequest {
         app_id: app.id.clone(),
         release_id: release.id.clone(),
         new_processes: Some(BTreeMap::from([(WEB.to_owned(), 1)])),
         ..ScaleRequest::default()
     };
-    controller.scale(&request).await.map_err(asking("ask for a web job"))?;
+    controller.scale(&request).await.map_err(controller_error("ask for a web job"))?;
     out.say("-----> Waiting for initial web job to start...");
     let limit = if app.deploy_timeout > 0 { app.deploy_timeout } else { TIMEOUT };
     let limit = Duration::from_secs(u64::try_from(limit).unwrap_or_default());
@@ -128,7 +129,7 @@ async fn start_web(
     let waiting = async {
         loop {
             let event = tokio::select! {
-                event = events.next() => event.map_err(asking("follow the web job's events"))?,
+                event = events.next() => event.map_err(controller_error("follow the web job's events"))?,
                 _ = looks.tick() => {
                     watched.show_warnings(out).await;
                     continue;
@@ -172,7 +173,7 @@ impl Watched<'_> {
         if self.job.is_empty() {
             return;
         }
-        let warnings = warnings::of_job(self.controller, &self.app.id, &self.job).await.unwrap_or_default();
+        let warnings = job_warnings::of_job(self.controller, &self.app.id, &self.job).await.unwrap_or_default();
         for warning in warnings {
             if !self.warnings.contains(&warning) {
                 out.say(&format!(" !     {warning}"));

@@ -9,11 +9,14 @@ use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::config::Config;
+use crate::error::ReceiveError;
+use crate::git::archive::{GitLocation, SourceError};
+use crate::git::ref_updates::{self, Decision, Refusal, Update};
 use crate::git::{self, GitError};
 use crate::output::Output;
-use crate::receiver::{Config, Delivery, ReceiveError, receive};
-use crate::source::{GitLocation, SourceError};
-use crate::updates::{self, Decision, Refusal, Update};
+use crate::pipeline::receive;
+use crate::source::Delivery;
 
 /// Variable of the hook: id of the app that is pushed to.
 pub(crate) const APP: &str = "FLYNN_PUSH_APP";
@@ -59,9 +62,9 @@ pub async fn pre_receive(
     std::io::stdin().read_to_string(&mut lines).map_err(HookError::Input)?;
     let known = config.controller.app(&app).await;
     let known = known.map_err(|source| ReceiveError::Controller { what: "find the app", source })?;
-    let branch = known.as_ref().and_then(|app| app.meta.get(updates::BRANCH));
-    let updates = updates::read(&lines);
-    let decision = updates::decide(&updates, branch.map(String::as_str))?;
+    let branch = known.as_ref().and_then(|app| app.meta.get(ref_updates::BRANCH));
+    let updates = ref_updates::read(&lines);
+    let decision = ref_updates::decide(&updates, branch.map(String::as_str))?;
     check(&updates).await?;
     let Decision::Deploy { branch, commit, stored } = decision else { return Ok(()) };
     if !stored.is_empty() {
@@ -85,9 +88,9 @@ async fn check(updates: &[Update]) -> Result<(), HookError> {
     let failed = SourceError::Git;
     let known = git::output_in_hook(&["for-each-ref", "--format=%(refname) %(objectname)"]).await.map_err(failed)?;
     let kinds = ["cat-file", "--batch-check=%(objectname) %(objecttype)"];
-    let kinds = git::output_of_input_in_hook(&kinds, &updates::heads(updates)).await.map_err(failed)?;
-    updates::check(updates, &pairs(known), &pairs(kinds))?;
-    let tried = git::output_of_input_in_hook(&["update-ref", "--stdin"], &updates::rehearsal(updates)).await;
+    let kinds = git::output_of_input_in_hook(&kinds, &ref_updates::heads(updates)).await.map_err(failed)?;
+    ref_updates::check(updates, &pairs(known), &pairs(kinds))?;
+    let tried = git::output_of_input_in_hook(&["update-ref", "--stdin"], &ref_updates::rehearsal(updates)).await;
     if let Err(GitError::Failed { stderr, .. }) = &tried {
         return Err(HookError::Refused(format!("These branches and tags cannot be changed: {stderr}")));
     }

@@ -28,8 +28,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use crate::receiver::Config;
-use crate::source;
+use crate::config::Config;
+use crate::git::archive;
 
 /// Where layers of slugs are.
 const LAYERS: &str = "/slugs/layers";
@@ -266,7 +266,7 @@ async fn repository(
     work.container()?;
     let broken = |err: io::Error| internal("keep a repository", &err);
     let folder = tempfile::tempdir().map_err(broken)?;
-    let fetched = source::fetch_added(&wanted, folder.path(), work.config.ssh()).await;
+    let fetched = archive::fetch_added(&wanted, folder.path(), work.config.ssh()).await;
     let tar = fetched.map_err(|err| ApiError::validation("", &flynn_types::error::with_causes(&err)))?;
     let file = tokio::fs::File::open(tar).await.map_err(broken)?;
     Ok(Body::from_stream(ReaderStream::with_capacity(file, 256 << 10)).into_response())

@@ -14,11 +14,12 @@ use sha2::{Digest as _, Sha256};
 use tokio_util::io::ReaderStream;
 
 use crate::blocking::blocking;
-use crate::container::ContainerError;
-use crate::receiver::{BuildContext, Config};
-use crate::release::BUILDER;
+use crate::build::choose_builder::ContainerError;
+use crate::build::job::BuildContext;
+use crate::config::Config;
+use crate::deploy::release::BUILDER;
 
-fn asking(what: &'static str) -> impl FnOnce(ClientError) -> ContainerError {
+fn controller_error(what: &'static str) -> impl FnOnce(ClientError) -> ContainerError {
     move |source| ContainerError::Images { what, source }
 }
 
@@ -27,11 +28,11 @@ fn escaped(text: &str) -> String {
 }
 
 /// Has an image of a registry taken in, with the login that the app has for it.
-pub(crate) async fn fetch(site: &BuildContext<'_>, name: &str) -> Result<Image, ContainerError> {
-    site.out.say(&format!("-----> Fetching {name}..."));
+pub(crate) async fn fetch(context: &BuildContext<'_>, name: &str) -> Result<Image, ContainerError> {
+    context.out.say(&format!("-----> Fetching {name}..."));
     let image: Reference = name.parse().map_err(|err: InvalidReference| ContainerError::Wrong(err.to_string()))?;
     // In the environment of builds, which no job of the app gets, and neither does that of the build.
-    let builder = site.previous.and_then(|release| release.processes.get(BUILDER));
+    let builder = context.previous.and_then(|release| release.processes.get(BUILDER));
     let login = match builder.and_then(|builder| builder.env.get(AUTH_CONFIG)) {
         Some(text) => {
             Logins::parse(text).map_err(|err| ContainerError::Wrong(format!("{AUTH_CONFIG}: {err}")))?.of_image(&image)
@@ -39,8 +40,8 @@ pub(crate) async fn fetch(site: &BuildContext<'_>, name: &str) -> Result<Image, 
         None => None,
     };
     let path = format!("/fetch?image={}", escaped(name));
-    let fetched = site.config.images.send_json(Method::POST, &path, &login).await;
-    fetched.map_err(asking("fetch the base image"))
+    let fetched = context.config.images.send_json(Method::POST, &path, &login).await;
+    fetched.map_err(controller_error("fetch the base image"))
 }
 
 /// Whether a layer is there.
@@ -48,7 +49,7 @@ pub(crate) async fn has(config: &Config, layer: &str) -> Result<bool, ContainerE
     match config.images.get_json::<ImageLayer>(&format!("/layer/{}", path_segment(layer))).await {
         Ok(_) => Ok(true),
         Err(err) if err.is_not_found() => Ok(false),
-        Err(err) => Err(asking("look for a layer")(err)),
+        Err(err) => Err(controller_error("look for a layer")(err)),
     }
 }
 
@@ -63,7 +64,7 @@ pub(crate) async fn program(config: &Config) -> Result<ImageLayer, ContainerErro
         Ok((file, hex::encode(hash.finalize())))
     });
     let (file, id) = packed.await.flatten().map_err(ContainerError::Tools)?;
-    let (path, send) = (format!("/layer/{id}"), asking("store the program that builds"));
+    let (path, send) = (format!("/layer/{id}"), controller_error("store the program that builds"));
     match config.images.get_json(&path).await {
         Err(err) if err.is_not_found() => {}
         known => return known.map_err(send),
@@ -100,5 +101,5 @@ async fn store(
     };
     let path = format!("/artifact?{options}");
     let created = config.images.send_json::<_, Artifact>(Method::POST, &path, &manifest).await;
-    Ok(created.map_err(asking("create the image's artifact"))?.id)
+    Ok(created.map_err(controller_error("create the image's artifact"))?.id)
 }

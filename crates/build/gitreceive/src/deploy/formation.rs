@@ -5,7 +5,7 @@
 
 use flynn_types::controller::{Processes, Release};
 
-use crate::release::{BUILDER, RELEASE_PHASE, WEB, is_web};
+use crate::deploy::release::{BUILDER, RELEASE_PHASE, WEB, is_web};
 
 /// Jobs that answer requests would stop, and none of the next release would take their place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,11 +19,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::blocking::blocking;
-use crate::build::{Progress, StageJob};
-use crate::container::ContainerError;
-use crate::images;
-use crate::known::{self, BuildCache};
-use crate::receiver::{BuildContext, ReceiveError, run};
+use crate::build::cache::{self, BuildCache};
+use crate::build::choose_builder::ContainerError;
+use crate::build::images;
+use crate::build::job::{BuildContext, run};
+use crate::build::job_api::{Progress, StageJob};
+use crate::error::ReceiveError;
 
 /// The process type that images of code get.
 const PROCESS: &str = "web";
@@ -32,20 +33,20 @@ const BUFFER: usize = 256 << 10;
 /// Builds the image; gives the id of its artifact, too. `variables` are the app's. What was done until `cancelled` is known
 /// to the next build.
 pub(crate) async fn build(
-    site: &BuildContext<'_>,
+    context: &BuildContext<'_>,
     text: &str,
     variables: BTreeMap<String, String>,
     cancelled: &CancellationToken,
 ) -> Result<(BuildResult, Vec<String>), ReceiveError> {
     let file = Dockerfile::parse(text).map_err(ContainerError::from)?;
     let plan = file.plan(&variables).map_err(ContainerError::from)?;
-    let source = site.delivery.source.clone();
+    let source = context.delivery.source.clone();
     let (ignored, digests) = blocking(move || read_context(&source)).await.map_err(ContainerError::Read)??;
     let order = Order { dockerfile: text.to_owned(), ignored, variables, ..Order::default() };
-    let old_cache = BuildCache::read(&site.config.blobstore, &site.app.id).await;
+    let old_cache = BuildCache::read(&context.config.blobstore, &context.app.id).await;
     let folder = tempfile::tempdir().map_err(ContainerError::Read)?;
     let mut build = DockerfileBuild {
-        site,
+        context,
         file,
         order,
         digests,
@@ -95,7 +96,7 @@ fn read_context(source: &Path) -> Result<(String, Digests), ContainerError> {
 
 /// A build on its way.
 struct DockerfileBuild<'a> {
-    site: &'a BuildContext<'a>,
+    context: &'a BuildContext<'a>,
     file: Dockerfile,
     /// What the orders of all parts have.
     order: Order,
@@ -122,7 +123,7 @@ impl DockerfileBuild<'_> {
             self.build_stage(number, part).await?;
         }
         let image = self.images.pop().ok_or(ReceiveError::NoResult)?;
-        let artifact = images::create(self.site.config, &image).await?;
+        let artifact = images::create(self.context.config, &image).await?;
         Ok((image, artifact))
     }
 
@@ -130,7 +131,7 @@ impl DockerfileBuild<'_> {
         let base = match &part.base {
             Base::Scratch => Image::default(),
             Base::Part(number) => self.images[*number].clone(),
-            Base::Image(name) => images::fetch(self.site, name).await?,
+            Base::Image(name) => images::fetch(self.context, name).await?,
         };
         self.file.begin(&part, &base).map_err(ContainerError::from)?;
         let sources = Sources { code: &self.digests, given: &self.given };
@@ -146,7 +147,9 @@ impl DockerfileBuild<'_> {
         let is_done = has_files && (done == stage_plan.steps || !part.is_image);
         let known = if is_done { stage_plan.steps } else { done };
         if known > 0 {
-            self.site.out.say(&format!("-----> {known} of {} steps were done by an earlier build", stage_plan.steps));
+            self.context
+                .out
+                .say(&format!("-----> {known} of {} steps were done by an earlier build", stage_plan.steps));
         }
         if !is_done {
             part.sources = self.file.needs(&part, done);
@@ -177,7 +180,7 @@ impl DockerfileBuild<'_> {
             if found.is_none() {
                 let mut are_there = true;
                 for layer in layers.iter().filter(|layer| !base.layers.contains(layer)) {
-                    are_there = are_there && images::has(self.site.config, &layer.id).await?;
+                    are_there = are_there && images::has(self.context.config, &layer.id).await?;
                 }
                 found = are_there.then(|| (steps, layers.clone()));
             }
@@ -200,7 +203,7 @@ impl DockerfileBuild<'_> {
         let given = self.old_cache.given.get(key);
         let has_all = |given: &&BTreeMap<String, String>| part.gives.iter().all(|path| given.contains_key(path));
         let Some(given) = given.filter(has_all).filter(|given| !given.is_empty()) else { return Ok(None) };
-        let files = self.site.config.blobstore.version(&known::files(&self.site.app.id, key)).await;
+        let files = self.context.config.blobstore.version(&cache::files(&self.context.app.id, key)).await;
         if files.map_err(ReceiveError::Store)?.is_none() {
             return Ok(None);
         }
@@ -216,12 +219,12 @@ impl DockerfileBuild<'_> {
         layers: Vec<ImageLayer>,
         stage_plan: &StagePlan,
     ) -> Result<Vec<ImageLayer>, ReceiveError> {
-        let config = self.site.config;
+        let config = self.context.config;
         if self.new_cache.program.is_none() {
             self.new_cache.program = Some(images::program(config).await?);
         }
         let all = layers.iter().chain(&self.new_cache.program).cloned().collect();
-        let image = images::create_for_builds(config, &self.site.app.id, all).await?;
+        let image = images::create_for_builds(config, &self.context.app.id, all).await?;
         let job = NewJob {
             artifact_ids: vec![image],
             args: tools::COMMAND.map(str::to_owned).into(),
@@ -232,9 +235,9 @@ impl DockerfileBuild<'_> {
         let files = self.folder.path().to_owned();
         let container = StageJob { order, number, files, progress: Arc::clone(&progress) };
         // What else an order has is for buildpacks, and some of it secret: here commands can read all that their job can.
-        let order = BuildOrder { app_id: self.site.app.id.clone(), ..BuildOrder::default() };
+        let order = BuildOrder { app_id: self.context.app.id.clone(), ..BuildOrder::default() };
         self.running_job = Some((progress, stage_plan.keys.clone()));
-        let ended = run(self.site, order, Some(container), job).await;
+        let ended = run(self.context, order, Some(container), job).await;
         let layers = self.note_progress();
         ended.map(|_| layers)
     }
@@ -265,7 +268,7 @@ impl DockerfileBuild<'_> {
         let digests = digests.await.flatten().map_err(ContainerError::Read)?;
         let given: BTreeMap<_, _> = part.gives.iter().map(|path| (path.clone(), digests.digest(path))).collect();
         if let Some(key) = key {
-            match self.site.config.blobstore.put_file(&known::files(&self.site.app.id, key), &path).await {
+            match self.context.config.blobstore.put_file(&cache::files(&self.context.app.id, key), &path).await {
                 Ok(()) => drop(self.new_cache.given.insert(key.to_owned(), given.clone())),
                 Err(err) => tracing::warn!(err = with_causes(&err), "files of a stage are not kept"),
             }
@@ -280,7 +283,7 @@ impl DockerfileBuild<'_> {
             return Ok(());
         }
         let key = self.keys[part].as_deref().unwrap_or_default();
-        let kept = self.site.config.blobstore.get(&known::files(&self.site.app.id, key)).await;
+        let kept = self.context.config.blobstore.get(&cache::files(&self.context.app.id, key)).await;
         let mut kept = kept.map_err(ReceiveError::Store)?.ok_or(ReceiveError::NoResult)?;
         let read = ContainerError::Read;
         let mut file = tokio::fs::File::create(&path).await.map_err(read)?;
@@ -293,8 +296,8 @@ impl DockerfileBuild<'_> {
     /// Leaves to the next build what it may need, and nothing else. A build does not fail for this.
     async fn save_cache(mut self, is_whole: bool) {
         self.note_progress();
-        let Self { site, old_cache, new_cache, .. } = self;
-        let (config, app_id) = (site.config, &site.app.id);
+        let Self { context, old_cache, new_cache, .. } = self;
+        let (config, app_id) = (context.config, &context.app.id);
         let mut new_cache = if is_whole { new_cache } else { new_cache.with(&old_cache) };
         new_cache.program = new_cache.program.or_else(|| old_cache.program.clone());
         let remembered = async {

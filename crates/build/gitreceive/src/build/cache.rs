@@ -8,7 +8,7 @@ use flynn_types::image::ImageLayer;
 use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 
-use crate::history;
+use crate::build::log_store;
 
 /// Most states that a build which failed adds to those of earlier ones.
 const MOST: usize = 500;
@@ -27,7 +27,7 @@ pub(crate) struct BuildCache {
 
 /// Where the blob store has all of this, for nobody else, and as long as there is the app.
 fn folder(app_id: &str) -> String {
-    format!("{}/steps", history::folder(app_id))
+    format!("{}/steps", log_store::folder(app_id))
 }
 
 /// Where it has the files that are copied of a state.

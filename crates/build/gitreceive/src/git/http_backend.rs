@@ -19,9 +19,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::{debug, warn};
 
 use crate::git::git;
-use crate::hook;
-use crate::repositories::{Copy, Repositories};
-use crate::turns::PushLock;
+use crate::git::hook;
+use crate::git::push_lock::PushLock;
+use crate::git::repositories::{Copy, Repositories};
 
 /// Pieces of an answer on their way to the client.
 const PIECES: usize = 8;

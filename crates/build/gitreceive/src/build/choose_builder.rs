@@ -1,4 +1,4 @@
-//! Whether code says by a Dockerfile how its image is made. [`crate::parts`] builds that.
+//! Whether code says by a Dockerfile how its image is made. [`crate::build::dockerfile`] builds that.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,9 +7,9 @@ use flynn_controller_client::ClientError;
 use flynn_dockerfile::Mistake;
 use flynn_types::controller::Release;
 
-use crate::contents::{Contents, DOCKERFILE};
-use crate::release::STACK;
-use crate::stack::{CHOICE, CONTAINER};
+use crate::build::source_scan::{Contents, DOCKERFILE};
+use crate::build::stack::{CHOICE, CONTAINER};
+use crate::deploy::release::STACK;
 
 /// Whoever has this variable wants buildpacks.
 const BUILDPACK: &str = "BUILDPACK_URL";

@@ -6,7 +6,7 @@ use flynn_types::build::{BuildKind, BuildResult};
 use flynn_types::controller::{ProcessPort, ProcessType, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
 
-use crate::stack::CONTAINER;
+use crate::build::stack::CONTAINER;
 
 /// Gets requests, and a job with the first push.
 pub(crate) const WEB: &str = "web";

@@ -11,21 +11,23 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::build::log_store;
+use crate::config::Config;
+use crate::deploy::release;
 use crate::git;
-use crate::history;
+use crate::git::archive::{GitLocation, Origin};
+use crate::git::push_lock::PushLock;
+use crate::git::repositories::Copy;
 use crate::output::Output;
-use crate::receiver::{Config, Delivery, receive};
-use crate::release;
-use crate::repositories::Copy;
-use crate::source::{GitLocation, Origin};
-use crate::turns::PushLock;
+use crate::pipeline::receive;
+use crate::source::Delivery;
 
 /// Pieces of output on their way to the client.
 const PIECES: usize = 64;
 
 /// The last builds of an app, newest first.
 pub(crate) async fn list(config: &Config, app: &App) -> Result<Response, flynn_controller_client::ClientError> {
-    Ok(axum::Json(history::list(&config.blobstore, &app.id).await?).into_response())
+    Ok(axum::Json(log_store::list(&config.blobstore, &app.id).await?).into_response())
 }
 
 /// What a build said; `None` if there was none of this id.
@@ -34,7 +36,7 @@ pub(crate) async fn text(
     app: &App,
     id: &str,
 ) -> Result<Option<Response>, flynn_controller_client::ClientError> {
-    let found = history::text(&config.blobstore, &app.id, id).await?;
+    let found = log_store::text(&config.blobstore, &app.id, id).await?;
     Ok(found.map(|file| Body::from_stream(file.bytes).into_response()))
 }
 

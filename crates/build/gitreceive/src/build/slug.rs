@@ -1,0 +1,80 @@
+//! Builds a slug with buildpacks and stores it as an artifact.
+
+use flynn_types::build::{BuildOrder, BuildResult};
+use flynn_types::controller::{NewJob, Release};
+use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs};
+
+use crate::build::job::{BuildContext, run};
+use crate::build::job_api::layer_url;
+use crate::build::stack::Stack;
+use crate::config::Config;
+use crate::deploy::release;
+use crate::error::{ReceiveError, controller_error};
+
+/// Where the blob store has manifests of slugs.
+const MANIFESTS: &str = "/slugs/images";
+
+/// Builds a slug; gives the ids of the images that the release has, too.
+pub(crate) async fn build(
+    context: &BuildContext<'_>,
+    stack: &Stack,
+) -> Result<(BuildResult, Vec<String>), ReceiveError> {
+    let BuildContext { config, app, previous, delivery, .. } = context;
+    let env = release::env(*previous, &delivery.changes);
+    let order = BuildOrder {
+        app_id: app.id.clone(),
+        app_name: app.name.clone(),
+        source_version: delivery.revision.clone(),
+        stack: stack.name.clone(),
+        buildpack_url: env.get("BUILDPACK_URL").cloned().unwrap_or_default(),
+        env,
+        ssh_client_key: config.ssh_client_key.clone(),
+        ssh_client_hosts: config.ssh_client_hosts.clone(),
+        layers: last_layers(config, *previous).await?,
+    };
+    let job = NewJob {
+        artifact_ids: vec![stack.builder.clone()],
+        args: ["/usr/bin/flynn-system", "build"].map(str::to_owned).into(),
+        ..NewJob::default()
+    };
+    let result = run(context, order, None, job).await?.ok_or(ReceiveError::NoResult)?;
+    let slug = create_artifact(config, &result).await?;
+    Ok((result, vec![stack.runner.clone(), slug]))
+}
+
+/// Layers of the slug that an app runs, if it is one of ours: above the stack's image.
+async fn last_layers(config: &Config, previous: Option<&Release>) -> Result<Vec<ImageLayer>, ReceiveError> {
+    let Some(slug) = previous.and_then(|release| release.artifact_ids.get(1)) else { return Ok(Vec::new()) };
+    let slug = config.controller.artifact(slug).await.map_err(controller_error("find the last slug"))?;
+    let slug = slug.filter(|slug| slug.layer_url_template == layer_url(&config.blobstore));
+    let rootfs = slug.and_then(|slug| slug.manifest).and_then(|manifest| manifest.rootfs.into_iter().next());
+    Ok(rootfs.map(|rootfs| rootfs.layers).unwrap_or_default())
+}
+
+/// Gives the id of the image that was built.
+async fn create_artifact(config: &Config, result: &BuildResult) -> Result<String, ReceiveError> {
+    let manifest = ImageManifest {
+        entrypoints: [(DEFAULT_ENTRYPOINT.to_owned(), result.entrypoint.clone())].into(),
+        rootfs: vec![ImageRootfs { platform: Some(ImagePlatform::default()), layers: result.layers.clone() }],
+        ..ImageManifest::default()
+    };
+    let (id, text) = (manifest.id(), manifest.canonical_json());
+    let (name, size) = (format!("{MANIFESTS}/{id}.json"), i64::try_from(text.len()).unwrap_or(i64::MAX));
+    config.blobstore.put(&name, text.into()).await.map_err(ReceiveError::Store)?;
+    let kinds: Vec<_> = result.process_types.keys().map(String::as_str).collect();
+    let artifact = Artifact {
+        kind: "flynn".to_owned(),
+        uri: config.blobstore.url(&name),
+        meta: [("blobstore", "true".to_owned()), ("slugbuilder.process_types", kinds.join(","))]
+            .map(|(key, value)| (key.to_owned(), value))
+            .into(),
+        manifest: Some(manifest),
+        hashes: [("sha512_256".to_owned(), id)].into(),
+        size,
+        layer_url_template: layer_url(&config.blobstore),
+        ..Artifact::default()
+    };
+    // The same code gives the same image, which the controller may know by another id.
+    let created = config.controller.create_artifact(&artifact).await;
+    Ok(created.map_err(controller_error("create the image's artifact"))?.id)
+}

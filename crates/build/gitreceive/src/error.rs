@@ -1,0 +1,44 @@
+//! Errors of a build or of its deployment.
+
+use flynn_controller_client::ClientError;
+
+use crate::build::choose_builder::ContainerError;
+use crate::build::stack::UnknownStack;
+use crate::deploy::formation::SiteRemoved;
+use crate::deploy::rollout::DeployError;
+use crate::one_off_job::JobError;
+
+/// Why nothing was deployed.
+#[derive(Debug, thiserror::Error)]
+pub enum ReceiveError {
+    #[error("there is no app {0:?}")]
+    UnknownApp(String),
+    #[error(transparent)]
+    Stack(#[from] UnknownStack),
+    #[error("cannot {what}")]
+    Controller { what: &'static str, source: ClientError },
+    #[error(transparent)]
+    Container(#[from] ContainerError),
+    #[error("cannot store the image")]
+    Store(#[source] ClientError),
+    #[error("cannot listen for the build")]
+    Listen(#[source] std::io::Error),
+    #[error("the build did not come to an end")]
+    Job(#[source] JobError),
+    #[error("the build failed with exit status {0}")]
+    Build(i32),
+    #[error("the build ended without a result")]
+    NoResult,
+    #[error("the build was stopped: nobody waits for it any more")]
+    Cancelled,
+    #[error("the release command failed with exit status {0}: the app goes on as it was")]
+    ReleasePhase(i32),
+    #[error(transparent)]
+    SiteRemoved(#[from] SiteRemoved),
+    #[error(transparent)]
+    Deploy(#[from] DeployError),
+}
+
+pub(crate) fn controller_error(what: &'static str) -> impl FnOnce(ClientError) -> ReceiveError {
+    move |source| ReceiveError::Controller { what, source }
+}

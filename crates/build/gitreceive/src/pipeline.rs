@@ -1,0 +1,130 @@
+//! The steps from source code to a running app: build, create the release, run its release command, deploy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use flynn_controller_client::Client;
+use flynn_types::controller::{App, NewJob, Processes, Release};
+use flynn_types::host::metadata;
+use flynn_types::router::RouteKind;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::build::choose_builder::{self, ContainerError};
+use crate::build::job::BuildContext;
+use crate::build::source_scan::Contents;
+use crate::build::{dockerfile, log_store, slug};
+use crate::config::Config;
+use crate::deploy::release::{self, RELEASE_PHASE, WEB};
+use crate::deploy::{formation, rollout};
+use crate::error::{ReceiveError, controller_error};
+use crate::one_off_job;
+use crate::output::Output;
+use crate::source::Delivery;
+
+/// Migrations of a database may take as long as they need.
+const RELEASE_COMMAND_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Builds and deploys. A build ends when `cancelled` is; what comes after it does not. What it says is kept.
+pub async fn receive(
+    config: &Config,
+    delivery: &Delivery,
+    out: &Output,
+    cancelled: &CancellationToken,
+) -> Result<(), ReceiveError> {
+    let app = config.controller.app(&delivery.app).await.map_err(controller_error("find the app"))?;
+    let app = app.ok_or_else(|| ReceiveError::UnknownApp(delivery.app.clone()))?;
+    let received = build_and_deploy(config, &app, delivery, out, cancelled).await;
+    let mut text = out.kept();
+    if let Err(err) = &received {
+        text.extend_from_slice(format!("ERROR: {}\n", flynn_types::error::with_causes(err)).as_bytes());
+    }
+    log_store::keep(&config.blobstore, &app.id, &delivery.revision, received.is_ok(), text).await;
+    received
+}
+
+async fn build_and_deploy(
+    config: &Config,
+    app: &App,
+    delivery: &Delivery,
+    out: &Output,
+    cancelled: &CancellationToken,
+) -> Result<(), ReceiveError> {
+    let controller = &config.controller;
+    let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
+    let stack = config.stacks.of(previous.as_ref())?;
+    let env = release::env(previous.as_ref(), &delivery.changes);
+    let contents = Contents::of(&delivery.source).await.map_err(ContainerError::Read)?;
+    let begin = Instant::now();
+    out.say(&format!("-----> Building {}...", app.name));
+    if let Some(warning) = contents.warning() {
+        out.say(&warning);
+    }
+    let dockerfile = choose_builder::dockerfile(contents, previous.as_ref(), &env)?;
+    let context = BuildContext { config, app, previous: previous.as_ref(), delivery, out };
+    let (result, artifacts) = match &dockerfile {
+        Some(text) => dockerfile::build(&context, text, env, cancelled).await?,
+        None => cancelled.run_until_cancelled(slug::build(&context, &stack)).await.ok_or(ReceiveError::Cancelled)??,
+    };
+    let built = begin.elapsed();
+
+    out.say("-----> Creating release...");
+    // Somebody may have changed the app's environment or limits during the build.
+    rollout::wait_for_others(controller, app, out).await?;
+    let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
+    let next =
+        release::next((&app.id, &app.name), previous.as_ref(), &delivery.changes, &stack.name, &result, artifacts);
+    let running = rollout::counts(controller, app, previous.as_ref()).await?;
+    for warning in formation::check_removed(running.as_ref().unwrap_or(&Processes::new()), &next)? {
+        out.say(&warning);
+    }
+    let next = controller.create_release(&next).await.map_err(controller_error("create the release"))?;
+    run_release_command(config, app, &next, out).await?;
+    rollout::deploy(controller, app, running.is_none(), &next, out, cancelled).await?;
+    out.say("=====> Application deployed");
+    let times = format!("build {}, deployment {}", seconds(built), seconds(begin.elapsed() - built));
+    let running = running.unwrap_or_else(|| [(WEB.to_owned(), 1)].into());
+    let is_site = next.processes.contains_key(WEB) && running.get(WEB).is_some_and(|count| *count > 0);
+    match if is_site { address(controller, app).await } else { None } {
+        Some(url) => out.say(&format!("       {url} ({times})")),
+        None => out.say(&format!("       {times}")),
+    }
+    if let Some(hint) = formation::idle(&running, &next) {
+        out.say(&hint);
+    }
+    Ok(())
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{:.1} s", time.as_secs_f64())
+}
+
+/// Runs what must be done before the release gets jobs, such as migrations of a database.
+async fn run_release_command(config: &Config, app: &App, release: &Release, out: &Output) -> Result<(), ReceiveError> {
+    let Some(process) = release.processes.get(RELEASE_PHASE) else { return Ok(()) };
+    out.say("-----> Running the release command...");
+    let job = NewJob {
+        release_id: release.id.clone(),
+        release_env: true,
+        args: process.args.clone(),
+        env: process.env.clone(),
+        meta: BTreeMap::from([(metadata::TYPE.to_owned(), RELEASE_PHASE.to_owned())]),
+        resources: process.resources.clone(),
+        ..NewJob::default()
+    };
+    match one_off_job::run(&config.controller, &app.id, &job, RELEASE_COMMAND_TIMEOUT, out)
+        .await
+        .map_err(ReceiveError::Job)?
+    {
+        0 => Ok(()),
+        status => Err(ReceiveError::ReleasePhase(status)),
+    }
+}
+
+/// Where browsers find the app.
+async fn address(controller: &Client, app: &App) -> Option<String> {
+    let routes = controller.app_routes(&app.id).await.ok()?;
+    let route = routes.iter().find(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'))?;
+    let encrypted = route.certificate.is_some() || !route.tls_cert.is_empty();
+    Some(format!("{}://{}{}", if encrypted { "https" } else { "http" }, route.domain, route.path))
+}
