@@ -47,12 +47,13 @@ fn packages() -> Vec<Package> {
 fn layer(folder: &str) -> usize {
     let layers = [
         "crates/base/",
+        "crates/api/",
         "crates/node/",
         "crates/control/",
         "crates/client/",
         "crates/edge/",
         "crates/data/",
-        "crates/build/",
+        "crates/deploy/",
     ];
     let above = ["crates/ops/", "bin/", "test/"];
     layers.iter().chain(&above).position(|layer| folder.starts_with(layer)).unwrap_or_else(|| {
