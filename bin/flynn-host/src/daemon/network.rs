@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use flynn_discoverd::Discoverd;
 use flynn_dns::{DnsConfig, DnsServer, resolv_conf};
+use flynn_durable::AtomicFile;
 use flynn_host::Host;
 use flynn_http::Backoff;
 use flynn_network::{Lease, Network};
@@ -181,21 +182,8 @@ fn write_lease(path: &Path, lease: &Lease) -> io::Result<()> {
     if std::fs::read(path).is_ok_and(|current| current == text) {
         return Ok(());
     }
-    replace_file(path, &text)
-}
-
-/// Replaces a file as a whole: after a power cut it is the old one or the new one.
-fn replace_file(path: &Path, text: &[u8]) -> io::Result<()> {
-    use std::io::Write as _;
-    let folder = path.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder)?;
-    let mut new = path.as_os_str().to_owned();
-    new.push(".new");
-    let mut file = std::fs::File::create(&new)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    std::fs::File::open(folder)?.sync_all()
+    std::fs::create_dir_all(path.parent().unwrap_or(Path::new(".")))?;
+    AtomicFile::new(path).write(text)
 }
 
 /// What containers see as `/etc/resolv.conf`: the host's search list, and this node as the only server. Written in place

@@ -1,7 +1,9 @@
 //! The configuration file on disk.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
+
+use flynn_durable::AtomicFile;
 
 use crate::Config;
 
@@ -38,13 +40,8 @@ impl Config {
         // A link, as people have it who keep such files elsewhere, stays one.
         let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let replaced = std::fs::create_dir_all(folder).and_then(|()| {
-            // Such files have mode 0600.
-            let mut file = tempfile::Builder::new().prefix(".flynnrc").tempfile_in(folder)?;
-            file.write_all(self.text().as_bytes())?;
-            file.as_file().sync_all()?;
-            file.persist(&target).map(drop).map_err(|err| err.error)
-        });
+        let replaced = std::fs::create_dir_all(folder)
+            .and_then(|()| AtomicFile::new(&target).private().concurrent().write(self.text()));
         replaced.map_err(|source| FileError::Write { path: path.to_owned(), source })
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use chrono::{DateTime, TimeDelta, Utc};
+use flynn_durable::AtomicFile;
 use serde::{Deserialize, Serialize};
 
 /// An access token that ends so soon is not used any more: a request takes time, and clocks differ.
@@ -93,11 +94,7 @@ impl Locked {
     }
 
     pub(crate) fn write(&self, tokens: &Tokens) -> io::Result<()> {
-        // Such files have mode 0600.
-        let mut file = tempfile::NamedTempFile::new_in(self.path.parent().unwrap_or(&self.path))?;
-        file.write_all(&serde_json::to_vec(tokens)?)?;
-        file.as_file().sync_all()?;
-        file.persist(&self.path).map(drop).map_err(|err| err.error)
+        AtomicFile::new(&self.path).private().concurrent().write(serde_json::to_vec(tokens)?)
     }
 }
 

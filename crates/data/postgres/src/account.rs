@@ -1,7 +1,7 @@
 //! The unprivileged user that the server runs as: PostgreSQL refuses to run as root.
 
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// Debian's package makes it.
@@ -49,8 +49,8 @@ impl Account {
         Ok(())
     }
 
-    pub(crate) fn own(self, path: &Path) -> io::Result<()> {
-        chown(path, Some(self.uid), Some(self.gid))
+    pub(crate) fn own(self, file: &std::fs::File) -> io::Result<()> {
+        std::os::unix::fs::fchown(file, Some(self.uid), Some(self.gid))
     }
 }
 

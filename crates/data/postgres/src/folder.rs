@@ -6,6 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use flynn_durable::AtomicFile;
+
 use crate::account::Account;
 
 /// Why a volume cannot be used.
@@ -138,16 +140,12 @@ impl Folder {
     /// A file of the server's account that after a power cut has the old text or the new one.
     pub(crate) fn write(&self, path: &Path, text: &str) -> io::Result<()> {
         use std::io::Write as _;
-        let new = path.with_extension("flynn-new");
-        let mut file = File::create(&new)?;
-        file.set_permissions(fs::Permissions::from_mode(0o600))?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        if let Some(account) = self.account {
-            account.own(&new)?;
-        }
-        fs::rename(&new, path)?;
-        File::open(path.parent().unwrap_or(&self.root))?.sync_all()
+        AtomicFile::new(path).private().write_with(|file| {
+            if let Some(account) = self.account {
+                account.own(file)?;
+            }
+            file.write_all(text.as_bytes())
+        })
     }
 
     fn sync(&self) -> io::Result<()> {

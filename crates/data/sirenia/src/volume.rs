@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
+use flynn_durable::AtomicFile;
 use flynn_types::sirenia::PeerId;
 
 use crate::driver::Memory;
@@ -82,13 +83,9 @@ async fn read(path: &Path) -> io::Result<Option<String>> {
 
 /// New file, sync, rename, sync of the folder: after a power cut there is the old text or the new one.
 async fn write(folder: &Path, name: &str, text: &str) -> io::Result<()> {
-    use tokio::io::AsyncWriteExt as _;
-    let new = folder.join(format!("{name}.new"));
-    let mut file = tokio::fs::File::create(&new).await?;
-    file.write_all(format!("{text}\n").as_bytes()).await?;
-    file.sync_all().await?;
-    tokio::fs::rename(&new, folder.join(name)).await?;
-    tokio::fs::File::open(folder).await?.sync_all().await
+    let path = folder.join(name);
+    let line = format!("{text}\n");
+    tokio::task::spawn_blocking(move || AtomicFile::new(&path).write(line)).await?
 }
 
 #[cfg(test)]

@@ -10,9 +10,10 @@
 //! | `work/` | half-made things |
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use flynn_durable::AtomicFile;
 use flynn_types::image::{Artifact, ImageLayer, LAYER_TYPE};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -174,27 +175,20 @@ fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), CacheError> {
 
 /// Replaces a file: a reader sees the old or the new content, also after a power cut.
 fn write(path: &Path, bytes: &[u8]) -> Result<(), CacheError> {
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    let replace = || {
-        let mut file = tempfile::Builder::new().prefix(".new-").tempfile_in(dir)?;
-        file.write_all(bytes)?;
-        file.as_file().sync_all()?;
-        fs::set_permissions(file.path(), std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-        file.persist(path).map_err(|e| e.error)?;
-        File::open(dir)?.sync_all()
-    };
-    replace().map_err(fail("write", path))
+    publish(path, bytes).map_err(fail("write", path))
 }
 
 /// Copies a file; the copy is complete and synced when it appears.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let dir = to.parent().unwrap_or(Path::new("/"));
-    let mut file = tempfile::Builder::new().prefix(".new-").tempfile_in(dir)?;
-    io::copy(&mut File::open(from)?, file.as_file_mut())?;
-    file.as_file().sync_all()?;
-    fs::set_permissions(file.path(), std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-    file.persist(to).map_err(|e| e.error)?;
-    Ok(())
+    publish(to, File::open(from)?)
+}
+
+/// Replaces a file by one that everybody may read, whatever the umask.
+fn publish(path: &Path, mut content: impl Read) -> io::Result<()> {
+    AtomicFile::new(path).concurrent().write_with(|file| {
+        io::copy(&mut content, file)?;
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
+    })
 }
 
 /// SHA-512/256 in lower-case hex, and length.

@@ -150,7 +150,8 @@ impl Journal {
         match written {
             Ok(file) => {
                 (self.file, self.len, self.compacted_len) = (file, bytes.len() as u64, bytes.len() as u64);
-                Ok(())
+                // Only now: even if this fails, further entries belong in the new file.
+                flynn_durable::sync_parent(&self.path)
             }
             Err(err) => {
                 let _ = fs::remove_file(&temporary);

@@ -1,10 +1,10 @@
 //! What was done, on disk.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use flynn_durable::AtomicFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -135,17 +135,7 @@ impl State {
     /// The file holds the old or the new contents at any moment.
     fn save(&self) -> Result<()> {
         let text = serde_json::to_vec_pretty(&self.contents).doing(|| "write the state".into())?;
-        let new = self.path.with_extension("new");
-        let write = || {
-            let mut file =
-                std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
-            file.write_all(&text)?;
-            file.sync_all()?;
-            std::fs::rename(&new, &self.path)?;
-            let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            std::fs::File::open(dir)?.sync_all()
-        };
-        write().doing(|| format!("write {}", self.path.display()))
+        AtomicFile::new(&self.path).private().write(text).doing(|| format!("write {}", self.path.display()))
     }
 }
 

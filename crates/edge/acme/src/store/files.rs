@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use flynn_durable::AtomicFile;
 use serde::de::DeserializeOwned;
 use tracing::error;
 
@@ -129,20 +130,7 @@ pub(super) fn make(folder: &Path) -> io::Result<()> {
 
 /// Writes a file that only its owner reads. After a crash there is the old or the new one.
 pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let folder = path.parent().ok_or_else(|| io::Error::other("a file is in a folder"))?;
-    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let unfinished = folder.join(format!(".{name}.{}", uuid::Uuid::new_v4()));
-    let written = (|| {
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, path)?;
-        File::open(folder)?.sync_all()
-    })();
-    if written.is_err() {
-        let _ = fs::remove_file(&unfinished); // the first error counts
-    }
-    written
+    AtomicFile::new(path).private().concurrent().write(content)
 }
 
 /// Removes a file; one that is not there is removed already.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use flynn_durable::AtomicFile;
 use redb::{Database, DatabaseError, Durability};
 
 use super::log_store::{LogStore, Unflushed, decode, encode};
@@ -112,26 +113,16 @@ fn open_database(path: &Path) -> Result<Option<Database>, OpenError> {
 
 /// Replaces the file by a copy that is on disk.
 fn write_anew(path: &Path) -> io::Result<()> {
-    let mut copy = path.as_os_str().to_owned();
-    copy.push(".new");
-    let written = copy_and_sync(path, Path::new(&copy)).and_then(|()| std::fs::rename(&copy, path));
-    if written.is_err() {
-        let _ = std::fs::remove_file(&copy);
-    }
-    written?;
-    match path.parent() {
-        Some(folder) => File::open(folder)?.sync_all(),
-        None => Ok(()),
-    }
+    AtomicFile::new(path).write_with(|file| copy(path, file))
 }
 
 /// Reads and writes: a clone of a block that was never written would be no better than that.
-fn copy_and_sync(from: &Path, to: &Path) -> io::Result<()> {
-    let (mut from, mut to) = (File::open(from)?, File::create(to)?);
+fn copy(from: &Path, to: &mut File) -> io::Result<()> {
+    let mut from = File::open(from)?;
     let mut buffer = vec![0; COPIED_BYTES];
     loop {
         match from.read(&mut buffer)? {
-            0 => return to.sync_all(),
+            0 => return Ok(()),
             count => to.write_all(&buffer[..count])?,
         }
     }

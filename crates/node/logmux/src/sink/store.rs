@@ -1,12 +1,13 @@
 //! Sinks and how far they got, on disk.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use flynn_durable::AtomicFile;
 use flynn_types::host::{SinkCursor, SinkInfo};
 use serde::{Deserialize, Serialize};
 
@@ -140,15 +141,7 @@ async fn write<T: Serialize>(path: PathBuf, value: &T) -> io::Result<()> {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
-        let temporary = path.with_extension("json.new");
-        let mut file = File::create(&temporary)?;
-        file.write_all(&bytes)?;
-        file.sync_data()?;
-        fs::rename(&temporary, &path)?;
-        match path.parent() {
-            Some(dir) => File::open(dir)?.sync_all(),
-            None => Ok(()),
-        }
+        AtomicFile::new(&path).write(bytes)
     });
     written.await.map_err(io::Error::other)?
 }

@@ -4,11 +4,12 @@
 //! read it: there are keys of certificates in it. It is replaced as a whole, and synced first.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_durable::AtomicFile;
 use flynn_types::router::Route;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -146,14 +147,9 @@ async fn write_all(path: PathBuf, mut told: watch::Receiver<Option<Routes>>) {
 }
 
 fn write(path: &Path, routes: &Routes) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let text =
         serde_json::to_vec(&Written { version: VERSION, routes: routes.values().map(|route| &**route).collect() })?;
-    let mut file = tempfile::NamedTempFile::new_in(folder)?; // only its owner may read it
-    file.write_all(&text)?;
-    file.as_file().sync_all()?;
-    file.persist(path)?;
-    std::fs::File::open(folder)?.sync_all()
+    AtomicFile::new(path).private().concurrent().write(text)
 }
 
 #[cfg(test)]

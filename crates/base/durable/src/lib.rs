@@ -1,0 +1,124 @@
+//! Replaces files durably: writes a temporary file, syncs it, renames it, and syncs the folder.
+//!
+//! **Invariant:** readers see the whole old or the whole new content, also after a power cut. **Invariant:** after success,
+//! the new content is on disk.
+
+#![forbid(unsafe_code)]
+
+use std::ffi::OsString;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+/// A file that is about to be created or replaced.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct AtomicFile<'a> {
+    path: &'a Path,
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix has modes"))]
+    mode: u32,
+    concurrent: bool,
+}
+
+impl<'a> AtomicFile<'a> {
+    /// A file with one writer at a time. The temporary file is `NAME.new`, so the next write removes what a crash left.
+    pub fn new(path: &'a Path) -> Self {
+        Self { path, mode: 0o666, concurrent: false }
+    }
+
+    /// Lets only the owner read the file, from its first byte on.
+    pub fn private(self) -> Self {
+        Self { mode: 0o600, ..self }
+    }
+
+    /// Allows several writers at once; the last one wins. The temporary file is `.NAME.RANDOM`, which a crash leaves behind.
+    pub fn concurrent(self) -> Self {
+        Self { concurrent: true, ..self }
+    }
+
+    /// Replaces the file's content.
+    pub fn write(self, content: impl AsRef<[u8]>) -> io::Result<()> {
+        self.write_with(|file| file.write_all(content.as_ref()))
+    }
+
+    /// Replaces the file by the one that `fill` writes. If `fill` fails, the old file stays.
+    pub fn write_with(self, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+        let temporary = self.temporary_path();
+        let renamed = self.create(&temporary).and_then(|mut file| {
+            fill(&mut file)?;
+            file.sync_all()?;
+            fs::rename(&temporary, self.path)
+        });
+        if renamed.is_err() {
+            let _ = fs::remove_file(&temporary); // the first error counts
+        }
+        renamed.and_then(|()| sync_parent(self.path))
+    }
+
+    fn temporary_path(self) -> PathBuf {
+        let mut name = OsString::from(if self.concurrent { "." } else { "" });
+        name.push(self.path.file_name().unwrap_or_default());
+        name.push(if self.concurrent { format!(".{}", uuid::Uuid::new_v4()) } else { ".new".to_owned() });
+        self.path.with_file_name(name)
+    }
+
+    fn create(self, temporary: &Path) -> io::Result<File> {
+        let mut options = OpenOptions::new();
+        options.write(true).create_new(true);
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, self.mode);
+        match options.open(temporary) {
+            // Truncating a leftover would keep its mode.
+            Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {
+                fs::remove_file(temporary)?;
+                options.open(temporary)
+            }
+            opened => opened,
+        }
+    }
+}
+
+/// Syncs the folder that holds `path`, which makes a rename to that path durable. Only Unix can; elsewhere it does nothing.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_write_that_fails_leaves_the_old_file_and_nothing_else() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("state");
+        AtomicFile::new(&path).write("old").unwrap();
+        let disk_fills_up = |file: &mut File| file.write_all(b"half").and(Err(io::ErrorKind::StorageFull.into()));
+        let err = AtomicFile::new(&path).write_with(disk_fills_up).unwrap_err();
+        assert_eq!(err.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_leftover_of_a_crash_passes_on_neither_its_content_nor_its_mode() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("keys.json");
+        fs::write(folder.path().join("keys.json.new"), "longer than the new content").unwrap();
+        AtomicFile::new(&path).private().write("new").unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"new");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn of_concurrent_writers_the_last_one_to_finish_wins() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("routes");
+        let target = AtomicFile::new(&path).concurrent();
+        target.write_with(|file| file.write_all(b"slow").and_then(|()| target.write("quick"))).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"slow");
+    }
+}
