@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use nix::sys::signal::Signal;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::host::{Handle, Host};
 use crate::leaks;
@@ -121,7 +121,7 @@ impl Cluster {
     }
 
     pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 
     /// The folder of everything the cluster writes.
@@ -234,7 +234,7 @@ impl Cluster {
     }
 
     fn remove(&self) -> anyhow::Result<()> {
-        let hub = self.hub.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let hub = self.hub.lock().take();
         let mut record = self.record().clone();
         let result = tear_down(&mut record);
         if let Some(mut hub) = hub {
@@ -267,7 +267,7 @@ impl Cluster {
 impl Drop for Cluster {
     #[expect(clippy::print_stderr, reason = "a failing test has nobody else to tell")]
     fn drop(&mut self) {
-        if self.detached || self.hub.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
+        if self.detached || self.hub.lock().is_none() {
             return;
         }
         if std::thread::panicking() {

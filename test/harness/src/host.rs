@@ -6,12 +6,13 @@ use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
+use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, unshare};
 use crate::control::{DaemonState, Request, ask};
@@ -152,7 +153,7 @@ impl Host<'_> {
         let errors = std::fs::File::create(dir.join("init.log"))?;
         let input = if record.detached { Stdio::null() } else { Stdio::piped() };
         let child = command.stdin(input).stdout(errors.try_clone()?).stderr(errors).spawn().context("run unshare")?;
-        *self.handle().child.lock().unwrap_or_else(PoisonError::into_inner) = Some(child);
+        *self.handle().child.lock() = Some(child);
         let pid: i32 = wait_until(Duration::from_secs(20), &format!("{} has come up", own.id), || {
             let seen = std::fs::read_to_string(&pid_file).ok().and_then(|text| text.parse().ok());
             seen.ok_or_else(|| std::fs::read_to_string(dir.join("init.log")).unwrap_or_default())
@@ -165,7 +166,7 @@ impl Host<'_> {
             record.save()?;
         }
         network::plug(self.cluster.hub_id, self.index, init, own.ip)?;
-        *self.handle().target.lock().unwrap_or_else(PoisonError::into_inner) = Some((init, own.ip));
+        *self.handle().target.lock() = Some((init, own.ip));
         Ok(())
     }
 
@@ -178,7 +179,7 @@ impl Host<'_> {
     /// Power cut: everything on the host is killed at once, and what a machine loses with power is gone (processes,
     /// mounts, control groups, `/run`). Its disk stays.
     pub fn kill(&self) -> anyhow::Result<()> {
-        *self.handle().target.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.handle().target.lock() = None;
         if let Some(init) = self.record().init {
             init.signal(Signal::SIGKILL)?;
             init.wait_gone()?;
@@ -208,7 +209,7 @@ impl Host<'_> {
 
     /// Waits for the process that waits for process 1.
     pub(crate) fn collect(&self) {
-        let child = self.handle().child.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let child = self.handle().child.lock().take();
         if let Some(mut child) = child {
             let _ = child.wait();
         }
@@ -473,7 +474,7 @@ impl Host<'_> {
         let from = self.ip();
         if let Some(init) = self.init() {
             network::readdress(init, from, to)?;
-            *self.handle().target.lock().unwrap_or_else(PoisonError::into_inner) = Some((init, to));
+            *self.handle().target.lock() = Some((init, to));
         }
         self.update(|record| record.ip = to)
     }

@@ -9,12 +9,13 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use nix::mount::{MsFlags, mount};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitStatus, waitpid};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::control::{Answer, DaemonState, Request, SOCKET};
@@ -81,7 +82,7 @@ fn note_end(daemon: &Mutex<DaemonState>, status: WaitStatus) {
         WaitStatus::Signaled(_, signal, _) => format!("killed by {signal}"),
         _ => return,
     };
-    let mut state = daemon.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut state = daemon.lock();
     if status.pid().is_some_and(|pid| *state == DaemonState::Running(pid.as_raw())) {
         *state = DaemonState::Ended(words);
     }
@@ -135,7 +136,7 @@ fn serve(mut stream: UnixStream, daemon: &Mutex<DaemonState>) -> anyhow::Result<
 
 fn handle(request: Request, daemon: &Mutex<DaemonState>) -> anyhow::Result<DaemonState> {
     // Held while the daemon is started, so that its end cannot be noted before its start.
-    let mut state = daemon.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut state = daemon.lock();
     if let Request::Start { command, env, log } = request
         && !matches!(*state, DaemonState::Running(_))
     {

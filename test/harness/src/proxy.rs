@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use nix::sched::{CloneFlags, setns};
+use parking_lot::Mutex;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
@@ -35,7 +36,7 @@ impl Proxy {
 
     /// Where on loopback the port of a host answers.
     pub(crate) fn address(&self, host: usize, port: u16, target: &Target) -> anyhow::Result<SocketAddr> {
-        let mut local = self.local.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut local = self.local.lock();
         if let Some(address) = local.get(&(host, port)) {
             return Ok(*address);
         }
@@ -62,7 +63,7 @@ async fn accept_all(mut queue: mpsc::Receiver<(TcpListener, u16, Target)>) {
 
 /// Errors close the connection, as a host that is down or refuses would.
 async fn forward(mut client: TcpStream, port: u16, target: Target) -> anyhow::Result<()> {
-    let target = *target.lock().unwrap_or_else(PoisonError::into_inner);
+    let target = *target.lock();
     let (init, address) = target.context("the host is down")?;
     // The socket belongs to the namespace in which it is made, and nothing else runs on this thread in between.
     let socket = {

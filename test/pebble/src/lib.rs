@@ -8,9 +8,10 @@ use std::io::{BufRead as _, BufReader};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 /// How long the programs may take to start.
@@ -135,7 +136,7 @@ impl Pebble {
         let (lines, log) = (BufReader::new(server.stdout.take().expect("it is piped")), Arc::clone(&self.log));
         std::thread::spawn(move || {
             for line in lines.lines().map_while(Result::ok) {
-                log.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+                log.lock().push(line);
             }
         });
         self.server = Some(Program(server));
@@ -180,7 +181,7 @@ impl Pebble {
 
     /// What it has logged.
     pub fn log(&self) -> Vec<String> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.log.lock().clone()
     }
 
     /// Number of log lines with this in them.

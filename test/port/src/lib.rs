@@ -7,8 +7,8 @@
 #![forbid(unsafe_code)]
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
 
 /// Bound, and never listening: the kernel gives their ports to nobody who asks for any port, or who connects.
@@ -25,7 +25,7 @@ pub fn reserve() -> u16 {
     socket.set_reuse_address(true).expect("TCP has it");
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a port is free");
     let address = socket.local_addr().ok().and_then(|address| address.as_socket());
-    RESERVED.lock().unwrap_or_else(PoisonError::into_inner).push(socket);
+    RESERVED.lock().push(socket);
     address.expect("it is bound").port()
 }
 

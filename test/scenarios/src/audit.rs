@@ -1,9 +1,10 @@
 //! Who was told what about a service.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use flynn_types::discoverd::{Event, EventKind};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::{Node, runtime};
@@ -25,7 +26,7 @@ impl Audit {
                 loop {
                     let event = watch.next().await;
                     let entry = (Instant::now(), id.clone(), event);
-                    events.lock().unwrap_or_else(PoisonError::into_inner).push(entry);
+                    events.lock().push(entry);
                 }
             })
         };
@@ -40,7 +41,7 @@ impl Audit {
 
     /// The events that `wanted` accepts, one line each.
     pub fn lines(&self, wanted: impl Fn(&Event) -> bool) -> Vec<String> {
-        let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let events = self.events.lock();
         let chosen = events.iter().filter(|(_, _, event)| wanted(event));
         chosen
             .map(|(at, host, event)| {

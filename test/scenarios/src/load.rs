@@ -1,10 +1,10 @@
 //! Requests that are made all the time while something else is done.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 
 use crate::Platform;
 
@@ -53,7 +53,7 @@ pub fn under_load_by<T: Send>(
         while !ended.load(Ordering::Relaxed) {
             let answer = platform.get_by(door, name, "/");
             let at = Instant::now();
-            let mut load = load.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut load = load.lock();
             match answer {
                 Ok(answer) if answer.status == StatusCode::OK => load.answered += 1,
                 Ok(answer) => {
@@ -73,7 +73,7 @@ pub fn under_load_by<T: Send>(
         let _end = End(ended);
         work()
     });
-    (done, std::mem::take(&mut load.lock().unwrap_or_else(PoisonError::into_inner)))
+    (done, std::mem::take(&mut load.lock()))
 }
 
 struct End<'a>(&'a AtomicBool);

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use flynn_discoverd_client::{Client, Document, Revision};
 use flynn_harness::Host;
 use flynn_types::discoverd::ServiceConfig;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Longest that one request of a writer may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ pub fn client_on(host: Host<'_>, all: &[Host<'_>]) -> Client {
 
 impl History {
     fn writes(&self) -> MutexGuard<'_, Vec<Write>> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writes.lock()
     }
 
     /// Writes registers from inside a host, one after the other, until told to stop.

@@ -1,13 +1,13 @@
 //! Somebody who writes through the API all the time while something else is done.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use flynn_harness::wait_until;
 use flynn_types::controller::{App, Release};
 use http::Method;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::Platform;
@@ -50,7 +50,7 @@ pub fn while_writing<T: Send>(
         let _end = End(&writer.ended);
         work(&writer)
     });
-    (done, writer.written.into_inner().unwrap_or_else(PoisonError::into_inner))
+    (done, writer.written.into_inner())
 }
 
 struct End<'a>(&'a AtomicBool);
@@ -63,7 +63,7 @@ impl Drop for End<'_> {
 
 impl Writer<'_> {
     fn written(&self) -> MutexGuard<'_, Written> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.lock()
     }
 
     fn write(&self) {

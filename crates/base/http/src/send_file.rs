@@ -9,13 +9,14 @@ use std::fs::File;
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt as _;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Waker, ready};
 
 use axum::body::{Body, BodyDataStream};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, Stream, TryStreamExt as _};
 use http_body::{Frame, SizeHint};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -136,7 +137,7 @@ fn with_blanks<E>(
                 Piece::File(part) => {
                     let blank = BLANK.slice(..part.length);
                     if part.length > 0 {
-                        lock(&connection).parts.push_back((position, part));
+                        connection.lock().parts.push_back((position, part));
                     }
                     blank
                 }
@@ -151,7 +152,7 @@ fn with_blanks<E>(
 /// Waits until all is written that comes before the body that asks. Gives the position where the body begins.
 async fn begun(connection: Connection) -> u64 {
     std::future::poll_fn(|cx| {
-        let mut sending = lock(&connection);
+        let mut sending = connection.lock();
         if let Some(begin) = sending.begin.take() {
             return Poll::Ready(begin);
         }
@@ -159,10 +160,6 @@ async fn begun(connection: Connection) -> u64 {
         Poll::Pending
     })
     .await
-}
-
-fn lock(connection: &Connection) -> MutexGuard<'_, Sending> {
-    connection.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl http_body::Body for KnownLength {
@@ -197,7 +194,7 @@ impl AsyncRead for Output {
 impl AsyncWrite for Output {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let Self { stream, sending } = &mut *self;
-        let Sending { position, parts, .. } = &mut *lock(sending);
+        let Sending { position, parts, .. } = &mut *sending.lock();
         let written = match parts.front_mut() {
             Some((begin, part)) if begin <= position && !buf.is_empty() => {
                 let sent = ready!(send(stream, cx, part, buf.len()))?;
@@ -222,7 +219,7 @@ impl AsyncWrite for Output {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let Self { stream, sending } = &mut *self;
-        let mut sending = lock(sending);
+        let mut sending = sending.lock();
         if !sending.parts.is_empty() {
             drop(sending);
             return self.poll_write(cx, bufs.iter().find(|buf| !buf.is_empty()).map_or(&[], |buf| buf));
@@ -237,7 +234,7 @@ impl AsyncWrite for Output {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut sending = lock(&self.sending);
+        let mut sending = self.sending.lock();
         // hyper flushes when it has written all that it has.
         if let Some(body) = sending.waiting.take() {
             sending.begin = Some(sending.position);

@@ -5,7 +5,7 @@
 //! [`DRAINED`] bytes, before the answer goes out.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 
 /// Most that is read of a body that nobody wants, in bytes: more than the kernel holds of a connection (`tcp_rmem` and
 /// `tcp_wmem` are 6 and 4 MiB at most), so that who ends after a refusal gets the answer.
@@ -37,9 +38,7 @@ pub(crate) fn keep(body: Incoming) -> (SharedBody, Rest) {
 impl Rest {
     /// Reads what the handler left. Does nothing while the handler's end still exists: it may be reading.
     pub(crate) async fn drain(self) {
-        let Some(mut body) =
-            Arc::into_inner(self.0).and_then(|shared| shared.into_inner().unwrap_or_else(PoisonError::into_inner))
-        else {
+        let Some(mut body) = Arc::into_inner(self.0).and_then(|shared| shared.into_inner()) else {
             return;
         };
         let reading = async {
@@ -59,7 +58,7 @@ impl Body for SharedBody {
     type Error = hyper::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let mut body = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut body = self.0.lock();
         match body.as_mut() {
             Some(body) => Pin::new(body).poll_frame(context),
             None => Poll::Ready(None),
@@ -67,12 +66,12 @@ impl Body for SharedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        let body = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let body = self.0.lock();
         body.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        let body = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let body = self.0.lock();
         body.as_ref().map_or_else(|| SizeHint::with_exact(0), Body::size_hint)
     }
 }

@@ -1,12 +1,11 @@
 //! Images of a registry (OCI distribution specification, "Pull").
 
-use std::sync::{Mutex, PoisonError};
-
 use base64::Engine as _;
 use bytes::Bytes;
 use flynn_http::{Client, ClientError};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Method, Request, StatusCode, header};
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use crate::challenge::Challenge;
@@ -93,7 +92,7 @@ impl Registry {
     }
 
     fn pass(&self) -> Option<String> {
-        self.pass.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.pass.lock().clone()
     }
 
     fn refused(&self) -> Error {
@@ -112,7 +111,7 @@ impl Registry {
             }
             _ => return Err(self.refused()),
         };
-        *self.pass.lock().unwrap_or_else(PoisonError::into_inner) = Some(pass);
+        *self.pass.lock() = Some(pass);
         Ok(())
     }
 
@@ -182,7 +181,7 @@ impl Registry {
     }
 
     async fn get_without_pass(&self, path: &str) -> Result<http::Response<Bytes>, ClientError> {
-        *self.pass.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.pass.lock() = None;
         self.get(path).await
     }
 }

@@ -1,8 +1,9 @@
 //! Setting the log up.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
@@ -63,14 +64,14 @@ impl Logs {
     /// Opens the file again, as log rotation by others wants on SIGHUP.
     pub fn reopen(&self) {
         if let Some(file) = &self.output.file {
-            file.lock().unwrap_or_else(PoisonError::into_inner).reopen();
+            file.lock().reopen();
         }
     }
 
     /// Lines that could not be written to the file since the start.
     pub fn lost_lines(&self) -> u64 {
         let file = self.output.file.as_ref();
-        file.map_or(0, |file| file.lock().unwrap_or_else(PoisonError::into_inner).lost_lines())
+        file.map_or(0, |file| file.lock().lost_lines())
     }
 
     /// Changes what is logged, see [`LogConfig::filter`].
@@ -116,7 +117,7 @@ impl Write for Output {
     /// `tracing_subscriber` gives one whole line per call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let written = self.file.as_ref().is_some_and(|file| {
-            let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut file = file.lock();
             file.write_line(line, |lost, reason| self.logfmt.gap(lost, reason))
         });
         if self.stderr || !written {

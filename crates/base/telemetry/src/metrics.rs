@@ -1,8 +1,9 @@
 //! Metrics of a program.
 
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -44,7 +45,7 @@ impl Metrics {
         let name = format!("{}_{name}", self.prefix);
         // The library ends the help with a full stop itself.
         let help = help.trim_end_matches('.');
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner).register(name, help, metric);
+        self.registry.lock().register(name, help, metric);
     }
 
     /// A number that only grows.
@@ -81,7 +82,7 @@ impl Metrics {
     /// Everything as text, for the answer to `GET /metrics` with [`METRICS_CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.registry.lock();
         if let Err(err) = prometheus_client::encoding::text::encode(&mut text, &registry) {
             tracing::error!(%err, "cannot write the metrics");
         }

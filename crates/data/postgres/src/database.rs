@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitStatus;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use flynn_sirenia::FenceFailure;
 use flynn_types::error::with_causes;
 use flynn_types::sirenia::{Config, DatabaseInfo, IdKey, PeerId, Role, Tunables};
+use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::Instant;
@@ -139,7 +140,7 @@ impl Postgres {
     }
 
     pub(crate) fn running(&self) -> Option<Arc<Server>> {
-        let server = self.server.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        let server = self.server.lock().clone();
         server.filter(|server| server.is_running())
     }
 
@@ -187,7 +188,7 @@ impl Postgres {
     async fn start_server(&self, work: &mut Work, mode: &Mode) -> Result<(), PostgresError> {
         self.write_configuration(work, mode)?;
         let server = Arc::new(Server::spawn(&self.programs, &self.folder, self.crashed.clone())?);
-        *self.server.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(server.clone());
+        *self.server.lock() = Some(server.clone());
         Ok(server.ready().await?)
     }
 

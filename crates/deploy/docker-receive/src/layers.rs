@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use flynn_blobstore_client::Blobstore;
 use flynn_layer::{Accounts, Converted, Tar};
 use flynn_types::image::{ImageLayer, LAYER_TYPE};
 use futures_util::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -105,7 +106,7 @@ impl Layers {
 
     async fn turn(&self, id: &str) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut ids = self.ids.lock();
             ids.retain(|_, lock| lock.strong_count() > 0);
             match ids.get(id).and_then(Weak::upgrade) {
                 Some(lock) => lock,

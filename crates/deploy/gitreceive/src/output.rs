@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io::Write;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Moves a terminal's cursor to the margin and clears the line: git has written `remote: ` there.
 const OVER_LABEL: &[u8] = b"\x1b[1G\x1b[K";
@@ -48,19 +50,19 @@ impl Output {
 
     /// A line of its own.
     pub fn say(&self, text: &str) {
-        let mut sink = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sink = self.0.lock();
         let begin = if sink.at_start { "" } else { "\n" };
         sink.write(format!("{begin}{text}\n").as_bytes());
     }
 
     /// What was written so far; of very much, only beginning and end.
     pub(crate) fn kept(&self) -> Vec<u8> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).kept.all()
+        self.0.lock().kept.all()
     }
 
     /// Bytes of a job, as they come.
     pub(crate) fn copy(&self, bytes: &[u8]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes);
+        self.0.lock().write(bytes);
     }
 }
 
@@ -110,7 +112,7 @@ mod tests {
 
     impl Write for Memory {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> std::io::Result<()> {
@@ -127,7 +129,7 @@ mod tests {
         out.say("three");
         let start = "\x1b[1G\x1b[K";
         let wanted = format!("{start}one\n{start}two\n{start}three\n");
-        assert_eq!(String::from_utf8(memory.0.lock().unwrap().clone()).unwrap(), wanted);
+        assert_eq!(String::from_utf8(memory.0.lock().clone()).unwrap(), wanted);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Figures of certificates and orders, for Prometheus.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use flynn_telemetry::Metrics;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -61,7 +61,7 @@ impl AcmeMetrics {
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         self.missing.set(count(wanted.len() - told.len()));
         self.failing.set(count(records().filter(|managed| managed.failure.is_some()).count()));
-        let mut before = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = self.told.lock();
         for gone in before.difference(&told) {
             self.expiry.remove(&DomainLabel { domain: gone.to_string() });
         }

@@ -3,11 +3,11 @@
 //! Both may be broken off at any moment, and run again, also by several at once, while the blob store serves.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use flynn_http::Backoff;
 use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -127,7 +127,7 @@ async fn move_all(
                 let number = number.fetch_add(1, Ordering::Relaxed) + 1;
                 report(&format!("[{number}/{count}] Moving {name} ({id}, {size} bytes) from {from} to {to}"));
                 let moved = store.relocate(name, migration.old).await;
-                let mut pass = pass.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut pass = pass.lock();
                 let Err(err) = moved else {
                     pass.moved += 1;
                     return;
@@ -143,7 +143,7 @@ async fn move_all(
         });
         moves.await;
     }
-    Ok(pass.into_inner().unwrap_or_else(PoisonError::into_inner))
+    Ok(pass.into_inner())
 }
 
 /// Removes what deleted and moved files have left, `concurrency` contents at a time. Gives how many could not be removed;

@@ -5,9 +5,10 @@ mod reading;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use flynn_types::host::SinkCursor;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use self::channel::Channel;
@@ -183,7 +184,7 @@ impl Store {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     #[cfg(test)]

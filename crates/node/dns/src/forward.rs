@@ -4,12 +4,13 @@ mod cache;
 mod exchange;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -69,7 +70,7 @@ impl Forwarder {
                 kept.push(address);
             }
         }
-        let mut upstreams = lock(&self.upstreams);
+        let mut upstreams = self.upstreams.lock();
         if *upstreams.addresses != *kept {
             tracing::info!(upstreams = ?kept, "forwarding other DNS names");
             *upstreams = Upstreams { addresses: kept.into(), preferred: None };
@@ -77,17 +78,17 @@ impl Forwarder {
     }
 
     pub(crate) fn upstreams(&self) -> Arc<[SocketAddr]> {
-        Arc::clone(&lock(&self.upstreams).addresses)
+        Arc::clone(&self.upstreams.lock().addresses)
     }
 
     pub(crate) fn is_available(&self) -> bool {
-        !lock(&self.upstreams).addresses.is_empty()
+        !self.upstreams.lock().addresses.is_empty()
     }
 
     /// Answers from the cache at once; `false` when it knows nothing.
     pub(crate) fn cached(&self, query: &Query<'_>, transport: Transport, limit: usize, out: &mut Vec<u8>) -> bool {
         let Some(key) = Key::of(query, transport) else { return false };
-        let found = lock(&self.cache).find(&key, query, limit, Instant::now(), out);
+        let found = self.cache.lock().find(&key, query, limit, Instant::now(), out);
         if found {
             self.hits.fetch_add(1, Ordering::Relaxed);
         }
@@ -140,7 +141,7 @@ impl Forwarder {
         }
         let mut packet = Vec::new();
         if let Some(key) = Key::of(query, transport)
-            && lock(&self.cache).find_stale(&key, query, limit, Instant::now(), &mut packet)
+            && self.cache.lock().find_stale(&key, query, limit, Instant::now(), &mut packet)
         {
             return Ok(packet);
         }
@@ -154,7 +155,7 @@ impl Forwarder {
 
     /// The upstreams in configured order, but first the one that lately answered in place of another.
     fn order(&self) -> Vec<SocketAddr> {
-        let upstreams = lock(&self.upstreams);
+        let upstreams = self.upstreams.lock();
         let mut order = upstreams.addresses.to_vec();
         if let Some((preferred, since)) = upstreams.preferred
             && since.elapsed() < PREFERENCE_TTL
@@ -166,7 +167,7 @@ impl Forwarder {
     }
 
     fn prefer(&self, upstream: SocketAddr) {
-        let mut upstreams = lock(&self.upstreams);
+        let mut upstreams = self.upstreams.lock();
         let fresh = upstreams
             .preferred
             .is_some_and(|(preferred, since)| preferred == upstream && since.elapsed() < PREFERENCE_TTL);
@@ -177,7 +178,7 @@ impl Forwarder {
 
     fn remember(&self, query: &Query<'_>, transport: Transport, packet: &[u8], response: Response) {
         if let Some(key) = Key::of(query, transport) {
-            lock(&self.cache).insert(key, packet, response, Instant::now());
+            self.cache.lock().insert(key, packet, response, Instant::now());
         }
     }
 }
@@ -190,8 +191,4 @@ fn matching(query: &[u8], question_end: usize, packet: &[u8]) -> Option<Response
         return None;
     }
     scan(packet, question_end)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,6 +17,7 @@ use flynn_network::Network;
 use flynn_types::host::{Command, DiscoverdConfig, HostStatus, JobEvent, NetworkConfig};
 use flynn_types::id::{HostId, JobId};
 use flynn_volume::{LayerSource, VolumeManager};
+use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::BroadcastStream;
@@ -209,8 +210,8 @@ impl Host {
             tags: self.tags(&settings),
             pid: std::process::id(),
             url: format!("http://{}:{}", self.config.external_ip, self.config.http_port),
-            discoverd: self.discoverd.lock().unwrap_or_else(PoisonError::into_inner).clone(),
-            network: self.network.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            discoverd: self.discoverd.lock().clone(),
+            network: self.network.lock().clone(),
             version: self.config.version.clone(),
             flags: (!self.config.flags.is_empty()).then(|| self.config.flags.clone()),
             draining: settings.draining,
@@ -240,12 +241,12 @@ impl Host {
 
     /// Records the network for status and new jobs.
     pub fn set_network(&self, config: NetworkConfig) {
-        *self.network.lock().unwrap_or_else(PoisonError::into_inner) = Some(config);
+        *self.network.lock() = Some(config);
     }
 
     /// Records the discovery configuration for status.
     pub fn set_discoverd(&self, config: DiscoverdConfig) {
-        *self.discoverd.lock().unwrap_or_else(PoisonError::into_inner) = Some(config);
+        *self.discoverd.lock() = Some(config);
     }
 
     pub fn set_replacer(&self, replacer: Arc<dyn Replacer>) {

@@ -1,9 +1,9 @@
 //! Statistics of the machine, read from `/proc` and `statfs`.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use flynn_types::host::HostStats;
+use parking_lot::Mutex;
 
 /// Busy and total clock ticks of all cores since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl HostMeter {
         stats.uptime_seconds = text("/proc/uptime").split(['.', ' ']).next().and_then(|s| s.parse().ok()).unwrap_or(0);
         let (ticks, cores) = cpu(&text("/proc/stat"));
         stats.cpu_count = cores;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         stats.cpu_usage_percent = percent(*last, ticks);
         *last = ticks;
         drop(last);

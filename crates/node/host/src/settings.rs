@@ -1,9 +1,10 @@
 //! What operators set on a host and what must outlive the daemon: tags, drain state, webhooks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use flynn_types::host::Webhook;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::store::{Database, StoreError};
@@ -39,7 +40,7 @@ impl SettingsStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Arc<Settings>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 
     pub(crate) fn get(&self) -> Arc<Settings> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -13,6 +13,7 @@ use flynn_types::id::JobId;
 use flynn_types::init::SpoolProgress;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -106,7 +107,7 @@ impl LogMux {
         core.remember(&job);
         let (acked_tx, acked) = watch::channel(0);
         let (done_tx, done) = watch::channel(false);
-        lock_of(&core.following).insert(job.job_id.clone(), done.clone());
+        core.following.lock().insert(job.job_id.clone(), done.clone());
         let cancel = core.stop.child_token();
         let job_id = job.job_id.clone();
         let follow = Follow {
@@ -125,7 +126,7 @@ impl LogMux {
             if completed {
                 done_tx.send_replace(true);
             }
-            let mut following = lock_of(&core.following);
+            let mut following = core.following.lock();
             // A later follower of the same job stays.
             if following.get(&job_id).is_some_and(|current| current.same_channel(&finished)) {
                 following.remove(&job_id);
@@ -150,7 +151,7 @@ impl LogMux {
     pub fn stream(&self, app_id: &str, options: StreamOptions) -> BoxStream<'static, Result<LogLine, ReadError>> {
         let core = &self.core;
         // First the job, then the log's end: a job that ends in between is complete in the log.
-        let job_done = options.job.as_ref().and_then(|job| lock_of(&core.following).get(job).cloned());
+        let job_done = options.job.as_ref().and_then(|job| core.following.lock().get(job).cloned());
         let app = app_key(app_id);
         let follow = options.follow && (options.job.is_none() || job_done.is_some());
         let Some(end) = core.writer.published.app(app, follow) else { return futures_util::stream::empty().boxed() };
@@ -227,13 +228,13 @@ impl LogMux {
         core.tasks.wait().await;
         // A step that was under way holds a permit.
         let _ = core.permits.acquire_many(WORKERS).await.map(|permits| permits.forget());
-        lock_of(&core.lock).take();
+        core.lock.lock().take();
     }
 }
 
 impl Core {
     fn remember(&self, info: &JobLogInfo) {
-        let mut known = lock_of(&self.known);
+        let mut known = self.known.lock();
         let id = info.job_id.to_string();
         let mut job = info.job.clone();
         job.id.clone_from(&id);
@@ -243,7 +244,7 @@ impl Core {
         while known.order.len() > REMEMBERED_JOBS {
             // Live jobs that are this old are put in line again.
             let Some(oldest) = known.order.pop_front() else { break };
-            let live = oldest.parse::<JobId>().is_ok_and(|id| lock_of(&self.following).contains_key(&id));
+            let live = oldest.parse::<JobId>().is_ok_and(|id| self.following.lock().contains_key(&id));
             if live && known.order.len() < 10 * REMEMBERED_JOBS {
                 known.order.push_back(oldest);
                 break;
@@ -254,7 +255,7 @@ impl Core {
 
     /// The job, as far as it is remembered.
     pub(crate) fn job(&self, id: &str) -> Option<Arc<Job>> {
-        lock_of(&self.known).jobs.get(id).cloned()
+        self.known.lock().jobs.get(id).cloned()
     }
 }
 
@@ -316,8 +317,4 @@ async fn lock(config: &MuxConfig) -> Result<File, OpenError> {
             Err(fs::TryLockError::Error(err)) => return Err(io("lock", &path)(err)),
         }
     }
-}
-
-fn lock_of<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

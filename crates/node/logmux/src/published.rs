@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// The files of an app's log, and how far they may be read.
@@ -86,6 +86,6 @@ impl Published {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<AppEnd>>> {
-        self.apps.lock().unwrap_or_else(PoisonError::into_inner)
+        self.apps.lock()
     }
 }

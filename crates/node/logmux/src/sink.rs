@@ -12,10 +12,11 @@ mod store;
 mod transport;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use flynn_types::host::{SinkCursor, SinkInfo, SinkKind};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio_util::sync::CancellationToken;
@@ -189,7 +190,7 @@ impl Sinks {
         let ends = published.all();
         let running = self.lock();
         let statuses = running.values().map(|sink| {
-            let progress = lock_of(&sink.progress);
+            let progress = sink.progress.lock();
             let lag = ends.iter().map(|(app, end)| {
                 let sent = progress.positions.get(app).map_or(0, |position| position.messages);
                 end.messages.saturating_sub(sent)
@@ -252,7 +253,7 @@ impl Sinks {
     async fn record_progress(&self) {
         let mut changed = false;
         for (id, sink) in self.lock().iter() {
-            let mut progress = lock_of(&sink.progress);
+            let mut progress = sink.progress.lock();
             if std::mem::take(&mut progress.changed) {
                 changed = true;
                 self.store.set(id, &progress);
@@ -264,7 +265,7 @@ impl Sinks {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
-        lock_of(&self.running)
+        self.running.lock()
     }
 }
 
@@ -279,8 +280,4 @@ impl Running {
 fn same_config(one: &SinkInfo, other: &SinkInfo) -> bool {
     let config = |info: &SinkInfo| info.config.as_ref().map(|config| config.get().to_owned());
     one.kind == other.kind && one.host_managed == other.host_managed && config(one) == config(other)
-}
-
-pub(crate) fn lock_of<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use flynn_types::id::JobId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::applog::{AppLog, Batch, LogLocation, Rotation, Stamp, Writing, apps_in, backups_of};
 use crate::journal::{JobCursor, JobEntry};
@@ -152,7 +152,7 @@ impl Writer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

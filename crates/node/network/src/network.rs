@@ -3,12 +3,13 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_http::Backoff;
 use flynn_types::error::with_causes;
 use flynn_types::id::{HostId, JobId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -84,7 +85,7 @@ pub enum StartError {
 
 impl Shared {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -252,8 +253,8 @@ impl Network {
 
     /// Ends the upkeep. All in the kernel stays as it is, for the next daemon.
     pub async fn shutdown(&self) {
-        drop(self.stop.lock().unwrap_or_else(PoisonError::into_inner).take());
-        let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
+        drop(self.stop.lock().take());
+        let task = self.task.lock().take();
         if let Some(task) = task
             && let Err(err) = task.await
         {

@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use chrono::Utc;
 use flynn_types::host::{Mountspec, SnapshotHave, VolumeEvent, VolumeEventKind, VolumeInfo, VolumeType};
 use flynn_types::id::{JobId, is_path_safe};
 use flynn_types::time::GoTime;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, broadcast};
 use tokio_util::io::SyncIoBridge;
@@ -20,7 +21,7 @@ use crate::config::{ProviderChoice, VolumeConfig};
 use crate::error::{LayerError, RootfsError, VolumeError};
 use crate::gc::{self, Candidate, GcPolicy, GcReport};
 use crate::layer::source::LayerSource;
-use crate::layer::{LayerGuard, Layers, lock};
+use crate::layer::{LayerGuard, Layers};
 use crate::mount;
 use crate::provider::dir::DirProvider;
 use crate::provider::zfs::ZfsProvider;
@@ -96,7 +97,7 @@ struct Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        let mut busy = lock(&self.inner.busy);
+        let mut busy = self.inner.busy.lock();
         match busy.get_mut(&self.id) {
             Some(Busy { shared: Some(readers), .. }) if *readers > 1 => *readers -= 1,
             _ => {
@@ -127,7 +128,7 @@ impl VolumeManager {
         self.inner.operations.close();
         self.inner.transfers.close();
         drop(ended);
-        drop(lock(&self.inner.lock).take());
+        drop(self.inner.lock.lock().take());
     }
 
     /// Makes an empty data volume. Of `info` count `id` (made when empty) and `meta`.
@@ -197,7 +198,7 @@ impl VolumeManager {
 
     /// A volume, snapshot, layer or scratch space.
     pub fn get(&self, id: &str) -> Option<VolumeInfo> {
-        if let Some(entry) = lock(&self.inner.volumes).get(id) {
+        if let Some(entry) = self.inner.volumes.lock().get(id) {
             return Some(entry.record.info.clone());
         }
         let layer = self.inner.layers.get(id).map(|layer| layer.info());
@@ -206,7 +207,7 @@ impl VolumeManager {
 
     /// Everything that [`Self::get`] knows, oldest first.
     pub fn list(&self) -> Vec<VolumeInfo> {
-        let mut list: Vec<_> = lock(&self.inner.volumes).values().map(|e| e.record.info.clone()).collect();
+        let mut list: Vec<_> = self.inner.volumes.lock().values().map(|e| e.record.info.clone()).collect();
         list.extend(self.inner.layers.all().iter().map(|layer| layer.info()));
         list.extend(self.inner.rootfs.infos());
         list.sort_by(|a, b| (a.created_at, &a.id).cmp(&(b.created_at, &b.id)));
@@ -215,7 +216,7 @@ impl VolumeManager {
 
     /// The record of a data volume or snapshot.
     pub fn record(&self, id: &str) -> Option<VolumeRecord> {
-        lock(&self.inner.volumes).get(id).map(|e| e.record.clone())
+        self.inner.volumes.lock().get(id).map(|e| e.record.clone())
     }
 
     /// Where a data volume's or snapshot's content is, for binding into jobs.
@@ -381,7 +382,7 @@ impl VolumeManager {
     pub async fn unmount_idle(&self) -> Result<(), VolumeError> {
         self.blocking(|inner| {
             inner.layers.unmount_idle();
-            let records: Vec<_> = lock(&inner.volumes).values().map(|e| e.record.clone()).collect();
+            let records: Vec<_> = inner.volumes.lock().values().map(|e| e.record.clone()).collect();
             for record in records.iter().filter(|r| r.snapshot.is_some()) {
                 inner.provider(&record.provider)?.unmount(record)?;
             }
@@ -400,7 +401,7 @@ impl VolumeManager {
         let provider = &self.inner.providers[DEFAULT_PROVIDER];
         let (free_bytes, total_bytes) = provider.space().unwrap_or((0, 0));
         let layers = self.inner.layers.all();
-        let volumes = lock(&self.inner.volumes);
+        let volumes = self.inner.volumes.lock();
         let failed = volumes.values().filter_map(|e| Some((e.record.info.id.clone(), e.failure.clone()?)));
         VolumeStatus {
             provider: provider.kind(),
@@ -514,7 +515,7 @@ impl Inner {
             };
             for mut record in found {
                 record.provider.clone_from(provider_id);
-                if lock(&self.volumes).contains_key(&record.info.id) {
+                if self.volumes.lock().contains_key(&record.info.id) {
                     continue;
                 }
                 warn!(volume = %record.info.id, "a volume has no record, taking it in");
@@ -531,7 +532,7 @@ impl Inner {
     }
 
     fn remember(&self, record: VolumeRecord, failure: Option<String>) {
-        lock(&self.volumes).insert(record.info.id.clone(), Entry { record, failure });
+        self.volumes.lock().insert(record.info.id.clone(), Entry { record, failure });
     }
 
     fn provider(&self, id: &str) -> Result<Arc<dyn Provider>, VolumeError> {
@@ -539,7 +540,7 @@ impl Inner {
     }
 
     fn entry(&self, id: &str) -> Result<Entry, VolumeError> {
-        lock(&self.volumes).get(id).cloned().ok_or_else(|| VolumeError::NotFound { id: id.to_owned() })
+        self.volumes.lock().get(id).cloned().ok_or_else(|| VolumeError::NotFound { id: id.to_owned() })
     }
 
     fn usable(&self, id: &str) -> Result<Entry, VolumeError> {
@@ -551,14 +552,14 @@ impl Inner {
     }
 
     fn exists(&self, id: &str) -> bool {
-        lock(&self.volumes).contains_key(id)
+        self.volumes.lock().contains_key(id)
             || self.layers.get(id).is_some()
             || id.parse::<JobId>().is_ok_and(|job| self.rootfs.get(&job).is_some())
     }
 
     /// Snapshots of a volume, oldest first.
     fn snapshots(&self, volume: &str) -> Vec<VolumeRecord> {
-        let volumes = lock(&self.volumes);
+        let volumes = self.volumes.lock();
         let mut list: Vec<_> =
             volumes.values().filter(|e| e.record.is_snapshot_of(volume)).map(|e| e.record.clone()).collect();
         drop(volumes);
@@ -596,7 +597,7 @@ impl Inner {
             return Err(err);
         }
         self.store.save(&id, None)?;
-        lock(&self.volumes).remove(&id);
+        self.volumes.lock().remove(&id);
         let _ = self.events.send(VolumeEvent { kind: VolumeEventKind::Destroy, volume: record.info });
         Ok(())
     }
@@ -610,7 +611,7 @@ impl Inner {
     }
 
     fn begin(self: &Arc<Self>, id: &str, new: Busy) -> Result<Hold, VolumeError> {
-        let mut busy = lock(&self.busy);
+        let mut busy = self.busy.lock();
         match (busy.get_mut(id), new.shared) {
             (None, _) => {
                 busy.insert(id.to_owned(), new);

@@ -1,7 +1,6 @@
 //! One app, from its backup to its place in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use flynn_archive::runner;
@@ -12,6 +11,7 @@ use flynn_types::error::ErrorCode;
 use flynn_types::image::Artifact;
 use flynn_types::router::RouteKind;
 use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -58,7 +58,7 @@ impl<'a> Restore<'a> {
         let copies = stream::iter(shared).map(|name| async move {
             if let Err(err) = files::copy(&saved.store, name, &self.store, name).await {
                 say(&format!("Warning: {}", flynn_types::error::with_causes(&err)));
-                self.missing.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
+                self.missing.lock().insert(name.clone());
             }
         });
         copies.buffer_unordered(FILES_AT_ONCE).collect::<()>().await;
@@ -203,7 +203,7 @@ impl<'a> Restore<'a> {
 
     /// Fails if a layer of the image is a file that could not be copied.
     fn check_available(&self, artifact: &Artifact) -> Result<()> {
-        let missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
+        let missing = self.missing.lock();
         let rootfs = artifact.manifest.iter().flat_map(|manifest| &manifest.rootfs);
         for layer in rootfs.flat_map(|rootfs| &rootfs.layers) {
             let url = artifact.layer_url_template.replace("{id}", &layer.id);

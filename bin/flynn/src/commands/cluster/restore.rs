@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 
 use flynn_archive::Archive;
 use flynn_archive::backup::{self, DUMPS};
@@ -12,6 +12,7 @@ use flynn_archive::restore::{AGREED, FINISHED, Fate, Order, Plan};
 use flynn_controller_client::Client;
 use flynn_types::controller::{ExpandedFormation, NewJob, Release};
 use flynn_usage::Arguments;
+use parking_lot::Mutex;
 
 use crate::attach::{self, Source};
 use crate::context::Context;
@@ -49,7 +50,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     };
     let release = controller.current_release(APPLIANCE).await?;
     let ended = attach::pipe(&controller, APPLIANCE, job(&release), input, Box::new(told)).await;
-    let outcome = *outcome.lock().unwrap_or_else(PoisonError::into_inner);
+    let outcome = *outcome.lock();
     match outcome {
         Outcome::Unanswered => {
             Err(Failure::new("nothing was changed: there was no answer; -y agrees without being asked"))
@@ -186,7 +187,7 @@ impl RestoreOutput {
             None if line.trim_ascii() == FINISHED.as_bytes() => Outcome::Finished,
             None => return Ok(()),
         };
-        let mut known = self.outcome.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.outcome.lock();
         if outcome != Outcome::Finished || *known == Outcome::Agreed {
             *known = outcome;
         }

@@ -1,7 +1,7 @@
 //! `flynn docker push`
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use flynn_controller_client::Client as Controller;
 use flynn_http::Client;
@@ -12,6 +12,7 @@ use flynn_types::image::{
 };
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::Method;
+use parking_lot::Mutex;
 
 use super::{release, source};
 use crate::context::{self, Context};
@@ -73,10 +74,10 @@ async fn send(
     output::say(&format!("uploading layer {id}"));
     let mut attempt = 1;
     loop {
-        progress.lock().unwrap_or_else(PoisonError::into_inner).expect(layer.size);
+        progress.lock().expect(layer.size);
         let passing = Arc::clone(progress);
         let content = image.open(layer).await?.inspect_ok(move |bytes| {
-            passing.lock().unwrap_or_else(PoisonError::into_inner).pass(bytes.len());
+            passing.lock().pass(bytes.len());
         });
         match images.upload_for_json(Method::POST, &path, content).await {
             Ok(stored) => return Ok(stored),

@@ -1,6 +1,5 @@
 //! Health, and the certificate of the cluster's authority.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
@@ -8,6 +7,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared as SharedFuture};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sqlx::PgPool;
 
@@ -37,7 +37,7 @@ pub(crate) struct HealthCheck(Mutex<Option<(Instant, SharedFuture<BoxFuture<'sta
 impl HealthCheck {
     async fn is_healthy(&self, pool: &PgPool) -> bool {
         let check = {
-            let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut latest = self.0.lock();
             match &*latest {
                 Some((begun, check)) if begun.elapsed() < CHECK_INTERVAL || check.peek().is_none() => check.clone(),
                 _ => {

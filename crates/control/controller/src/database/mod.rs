@@ -3,9 +3,10 @@
 mod change;
 mod migrate;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
 
@@ -19,11 +20,11 @@ pub(crate) struct SchemaChange(Arc<Mutex<Option<Instant>>>);
 impl SchemaChange {
     /// From now on, older connections are not used any more.
     pub(crate) fn happened(&self) {
-        *self.0.lock().expect("no panic while it is locked") = Some(Instant::now());
+        *self.0.lock() = Some(Instant::now());
     }
 
     fn is_older(&self, age: Duration) -> bool {
-        self.0.lock().expect("no panic while it is locked").is_some_and(|changed| age >= changed.elapsed())
+        self.0.lock().is_some_and(|changed| age >= changed.elapsed())
     }
 }
 

@@ -1,10 +1,11 @@
 //! Reads new events once for all streams of this process.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_http::Backoff;
+use parking_lot::Mutex;
 use sqlx::{Acquire as _, PgPool};
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::time::Instant;
@@ -59,7 +60,7 @@ impl Subscription {
     pub(crate) async fn next(&mut self) -> Result<Arc<Stored>, Ended> {
         match self.events.recv().await {
             Some(event) => event,
-            None => Err(self.why.lock().expect("no panic while it is locked").unwrap_or(Ended::ShuttingDown)),
+            None => Err(self.why.lock().unwrap_or(Ended::ShuttingDown)),
         }
     }
 }
@@ -85,7 +86,7 @@ impl Feed {
         let why = Arc::default();
         let subscriber = Subscriber { filter, events: sender, why: Arc::clone(&why) };
         if !self.shutdown.is_cancelled() {
-            self.subscribers.lock().expect("no panic while it is locked").push(subscriber);
+            self.subscribers.lock().push(subscriber);
         }
         Subscription { events, why }
     }
@@ -159,13 +160,13 @@ async fn follow(
 
 fn deliver(subscribers: &Mutex<Vec<Subscriber>>, events: Vec<Stored>) {
     let events: VecDeque<_> = events.into_iter().map(Arc::new).collect();
-    subscribers.lock().expect("no panic while it is locked").retain(|subscriber| {
+    subscribers.lock().retain(|subscriber| {
         for event in events.iter().filter(|event| subscriber.filter.matches(event)) {
             match subscriber.events.try_send(Ok(Arc::clone(event))) {
                 Ok(()) => {}
                 Err(TrySendError::Closed(_)) => return false,
                 Err(TrySendError::Full(_)) => {
-                    *subscriber.why.lock().expect("no panic while it is locked") = Some(Ended::Overflow);
+                    *subscriber.why.lock() = Some(Ended::Overflow);
                     return false;
                 }
             }
@@ -175,7 +176,7 @@ fn deliver(subscribers: &Mutex<Vec<Subscriber>>, events: Vec<Stored>) {
 }
 
 fn end_all(subscribers: &Mutex<Vec<Subscriber>>, why: Ended) {
-    for subscriber in subscribers.lock().expect("no panic while it is locked").drain(..) {
-        *subscriber.why.lock().expect("no panic while it is locked") = Some(why);
+    for subscriber in subscribers.lock().drain(..) {
+        *subscriber.why.lock() = Some(why);
     }
 }

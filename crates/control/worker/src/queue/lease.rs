@@ -1,9 +1,9 @@
 //! The right to work on a job.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use parking_lot::Mutex;
 use sqlx::{PgConnection, PgPool};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -59,7 +59,7 @@ impl Lease {
     }
 
     fn held(&self) -> Held {
-        *self.held.lock().expect("no panic while it is locked")
+        *self.held.lock()
     }
 
     /// Moves the lease on for as long as it is not lost.
@@ -100,7 +100,7 @@ impl Lease {
         match updated {
             Some(locked_until) => {
                 let valid_until = asked + Duration::from_secs_f64(LEASE_SECONDS);
-                *self.held.lock().expect("no panic while it is locked") = Held { locked_until, valid_until };
+                *self.held.lock() = Held { locked_until, valid_until };
                 Ok(())
             }
             // Renewed by another task in between, perhaps.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use flynn_dockerfile::{
     Base, BuildStage, Digests, Dockerfile, IGNORE_FILES, Ignored, Image, Order, Sources, StagePlan, WORK, tools,
@@ -15,6 +15,7 @@ use flynn_types::controller::{NewJob, VolumeReq};
 use flynn_types::error::with_causes;
 use flynn_types::image::ImageLayer;
 use futures_util::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 
@@ -245,7 +246,7 @@ impl DockerfileBuild<'_> {
     /// Takes down what the last job has done; gives the layers of its file system.
     fn note_progress(&mut self) -> Vec<ImageLayer> {
         let Some((progress, keys)) = self.running_job.take() else { return Vec::new() };
-        let progress = std::mem::take(&mut *progress.lock().unwrap_or_else(PoisonError::into_inner));
+        let progress = std::mem::take(&mut *progress.lock());
         for (steps, layers) in progress.steps {
             self.new_cache.layers.extend(keys.get(steps).map(|key| (key.clone(), layers)));
         }

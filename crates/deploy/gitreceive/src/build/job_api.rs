@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aws_lc_rs::digest::{Context, SHA512_256};
 use axum::Router;
@@ -21,6 +21,7 @@ use flynn_types::error::ApiError;
 use flynn_types::image::{ImageLayer, LAYER_TYPE};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
 use http::Method;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use tokio_util::io::ReaderStream;
@@ -117,7 +118,7 @@ impl BuildJobApi {
 
     /// What the job made, once it said so.
     pub(crate) fn result(&self) -> Option<BuildResult> {
-        self.work.result.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.work.result.lock().take()
     }
 }
 
@@ -171,7 +172,7 @@ async fn add_layer(
         meta: (!about.folder.is_empty()).then(|| (FOLDER.to_owned(), about.folder)).into_iter().collect(),
         id,
     };
-    work.layers.lock().unwrap_or_else(PoisonError::into_inner).push(layer.clone());
+    work.layers.lock().push(layer.clone());
     Ok(axum::Json(layer))
 }
 
@@ -203,12 +204,12 @@ async fn receive(path: &Path, body: Body) -> io::Result<()> {
 
 /// The layers are those that the receiver knows, whatever the job says of them.
 async fn finish(State(work): State<Arc<ApiState>>, Json(mut result): Json<BuildResult>) -> Result<(), Failure> {
-    let known = work.layers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let known = work.layers.lock().clone();
     for layer in &mut result.layers {
         let same = known.iter().find(|known| known.id == layer.id);
         layer.clone_from(same.ok_or_else(|| ApiError::validation("layers", "must have been sent before"))?);
     }
-    *work.result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
+    *work.result.lock() = Some(result);
     Ok(())
 }
 
@@ -232,12 +233,12 @@ async fn add_image_layer(
     let path = format!("/layer/{}", flynn_http::path_segment(&id));
     let stored = work.config.images.upload_for_json(Method::POST, &path, pieces(body)).await;
     let stored = stored.map_err(|err| internal("store a layer", &err))?;
-    progress.lock().unwrap_or_else(PoisonError::into_inner).layers.push(stored);
+    progress.lock().layers.push(stored);
     Ok(())
 }
 
 async fn done(State(work): State<Arc<ApiState>>, Json(steps): Json<usize>) -> Result<(), Failure> {
-    let mut progress = work.container()?.progress.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut progress = work.container()?.progress.lock();
     let layers = progress.layers.clone();
     progress.steps.insert(steps, layers);
     Ok(())

@@ -1,10 +1,11 @@
 //! One push to an app at a time, whichever instance of this service has it.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_discoverd_client::{Client, DiscoverdError, Document};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -56,7 +57,7 @@ impl PushLocks {
     }
 
     async fn try_take(&self, app_id: &str) -> Option<PushLock> {
-        let free = self.here.lock().unwrap_or_else(PoisonError::into_inner).insert(app_id.to_owned());
+        let free = self.here.lock().insert(app_id.to_owned());
         let push_lock = free.then(|| PushLock { turns: self.clone(), app_id: app_id.to_owned() })?;
         match &self.peers {
             Some(peers) if !peers.take(app_id).await => None,
@@ -117,7 +118,7 @@ impl PushLocks {
         if let Some(peers) = &self.peers {
             peers.give_back(&app_id).await;
         }
-        self.here.lock().unwrap_or_else(PoisonError::into_inner).remove(&app_id);
+        self.here.lock().remove(&app_id);
     }
 }
 

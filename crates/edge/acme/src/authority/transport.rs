@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::str::FromStr as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use flynn_http::Client;
 use http::{HeaderMap, Request, header};
 use http_body_util::{BodyExt as _, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 
 /// Longest wait for an answer.
@@ -41,7 +42,7 @@ impl Transport {
 
     /// The pause that the server asked for.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
-        *self.retry_after.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.retry_after.lock()
     }
 }
 
@@ -59,7 +60,7 @@ impl HttpClient for Transport {
                 this.client.send_as_is(request, MAX_ANSWER).await.map_err(|err| Error::Other(Box::new(err)))?;
             if response.status().is_client_error() || response.status().is_server_error() {
                 let asked = retry_after(response.headers(), SystemTime::now());
-                *this.retry_after.lock().unwrap_or_else(PoisonError::into_inner) = asked;
+                *this.retry_after.lock() = asked;
             }
             Ok(BytesResponse::from(response.map(Full::new)))
         })

@@ -14,11 +14,12 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -103,7 +104,7 @@ impl Store for FolderStore {
     async fn read(&self) -> Result<Contents, StoreError> {
         let (folder, seen) = (self.folder.clone(), Arc::clone(&self.seen));
         let read = blocking(move || {
-            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = seen.lock();
             seen.read(&folder)
         });
         read.await.map_err(|source| failed("read", &self.folder, source))
@@ -114,7 +115,7 @@ impl Store for FolderStore {
             tokio::time::sleep(POLL_INTERVAL).await;
             let (folder, seen) = (self.folder.clone(), Arc::clone(&self.seen));
             let now = blocking(move || {
-                let before = seen.lock().unwrap_or_else(PoisonError::into_inner).stamps;
+                let before = seen.lock().stamps;
                 stamps(&folder).map(|now| before.is_none_or(|before| before != now || now.iter().any(Stamp::is_young)))
             });
             // What cannot be looked at is for `read` to tell.

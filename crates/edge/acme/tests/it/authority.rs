@@ -1,12 +1,13 @@
 //! An authority that refuses all orders, and remembers them. It speaks the part of RFC 8555 up to the refusal.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use flynn_acme::{ChallengeKind, Pace, Settings};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -43,7 +44,7 @@ impl Authority {
     }
 
     pub(crate) fn seen(&self) -> RequestLog {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.seen.lock().clone()
     }
 
     pub(crate) fn settings(&self) -> Settings {
@@ -89,7 +90,7 @@ async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2
                 let payload = serde_json::from_slice::<Value>(&body).expect("JSON")["payload"].clone();
                 let payload = BASE64_URL_SAFE_NO_PAD.decode(payload.as_str().expect("text")).expect("base64url");
                 let order = serde_json::from_slice(&payload).expect("an order");
-                seen.lock().unwrap_or_else(PoisonError::into_inner).orders.push(order);
+                seen.lock().orders.push(order);
                 let problem = json!({
                     "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many certificates already issued",
                 });
@@ -97,7 +98,7 @@ async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2
             }
             (other, Some([start, end])) if other.starts_with("/renewal/") => {
                 let certificate = other.trim_start_matches("/renewal/").to_owned();
-                seen.lock().unwrap_or_else(PoisonError::into_inner).looks.push(certificate);
+                seen.lock().looks.push(certificate);
                 let info = json!({ "suggestedWindow": { "start": start, "end": end } });
                 ("200 OK", "Retry-After: 21600\r\n".to_owned(), info.to_string())
             }

@@ -4,9 +4,10 @@
 //! **Invariant:** what was used before is used again, whether it answers or not; only a changed backend has to answer at the start.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use sqlx::PgPool;
 use tracing::{info, warn};
 
@@ -81,7 +82,7 @@ impl Backends {
 
     /// Backends whose contents are on volumes of instances like this one.
     pub(crate) fn volumes(&self) -> Vec<Volumes> {
-        let opened = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        let opened = self.opened.read();
         let volumes = opened.values().filter_map(|backend| match backend {
             Backend::Volumes(volumes) => Some(volumes.clone()),
             Backend::Local(_) | Backend::Bucket(_) => None,
@@ -117,7 +118,7 @@ impl Backends {
 
     /// For so long do clients come for a content that was moved away: with addresses that they were given.
     pub(crate) fn grace(&self, name: &str) -> Duration {
-        match self.opened.read().unwrap_or_else(PoisonError::into_inner).get(name) {
+        match self.opened.read().get(name) {
             Some(Backend::Bucket(_)) => bucket::SIGNED_URL_TTL + bucket::SIGNED_URL_TTL / 10,
             Some(Backend::Local(_) | Backend::Volumes(_)) | None => Duration::ZERO,
         }
@@ -126,7 +127,7 @@ impl Backends {
     /// A backend besides the database, by the name that rows of contents have. Those of other processes' settings are opened
     /// when they are first needed.
     pub(crate) async fn of(&self, name: &str) -> Result<Backend, Error> {
-        if let Some(backend) = self.opened.read().unwrap_or_else(PoisonError::into_inner).get(name) {
+        if let Some(backend) = self.opened.read().get(name) {
             return Ok(backend.clone());
         }
         let record = records::find(&mut *flynn_database::acquire(&self.pool).await?, name).await?;
@@ -134,7 +135,7 @@ impl Backends {
         let definition = definition.ok_or_else(|| Error::UnknownBackend(name.to_owned()))?;
         let backend = Backend::open(name, &definition.kind, &self.pool)
             .map_err(|err| Error::Unusable { backend: name.to_owned(), err: Box::new(err) })?;
-        let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.opened.write();
         Ok(opened.entry(name.to_owned()).or_insert(backend).clone())
     }
 

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Parts with a lock each, so that workers rarely meet.
 const PARTS: usize = 64;
@@ -31,7 +33,7 @@ impl ConnectionLimiter {
     /// Counts a connection; `None` when its client has `most` already.
     pub(crate) fn acquire(self: &Arc<Self>, address: IpAddr, most: u32) -> Option<ConnectionPermit> {
         let client = client(address);
-        let mut part = self.part(client).lock().unwrap_or_else(PoisonError::into_inner);
+        let mut part = self.part(client).lock();
         let count = part.entry(client).or_insert(0);
         if *count >= most {
             return None;
@@ -48,7 +50,7 @@ impl ConnectionLimiter {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut part = self.limiter.part(self.client).lock().unwrap_or_else(PoisonError::into_inner);
+        let mut part = self.limiter.part(self.client).lock();
         if let Some(count) = part.get_mut(&self.client) {
             *count -= 1;
             if *count == 0 {
@@ -80,6 +82,6 @@ mod tests {
         assert!(acquire("10.0.0.2").is_some() && acquire("fe80:0:0:1::1").is_some());
         drop(permits);
         assert!(acquire("10.0.0.1").is_some());
-        assert!(limiter.parts.iter().all(|part| part.lock().unwrap().is_empty()), "nothing is left of who has gone");
+        assert!(limiter.parts.iter().all(|part| part.lock().is_empty()), "nothing is left of who has gone");
     }
 }

@@ -2,14 +2,15 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
@@ -78,7 +79,7 @@ impl Backend {
                         let target = head.uri.to_string();
                         let seen = ReceivedRequest { target, headers: head.headers, body, trailers };
                         let response = answer(&seen);
-                        lock(&book).push(seen);
+                        book.lock().push(seen);
                         Ok::<_, Infallible>(response)
                     }
                 });
@@ -124,15 +125,11 @@ impl Backend {
 
     /// All requests so far.
     pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
-        lock(&self.seen).clone()
+        self.seen.lock().clone()
     }
 
     /// The last request.
     pub(crate) fn last(&self) -> ReceivedRequest {
-        lock(&self.seen).last().expect("a request came").clone()
+        self.seen.lock().last().expect("a request came").clone()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,13 @@
 //! What is told of requests when they are over: lines and figures.
 
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use flynn_router::source::{Instance, Membership};
 use flynn_types::router::Route;
 use http::Response;
 use http_body_util::Full;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -20,7 +21,7 @@ struct Book(Arc<Mutex<Vec<u8>>>);
 
 impl io::Write for Book {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -50,7 +51,7 @@ impl Book {
     }
 
     fn lines(&self, with: &[&str]) -> Vec<String> {
-        let book = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let book = self.0.lock().clone();
         let book = String::from_utf8_lossy(&book);
         book.lines().filter(|line| with.iter().all(|part| line.contains(part))).map(ToOwned::to_owned).collect()
     }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::{ChangeMembers, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::log_store::{LogStore, encode};
@@ -233,7 +234,7 @@ impl Consensus {
 
     /// Addresses of nodes, remembered over restarts.
     pub(crate) fn remembered_peers(&self) -> BTreeSet<SocketAddr> {
-        let store = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let store = self.store.lock();
         let found = store.as_ref().and_then(|(log, _)| log.fact(fact::PEERS).ok().flatten());
         found.unwrap_or_default()
     }
@@ -241,7 +242,7 @@ impl Consensus {
     pub(crate) async fn remember_peers(&self, peers: &BTreeSet<SocketAddr>) -> std::io::Result<()> {
         let bytes = encode(peers)?;
         let writer = {
-            let store = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+            let store = self.store.lock();
             store.as_ref().map(|(log, _)| log.writer.clone())
         };
         match writer {
@@ -255,7 +256,7 @@ impl Consensus {
         if let Err(err) = self.raft.shutdown().await {
             tracing::warn!(%err, "the raft core ended badly");
         }
-        let store = self.store.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let store = self.store.lock().take();
         let Some((log, thread)) = store else { return Reopening::AsItIs };
         let (database, reopening) = (log.database.clone(), Reopening::after(log.writer.failure()));
         drop(log);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::{ConnectInfo, Request, State};
@@ -12,6 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use flynn_http::Failure;
 use flynn_types::error::{ApiError, ErrorCode};
+use parking_lot::Mutex;
 
 use crate::host::Host;
 
@@ -30,7 +31,7 @@ pub(crate) struct FailureLimit {
 impl FailureLimit {
     /// Counts one more; `false` when it is one too many.
     fn admit(&self, address: IpAddr, now: Instant) -> bool {
-        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = self.windows.lock();
         if windows.len() >= ADDRESSES {
             windows.retain(|_, (began, _)| now.duration_since(*began) < WINDOW);
             if windows.len() >= ADDRESSES {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_types::error::with_causes;
 use flynn_types::host::{ActiveJob, Job, JobEvent};
 use flynn_types::id::JobId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast;
 
 use super::table::{AddError, JobTable, StopError, StopTarget};
@@ -58,7 +59,7 @@ impl JobBook {
         let persister = Persister::start(
             database.clone(),
             Box::new(move |id| {
-                let table = snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+                let table = snapshot.lock();
                 table.get(id).map(|job| serde_json::to_vec(job).expect("a job has string keys only"))
             }),
         );
@@ -72,7 +73,7 @@ impl JobBook {
     }
 
     fn table(&self) -> MutexGuard<'_, JobTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     pub(crate) fn persister(&self) -> &Persister {

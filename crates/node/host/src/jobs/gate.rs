@@ -1,10 +1,10 @@
 //! Who attaches before a job starts waits here, and the job waits for them: so they miss no output.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use flynn_types::id::JobId;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a job waits for those who want to attach before it starts without them.
@@ -27,8 +27,8 @@ struct Inner {
 }
 
 impl Gate {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Inner> {
+        self.inner.lock()
     }
 
     /// Waits for the job's gate; `None` when it is open already. The receiver fails when the job failed before.

@@ -1,9 +1,10 @@
 //! The order in which accepted jobs start: a few at a time, those of the platform first.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use flynn_types::host::Job;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
 /// Most accepted jobs that may wait for their start. A waiting job costs its record and a task, no thread.
@@ -77,7 +78,7 @@ impl StartQueue {
     pub(crate) async fn acquire(&self, priority: StartPriority) -> StartPermit {
         let lane = if priority == StartPriority::Platform { &self.platform } else { &self.apps };
         let receiver = {
-            let mut state = lock(lane);
+            let mut state = lane.lock();
             if state.free > 0 {
                 state.free -= 1;
                 return StartPermit(Some(Arc::clone(lane)));
@@ -94,14 +95,10 @@ impl StartQueue {
     }
 }
 
-fn lock(lane: &Mutex<Lane>) -> MutexGuard<'_, Lane> {
-    lane.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Drop for StartPermit {
     fn drop(&mut self) {
         let Some(lane) = self.0.take() else { return };
-        let mut state = lock(&lane);
+        let mut state = lane.lock();
         let mut permit = Self(Some(Arc::clone(&lane)));
         while let Some((_, waiting)) = state.waiting.pop_first() {
             match waiting.send(permit) {
@@ -149,7 +146,7 @@ mod tests {
             let (queue, order) = (queue.clone(), Arc::clone(&order));
             tasks.spawn(async move {
                 let permit = queue.acquire(priority).await;
-                order.lock().unwrap().push(name);
+                order.lock().push(name);
                 drop(permit);
             });
             tokio::task::yield_now().await; // it takes its place
@@ -158,7 +155,7 @@ mod tests {
         assert!(platform.is_some(), "the platform does not wait for apps");
         drop(running);
         tasks.join_all().await;
-        assert_eq!(*order.lock().unwrap(), ["web 1", "web 2", "worker 1", "worker 2"]);
+        assert_eq!(*order.lock(), ["web 1", "web 2", "worker 1", "worker 2"]);
     }
 
     #[tokio::test]
@@ -169,13 +166,13 @@ mod tests {
             let gives_up = queue.acquire(StartPriority::Service);
             assert!(tokio::time::timeout(Duration::ZERO, gives_up).await.is_err());
         }
-        assert!(lock(&queue.apps).waiting.len() <= 1, "those that gave up are forgotten");
+        assert!(queue.apps.lock().waiting.len() <= 1, "those that gave up are forgotten");
         // One gives up when its turn has come but before it looks.
         let mut late = Box::pin(queue.acquire(StartPriority::Other));
         assert!(late.as_mut().now_or_never().is_none());
         drop(running);
         drop(late);
-        assert_eq!(lock(&queue.apps).free, 2);
+        assert_eq!(queue.apps.lock().free, 2);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use flynn_container::{Container, Runtime};
@@ -17,6 +17,7 @@ use flynn_types::host::{ActiveJob, JobStatus};
 use flynn_types::id::JobId;
 use flynn_types::init::{ExitRecord, InitState};
 use flynn_volume::{LayerSource, VolumeManager};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, broadcast, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -45,42 +46,38 @@ pub(crate) struct LiveJobs {
     starting: Mutex<HashMap<JobId, CancellationToken>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl LiveJobs {
     pub(crate) fn get(&self, id: &JobId) -> Option<Live> {
-        lock(&self.live).get(id).cloned()
+        self.live.lock().get(id).cloned()
     }
 
     pub(super) fn insert(&self, id: &JobId, live: Live) {
-        lock(&self.live).insert(id.clone(), live);
+        self.live.lock().insert(id.clone(), live);
     }
 
     pub(super) fn remove(&self, id: &JobId) {
-        lock(&self.live).remove(id);
+        self.live.lock().remove(id);
     }
 
     fn begin(&self, id: &JobId) -> CancellationToken {
         let token = CancellationToken::new();
-        lock(&self.starting).insert(id.clone(), token.clone());
+        self.starting.lock().insert(id.clone(), token.clone());
         token
     }
 
     fn begun(&self, id: &JobId) {
-        lock(&self.starting).remove(id);
+        self.starting.lock().remove(id);
     }
 
     /// Wakes a job that waits for something before its start.
     pub(super) fn interrupt(&self, id: &JobId) {
-        if let Some(token) = lock(&self.starting).get(id) {
+        if let Some(token) = self.starting.lock().get(id) {
             token.cancel();
         }
     }
 
     pub(crate) fn ids(&self) -> Vec<JobId> {
-        lock(&self.live).keys().cloned().collect()
+        self.live.lock().keys().cloned().collect()
     }
 }
 

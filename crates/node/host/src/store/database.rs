@@ -2,11 +2,12 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use flynn_types::error::with_causes;
 use flynn_types::host::ActiveJob;
 use flynn_types::id::JobId;
+use parking_lot::Mutex;
 use redb::{ReadableDatabase, ReadableTable, TableDefinition};
 use tracing::{error, warn};
 
@@ -85,7 +86,7 @@ impl Database {
 
     /// Opens the file again after [`Database::close`].
     pub(crate) fn reopen(&self) -> Result<(), StoreError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         // The old one must be closed first.
         *open = Err(None);
         let opened = self.open_or_begin_anew();
@@ -112,12 +113,12 @@ impl Database {
 
     /// Closes the file, so that another process can open it. Whatever is asked of it afterwards fails.
     pub fn close(&self) {
-        *self.open.lock().unwrap_or_else(PoisonError::into_inner) = Err(None);
+        *self.open.lock() = Err(None);
     }
 
     /// The open file. One that was closed by an error is opened again.
     fn handle(&self) -> Result<Arc<redb::Database>, StoreError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         if let Err(Some(_)) = &*open {
             *open = self.open_or_begin_anew().map_err(|err| Some(with_causes(&err)));
         }
@@ -127,7 +128,7 @@ impl Database {
     /// After an I/O error redb refuses all writes until the file is opened again. What the failed commit left in the
     /// kernel's cache does no harm then: it was in two phases, so the data that a new header names is on disk.
     fn close_after(&self, failed: Arc<redb::Database>, err: &StoreError) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         // Another one may have opened it again already.
         if open.as_ref().is_ok_and(|now| Arc::ptr_eq(now, &failed)) {
             *open = Err(Some(with_causes(err)));

@@ -1,11 +1,12 @@
 //! The thread that writes.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use flynn_types::id::JobId;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
@@ -46,7 +47,7 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 
@@ -85,7 +86,7 @@ impl Persister {
     pub(crate) fn stop(&self) {
         self.shared.lock().stopping = true;
         self.shared.wake.notify_one();
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
         {
@@ -132,7 +133,7 @@ fn run(shared: &Shared, database: &Database, snapshot: &Snapshot) {
 fn next(shared: &Shared) -> (Pending, bool) {
     let mut pending = shared.lock();
     while pending.is_empty() && !pending.stopping {
-        pending = shared.wake.wait(pending).unwrap_or_else(PoisonError::into_inner);
+        shared.wake.wait(&mut pending);
     }
     let taken = Pending {
         jobs: std::mem::take(&mut pending.jobs),
@@ -151,5 +152,5 @@ fn give_back(shared: &Shared, taken: Pending, err: StoreError) {
     pending.failing = true;
     pending.jobs.extend(taken.jobs);
     // Waiters that come during the pause are answered by the next try.
-    drop(shared.wake.wait_timeout(pending, RETRY_DELAY).unwrap_or_else(PoisonError::into_inner));
+    shared.wake.wait_for(&mut pending, RETRY_DELAY);
 }

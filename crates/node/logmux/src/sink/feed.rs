@@ -1,12 +1,13 @@
 //! The task that feeds one sink.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use flynn_types::host::SinkCursor;
 use flynn_types::time::GoTime;
+use parking_lot::Mutex;
 use rand::Rng as _;
 use tokio::time::{Instant, timeout};
 
@@ -14,7 +15,7 @@ use super::config::Target;
 use super::merge::{BatchProgress, Key, Merger};
 use super::render::Renderer;
 use super::transport::{Connection as Wire, Outgoing, connect};
-use super::{Connection, Progress, cursors, lock_of};
+use super::{Connection, Progress, cursors};
 use crate::config::Limits;
 use crate::mux::Core;
 use crate::writer::Writer;
@@ -59,7 +60,7 @@ impl Feed {
             let opened = timeout(self.limits.connect_timeout, self.open()).await;
             let err = match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok((wire, merger)) => {
-                    merger.positions().clone_into(&mut lock_of(&self.progress).positions);
+                    merger.positions().clone_into(&mut self.progress.lock().positions);
                     tracing::info!(sink = self.id, "log sink is connected");
                     self.report(Connection::Connected, None);
                     let since = Instant::now();
@@ -85,7 +86,7 @@ impl Feed {
     /// Connects, and finds the place to go on.
     async fn open(&self) -> io::Result<(Wire, Merger)> {
         let (positions, sent_last) = {
-            let progress = lock_of(&self.progress);
+            let progress = self.progress.lock();
             (progress.positions.clone(), progress.cursor)
         };
         let log_dir = self.log_dir.clone();
@@ -176,7 +177,7 @@ impl Feed {
                 "log lines were rotated away before they were sent"
             );
         }
-        let mut progress = lock_of(&self.progress);
+        let mut progress = self.progress.lock();
         progress.positions.extend(taken.positions);
         progress.sent += taken.messages;
         progress.dropped += taken.dropped;
@@ -185,7 +186,7 @@ impl Feed {
     }
 
     fn report(&self, connection: Connection, error: Option<String>) {
-        let mut progress = lock_of(&self.progress);
+        let mut progress = self.progress.lock();
         if progress.connection != connection {
             progress.since = Utc::now();
         }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use flynn_durable::AtomicFile;
 use flynn_types::host::{SinkCursor, SinkInfo};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{Progress, lock_of};
+use super::Progress;
 use crate::config::{MuxConfig, OpenError, SinkError};
 use crate::tail::Position;
 
@@ -68,7 +68,7 @@ impl Store {
     }
 
     pub(super) fn record(&self, id: &str) -> Option<Record> {
-        lock_of(&self.records).0.get(id).cloned()
+        self.records.lock().0.get(id).cloned()
     }
 
     pub(super) fn set(&self, id: &str, progress: &Progress) {
@@ -78,18 +78,18 @@ impl Store {
             dropped: progress.dropped,
             cursor: progress.cursor,
         };
-        let mut records = lock_of(&self.records);
+        let mut records = self.records.lock();
         records.0.insert(id.to_owned(), record);
         records.1 = true;
     }
 
     pub(super) fn forget(&self, id: &str) {
-        let mut records = lock_of(&self.records);
+        let mut records = self.records.lock();
         records.1 |= records.0.remove(id).is_some();
     }
 
     pub(super) fn is_dirty(&self) -> bool {
-        lock_of(&self.records).1
+        self.records.lock().1
     }
 
     pub(super) async fn write_sinks(&self, mut sinks: Vec<SinkInfo>) -> Result<(), SinkError> {
@@ -102,12 +102,12 @@ impl Store {
     /// Failures are logged and made up for by the next call.
     pub(super) async fn write_records(&self) {
         let file = {
-            let mut records = lock_of(&self.records);
+            let mut records = self.records.lock();
             records.1 = false;
             RecordFile { version: VERSION, sinks: records.0.clone() }
         };
         if let Err(err) = write(self.records_path.clone(), &file).await {
-            lock_of(&self.records).1 = true;
+            self.records.lock().1 = true;
             tracing::warn!(path = %self.records_path.display(), %err, "places of log sinks cannot be recorded");
         }
     }

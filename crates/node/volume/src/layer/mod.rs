@@ -9,13 +9,14 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use flynn_types::host::{META_SYSTEM_IMAGE, Mountspec, VolumeInfo, VolumeType};
 use flynn_types::time::GoTime;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -129,11 +130,6 @@ pub(crate) struct Layers {
     pub(crate) events: tokio::sync::broadcast::Sender<flynn_types::host::VolumeEvent>,
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing that holds these locks can leave the value half-changed.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Layers {
     /// Finds what is stored and mounted. Files that are not complete are removed.
     pub(crate) fn open(
@@ -197,16 +193,16 @@ impl Layers {
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Layer>> {
-        lock(&self.state).values().cloned().collect()
+        self.state.lock().values().cloned().collect()
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<Arc<Layer>> {
-        lock(&self.state).get(id).cloned()
+        self.state.lock().get(id).cloned()
     }
 
     /// Holds a stored layer so that it is not collected.
     fn hold(&self, id: &str) -> Option<LayerGuard> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let layer = state.get(id)?.clone();
         layer.uses.fetch_add(1, Ordering::SeqCst);
         Some(LayerGuard { layer, path: self.mount_path(id), file: self.squashfs_path(id) })
@@ -225,7 +221,7 @@ impl Layers {
             let (id, path) = (id.clone(), path.to_owned());
             move |err: io::Error| LayerError::Io { id, what, path, err: Arc::new(err) }
         };
-        let mut mounted = lock(&layer.mounted);
+        let mut mounted = layer.mounted.lock();
         if *mounted {
             return Ok(());
         }
@@ -241,7 +237,7 @@ impl Layers {
 
     /// The lock of an id's files.
     pub(crate) fn id_lock(&self, id: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut ids = lock(&self.ids);
+        let mut ids = self.ids.lock();
         ids.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = ids.get(id).and_then(Weak::upgrade) {
             return lock;
@@ -291,14 +287,14 @@ impl Layers {
 
     async fn pull(self: &Arc<Self>, spec: &Mountspec, source: Arc<dyn LayerSource>) -> Result<(), LayerError> {
         let pull = {
-            let mut pulls = lock(&self.pulls);
+            let mut pulls = self.pulls.lock();
             match pulls.get(&spec.id) {
                 Some(pull) => pull.clone(),
                 None => {
                     let (this, spec, id) = (self.clone(), spec.clone(), spec.id.clone());
                     let task = tokio::spawn(async move {
                         let result = pull::pull(&this, &spec, source).await;
-                        lock(&this.pulls).remove(&spec.id);
+                        this.pulls.lock().remove(&spec.id);
                         result
                     });
                     let pull = task.map(|done| done.unwrap_or(Err(LayerError::Stopped))).boxed().shared();
@@ -314,8 +310,8 @@ impl Layers {
     pub(crate) fn add(&self, id: &str, file: LayerFile) {
         let layer = Layer { id: id.to_owned(), file, uses: AtomicUsize::new(0), mounted: Mutex::new(false) };
         let volume = layer.info();
-        lock(&self.state).insert(id.to_owned(), Arc::new(layer));
-        info!(layer = %id, size_bytes = lock(&self.state).get(id).map_or(0, |l| l.file.size_bytes), "layer stored");
+        self.state.lock().insert(id.to_owned(), Arc::new(layer));
+        info!(layer = %id, size_bytes = self.state.lock().get(id).map_or(0, |l| l.file.size_bytes), "layer stored");
         let _ = self
             .events
             .send(flynn_types::host::VolumeEvent { kind: flynn_types::host::VolumeEventKind::Create, volume });
@@ -337,7 +333,7 @@ impl Layers {
     /// As [`Self::remove`], by a caller that has the id's lock.
     fn remove_now(&self, id: &str) -> Result<bool, LayerError> {
         let layer = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             match state.get(id) {
                 None => return Ok(true),
                 Some(layer) if layer.in_use() => return Ok(false),
@@ -371,7 +367,7 @@ impl Layers {
     /// Unmounts every layer that nobody holds; it is mounted again when wanted. Blocks.
     pub(crate) fn unmount_idle(&self) {
         for layer in self.all() {
-            let mut mounted = lock(&layer.mounted);
+            let mut mounted = layer.mounted.lock();
             if *mounted && !layer.in_use() && mount::release_if_idle(&self.mount_path(&layer.id)).is_ok() {
                 *mounted = false;
             }

@@ -10,16 +10,17 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use flynn_types::host::{VolumeEvent, VolumeEventKind, VolumeInfo, VolumeType};
 use flynn_types::id::JobId;
 use flynn_types::time::GoTime;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
 use crate::error::RootfsError;
-use crate::layer::{LayerGuard, Layers, lock};
+use crate::layer::{LayerGuard, Layers};
 use crate::mount;
 use crate::sys;
 use scratch::Scratches;
@@ -131,19 +132,19 @@ impl RootfsTable {
     }
 
     fn slot(&self, job: &JobId) -> Slot {
-        lock(&self.jobs).entry(job.clone()).or_default().clone()
+        self.jobs.lock().entry(job.clone()).or_default().clone()
     }
 
     pub(crate) fn jobs(&self) -> Vec<JobId> {
-        lock(&self.jobs).keys().cloned().collect()
+        self.jobs.lock().keys().cloned().collect()
     }
 
     /// Scratch spaces as volumes.
     pub(crate) fn infos(&self) -> Vec<VolumeInfo> {
-        let slots: Vec<_> = lock(&self.jobs).iter().map(|(job, slot)| (job.clone(), slot.clone())).collect();
+        let slots: Vec<_> = self.jobs.lock().iter().map(|(job, slot)| (job.clone(), slot.clone())).collect();
         let info = |(job, slot): (JobId, Slot)| {
             // What is being changed right now is not waited for.
-            let created_at = slot.try_lock().ok()?.as_ref()?.plan.created_at;
+            let created_at = slot.try_lock()?.as_ref()?.plan.created_at;
             Some(info(&job, created_at))
         };
         slots.into_iter().filter_map(info).collect()
@@ -174,7 +175,7 @@ impl RootfsTable {
             return Err(RootfsError::ScratchTooSmall { bytes: scratch_bytes });
         }
         let slot = self.slot(job);
-        let mut slot = lock(&slot);
+        let mut slot = slot.lock();
         let ids: Vec<_> = layers.iter().map(|l| l.id().to_owned()).collect();
         if let Some(entry) = &*slot {
             let plan = &entry.plan;
@@ -213,8 +214,8 @@ impl RootfsTable {
     }
 
     pub(crate) fn get(&self, job: &JobId) -> Option<Rootfs> {
-        let slot = lock(&self.jobs).get(job)?.clone();
-        let slot = lock(&slot);
+        let slot = self.jobs.lock().get(job)?.clone();
+        let slot = slot.lock();
         slot.as_ref().filter(|entry| entry.mounted).map(|entry| self.rootfs(job, &entry.plan))
     }
 
@@ -267,15 +268,15 @@ impl RootfsTable {
 
     /// Unmounts and frees everything of a job; doing so again is success. Blocks.
     pub(crate) fn release(&self, job: &JobId) -> Result<(), RootfsError> {
-        let slot = lock(&self.jobs).get(job).cloned();
+        let slot = self.jobs.lock().get(job).cloned();
         let Some(slot) = slot else { return Ok(()) };
-        let mut guard = lock(&slot);
+        let mut guard = slot.lock();
         if let Some(entry) = &*guard {
             self.tear_down(job, &entry.plan)?;
             self.tell(VolumeEventKind::Destroy, job, entry.plan.created_at);
             *guard = None;
         }
-        let mut jobs = lock(&self.jobs);
+        let mut jobs = self.jobs.lock();
         // Somebody who waits for this slot keeps it in the table.
         if jobs.get(job).is_some_and(|s| Arc::ptr_eq(s, &slot)) && Arc::strong_count(&slot) == 2 {
             jobs.remove(job);

@@ -5,10 +5,11 @@ use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::error::RootfsError;
-use crate::layer::lock;
 
 /// Sizes whose templates are kept.
 const MAX_TEMPLATES: usize = 16;
@@ -54,12 +55,12 @@ impl Scratches {
 
     pub(super) fn template(&self, size_bytes: u64) -> Result<Arc<Template>, RootfsError> {
         let size_bytes = size_bytes / BLOCK as u64 * BLOCK as u64;
-        let found = lock(&self.templates).iter().find(|t| t.size_bytes == size_bytes).cloned();
+        let found = self.templates.lock().iter().find(|t| t.size_bytes == size_bytes).cloned();
         if let Some(template) = found {
             return Ok(template);
         }
         let template = Arc::new(self.make(size_bytes)?);
-        let mut templates = lock(&self.templates);
+        let mut templates = self.templates.lock();
         templates.retain(|t| t.size_bytes != size_bytes);
         if templates.len() == MAX_TEMPLATES {
             templates.remove(0);

@@ -19,11 +19,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use flynn_blobstore_client::{Blobstore, PutError};
 use flynn_controller_client::ClientError;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::time::Instant;
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -321,8 +322,8 @@ impl Repositories {
         copy
     }
 
-    fn copies(&self) -> std::sync::MutexGuard<'_, Copies<Copy>> {
-        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
+    fn copies(&self) -> parking_lot::MutexGuard<'_, Copies<Copy>> {
+        self.copies.lock()
     }
 }
 
