@@ -5,7 +5,7 @@ use std::time::Duration;
 use flynn_attach::{Parted, Side};
 pub(crate) use flynn_attach::{Sink, Source};
 use flynn_controller_client::Client;
-use flynn_http::{Attachment, Detached, Hijacked};
+use flynn_http_client::{Attachment, Detached, Hijacked};
 use flynn_types::controller::{NewJob, Release, release_meta};
 
 use crate::context::variable;

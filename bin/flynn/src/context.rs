@@ -140,7 +140,7 @@ pub(crate) async fn controller(cluster: &Cluster) -> Result<Client, Failure> {
 }
 
 /// A client of what receives a cluster's pushes.
-pub(crate) async fn receiver(cluster: &Cluster) -> Result<flynn_http::Client, Failure> {
+pub(crate) async fn receiver(cluster: &Cluster) -> Result<flynn_http_client::Client, Failure> {
     if cluster.git_url.is_empty() {
         let text = format!("cluster {:?} takes no pushes, as far as its configuration says", cluster.name);
         return Err(Failure::new(text).hint("add the cluster again, with `--git-url`"));
@@ -149,7 +149,7 @@ pub(crate) async fn receiver(cluster: &Cluster) -> Result<flynn_http::Client, Fa
 }
 
 /// A client of what takes images in. Clusters that were added by older clients may have no address of it.
-pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http::Client, Failure> {
+pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http_client::Client, Failure> {
     let url = if cluster.image_url.is_empty() {
         cluster.controller_url.replacen("controller", "images", 1)
     } else {
@@ -159,12 +159,12 @@ pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http::Client, Fail
 }
 
 /// A client of one of a cluster's own names: they have one certificate, and take the same key or token.
-async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http::Client, Failure> {
+async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Client, Failure> {
     let http = match (token(cluster).await?, pin(&cluster.tls_pin)?) {
         // Who gives it to a stranger has given it away: only authorities count here.
-        (Some(token), _) => flynn_http::Client::new(url).with_authorization(&token.authorization()),
-        (None, Some(pin)) => flynn_http::Client::with_pin(url, pin).with_basic_auth(&cluster.key),
-        (None, None) => flynn_http::Client::new(url).with_basic_auth(&cluster.key),
+        (Some(token), _) => flynn_http_client::Client::new(url).with_authorization(&token.authorization()),
+        (None, Some(pin)) => flynn_http_client::Client::with_pin(url, pin).with_basic_auth(&cluster.key),
+        (None, None) => flynn_http_client::Client::new(url).with_basic_auth(&cluster.key),
     };
     let limits = Limits::wanted()?;
     let http = http.with_connect_patience(limits.connect).with_retry_patience(limits.retry);
@@ -184,7 +184,7 @@ fn pin(text: &str) -> Result<Option<[u8; 32]>, Failure> {
 }
 
 /// For people: says why nothing happens while a cluster is still waited for.
-fn tell_if_silent(http: &flynn_http::Client, limits: Limits) {
+fn tell_if_silent(http: &flynn_http_client::Client, limits: Limits) {
     let url = url::Url::parse(http.base()).ok();
     let address = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port_or_known_default()?)));
     let Some((host, port)) = address.filter(|_| output::is_watched()) else { return };

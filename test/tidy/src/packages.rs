@@ -83,13 +83,56 @@ fn clients_are_made_of_types_and_http() {
     for package in packages() {
         let allowed: &[&str] = match package.name.as_str() {
             "flynn-types" => &[],
-            name if name.ends_with("-client") => &["flynn-types", "flynn-http"],
+            name if name.ends_with("-client") => &["flynn-types", "flynn-http-client"],
             _ => continue,
         };
         let others = package.depends_on.iter().filter(|name| !allowed.contains(&name.as_str()));
         wrong.extend(others.map(|name| format!("{} uses {name}", package.name)));
     }
     report("a client depends only on types and http, types on nothing of ours:", wrong);
+}
+
+/// Returns the lines that use Unix or Linux interfaces outside of an item or statement with `#[cfg(unix)]`. Relies on rustfmt.
+fn unportable_lines(source: &str) -> Vec<&str> {
+    let unix_only = ["os::unix", "os::linux", "os::fd", "signal::unix", "rustix::", " nix::", "libc::", "net::Unix"];
+    let mut guarded_indent = None;
+    let mut found = Vec::new();
+    for line in source.lines().take_while(|line| *line != "#[cfg(test)]") {
+        let code = line.trim_start();
+        let indent = line.len() - code.len();
+        match guarded_indent {
+            Some(guarded) if indent == guarded && code.ends_with([';', ',', '}']) => guarded_indent = None,
+            None if code == "#[cfg(unix)]" || code.starts_with("#[cfg(target_os") => guarded_indent = Some(indent),
+            None if unix_only.iter().any(|name| line.contains(name)) => found.push(code),
+            _ => {}
+        }
+    }
+    found
+}
+
+#[test]
+fn a_cfg_attribute_guards_one_item() {
+    let source = "#[cfg(unix)]\nfn a() {\n    rustix::a();\n}\nfn b() {\n    rustix::b();\n}\n";
+    assert_eq!(unportable_lines(source), ["rustix::b();"]);
+}
+
+#[test]
+fn the_client_uses_nothing_that_only_linux_has() {
+    let packages = packages();
+    let mut folders = Vec::new();
+    let mut open = vec!["flynn"];
+    while let Some(name) = open.pop() {
+        let package = packages.iter().find(|package| package.name == name).expect("it is in the workspace");
+        folders.push(format!("{}/src/", package.folder));
+        open.extend(package.depends_on.iter().map(String::as_str));
+    }
+    let mut wrong = Vec::new();
+    for (file, text) in texts(".rs") {
+        if folders.iter().any(|folder| file.starts_with(folder)) {
+            wrong.extend(unportable_lines(&text).iter().map(|line| format!("{file}: {line}")));
+        }
+    }
+    report("`flynn` is also built for macOS and Windows; this needs #[cfg(unix)]:", wrong);
 }
 
 #[test]

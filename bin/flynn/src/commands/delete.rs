@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_http::Followed;
+use flynn_http_client::Followed;
 use flynn_types::controller::AppDeletionEvent;
 use flynn_usage::Arguments;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Local, Utc};
 use flynn_controller_client::Client;
-use flynn_http::Backoff;
+use flynn_http_client::Backoff;
 use flynn_usage::Arguments;
 use futures_util::StreamExt as _;
 use serde::Deserialize;
@@ -239,8 +239,8 @@ enum Broken {
     ForGood(Failure),
 }
 
-impl From<flynn_http::ClientError> for Broken {
-    fn from(err: flynn_http::ClientError) -> Self {
+impl From<flynn_http_client::ClientError> for Broken {
+    fn from(err: flynn_http_client::ClientError) -> Self {
         if err.is_retryable() { Self::ForNow(err.into()) } else { Self::ForGood(err.into()) }
     }
 }

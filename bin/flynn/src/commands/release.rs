@@ -4,7 +4,7 @@ mod merge;
 
 use chrono::Utc;
 use flynn_controller_client::Client;
-use flynn_http::Followed;
+use flynn_http_client::Followed;
 use flynn_types::controller::{Release, ReleaseDeletionEvent};
 use flynn_types::image::Artifact;
 use flynn_types::time::{GoTime, age};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use chrono::Local;
 use flynn_controller_client::Client;
-use flynn_http::{Follow, Followed};
+use flynn_http_client::{Follow, Followed};
 use flynn_types::controller::{
     Event, EventType, Formation, Job, Processes, Release, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
 };

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use flynn_http::{Backoff, Client, ClientError, Download, path_segment};
+use flynn_http_client::{Backoff, Client, ClientError, Download, path_segment};
 use futures_util::Stream;
 use http::Method;
 use http::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};

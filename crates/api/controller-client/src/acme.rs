@@ -1,7 +1,7 @@
 //! What routers share to order certificates. Each write says the term of the lease, and is refused with 409 when another
 //! router has begun a later one.
 
-use flynn_http::{ClientError, path_segment};
+use flynn_http_client::{ClientError, path_segment};
 use flynn_types::acme::{
     AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, Bound, ExternalAccount, ManagedCertificate,
 };

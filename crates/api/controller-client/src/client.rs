@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_http::{ClientError, path_segment};
+use flynn_http_client::{ClientError, path_segment};
 use flynn_types::controller::{
     App, ExpandedFormation, Job, Release, Resource, ScaleRequest, ScaleRequestEvent, Sink, Volume,
 };
@@ -17,22 +17,22 @@ use crate::Feed;
 /// A client of the controller. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) http: flynn_http::Client,
+    pub(crate) http: flynn_http_client::Client,
 }
 
 impl Client {
     /// A client of the controller at `base`, such as `http://controller.discoverd`, with one of its keys.
     pub fn new(base: &str, key: &str) -> Self {
-        Self::over(flynn_http::Client::new(base), key)
+        Self::over(flynn_http_client::Client::new(base), key)
     }
 
     /// A client that reaches the controller through `http`, with one of its keys.
-    pub fn over(http: flynn_http::Client, key: &str) -> Self {
+    pub fn over(http: flynn_http_client::Client, key: &str) -> Self {
         Self::authorized(http.with_basic_auth(key))
     }
 
     /// A client that reaches the controller through `http`, which has a key or token already.
-    pub fn authorized(http: flynn_http::Client) -> Self {
+    pub fn authorized(http: flynn_http_client::Client) -> Self {
         Self { http }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use flynn_http::{Attachment, ClientError, Download, Follow, Hijacked, path_segment};
+use flynn_http_client::{Attachment, ClientError, Download, Follow, Hijacked, path_segment};
 use flynn_types::controller::{
     App, Deployment, DomainMigration, Event, Formation, NewJob, Provider, Release, Resource, ResourceReq, Sink, Volume,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_http::{ClientError, Followed};
+use flynn_http_client::{ClientError, Followed};
 use flynn_types::controller::{Deployment, DeploymentEvent, DeploymentStatus, Event};
 use serde::de::DeserializeOwned;
 

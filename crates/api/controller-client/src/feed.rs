@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::time::Duration;
 
-use flynn_http::{Backoff, ClientError};
+use flynn_http_client::{Backoff, ClientError};
 use flynn_types::controller::{ExpandedFormation, Sink, Volume};
 use flynn_types::time::GoTime;
 use futures_util::{Stream, StreamExt as _};
@@ -78,7 +78,7 @@ type Items = Pin<Box<dyn Stream<Item = Result<Box<RawValue>, ClientError>> + Sen
 
 /// The items of a list, then its changes. A stream that breaks is opened again.
 pub struct Feed<T> {
-    http: flynn_http::Client,
+    http: flynn_http_client::Client,
     path: &'static str,
     since: GoTime,
     items: Option<Items>,
@@ -87,7 +87,7 @@ pub struct Feed<T> {
 }
 
 impl<T: Listed> Feed<T> {
-    pub(crate) fn new(http: flynn_http::Client, path: &'static str) -> Self {
+    pub(crate) fn new(http: flynn_http_client::Client, path: &'static str) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
         Self { http, path, since: GoTime::UNSET, items: None, backoff, kind: PhantomData }
     }

@@ -22,5 +22,5 @@ pub use client::Client;
 pub use deployment::{DeployError, event_data};
 pub use endpoints::{Endpoint, Endpoints};
 pub use feed::{Fed, Feed, Head, Listed};
-pub use flynn_http::ClientError;
+pub use flynn_http_client::ClientError;
 pub use routes::{RouteChange, RouteEvent, UnreadableRoute};

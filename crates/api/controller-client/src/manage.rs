@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_http::{ClientError, path_segment};
+use flynn_http_client::{ClientError, path_segment};
 use flynn_types::controller::{App, Deployment, Formation, Job, NewJob, Provider, Release, Resource};
 use flynn_types::image::Artifact;
 use flynn_types::router::Route;

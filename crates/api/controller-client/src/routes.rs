@@ -2,7 +2,7 @@
 //!
 //! Each route is read by itself: one that means nothing to this version is named and harms no other.
 
-use flynn_http::{ClientError, Item};
+use flynn_http_client::{ClientError, Item};
 use flynn_types::controller::{Event, EventType};
 use flynn_types::router::Route;
 use futures_util::{Stream, StreamExt as _};

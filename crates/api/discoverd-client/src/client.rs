@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use flynn_http::{ClientError, path_segment};
+use flynn_http_client::{ClientError, path_segment};
 use flynn_types::discoverd::{Event, Instance, LeaderChange, RaftLeader, ServiceConfig, ServiceMeta};
 use futures_util::Stream;
 use http::Method;
@@ -51,7 +51,7 @@ impl DiscoverdError {
 /// A client of the discoverd servers of one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    servers: Arc<[flynn_http::Client]>,
+    servers: Arc<[flynn_http_client::Client]>,
     /// Which server answered last.
     preferred: Arc<AtomicUsize>,
     patience: Duration,
@@ -73,7 +73,7 @@ impl Client {
             if url.host_str().is_none() {
                 return Err(DiscoverdError::Url(text.to_owned()));
             }
-            servers.push(flynn_http::Client::new(&full).with_timeout(REQUEST_TIMEOUT));
+            servers.push(flynn_http_client::Client::new(&full).with_timeout(REQUEST_TIMEOUT));
         }
         if servers.is_empty() {
             return Err(DiscoverdError::Url(list.to_owned()));
@@ -96,7 +96,7 @@ impl Client {
     }
 
     /// Tries all servers in turn until one answers or refuses.
-    async fn ask<T, F>(&self, request: impl Fn(flynn_http::Client) -> F) -> Result<T, DiscoverdError>
+    async fn ask<T, F>(&self, request: impl Fn(flynn_http_client::Client) -> F) -> Result<T, DiscoverdError>
     where
         F: Future<Output = Result<T, ClientError>> + Send,
     {
@@ -313,7 +313,7 @@ mod tests {
             (Some("a:1111,http://b:1111"), vec!["http://a:1111", "http://b:1111"]),
         ] {
             let client = Client::from_var(value).unwrap();
-            assert_eq!(client.servers.iter().map(flynn_http::Client::base).collect::<Vec<_>>(), servers);
+            assert_eq!(client.servers.iter().map(flynn_http_client::Client::base).collect::<Vec<_>>(), servers);
         }
     }
 }

@@ -64,7 +64,7 @@ impl<T: Serialize + DeserializeOwned> Document<T> {
         mut change: impl FnMut(Option<T>) -> Option<T>,
     ) -> Result<Option<Revision<T>>, DiscoverdError> {
         let mut backoff =
-            flynn_http::Backoff::new(std::time::Duration::from_millis(10), std::time::Duration::from_secs(1));
+            flynn_http_client::Backoff::new(std::time::Duration::from_millis(10), std::time::Duration::from_secs(1));
         for tries in 1.. {
             let (index, old) = self.read().await?.map_or((0, None), |found| (found.index, Some(found.value)));
             let Some(new) = change(old) else { return Ok(None) };

@@ -15,9 +15,9 @@ impl Client {
     /// An HTTP client of the servers at `base`, such as `http://controller.discoverd` or, for the one that leads,
     /// `http://leader.postgres.discoverd`. Where they are is asked here for each new connection, so it works also where no
     /// server of names knows the domain. Other names are the system's.
-    pub fn http(&self, base: &str) -> flynn_http::Client {
+    pub fn http(&self, base: &str) -> flynn_http_client::Client {
         let discoverd = self.clone().with_patience(Duration::ZERO); // whoever sends the request knows when to try again
-        flynn_http::Client::with_lookup(base, move |name| {
+        flynn_http_client::Client::with_lookup(base, move |name| {
             let (name, discoverd) = (name.strip_suffix(DOMAIN)?.to_owned(), discoverd.clone());
             Some(Box::pin(async move { discoverd.addresses(&name).await }))
         })

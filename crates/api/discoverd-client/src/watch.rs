@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::Duration;
 
-use flynn_http::{Backoff, ClientError};
+use flynn_http_client::{Backoff, ClientError};
 use flynn_types::discoverd::{Event, EventKind, Instance};
 use futures_util::{Stream, StreamExt as _};
 use tracing::debug;

@@ -1,7 +1,7 @@
 //! Attaching to a job.
 
 use bytes::{Buf as _, BytesMut};
-use flynn_http::{ClientError, Hijacked};
+use flynn_http_client::{ClientError, Hijacked};
 use flynn_types::host::attach::{Frame, InvalidFrame, PROTOCOL};
 use flynn_types::host::{AttachRequest, lasting};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};

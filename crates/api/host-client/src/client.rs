@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use flynn_http::{ClientError, Download, Follow, path_segment};
+use flynn_http_client::{ClientError, Download, Follow, path_segment};
 use flynn_types::host::{
     ActiveJob, Command, DiscoverdConfig, DrainRequest, HostStats, HostStatus, Job, JobEvent, JobStats, JobsStats,
     NetworkConfig, Port, ProviderSpec, PullCoordinate, ResourceCheck, SNAPSHOT_STREAM_MIME, SinkInfo, SnapshotHave,
@@ -22,7 +22,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// A client of one host. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) http: flynn_http::Client,
+    pub(crate) http: flynn_http_client::Client,
 }
 
 impl Client {
@@ -32,7 +32,7 @@ impl Client {
         if !valid {
             return Err(ClientError::Url(base.to_owned()));
         }
-        let http = flynn_http::Client::new(base);
+        let http = flynn_http_client::Client::new(base);
         Ok(Self { http: auth_key.map_or(http.clone(), |key| http.with_basic_auth(key)) })
     }
 
@@ -50,7 +50,7 @@ impl Client {
         self
     }
 
-    fn slow(&self) -> flynn_http::Client {
+    fn slow(&self) -> flynn_http_client::Client {
         self.http.clone().with_timeout(SLOW_REQUEST_TIMEOUT)
     }
 
@@ -97,7 +97,7 @@ impl Client {
     }
 
     /// Like [`Client::events`], opened again whenever it breaks. List the jobs at each
-    /// [`Followed::Opened`](flynn_http::Followed::Opened).
+    /// [`Followed::Opened`](flynn_http_client::Followed::Opened).
     pub fn follow_events(&self) -> Follow<JobEvent> {
         self.http.follow("/host/jobs")
     }
@@ -218,7 +218,7 @@ impl Client {
     }
 
     /// Like [`Client::volume_events`], opened again whenever it breaks. List the volumes at each
-    /// [`Followed::Opened`](flynn_http::Followed::Opened).
+    /// [`Followed::Opened`](flynn_http_client::Followed::Opened).
     pub fn follow_volume_events(&self) -> Follow<VolumeEvent> {
         self.http.follow("/storage/volumes")
     }

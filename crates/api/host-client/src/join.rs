@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use flynn_http::{Attachment, ClientError, Hijacked};
+use flynn_http_client::{Attachment, ClientError, Hijacked};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{FLAG_STDERR, FLAG_STDIN, FLAG_STDOUT, FLAG_STREAM};
 use flynn_types::host::{AttachRequest, Job, lasting};

@@ -14,4 +14,4 @@ mod join;
 
 pub use attach::{AttachError, AttachReceiver, AttachSender};
 pub use client::Client;
-pub use flynn_http::ClientError;
+pub use flynn_http_client::ClientError;

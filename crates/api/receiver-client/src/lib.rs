@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use flynn_http::{Backoff, Client, ClientError, Download, retry};
+use flynn_http_client::{Backoff, Client, ClientError, Download, retry};
 use flynn_types::build::NewLayer;
 use flynn_types::image::ImageLayer;
 use futures_util::{Stream, StreamExt as _};

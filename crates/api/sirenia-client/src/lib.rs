@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use flynn_http::ClientError;
+use flynn_http_client::ClientError;
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{IdKey, Status, Tunables};
 use http::Method;
@@ -33,7 +33,7 @@ pub enum PeerError {
 /// A client of one peer. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    http: flynn_http::Client,
+    http: flynn_http_client::Client,
 }
 
 impl Client {
@@ -43,7 +43,7 @@ impl Client {
         let (host, port) = instance.host_port().ok_or_else(address)?;
         let port = port.checked_add(1).ok_or_else(address)?;
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-        Ok(Self { http: flynn_http::Client::new(&format!("http://{host}:{port}")).with_timeout(TIMEOUT) })
+        Ok(Self { http: flynn_http_client::Client::new(&format!("http://{host}:{port}")).with_timeout(TIMEOUT) })
     }
 
     /// URL of the API.

@@ -59,6 +59,6 @@ pub enum Error {
     Registry {
         what: String,
         #[source]
-        err: flynn_http::ClientError,
+        err: flynn_http_client::ClientError,
     },
 }

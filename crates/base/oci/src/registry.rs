@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use bytes::Bytes;
-use flynn_http::{Client, ClientError};
+use flynn_http_client::{Client, ClientError};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use parking_lot::Mutex;

@@ -24,5 +24,6 @@ pub mod init;
 pub mod resource;
 pub mod router;
 pub mod sirenia;
+pub mod sse;
 pub mod status;
 pub mod time;

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::io::{self, IsTerminal as _, Write};
 use std::time::Duration;
 
-use flynn_http::{Attached, Attachment, Detached};
+use flynn_http_client::{Attached, Attachment, Detached};
 use flynn_types::host::attach::{Frame, STREAM_STDIN, STREAM_STDOUT};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, watch};

@@ -16,7 +16,7 @@ mod login;
 mod session;
 mod tokens;
 
-use flynn_http::ClientError;
+use flynn_http_client::ClientError;
 
 pub use callback::Callback;
 pub use issuer::Issuer;

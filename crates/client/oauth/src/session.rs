@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use chrono::{DateTime, TimeDelta, Utc};
-use flynn_http::Client;
+use flynn_http_client::Client;
 use http::{Request, StatusCode, header};
 use serde::{Deserialize, Deserializer};
 use url::form_urlencoded::Serializer;

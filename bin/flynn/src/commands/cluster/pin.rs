@@ -42,7 +42,7 @@ pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
 /// The pin of the certificate that the cluster has now; says what is in it, for people to check.
 async fn current(url: &str) -> Result<String, Failure> {
     let limit = Limits::wanted()?.answer;
-    let certificate = tokio::time::timeout(limit, flynn_http::certificate_of(url)).await;
+    let certificate = tokio::time::timeout(limit, flynn_http_client::certificate_of(url)).await;
     let certificate = certificate.map_err(|_| ClientError::Timeout { url: url.to_owned(), after: limit })??;
     let pin = base64::prelude::BASE64_STANDARD.encode(Sha256::digest(&certificate));
     if let Ok((_, parsed)) = X509Certificate::from_der(&certificate) {

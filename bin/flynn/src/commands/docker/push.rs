@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use flynn_controller_client::Client as Controller;
-use flynn_http::Client;
+use flynn_http_client::Client;
 use flynn_oci::{Config, Image, Layer};
 use flynn_types::controller::Release;
 use flynn_types::image::{

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use flynn_types::sse::Item;
 use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
 
@@ -18,14 +19,6 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 pub fn wants_events(headers: &HeaderMap) -> bool {
     let accepts = |value: &header::HeaderValue| value.to_str().is_ok_and(|text| text.contains("text/event-stream"));
     headers.get_all(header::ACCEPT).iter().any(accepts)
-}
-
-/// One event with what a client needs to resume after it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Item<T> {
-    /// Sent again by clients as `Last-Event-ID`. Without line breaks.
-    pub id: Option<String>,
-    pub data: T,
 }
 
 /// Answers with an event per item. An error is sent as the last event and ends the stream.

@@ -1,0 +1,20 @@
+//! The HTTP client of all our programs: [`Client`], with [`Client::follow`] for event streams that resume, [`Attachment`] for
+//! the streams of a job, and [`retry`] with its [`Backoff`].
+//!
+//! **Invariant:** every wait for a server has a timeout. **Invariant:** nothing here needs Linux: the `flynn` client uses it.
+
+#![forbid(unsafe_code)]
+
+mod backoff;
+mod client;
+mod parser;
+mod retry;
+
+pub use backoff::Backoff;
+pub use client::{
+    Addresses, AnyCertificate, Attached, Attachment, Client, ClientError, Detached, Download, Follow, Followed,
+    Hijacked, certificate_of, path_segment,
+};
+pub use flynn_types::sse::Item;
+pub use parser::{EventParser, RawEvent};
+pub use retry::retry;
