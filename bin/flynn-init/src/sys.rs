@@ -161,7 +161,7 @@ impl Program {
     }
 }
 
-/// Starts a program in a session of its own; gives its process id, or what failed. `command` has the streams and the
+/// Starts a program in a session of its own; returns its process id, or what failed. `command` has the streams and the
 /// working directory.
 pub(crate) fn spawn(mut command: Command, setup: Setup) -> Result<i32, (Step, io::Error)> {
     // The error that `Command` gives does not say which step it is of.

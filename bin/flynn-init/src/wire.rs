@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 /// Most descriptors that one frame brings.
 const MAX_FDS: usize = 8;
-/// A peer that leaves so many frames unread gets nothing new until it has read some.
+/// A peer that leaves this many frames unread gets nothing new until it has read some.
 const MAX_WAITING: usize = 64;
 
 /// One end of a connection, with what has arrived of the next frame and what could not be sent yet.

@@ -86,7 +86,7 @@ async fn a_violent_end_in_the_middle_of_an_upload_leaves_the_old_content() {
     }
 }
 
-/// Runs a command and kills it when it has told of so many files; gives whether it ended well before.
+/// Runs a command and kills it when it has told of this many files; returns whether it ended well before.
 fn migrate(command: &mut Command, files: usize) -> bool {
     let child = command.args(["migrate", "--delete", "--concurrency", "2"]).stdout(Stdio::piped()).spawn();
     let mut child = child.expect("start flynn-system");

@@ -161,7 +161,7 @@ pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http_client::Clien
 /// A client of one of a cluster's own names: they have one certificate, and take the same key or token.
 async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Client, Failure> {
     let http = match (token(cluster).await?, pin(&cluster.tls_pin)?) {
-        // Who gives it to a stranger has given it away: only authorities count here.
+        // Tokens go only to servers with a certificate of a trusted authority; the pin is not used.
         (Some(token), _) => flynn_http_client::Client::new(url).with_authorization(&token.authorization()),
         (None, Some(pin)) => flynn_http_client::Client::with_pin(url, pin).with_basic_auth(&cluster.key),
         (None, None) => flynn_http_client::Client::new(url).with_basic_auth(&cluster.key),

@@ -59,7 +59,7 @@ pub(crate) async fn missing(context: &Context) -> Option<String> {
     }
 }
 
-/// Makes a new release of what `release` has now, and deploys it. Gives its id.
+/// Makes a new release of what `release` has now, and deploys it. Returns its id.
 pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> Result<String, Failure> {
     let new = Release { id: String::new(), created_at: None, ..release };
     let created = controller.create_release(&new).await?;

@@ -39,7 +39,7 @@ pub(crate) fn end_when_interrupted(last: impl FnOnce() + Send + 'static) {
     });
 }
 
-/// Gives the exit status that shells have for it.
+/// Returns the exit status that shells have for it.
 fn interrupted() -> io::Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let happening = runtime.block_on(async { io::Result::Ok(Happenings::watch()?.end().await) })?;

@@ -39,7 +39,7 @@ impl Progress {
         Self { passed: 0, all: None, begin, shown: (!quiet && output::is_watched()).then_some(begin) }
     }
 
-    /// So many more will pass.
+    /// This many more will pass.
     pub(crate) fn expect(&mut self, bytes: u64) {
         *self.all.get_or_insert_default() += bytes;
     }

@@ -26,7 +26,7 @@ const KEY: &str = "bench-key";
 const SECONDS: u32 = 4;
 /// Clients that follow events.
 const STREAMS: u32 = 200;
-/// Events one after the other, and as fast as so many writers make them.
+/// Events one after the other, and as fast as this many writers make them.
 const SINGLE: u32 = 200;
 const BURST: u32 = 800;
 const WRITERS: u32 = 8;

@@ -56,7 +56,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     cluster.down()
 }
 
-/// Follows an app's log while a job writes it; gives lines per second, and how many came.
+/// Follows an app's log while a job writes it; returns lines per second, and how many came.
 fn follow(host: Host<'_>, app: &str, begin: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<(f64, usize)> {
     let url = format!("{}/log/{app}?follow=true", host.url(80)?);
     let mut curl = Command::new("curl").args(["-sSN", &url]).stdout(Stdio::piped()).spawn().context("run curl")?;

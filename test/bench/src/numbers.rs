@@ -68,7 +68,7 @@ impl Sleepers {
         Ok(Self { platform, app, release })
     }
 
-    /// Asks for so many jobs, and waits until they run.
+    /// Asks for this many jobs, and waits until they run.
     fn scale(&self, jobs: usize) -> anyhow::Result<Duration> {
         let begin = Instant::now();
         let formation = format!("/apps/{}/formations/{}", self.app.id, self.release.id);
@@ -77,7 +77,7 @@ impl Sleepers {
         Ok(begin.elapsed())
     }
 
-    /// Waits until so many jobs run on the host.
+    /// Waits until this many jobs run on the host.
     fn wait(&self, jobs: usize) -> anyhow::Result<()> {
         let client = client(self.platform.cluster.host(0))?;
         wait_until(SCALE_TIMEOUT, &format!("{jobs} jobs run"), || {

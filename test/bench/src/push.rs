@@ -69,7 +69,7 @@ impl<'a> Site<'a> {
         Ok(text)
     }
 
-    /// Gives the seconds until the app answers with this, and those of the build.
+    /// Returns the seconds until the app answers with this, and those of the build.
     fn push(&self, content: &str) -> anyhow::Result<(f64, f64)> {
         self.run(&format!("echo {content} >index.html; git add -A; git commit -qm {content}"))?;
         let begin = Instant::now();

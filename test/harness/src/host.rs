@@ -335,7 +335,7 @@ impl Host<'_> {
         Ok(env)
     }
 
-    /// Moves the daemon's wall clock by so many seconds from the true time, at once and until moved again. Needs
+    /// Moves the daemon's wall clock by this many seconds from the true time, at once and until moved again. Needs
     /// [`crate::ClusterOptions::movable_clock`]; containers are not touched.
     pub fn shift_clock(&self, seconds: i64) -> anyhow::Result<()> {
         anyhow::ensure!(self.cluster.record().movable_clock, "the cluster was made without a movable clock");

@@ -21,7 +21,7 @@ pub fn factor() -> u32 {
     parse(std::env::var(VARIABLE).ok().as_deref())
 }
 
-/// So many seconds on a usual machine.
+/// This many seconds on a usual machine.
 pub fn seconds(usual: u64) -> Duration {
     Duration::from_secs(usual) * factor()
 }

@@ -29,7 +29,7 @@ pub struct Options {
     pub https_port: u16,
     /// Life of its certificates.
     pub validity: Duration,
-    /// Of a hundred good nonces, so many are refused.
+    /// Of a hundred good nonces, this many are refused.
     pub bad_nonces: u8,
     /// It demands an account on its website: key id and HMAC key in base64url.
     pub external_account: Option<(String, String)>,

@@ -66,7 +66,7 @@ pub fn elections(cluster: &Cluster) -> BTreeSet<u64> {
     logs.flat_map(|log| log.unwrap_or_default().lines().filter_map(term).collect::<Vec<_>>()).collect()
 }
 
-/// Waits until every running host knows the same leader and so many members, all of them running.
+/// Waits until every running host knows the same leader and this many members, all of them running.
 pub fn formed(cluster: &Cluster, voters: usize, limit: Duration) -> anyhow::Result<()> {
     wait_until(limit, &format!("all hosts agree on a leader of {voters}"), || {
         let up: Vec<Node<'_>> = cluster.hosts().filter(|host| host.is_up()).map(Node::of).collect();

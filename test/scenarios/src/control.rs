@@ -155,7 +155,7 @@ impl<'a> ControlPlane<'a> {
         self.get(&format!("/apps/{}/jobs", deployed.app.id))
     }
 
-    /// Waits until the controller says that so many jobs of a type are up, and no other is on its way; gives them.
+    /// Waits until the controller says that this many jobs of a type are up, and no other is on its way; returns them.
     pub fn wait_up(&self, deployed: &Deployed, kind: &str, count: usize) -> anyhow::Result<Vec<Job>> {
         self.wait_jobs(deployed, &format!("{count} {kind} jobs are up"), |jobs| {
             let active: Vec<_> = jobs.iter().filter(|job| job.kind == kind && is_active(job)).collect();

@@ -56,7 +56,7 @@ pub fn block_on<F: Future>(request: F) -> F::Output {
     runtime().block_on(request)
 }
 
-/// Asserts that something holds at every look for so long: the opposite of waiting for it.
+/// Asserts that something holds at every look for this long: the opposite of waiting for it.
 pub fn hold(time: Duration, what: &str, mut look: impl FnMut() -> Result<(), String>) -> anyhow::Result<()> {
     let end = Instant::now() + time;
     while Instant::now() < end {

@@ -1,6 +1,6 @@
 //! Output that proves its own completeness.
 
-/// Checks lines `line 1`, `line 2` …: none is missing, doubled, torn or out of order. Gives the last number.
+/// Checks lines `line 1`, `line 2` …: none is missing, doubled, torn or out of order. Returns the last number.
 pub fn numbered(lines: &[String]) -> Result<u64, String> {
     for (line, number) in lines.iter().zip(1_u64..) {
         if *line != format!("line {number}") {

@@ -122,7 +122,7 @@ impl Started<'_> {
         self.platform.cluster.host(0).output(["kill", &format!("-{name}"), &self.id]).map(drop)
     }
 
-    /// Waits for its end; gives its exit status.
+    /// Waits for its end; returns its exit status.
     pub fn end(mut self) -> anyhow::Result<Option<i32>> {
         Ok(self.child.wait()?.code())
     }

@@ -75,7 +75,7 @@ impl Platform {
         Ok(serde_json::from_slice(&text)?)
     }
 
-    /// Runs `flynn-host bootstrap` to its end; gives what it printed.
+    /// Runs `flynn-host bootstrap` to its end; returns what it printed.
     pub fn bootstrap(&self) -> anyhow::Result<String> {
         let output = self.bootstrap_command()?.output().context("run flynn-host bootstrap")?;
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -252,7 +252,7 @@ impl Platform {
         Ok(serde_json::from_value(begun)?)
     }
 
-    /// Waits for the end of a deployment; gives its status.
+    /// Waits for the end of a deployment; returns its status.
     pub fn wait_deployed(&self, deployment: &Deployment, limit: Duration) -> anyhow::Result<String> {
         wait_until(limit, "the deployment ends", || {
             let now = self.call(Method::GET, &format!("/deployments/{}", deployment.id), Value::Null);

@@ -20,7 +20,7 @@ pub struct Terminal {
 }
 
 impl Platform {
-    /// Runs a command of an app in a terminal of so many lines and columns.
+    /// Runs a command of an app in a terminal of this many lines and columns.
     pub fn run_in_terminal(
         &self,
         app: &str,
@@ -75,7 +75,7 @@ impl Terminal {
         }
     }
 
-    /// Waits for the job's end; gives its exit status.
+    /// Waits for the job's end; returns its exit status.
     pub fn wait_exit(mut self) -> anyhow::Result<i32> {
         loop {
             if let Some(status) = self.next().context("wait for the job's end")? {
@@ -84,7 +84,7 @@ impl Terminal {
         }
     }
 
-    /// Takes the next frame in; gives the exit status when that was it.
+    /// Takes the next frame in; returns the exit status when that was it.
     fn next(&mut self) -> anyhow::Result<Option<i32>> {
         let read = async {
             loop {

@@ -135,7 +135,7 @@ impl Machine {
         })
     }
 
-    /// The one running job of that name, once it has noted so many starts on its volume.
+    /// The one running job of that name, once it has noted this many starts on its volume.
     fn lasting(&self, starts: usize) -> anyhow::Result<ActiveJob> {
         wait_until(SETTLE_TIMEOUT, &format!("the job runs after start {starts}"), || {
             let jobs = block_on(self.api.jobs(true)).map_err(|err| err.to_string())?;

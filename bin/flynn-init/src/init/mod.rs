@@ -138,7 +138,7 @@ impl Init {
         Ok(())
     }
 
-    /// Runs until the job has ended; gives the exit status.
+    /// Runs until the job has ended; returns the exit status.
     fn serve(&mut self) -> io::Result<i32> {
         loop {
             if self.control.flush().is_err() {

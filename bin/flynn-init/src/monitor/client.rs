@@ -170,7 +170,7 @@ impl Client {
         }
     }
 
-    /// Takes in what has come. Gives the frames that are not for the job's input.
+    /// Takes in what has come. Returns the frames that are not for the job's input.
     fn receive(&mut self) -> Vec<Frame> {
         let mut orders = Vec::new();
         for _ in 0..READS_PER_TURN {

@@ -27,7 +27,7 @@ impl Record {
         Self { buffer: vec![0; HEADER_LEN + MAX_PAYLOAD], len: 0 }
     }
 
-    /// Fills the payload by `read`; gives what that gave.
+    /// Fills the payload by `read`; returns what that gave.
     pub(super) fn fill<E>(&mut self, read: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<usize, E> {
         self.len = 0;
         let payload = self.buffer.get_mut(HEADER_LEN..).unwrap_or_default();

@@ -59,7 +59,7 @@ impl Health {
 mod tests {
     use super::*;
 
-    /// `results` are checks: `+` success, `-` failure. Gives what each changed: `U`p, `D`own, `.` nothing.
+    /// `results` are checks: `+` success, `-` failure. Returns what each changed: `U`p, `D`own, `.` nothing.
     fn changes(threshold: u32, results: &str) -> String {
         let mut health = Health::new(threshold);
         let change = |result| match health.observe(result == '+') {

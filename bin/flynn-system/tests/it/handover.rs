@@ -31,7 +31,7 @@ fn plan() -> Plan {
     }
 }
 
-/// Waits until so many more requests have been answered.
+/// Waits until this many more requests have been answered.
 pub(crate) fn serve_more(load: &Load, count: usize) {
     let goal = load.answered() + count;
     until("requests are answered", || (load.answered() >= goal).then_some(()));

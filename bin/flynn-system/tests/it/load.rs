@@ -36,7 +36,7 @@ pub(crate) struct Plan {
 const UNDER_WAY: usize = 4000;
 /// Connections that the HTTP/2 requests share.
 const HTTP2_CONNECTIONS: usize = 4;
-/// A new connection for a request that was not taken, so many times.
+/// A new connection for a request that was not taken, this many times.
 const HTTP2_ATTEMPTS: usize = 5;
 
 const KINDS: [&str; 3] = ["keep-alive", "handshake", "HTTP/2"];

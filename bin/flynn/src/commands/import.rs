@@ -153,7 +153,7 @@ impl Import<'_> {
         Ok(Done { routes, resources })
     }
 
-    /// Makes databases with the data of the old ones; the release gets their environment. Gives how many.
+    /// Makes databases with the data of the old ones; the release gets their environment. Returns how many.
     async fn databases(&self, release: &mut Release) -> Result<usize, Failure> {
         let mut made = 0;
         for kept in KEPT {
@@ -184,7 +184,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Makes the image known here; gives its artifacts.
+    /// Makes the image known here; returns its artifacts.
     async fn image(&self, release: &Release) -> Result<Vec<String>, Failure> {
         let by_git = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
         let mut ids = Vec::new();

@@ -102,7 +102,7 @@ async fn jobs_that_do_not_run_are_listed_with_the_reason() {
     assert_eq!(ends(&flynn(&[]).await), ["REASON", "", reason, again]);
 }
 
-/// Starts a command that scales `shop`; gives its request once the cluster has it.
+/// Starts a command that scales `shop`; returns its request once the cluster has it.
 async fn scaling(rig: &Rig) -> (tokio::process::Child, Value) {
     let mut scaling = rig.home.command(&["-a", "shop", "scale", "web=1"]);
     let scaling = scaling.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

@@ -80,7 +80,7 @@ async fn audiences(State(issuer): State<Arc<Issuer>>, headers: HeaderMap) -> Jso
     Json(json!({ "audiences": [other, { "URL": issuer.cluster, "Name": "work", "Type": "flynn_controller" }] }))
 }
 
-/// Logs in by hand; gives what the program said.
+/// Logs in by hand; returns what the program said.
 async fn type_the_code(home: &Home, words: &[&str], authority: &str) -> String {
     let mut flynn = home.command(words);
     flynn.env("SSL_CERT_FILE", authority).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());

@@ -38,7 +38,7 @@ impl CommandOutput {
         assert_eq!(Self { status: self.status, stdout: plain(&self.stdout), stderr: plain(&self.stderr) }, expected);
     }
 
-    /// A success that says nothing of interest; gives its data.
+    /// A success that says nothing of interest; returns its data.
     #[track_caller]
     pub(crate) fn data(self) -> String {
         assert_eq!(self.status, 0, "{self:?}");

@@ -23,7 +23,7 @@ const AT_ONCE: usize = 24;
 #[derive(Clone, Copy)]
 enum Manner {
     Silent,
-    /// So many answers break off in their middle.
+    /// This many answers break off in their middle.
     Cut(usize),
     /// A byte after the other, each after this pause.
     Slow(Duration),

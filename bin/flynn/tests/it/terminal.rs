@@ -24,7 +24,7 @@ fn shell_in_terminal(home: &Home, line: &str) -> Command {
     script
 }
 
-/// Runs a command line in a terminal; gives all that appears there.
+/// Runs a command line in a terminal; returns all that appears there.
 async fn typed(rig: &Rig, line: &str, variables: &[(&str, &str)]) -> String {
     let mut script = in_terminal(&rig.home, line);
     let output = script.envs(variables.iter().copied()).output();

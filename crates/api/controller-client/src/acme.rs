@@ -45,7 +45,7 @@ impl Client {
         Ok(events.map(|event| event.map(|IgnoredAny| ())))
     }
 
-    /// Takes the right to order, or keeps it. Gives the term; `None` while another one has it.
+    /// Takes the right to order, or keeps it. Returns the term; `None` while another one has it.
     pub async fn take_acme_lease(&self, holder: &str) -> Result<Option<i64>, ClientError> {
         let lease = AcmeLease { holder: holder.to_owned(), term: 0 };
         match self.http.send_json::<_, AcmeLease>(Method::PUT, "/acme/lease", &lease).await {

@@ -153,7 +153,7 @@ impl Client {
         optional(self.get(&path).await)
     }
 
-    /// Writes metadata if its index is still the current one (0: if there is none); gives it with its new index.
+    /// Writes metadata if its index is still the current one (0: if there is none); returns it with its new index.
     ///
     /// # Errors
     /// A conflict when it certainly was not written, [`DiscoverdError::Uncertain`] or [`DiscoverdError::Unreachable`]

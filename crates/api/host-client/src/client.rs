@@ -240,7 +240,7 @@ impl Client {
         self.http.send(Method::DELETE, &format!("/host/webhooks/{}", path_segment(id))).await
     }
 
-    /// Removes layers that no job uses; gives what was removed.
+    /// Removes layers that no job uses; returns what was removed.
     pub async fn collect_garbage(&self) -> Result<Vec<VolumeInfo>, ClientError> {
         self.slow().send_json(Method::POST, "/storage/gc", &Value::Null).await
     }

@@ -14,7 +14,7 @@ use crate::{AttachError, Client};
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
-    /// Starts a job and joins it with the caller, whose terminal has so many lines and columns, or none. That goes on over
+    /// Starts a job and joins it with the caller, whose terminal has this many lines and columns, or none. That goes on over
     /// lost connections and restarts of the daemon, if that is new enough.
     pub async fn join_job(
         &self,

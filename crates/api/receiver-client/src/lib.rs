@@ -117,7 +117,7 @@ impl Receiver {
         }
     }
 
-    /// Like [`Receiver::open`], into a file; gives whether there was anything.
+    /// Like [`Receiver::open`], into a file; returns whether there was anything.
     pub async fn fetch(&self, path: &str, to: &Path, what: &'static str) -> Result<bool, ReceiverError> {
         let Some(mut source) = self.open(path, what).await? else { return Ok(false) };
         let written = || FileError::at("write", to);

@@ -85,7 +85,7 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Ends the archive; gives what is in it.
+    /// Ends the archive; returns what is in it.
     ///
     /// # Errors
     /// When the end cannot be written.

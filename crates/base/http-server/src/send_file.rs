@@ -149,7 +149,7 @@ fn with_blanks<E>(
     begun.map(blank).flatten_stream()
 }
 
-/// Waits until all is written that comes before the body that asks. Gives the position where the body begins.
+/// Waits until all is written that comes before the body that asks. Returns the position where the body begins.
 async fn begun(connection: Connection) -> u64 {
     std::future::poll_fn(|cx| {
         let mut sending = connection.lock();

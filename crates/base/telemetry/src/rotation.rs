@@ -57,7 +57,7 @@ impl RotatingFile {
         self.lost_ever
     }
 
-    /// Appends a line, which ends in a line feed. Gives whether it was written.
+    /// Appends a line, which ends in a line feed. Returns whether it was written.
     ///
     /// `notice` makes the line that tells of a gap.
     pub fn write_line(&mut self, line: &[u8], notice: impl FnOnce(u64, &str) -> String) -> bool {

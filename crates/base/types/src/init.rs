@@ -102,7 +102,7 @@ pub struct MonitorConfig {
     pub cgroup_procs: Vec<String>,
     /// Most bytes of output that wait on disk for the daemon; beyond it the oldest are dropped.
     pub spool_limit_bytes: u64,
-    /// The job has a client of its own, which may be away for so long. Its end of `flynn-attach/1` is the monitor.
+    /// The job has a client of its own, which may be away for this long. Its end of `flynn-attach/1` is the monitor.
     pub client_absence: Option<Duration>,
 }
 

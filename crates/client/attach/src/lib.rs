@@ -106,7 +106,7 @@ struct Chunk {
     payload: Vec<u8>,
 }
 
-/// Until the job ends; gives its exit status as that of a program.
+/// Until the job ends; returns its exit status as that of a program.
 pub async fn join<S>(mut job: Attachment<S>, side: Side) -> Result<u8, Parted>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,

@@ -45,7 +45,7 @@ impl Git {
         Self { folder: Some(folder.into()) }
     }
 
-    /// Runs a command; gives what it printed.
+    /// Runs a command; returns what it printed.
     ///
     /// # Errors
     /// When there is no `git`, or it fails.

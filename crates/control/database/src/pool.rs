@@ -20,7 +20,7 @@ const TOTAL_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(25);
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a connection may take to say that it works.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Connections that nobody needed for so long are closed: each is a process of the server, with memory of its own. They
+/// Connections that nobody needed for this long are closed: each is a process of the server, with memory of its own. They
 /// are given out in turn, so as many stay open as there are requests within this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the database may take to be there and writable at the start.

@@ -62,7 +62,7 @@ pub(crate) async fn run(pool: PgPool) {
     }
 }
 
-/// Deletes all that is not to be kept; gives the number of rows. Nothing when another worker is at it.
+/// Deletes all that is not to be kept; returns the number of rows. Nothing when another worker is at it.
 ///
 /// # Errors
 /// The database's. What was deleted stays deleted.

@@ -12,7 +12,7 @@ use crate::lsn::{At, Lsn};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// What generations are called among the names of replication origins, before their number and `:` and their begin.
 const GENERATION: &str = "flynn:";
-/// So many generations stay known.
+/// This many generations stay known.
 const KEPT_GENERATIONS: usize = 100;
 
 /// Why a server gave no answer.

@@ -28,7 +28,7 @@ pub trait Views: Send + 'static {
 /// Where the cluster's state and the peer's registration are.
 #[async_trait]
 pub trait Discovery: Send + Sync + 'static {
-    /// See [`crate::Effect::Write`]. Gives the new index.
+    /// See [`crate::Effect::Write`]. Returns the new index.
     async fn write(&self, index: u64, cluster: &ClusterState, leader: &str) -> Result<u64, WriteFailure>;
     /// Takes the peer's registration back. Tries for a bounded time; it expires otherwise.
     async fn withdraw(&self);
@@ -176,7 +176,7 @@ impl Handle {
         let _ = known.wait_for(|known| known.left).await;
     }
 
-    /// Hands new tunables to the primary's machine; gives whether it will hear of them.
+    /// Hands new tunables to the primary's machine; returns whether it will hear of them.
     pub fn tune(&self, tunables: Tunables) -> bool {
         self.commands.try_send(Command::Tune(tunables)).is_ok()
     }

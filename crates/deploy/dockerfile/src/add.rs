@@ -15,7 +15,7 @@ use url::Url;
 
 use crate::{Ignored, Repository, StepError, build, copy};
 
-/// Has the receiver fetch a repository, which may need its keys, and lays it out in a new folder; gives what of it is to be
+/// Has the receiver fetch a repository, which may need its keys, and lays it out in a new folder; returns what of it is to be
 /// copied. Blocks, on a thread of a runtime.
 pub(crate) fn clone(
     source: &str,
@@ -37,7 +37,7 @@ pub(crate) fn clone(
     Ok(found.ok_or_else(|| format!("the repository has no {wanted}"))?)
 }
 
-/// Fetches a file into a new folder; gives its place there. Blocks, on a thread of a runtime.
+/// Fetches a file into a new folder; returns its place there. Blocks, on a thread of a runtime.
 pub(crate) fn fetch(source: &str, checksum: Option<&str>, folder: &Path) -> Result<PathBuf, StepError> {
     let unknown = || format!("ADD fetches files by http and https, which {source} is not: let RUN fetch it");
     let url = Url::parse(source).map_err(|_| unknown())?;

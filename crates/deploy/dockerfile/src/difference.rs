@@ -63,7 +63,7 @@ impl Files {
         self.0.keys().filter(|path| !before.0.contains_key(*path)).map(PathBuf::as_path).collect()
     }
 
-    /// Writes what differs from an earlier list as a tar; gives how many files that are.
+    /// Writes what differs from an earlier list as a tar; returns how many files that are.
     pub(crate) fn pack_changes(&self, before: &Self, folder: &Path, out: impl Write) -> io::Result<usize> {
         let mut changed = BTreeSet::new();
         for (path, state) in &self.0 {

@@ -155,7 +155,7 @@ impl Added {
     }
 }
 
-/// Makes a folder; gives the first one on the way to it that was not there.
+/// Makes a folder; returns the first one on the way to it that was not there.
 fn make(folder: &Path) -> io::Result<Option<PathBuf>> {
     let missing = folder.ancestors().take_while(|path| path.symlink_metadata().is_err()).last().map(Path::to_owned);
     fs::create_dir_all(folder)?;

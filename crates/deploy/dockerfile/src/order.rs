@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `GET /dockerfile` | 200, [`Order`] |
 //! | `PUT /image-layer/ID`, a tar with this SHA-256 | 200 |
-//! | `POST /steps`, a number | 200; the layers so far have what so many steps of the stage have made |
+//! | `POST /steps`, a number | 200; the layers so far have what this many steps of the stage have made |
 //! | `PUT /files`, a tar | 200; what later parts copy |
 //! | `GET /files/PART` | 200, what this one gave, as a tar |
 //! | `GET /repository`, a [`Repository`](crate::Repository) as query | 200, the files of its commit, as a tar |
@@ -27,7 +27,7 @@ pub struct Order {
     pub part: BuildStage,
     /// What the part builds on.
     pub base: Image,
-    /// So many steps are done: the job's file system is what they have left.
+    /// This many steps are done: the job's file system is what they have left.
     pub done: usize,
     /// What people have set, for the `ARG`s that the Dockerfile names, and for its secrets.
     pub variables: BTreeMap<String, String>,

@@ -77,7 +77,7 @@ impl Dockerfile {
         Ok(parts)
     }
 
-    /// The earlier parts that a part takes files of after so many of its steps, by the names that it has for them.
+    /// Returns the stages that the steps after the first `done` copy from, by the name used in `COPY --from`.
     pub fn needs(&self, part: &BuildStage, done: usize) -> BTreeMap<String, usize> {
         let taken = self.steps(part).iter().skip(done).flat_map(|step| taken(&step.instruction));
         let names = taken.filter_map(|taken| taken.from);

@@ -33,7 +33,7 @@ fn is_commit(text: &str) -> bool {
 }
 
 impl Repository {
-    /// Takes a source apart; gives the folder that is copied, too.
+    /// Takes a source apart; returns the folder that is copied, too.
     pub(crate) fn parse<'a>(source: &'a str, checksum: Option<&str>) -> Result<(Self, &'a str), String> {
         let (url, place) = source.split_once('#').unwrap_or((source, ""));
         let (reference, folder) = place.split_once(':').unwrap_or((place, ""));

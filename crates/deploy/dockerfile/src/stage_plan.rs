@@ -18,8 +18,8 @@ const VERSION: u32 = 1;
 pub struct StagePlan {
     /// How many steps there are.
     pub steps: usize,
-    /// What the files are made of that so many steps leave: with equal keys, the steps need not be done again. They end
-    /// where only the step itself can know it.
+    /// Cache keys: `keys[n]` identifies the file system after step `n`, so a known key means that the step can be skipped. The
+    /// list ends before the first step whose input is only known when it runs.
     pub keys: Vec<String>,
     /// What the image says in the end. Its layers are still those of the base.
     pub image: Image,

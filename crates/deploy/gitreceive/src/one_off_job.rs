@@ -24,7 +24,7 @@ pub enum JobError {
     Host(String),
 }
 
-/// Runs a job to its end and prints what it says; gives its exit status. It goes on over lost connections. One that says
+/// Runs a job to its end and prints what it says; returns its exit status. It goes on over lost connections. One that says
 /// nothing for longer than `patience` is given up.
 pub(crate) async fn run(
     controller: &Client,

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 /// Moves a terminal's cursor to the margin and clears the line: git has written `remote: ` there.
 const OVER_LABEL: &[u8] = b"\x1b[1G\x1b[K";
 
-/// Bytes that are kept of what a build says: so many from its beginning, and as many from its end, where the reason is.
+/// Bytes that are kept of what a build says: this many from its beginning, and as many from its end, where the reason is.
 const KEPT: usize = 2 << 20;
 
 /// Where texts go, line by line. Cheap to clone.

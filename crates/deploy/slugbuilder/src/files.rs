@@ -91,7 +91,7 @@ pub(crate) fn look(folder: &Path) -> io::Result<TreeSummary> {
     Ok(look)
 }
 
-/// Names of the folders in a folder that have at least so many bytes, sorted.
+/// Names of the folders in a folder that have at least this many bytes, sorted.
 pub(crate) fn large_folders(parent: &Path, bytes: u64) -> io::Result<Vec<OsString>> {
     let mut large = Vec::new();
     for entry in std::fs::read_dir(parent)? {
@@ -147,7 +147,7 @@ fn read(file: &Path, digest: &mut Context) -> io::Result<()> {
     }
 }
 
-/// Gives the time of the newest file, in seconds since 1970, and then makes all of them new: tools that keep something from
+/// Returns the time of the newest file, in seconds since 1970, and then makes all of them new: tools that keep something from
 /// build to build, such as cargo, take what is older than that for unchanged, also when it comes from another branch.
 pub(crate) fn renew(folder: &Path) -> io::Result<u64> {
     let mut newest = 0;

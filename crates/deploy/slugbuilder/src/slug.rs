@@ -13,7 +13,7 @@ use crate::{BuildError, files, output, user};
 
 /// Where apps live in their jobs.
 const APP: &str = "/app";
-/// Top folders of the app with so many bytes are layers of their own: while they stay as they are, they are not packed, stored
+/// Top folders of the app with this many bytes are layers of their own: while they stay as they are, they are not packed, stored
 /// and fetched by hosts again. Each layer costs a mount in every job.
 const LARGE: u64 = 32 << 20;
 /// Most folders that are.
@@ -45,7 +45,7 @@ pub(crate) fn entrypoint() -> ImageEntrypoint {
     }
 }
 
-/// Packs the app's folder and the lists of users; gives the layers, bottom first. All files get the time of the code's newest
+/// Packs the app's folder and the lists of users; returns the layers, bottom first. All files get the time of the code's newest
 /// one: equal code gives an equal layer, and after a change nobody's browser takes the new files for those that it has.
 pub(crate) fn pack(folders: &Folders, time: u64, known: &[ImageLayer]) -> Result<Vec<Layer>, BuildError> {
     let (etc, app) = (folders.slug_etc(), &folders.app);

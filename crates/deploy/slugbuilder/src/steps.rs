@@ -103,7 +103,7 @@ fn write_env(env: &BTreeMap<String, String>, folder: &Path) -> Result<(), BuildE
     Ok(())
 }
 
-/// Lets buildpacks work on the files, and reads what they say. Gives the time of the code, too, in seconds since 1970.
+/// Lets buildpacks work on the files, and reads what they say. Returns the time of the code, too, in seconds since 1970.
 fn compile(order: &BuildOrder, folders: &Folders) -> Result<(Declared, u64), BuildError> {
     let time = files::renew(&folders.app).map_err(FileError::at("look at", &folders.app))?;
     let mut hooks = Hooks::new(order, folders, time);

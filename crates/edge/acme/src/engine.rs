@@ -204,7 +204,7 @@ impl Loop {
         }
     }
 
-    /// Looks once at everything. Gives how long nothing more is to be done.
+    /// Looks once at everything. Returns how long nothing more is to be done.
     async fn round(&mut self) -> Result<Duration, StoreError> {
         if self.told_at.is_none_or(|told| told.elapsed() >= ANNOUNCE_INTERVAL) {
             self.store.want(&self.wanted).await?;
@@ -289,7 +289,7 @@ impl Loop {
         Ok(sleep.max(Duration::from_millis(20)))
     }
 
-    /// Has the authority asked when to renew its certificate of a domain, if it is time. Gives when it is time again.
+    /// Has the authority asked when to renew its certificate of a domain, if it is time. Returns when it is time again.
     fn look(
         &mut self,
         orders: &Arc<Orders>,

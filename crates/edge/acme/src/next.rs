@@ -125,7 +125,7 @@ fn first_part(message: &str) -> &str {
     message.split("; before that: ").next().unwrap_or_default()
 }
 
-/// The pause after so many failures: doubling up to a bound, and up to a tenth shorter by jitter.
+/// The pause after this many failures: doubling up to a bound, and up to a tenth shorter by jitter.
 fn back_off(domain: &Domain, count: u32, pace: &Pace) -> Duration {
     let doubled = pace.first_retry.saturating_mul(1 << count.saturating_sub(1).min(20));
     let pause = doubled.min(pace.longest_retry);

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::backend::POSTGRES;
 use crate::digest::{Digest, Hash};
 
-/// A content that has no name after so many hours does not get one, and is removed.
+/// A content that has no name after this many hours does not get one, and is removed.
 const HOURS: i32 = 48;
 
 /// A file that is there.
@@ -166,7 +166,7 @@ pub(crate) async fn lock_name(connection: &mut PgConnection, name: &str) -> Resu
     lock.bind(name).execute(connection).await.map(drop)
 }
 
-/// Makes the row of a content outside of the database that is about to be written. Gives its id.
+/// Makes the row of a content outside of the database that is about to be written. Returns its id.
 pub(crate) async fn reserve(
     connection: &mut PgConnection,
     name: &str,
@@ -181,7 +181,7 @@ pub(crate) async fn reserve(
     insert.bind(name).bind(content_type).bind(backend).bind(object).bind(HOURS).fetch_one(connection).await
 }
 
-/// Gives a name to a content; the caller has locked the name. Gives what has lost its name; `None` when the content has
+/// Gives a name to a content; the caller has locked the name. Returns what has lost its name; `None` when the content has
 /// taken too long.
 pub(crate) async fn assign_name(
     connection: &mut PgConnection,
@@ -234,7 +234,7 @@ pub(crate) async fn record_append(
 }
 
 /// Records that the content of a file has moved, with all else as it was. The old content is of no use after `grace`.
-/// Gives what is of no use at once; `None` when there is no such file any more.
+/// Returns what is of no use at once; `None` when there is no such file any more.
 pub(crate) async fn record_move(
     connection: &mut PgConnection,
     file: &File,
@@ -274,7 +274,7 @@ pub(crate) async fn record_move(
     Ok(Some(if old == Old::Removed && grace.is_zero() { outside(vec![left]) } else { Vec::new() }))
 }
 
-/// Takes the name from a file and from all below it. Gives what has lost its name.
+/// Takes the name from a file and from all below it. Returns what has lost its name.
 pub(crate) async fn remove_name(connection: &mut PgConnection, name: &str) -> Result<Vec<Unnamed>, sqlx::Error> {
     let update = sqlx::query_as(
         "UPDATE files SET deleted_at = now()
@@ -317,7 +317,7 @@ pub(crate) async fn orphans(
     Ok(outside(query.fetch_all(connection).await?))
 }
 
-/// Removes up to `limit` large objects that were kept when their files moved. Gives how many.
+/// Removes up to `limit` large objects that were kept when their files moved. Returns how many.
 pub(crate) async fn unlink_kept(connection: &mut PgConnection, limit: i64) -> Result<u64, sqlx::Error> {
     let update = sqlx::query(
         "UPDATE files SET deleted_at = now() WHERE file_id IN

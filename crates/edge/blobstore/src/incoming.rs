@@ -145,7 +145,7 @@ impl Measuring {
         Ok(self.next_turn().await?.end())
     }
 
-    /// Waits for the turn that has begun, and begins another. Gives what the first one found.
+    /// Waits for the turn that has begun, and begins another. Returns what the first one found.
     async fn next_turn(&mut self) -> Result<Measure, Error> {
         let turn = (&mut self.turn).await.map_err(Error::Measure)?;
         let found = turn.measure.clone();

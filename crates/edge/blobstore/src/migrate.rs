@@ -20,7 +20,7 @@ use crate::store::Store;
 const FILES: i64 = 500;
 /// Files that the blob store itself moves at a time. Requests come first.
 const IN_BACKGROUND: usize = 2;
-/// After failures, the time until the next try grows up to so many times the usual one.
+/// After failures, the time until the next try grows up to this many times the usual one.
 const MAX_BACKOFF: u32 = 60;
 
 /// What is to be moved.
@@ -37,7 +37,7 @@ pub struct Migration {
 /// Where progress is told, a line at a time.
 pub type Report<'a> = &'a (dyn Fn(&str) + Sync);
 
-/// Moves all files that are not where new contents go. Gives how many could not be moved; `None` when it was broken off.
+/// Moves all files that are not where new contents go. Returns how many could not be moved; `None` when it was broken off.
 pub async fn migrate(
     config: &Config,
     migration: &Migration,
@@ -146,7 +146,7 @@ async fn move_all(
     Ok(pass.into_inner())
 }
 
-/// Removes what deleted and moved files have left, `concurrency` contents at a time. Gives how many could not be removed;
+/// Removes what deleted and moved files have left, `concurrency` contents at a time. Returns how many could not be removed;
 /// `None` when it was broken off.
 pub async fn clean_up(
     config: &Config,

@@ -107,7 +107,7 @@ impl Frames {
         !self.buffer.is_empty()
     }
 
-    /// Reads more; gives whether the stream has ended.
+    /// Reads more; returns whether the stream has ended.
     async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<bool> {
         self.buffer.reserve(BUFFER);
         Ok(stream.read_buf(&mut self.buffer).await? == 0)

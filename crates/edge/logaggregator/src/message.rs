@@ -165,7 +165,7 @@ struct Shown<'a> {
     source: &'a str,
     stream: &'a str,
     timestamp: GoTime,
-    /// Ours: so many lines are missing here.
+    /// Ours: this many lines are missing here.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<u64>,
 }

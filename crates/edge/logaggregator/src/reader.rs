@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::query::Query;
 use crate::store::{BATCH, ReadBatch, Store};
 
-/// New messages are gathered for so long (flushed every 50 ms), unless there are enough for a
+/// New messages are gathered for this long (flushed every 50 ms), unless there are enough for a
 /// batch before: in this time a busy app logs more than is kept.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);
 

@@ -217,7 +217,7 @@ impl Inner {
         }
     }
 
-    /// Gives the channel when it has changed.
+    /// Returns the channel when it has changed.
     fn insert(&mut self, message: Message) -> Option<Arc<str>> {
         let name = match self.channels.get_key_value(message.app()) {
             Some((name, _)) => Arc::clone(name),

@@ -10,7 +10,7 @@ const MAX_TRAILERS: usize = 64 * 1024;
 pub(crate) enum Chunks {
     /// In the line of a chunk's size.
     Size { size: u64, part: Part, length: usize, cr: bool },
-    /// So many bytes of a chunk are left.
+    /// This many bytes of a chunk are left.
     Data(u64),
     /// Behind the data, before its CR LF.
     DataEnd { cr: bool },
@@ -46,7 +46,7 @@ impl Chunks {
     /// Before the first chunk.
     pub(crate) const BEGIN: Self = Self::Size { size: 0, part: Part::Nothing, length: 0, cr: false };
 
-    /// Takes bytes in, at most to the end of the present part. Gives how many, and the end of the body.
+    /// Takes bytes in, at most to the end of the present part. Returns how many, and the end of the body.
     pub(crate) fn feed(&mut self, bytes: &[u8]) -> (usize, Option<Ending>) {
         if let Self::Data(left) = self {
             let part = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());

@@ -46,7 +46,7 @@ impl NeededNames {
         self.counts.contains_key(name)
     }
 
-    /// Tells sources, when there is something new. Gives whether there may be.
+    /// Tells sources, when there is something new. Returns whether there may be.
     pub(crate) fn tell(&mut self) -> bool {
         let differ = std::mem::take(&mut self.differ);
         if differ {

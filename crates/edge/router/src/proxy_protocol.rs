@@ -18,7 +18,7 @@ pub enum Parsed {
     Incomplete,
     /// No header: all bytes are the client's.
     Absent,
-    /// A header of so many bytes. Without a source the peer of the socket is the client.
+    /// A header of this many bytes. Without a source the peer of the socket is the client.
     Header { length: usize, source: Option<SocketAddr> },
 }
 

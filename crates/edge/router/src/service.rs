@@ -172,7 +172,7 @@ impl Drop for Probing<'_> {
     }
 }
 
-/// How long a backend is passed over after so many failures in a row.
+/// How long a backend is passed over after this many failures in a row.
 fn ejection(failures: u32) -> Duration {
     Duration::from_millis(500).saturating_mul(1 << failures.saturating_sub(1).min(10)).min(MAX_EJECTION_DURATION)
 }

@@ -11,7 +11,7 @@ use http::HeaderMap;
 
 /// Longest page in bytes; what is longer is cut off.
 const LONGEST: usize = 1_000_000;
-/// The router waits with its start for so long.
+/// The router waits with its start for this long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A page of HTML.

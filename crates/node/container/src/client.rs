@@ -24,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for a released monitor to hang up.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A monitor that takes no bytes for so long is stuck.
+/// A monitor that takes no bytes for this long is stuck.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a call to a container had no effect.

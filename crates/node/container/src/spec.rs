@@ -45,7 +45,7 @@ pub struct ContainerSpec {
     pub disable_log: bool,
     /// Most bytes of output that wait on disk for the daemon.
     pub spool_limit_bytes: u64,
-    /// The job starts when its one client has come, which may be away for so long.
+    /// The job starts when its one client has come, which may be away for this long.
     pub client_absence: Option<Duration>,
 }
 

@@ -290,7 +290,7 @@ fn subscribe(oom_control: &PathBuf) -> io::Result<OwnedFd> {
     Ok(events)
 }
 
-/// The daemon may be protected from the kernel's killer, its jobs must not be. Gives the old value, for the monitor.
+/// The daemon may be protected from the kernel's killer, its jobs must not be. Returns the old value, for the monitor.
 fn normal_oom_score() -> Option<String> {
     let score = std::fs::read_to_string("/proc/self/oom_score_adj").ok()?;
     if !score.trim().starts_with('-') {

@@ -76,14 +76,14 @@ pub struct Timing {
     /// Shortest and longest silence of the leader before a follower stands for election, counted from the end of its
     /// lease, which lasts as long as the longest. Together: a dead leader is replaced within 1.35 s.
     pub election: (Duration, Duration),
-    /// An instance is dropped after so long without a heartbeat. Twice as long after a change of
+    /// An instance is dropped after this long without a heartbeat. Twice as long after a change of
     /// the Raft leader nothing is dropped.
     pub ttl: Duration,
     /// How often the leader looks for instances to drop.
     pub expiry_interval: Duration,
-    /// A voter that was silent for so long is replaced by a learner, if there is one.
+    /// A voter that was silent for this long is replaced by a learner, if there is one.
     pub replace_after: Duration,
-    /// A learner that was silent for so long is forgotten; it joins again when it returns.
+    /// A learner that was silent for this long is forgotten; it joins again when it returns.
     pub forget_after: Duration,
     /// How often the leader reviews who votes.
     pub review_interval: Duration,

@@ -25,9 +25,9 @@ use crate::replica::Replica;
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(4500);
 /// After a write through the leader, the own replica gets so long to see it.
 const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// What another node said about the leader is believed for so long.
+/// What another node said about the leader is believed for this long.
 const LEADER_HINT_TTL: Duration = Duration::from_secs(3);
-/// A leader that has not answered for so long is asked through another node.
+/// A leader that has not answered for this long is asked through another node.
 const RELAY_THRESHOLD: Duration = Duration::from_secs(2);
 /// How often the status is looked at when nothing seems to change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -157,7 +157,7 @@ impl Builder {
     }
 
     /// Puts a built image into `dir`: `<layer id>.squashfs` and `.json` per layer, `<manifest id>.manifest.json` and
-    /// `<name>.json`, the artifact, whose addresses are `dir`'s. Gives the artifact's path.
+    /// `<name>.json`, the artifact, whose addresses are `dir`'s. Returns the artifact's path.
     pub fn export(&self, name: &str, artifact: &Artifact, dir: &Path) -> Result<PathBuf, BuildError> {
         Ok(Cache::open(&self.config.cache_dir)?.export(name, artifact, dir)?)
     }

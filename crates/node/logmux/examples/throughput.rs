@@ -74,7 +74,7 @@ async fn run(dir: &Path, megabytes: usize, sink: bool, follower: bool) -> f64 {
     rate
 }
 
-/// Writes a spool; gives its length and the number of lines.
+/// Writes a spool; returns its length and the number of lines.
 fn fill(dir: &Path, bytes: usize) -> (u64, usize) {
     std::fs::create_dir_all(dir).expect("spool");
     let payload = [vec![b'x'; LINE - 1], b"\n".to_vec()].concat().repeat(RECORD / LINE);

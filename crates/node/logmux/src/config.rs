@@ -41,7 +41,7 @@ pub struct Limits {
     pub retry_max: Duration,
     /// Limit of connecting to a sink, TLS included.
     pub connect_timeout: Duration,
-    /// A sink that takes nothing for so long is reconnected.
+    /// A sink that takes nothing for this long is reconnected.
     pub write_timeout: Duration,
     /// Port of a log aggregator's HTTP interface, where its cursors are.
     pub aggregator_http_port: u16,

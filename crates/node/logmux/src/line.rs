@@ -41,7 +41,7 @@ pub enum History {
     None,
     #[default]
     All,
-    /// The last so many matching lines.
+    /// The last this many matching lines.
     Last(usize),
 }
 

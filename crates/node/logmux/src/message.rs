@@ -226,7 +226,7 @@ pub(crate) fn first_frame(bytes: &[u8]) -> Frame {
     Frame::Cut
 }
 
-/// Calls `each` with the messages of whole frames from the start; gives how many bytes those are. What is no frame is
+/// Calls `each` with the messages of whole frames from the start; returns how many bytes those are. What is no frame is
 /// passed over up to the next newline.
 pub(crate) fn frames<'a>(bytes: &'a [u8], mut each: impl FnMut(&'a [u8])) -> usize {
     let mut at = 0;

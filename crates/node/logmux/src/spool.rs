@@ -120,7 +120,7 @@ fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     Ok(len)
 }
 
-/// Calls `each` with the whole records; gives how many bytes those are.
+/// Calls `each` with the whole records; returns how many bytes those are.
 fn records(bytes: &[u8], offset: u64, each: &mut impl FnMut(Record<'_>)) -> usize {
     let mut at = 0;
     while let Some((header, rest)) = bytes[at..].split_first_chunk::<{ spool::HEADER_LEN }>() {

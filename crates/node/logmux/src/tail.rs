@@ -41,7 +41,7 @@ impl Position {
 pub(crate) enum Read {
     /// The buffer holds whole frames.
     Frames,
-    /// So many messages are gone: their file was deleted.
+    /// This many messages are gone: their file was deleted.
     Gap(u64),
     /// Everything announced was read.
     End,

@@ -6,7 +6,7 @@ use rtnetlink::packet_route::link::InfoKind;
 use crate::kernel::{Link, Netlink, change};
 use crate::{KernelError, Lease, MacAddr, proc_sys};
 
-/// Brings the bridge into being; what is right already is not touched. Gives the bridge and whether anything changed.
+/// Brings the bridge into being; what is right already is not touched. Returns the bridge and whether anything changed.
 pub(crate) async fn ensure(
     netlink: &Netlink,
     name: &str,

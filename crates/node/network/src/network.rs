@@ -287,7 +287,7 @@ async fn is_alive(address: SocketAddr) -> bool {
     }
 }
 
-/// Picks one of so many subnets.
+/// Picks one of this many subnets.
 fn choose(count: usize) -> usize {
     rand::random_range(0..count)
 }
@@ -325,7 +325,7 @@ pub(crate) enum ClaimFailure {
     Store(#[from] LeaseStoreError),
 }
 
-/// Sees to it that the document says which subnets are this host's: the remembered ones, and one more if it `grows`. Gives the
+/// Sees to it that the document says which subnets are this host's: the remembered ones, and one more if it `grows`. Returns the
 /// lease and the document. Conflicts with other hosts are tried again: each means that another host got on.
 pub(crate) async fn claim(
     config: &Config,

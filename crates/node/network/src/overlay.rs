@@ -106,7 +106,7 @@ fn is_same(link: &Link, wanted: &[InfoVxlan]) -> bool {
     }
 }
 
-/// Makes the entries for all peers and removes those of others; gives the number of changes. Only what differs is
+/// Makes the entries for all peers and removes those of others; returns the number of changes. Only what differs is
 /// written, so that packets under way meet no gap.
 pub(crate) async fn apply_peers(netlink: &Netlink, device: &Link, peers: &[Peer]) -> Result<usize, KernelError> {
     let forwarding: BTreeMap<MacAddr, Ipv4Addr> = peers.iter().map(|peer| (peer.vtep_mac, peer.public_ip)).collect();

@@ -9,7 +9,7 @@ use flynn_types::host::VolumeInfo;
 /// go; data volumes are no business of this at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GcPolicy {
-    /// Layers not used for so long go.
+    /// Layers not used for this long go.
     pub unused_for: Duration,
     /// While more than this share of the file system is used (percent), layers go that were not used for
     /// [`Self::unused_for_when_full`], those that were not used for the longest time first.

@@ -63,7 +63,7 @@ pub(crate) struct LoopDevice {
 }
 
 impl LoopDevice {
-    /// Gives `file` a block device. Direct I/O is used where the file's own file system can (no second page cache).
+    /// Returns `file` a block device. Direct I/O is used where the file's own file system can (no second page cache).
     pub(crate) fn attach(file: &File, read_only: bool) -> io::Result<Self> {
         let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
         let flags = LO_FLAGS_AUTOCLEAR | LO_FLAGS_DIRECT_IO | if read_only { LO_FLAGS_READ_ONLY } else { 0 };

@@ -36,7 +36,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Waits until so many hosts answer as must.
+    /// Waits until this many hosts answer as must.
     pub(crate) async fn find(options: &Options) -> Result<Self> {
         let clients = options.hosts.iter().map(|url| {
             let client = HostClient::new(url, options.host_key.as_deref()).doing(|| format!("use host {url}"))?;

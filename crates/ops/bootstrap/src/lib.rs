@@ -60,7 +60,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether a cluster of so many hosts can be made.
+    /// Whether a cluster of this many hosts can be made.
     ///
     /// # Errors
     /// With two hosts nobody has a majority when one is away.

@@ -16,7 +16,7 @@ const MISSING_HOSTS_RESTART_DELAY: Duration = Duration::from_secs(15);
 /// From one start to the next, doubled each time.
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
-/// A part that was there for so long starts from the shortest pause again.
+/// A part that was there for this long starts from the shortest pause again.
 const BACKOFF_RESET_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Remembers how long parts are missing, and how often they were started.

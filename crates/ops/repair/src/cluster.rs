@@ -93,7 +93,7 @@ impl Cluster {
         Ok(view)
     }
 
-    /// Starts a copy of a job on its host; gives its id.
+    /// Starts a copy of a job on its host; returns its id.
     ///
     /// # Errors
     /// When the host is not known any more, or refuses.

@@ -106,7 +106,7 @@ async fn look(cluster: &Cluster, settings: Settings, backoff: &mut RestartBackof
     for (part, start) in backoff.due(missing(&view), Instant::now(), seen) {
         let Some(start) = start else {
             let silent = view.silent.join("; ");
-            error!(%part, silent, "does not run, and no host that answers remembers a job of it");
+            error!(%part, silent, "platform component is down, and no reachable host has a job to restart it from");
             continue;
         };
         let (host, lost) = (&start.host, &start.job.job.id);

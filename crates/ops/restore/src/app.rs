@@ -64,7 +64,7 @@ impl<'a> Restore<'a> {
         copies.buffer_unordered(FILES_AT_ONCE).collect::<()>().await;
     }
 
-    /// Gives what became of it, in a few words.
+    /// Returns what became of it, in a few words.
     pub(crate) async fn app(&self, saved: &SavedApp) -> Result<String> {
         let client = &self.cluster.client;
         let name = &saved.app.name;
@@ -135,7 +135,7 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// Makes the releases that the cluster does not have; gives their ids here by those in the backup.
+    /// Makes the releases that the cluster does not have; returns their ids here by those in the backup.
     async fn releases(&self, saved: &SavedApp, app: &App) -> Result<BTreeMap<String, String>> {
         let (client, mut ids, mut artifacts) = (&self.cluster.client, BTreeMap::new(), BTreeMap::new());
         for release in &saved.releases {

@@ -16,7 +16,7 @@ use crate::table::{Series, Table};
 /// Routes beside the one that changes.
 const ROUTES: [usize; 2] = [10, 10_000];
 const CHANGES: usize = 40;
-/// A change is to be served within so many milliseconds.
+/// A change is to be served within this many milliseconds.
 const GOAL_MS: f64 = 50.0;
 /// Pause between changes under load.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(100);

@@ -31,7 +31,7 @@ pub(crate) struct Run {
 }
 
 impl Load {
-    /// Loads an address for so many seconds, and looks at the processor time of `process`.
+    /// Loads an address for this many seconds, and looks at the processor time of `process`.
     pub(crate) fn run(self, url: &str, process: u32, seconds: u32, folder: &Path) -> anyhow::Result<Run> {
         let before = cpu_seconds(process)?;
         let (mut run, count) = match self {

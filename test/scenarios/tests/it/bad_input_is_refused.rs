@@ -14,7 +14,7 @@ const NO_ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
 /// Longest that a server may take for an answer, or to close a connection.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Sends bytes, and gives what comes back until the server closes the connection, or for so long.
+/// Sends bytes, and gives what comes back until the server closes the connection, or for this long.
 fn send(node: Node<'_>, port: u16, bytes: &[u8], patience: Duration) -> Vec<u8> {
     let mut stream = connect(node, port, bytes);
     let end = Instant::now() + patience;

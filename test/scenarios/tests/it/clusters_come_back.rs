@@ -19,7 +19,7 @@ const WRITE_OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
 const RETURN_TIMEOUT: Duration = Duration::from_secs(120);
 /// The same after all hosts were without power.
 const COLD_START_TIMEOUT: Duration = Duration::from_secs(240);
-/// Of a thousand requests to an app, so many may fail while a host is lost.
+/// Of a thousand requests to an app, this many may fail while a host is lost.
 const FAILURES: usize = 1;
 /// Size of each host's own disk, which loses with power what was not synced.
 const DISK: u64 = 4 << 30;

@@ -41,7 +41,7 @@ fn slow_server(text: &str) -> String {
     )
 }
 
-/// Makes slow requests through all routers while `work` is done; gives how many were answered, and what became of the others.
+/// Makes slow requests through all routers while `work` is done; returns how many were answered, and what became of the others.
 fn under_slow_requests(platform: &Platform, work: impl FnOnce()) -> (usize, Vec<String>) {
     let (ended, answers) = (&AtomicBool::new(false), &Mutex::new((0, Vec::new())));
     std::thread::scope(|scope| {

@@ -6,7 +6,7 @@ use flynn_harness::{ClusterOptions, repeats, wait_until};
 use flynn_scenarios::{Audit, Node, SETTLE_TIMEOUT, cluster, elections, formed, hold, raft_leader, seeded, writing};
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 
-/// An instance that is not heard of for so long has expired, also when the leader has just changed.
+/// An instance that is not heard of for this long has expired, also when the leader has just changed.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(23);
 /// Longest that the majority may take to acknowledge the next write.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);

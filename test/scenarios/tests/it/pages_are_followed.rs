@@ -42,7 +42,7 @@ pub(crate) fn prepare(platform: &Platform, person: &Person<'_>, folder: &Path) {
     std::fs::copy(busybox_file(), folder.join("busybox.json")).unwrap();
 }
 
-/// Types the commands that a page shows; gives those that print anything else.
+/// Types the commands that a page shows; returns those that print anything else.
 #[expect(clippy::print_stderr, reason = "how long people wait is a result")]
 pub(crate) fn commands_print_what_is_shown(
     person: &Person<'_>,
@@ -79,7 +79,7 @@ pub(crate) fn commands_print_what_is_shown(
     wrong
 }
 
-/// Types the guides' commands one after the other; gives the lines that fail, with what they say.
+/// Types the guides' commands one after the other; returns the lines that fail, with what they say.
 pub(crate) fn guides_can_be_followed(person: &Person<'_>, folder: &Path) -> Vec<String> {
     std::fs::create_dir_all(folder).unwrap();
     let code = "git init -q -b main; echo read >index.html; mkdir .profile.d; echo 'echo noise' >.profile.d/noise.sh

@@ -93,7 +93,7 @@ impl<'a> Repository<'a> {
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Pushes, does something when the push has said this, and interrupts it; gives what was said by both.
+    /// Pushes, does something when the push has said this, and interrupts it; returns what was said by both.
     pub(crate) fn push_until(&self, word: &str, then: &str) -> String {
         self.run(&format!(
             ": >../push # what an earlier one said

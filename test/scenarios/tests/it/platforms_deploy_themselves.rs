@@ -50,7 +50,7 @@ fn wait_jobs(platform: &Platform, app: &App, release: &str, counts: &BTreeMap<St
     .unwrap();
 }
 
-/// Deploys a release, and does something in the middle; gives how it ended.
+/// Deploys a release, and does something in the middle; returns how it ended.
 fn deploy(platform: &Platform, app: &App, release: &Release, middle: impl FnOnce()) -> DeploymentEvent {
     let begun = platform.begin_deploy(app, release).unwrap();
     middle();

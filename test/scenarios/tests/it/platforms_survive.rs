@@ -21,7 +21,7 @@ const ROUTER_OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size of the host's own disk, which loses with power what was not synced.
 const DISK: u64 = 6 << 30;
 
-/// An app that answers `text` from so many jobs.
+/// An app that answers `text` from this many jobs.
 fn app(platform: &Platform, name: &str, text: &str, jobs: usize) -> (App, Release) {
     let app = platform.create_app(name).unwrap();
     let release = platform.release(&app, &server(text)).unwrap();
@@ -31,7 +31,7 @@ fn app(platform: &Platform, name: &str, text: &str, jobs: usize) -> (App, Releas
     (app, release)
 }
 
-/// Writes numbers to the app's metadata until that does not work any more; gives the last that was acknowledged.
+/// Writes numbers to the app's metadata until that does not work any more; returns the last that was acknowledged.
 fn count(platform: &Platform, app: &App, from: u64) -> u64 {
     let mut acknowledged = from;
     loop {

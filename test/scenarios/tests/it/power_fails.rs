@@ -41,7 +41,7 @@ fn note_starts(node: Node<'_>) -> Job {
     job
 }
 
-/// The one running job of a host that has seen so many starts.
+/// The one running job of a host that has seen this many starts.
 fn resurrected(node: Node<'_>, volume: &str, starts: usize) -> Result<ActiveJob, String> {
     let jobs = block_on(node.api().jobs(false)).map_err(|err| err.to_string())?;
     let ours = jobs.into_values().filter(|job| job.job.config.volumes.iter().any(|bound| bound.volume == volume));

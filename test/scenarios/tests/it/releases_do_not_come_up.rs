@@ -21,7 +21,7 @@ fn app(platform: &Platform, name: &str) -> App {
     app
 }
 
-/// Deploys a release that fails; gives the reason that the deployment's last event tells.
+/// Deploys a release that fails; returns the reason that the deployment's last event tells.
 fn reason(platform: &Platform, app: &App, bad: &Release) -> String {
     let deployment = platform.begin_deploy(app, bad).unwrap();
     let status = platform.wait_deployed(&deployment, CHANGE_TIMEOUT * 2).unwrap();

@@ -34,7 +34,7 @@ fn block(number: u64) -> Vec<u8> {
     number.to_le_bytes().repeat(BLOCK / 8)
 }
 
-/// Writes numbered blocks until it is enough; gives how many. At a pace that is always in the middle of something.
+/// Writes numbered blocks until it is enough; returns how many. At a pace that is always in the middle of something.
 fn write(mut to: impl Write, enough: &AtomicBool) -> u64 {
     let mut number = 0;
     while !enough.load(Ordering::Relaxed) && to.write_all(&block(number)).is_ok() {
@@ -52,7 +52,7 @@ fn read(mut from: impl Read, count: &AtomicU64) {
     }
 }
 
-/// Pushes code that is built by [`BUILDPACK`], which the app `shop` serves; `began` is told of its first step. Gives the steps
+/// Pushes code that is built by [`BUILDPACK`], which the app `shop` serves; `began` is told of its first step. Returns the steps
 /// that were said, and the rest.
 fn push(person: &Person<'_>, folder: &Path, began: &AtomicBool) -> (Vec<u64>, String) {
     let line = "flynn create -r '' steady

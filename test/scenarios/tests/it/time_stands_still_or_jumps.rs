@@ -11,7 +11,7 @@ use flynn_types::host::{ActiveJob, JobStatus};
 use rand::Rng as _;
 
 const SERVICE: &str = "scenario-steady";
-/// An instance that is not heard of for so long has expired.
+/// An instance that is not heard of for this long has expired.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(13);
 /// Longest of most freezes, in seconds.
 const SHORT_FREEZE: u64 = 5;

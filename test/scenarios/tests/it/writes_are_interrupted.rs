@@ -110,7 +110,7 @@ impl<'a> Routine<'a> {
         .unwrap()
     }
 
-    /// The daemon's whole life, until it dies or refuses something. Gives what was refused.
+    /// The daemon's whole life, until it dies or refuses something. Returns what was refused.
     fn live(&mut self, tampering: &Tampering) -> (Tampered, Option<String>) {
         let tampered = self.node.host.launch_daemon_tampered(tampering).unwrap();
         let refused = self.work().err();

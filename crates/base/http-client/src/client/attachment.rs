@@ -123,7 +123,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
         self.link.received()
     }
 
-    /// Nothing is left to do with the first so many frames. Without it the job is slowed down, and then waits.
+    /// Nothing is left to do with the first this many frames. Without it the job is slowed down, and then waits.
     pub fn finish(&mut self, frames: u64) {
         self.link.finish(frames);
     }

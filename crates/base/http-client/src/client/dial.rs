@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long each address has to take a connection.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The next address is tried when the last one has not answered for so long, or has failed.
+/// The next address is tried when the last one has not answered for this long, or has failed.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Addresses that are tried, so that all together take at most 5.75 s.
 const MAX_ADDRESSES: usize = 16;

@@ -166,14 +166,14 @@ impl Client {
         self
     }
 
-    /// Goes on connecting for so long when nothing listens, for example while a daemon starts (30 s, every 500 ms). Counts towards the timeout.
+    /// Goes on connecting for this long when nothing listens, for example while a daemon starts (30 s, every 500 ms). Counts towards the timeout.
     #[must_use]
     pub fn with_connect_patience(mut self, patience: Duration) -> Self {
         self.connect_patience = patience;
         self
     }
 
-    /// Repeats requests for so long while the server says that the same one may succeed later (10 s, every 100 ms), and questions whose answer breaks off.
+    /// Repeats requests for this long while the server says that the same one may succeed later (10 s, every 100 ms), and questions whose answer breaks off.
     #[must_use]
     pub fn with_retry_patience(mut self, patience: Duration) -> Self {
         self.retry_patience = patience;

@@ -55,7 +55,7 @@ pub struct ContainerConfig {
     /// Time between SIGTERM and SIGKILL when the job is stopped; the host's default is 30 s.
     #[serde(with = "nanos", skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<Duration>,
-    /// The job has one client, which attaches by `flynn-attach/1`, and may be away for so long. It starts when that has come.
+    /// The job has one client, which attaches by `flynn-attach/1`, and may be away for this long. It starts when that has come.
     #[serde(with = "nanos", skip_serializing_if = "Option::is_none")]
     pub client_absence: Option<Duration>,
 }

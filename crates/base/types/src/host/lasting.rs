@@ -6,8 +6,8 @@
 //! | type byte | then | |
 //! |---|---|---|
 //! | 2 to 6 | as in `flynn-attach/0` | a frame, which counts |
-//! | 7 | `u64` | *resume*, first on each connection: so many frames have arrived here |
-//! | 8 | `u64` | *done*: with so many of them nothing is left to do |
+//! | 7 | `u64` | *resume*, first on each connection: this many frames have arrived here |
+//! | 8 | `u64` | *done*: with this many of them nothing is left to do |
 //! | 9 | | *leave*, of the client: it needs nothing more |
 //!
 //! Both ends read whatever comes at once, so that a signal passes input which nobody reads. What slows a job down, or its

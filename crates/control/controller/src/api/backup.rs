@@ -111,7 +111,7 @@ async fn make(
     }
 }
 
-/// Gives the archive's SHA-512 and size.
+/// Returns the archive's SHA-512 and size.
 fn write(
     runtime: &Handle,
     shared: &Shared,

@@ -82,7 +82,7 @@ async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Js
     Ok(Json(store::managed_certificate::get(&mut *shared.sql().await?, store::id(&id)?).await?))
 }
 
-/// What somebody made of it who is none of our routers. An issued one is presented by its route from now on.
+/// Updates a certificate for a client other than our routers. An issued one is presented by its route from now on.
 async fn update(
     State(shared): State<Shared>,
     Path(id): Path<String>,

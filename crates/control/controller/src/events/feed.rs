@@ -73,7 +73,7 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    /// Gives the events after `newest`.
+    /// Returns the events after `newest`.
     pub(crate) fn start(pool: PgPool, changes: SchemaChange, newest: i64, shutdown: CancellationToken) -> Self {
         let subscribers = Arc::<Mutex<Vec<Subscriber>>>::default();
         let reader = read(pool, changes, newest, Arc::clone(&subscribers), shutdown.clone());

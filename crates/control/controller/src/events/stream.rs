@@ -26,7 +26,7 @@ struct State {
     last: i64,
 }
 
-/// Events after `after`, or only those to come. With `count`, of the stored ones only so many of the newest.
+/// Events after `after`, or only those to come. With `count`, of the stored ones only this many of the newest.
 ///
 /// The subscription is older than the view of the table, and what the table gave is not given again.
 pub(crate) async fn resumed(

@@ -14,7 +14,7 @@ const DEPTH: usize = 32;
 /// What a value is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
-    /// Text of at most so many bytes.
+    /// Text of at most this many bytes.
     Text(usize),
     /// A time as in RFC 3339.
     Time,

@@ -71,7 +71,7 @@ pub(crate) async fn set_account(sql: &mut PgConnection, new: &AcmeAccount) -> Re
     Ok(())
 }
 
-/// Gives the lease to who asks, for so many seconds, unless another one has it. Gives the term.
+/// Gives the lease to who asks, for this many seconds, unless another one has it. Returns the term.
 pub(crate) async fn take_lease(sql: &mut PgConnection, holder: Uuid, seconds: f64) -> Result<Option<i64>> {
     // Who has it stays in the same term, also when it ran out and nobody else came.
     let update = sqlx::query_scalar(

@@ -80,7 +80,7 @@ pub(crate) async fn attach(sql: &mut PgConnection, route_id: Uuid, domain: &str)
     Ok(certificate(&upsert.bind(domain).bind(route_id).fetch_one(sql).await?)?)
 }
 
-/// What somebody made of it who is none of our routers, and knows nothing of their notes.
+/// Updates a certificate for a client other than our routers, which does not know the routers' own fields.
 pub(crate) async fn update(sql: &mut PgConnection, id: Uuid, new: &ManagedCertificate) -> Result<ManagedCertificate> {
     let update = sqlx::query(
         "UPDATE managed_certificates SET status = $2, cert = nullif($3, ''), key = nullif($4, ''), expires_at = $5,

@@ -99,7 +99,7 @@ pub(crate) async fn is_current(sql: &mut PgConnection, id: Uuid) -> Result<bool>
     Ok(current.bind(id).fetch_one(sql).await?)
 }
 
-/// Deletes a release and its links; gives the artifacts that nothing uses any more, deleted too.
+/// Deletes a release and its links; returns the artifacts that nothing uses any more, deleted too.
 pub(crate) async fn delete(sql: &mut PgConnection, id: Uuid) -> Result<Vec<Uuid>> {
     let delete = sqlx::query("UPDATE releases SET deleted_at = now() WHERE release_id = $1 AND deleted_at IS NULL");
     delete.bind(id).execute(&mut *sql).await?;

@@ -23,7 +23,7 @@ impl Draft<'_> {
         jobs.iter().filter(drains).copied().collect()
     }
 
-    /// The next step of a move; gives the replacement, if that is it.
+    /// The next step of a move; returns the replacement, if that is it.
     pub(super) fn move_one(
         &mut self,
         index: FormationIndex,

@@ -78,7 +78,7 @@ impl<'a> Draft<'a> {
         stay.into_iter().copied().collect()
     }
 
-    /// Stops so many, in the order in which they are missed least.
+    /// Stops this many, in the order in which they are missed least.
     pub(super) fn stop_surplus(&mut self, jobs: &mut Vec<JobIndex>, surplus: usize) {
         if surplus == 0 {
             return;
@@ -130,7 +130,7 @@ impl<'a> Draft<'a> {
         !has_service || self.world.routing.is_registered(job.uuid)
     }
 
-    /// So many new jobs, the first as successors of those that ended by themselves; gives those to be placed now.
+    /// So many new jobs, the first as successors of those that ended by themselves; returns those to be placed now.
     pub(super) fn create(&mut self, formation: FormationIndex, kind: &TypeState, missing: usize) -> Vec<uuid::Uuid> {
         let mut exits = kind.exits.iter();
         let mut due = Vec::new();

@@ -53,7 +53,7 @@ pub(super) struct Cluster {
     dice: Dice,
     /// Longest way of a message in milliseconds.
     pub(super) latency: u64,
-    /// Of so many events, one comes twice.
+    /// Of this many events, one comes twice.
     pub(super) twice: u64,
     pub(super) broken: Vec<String>,
     pub(super) log: Vec<String>,

@@ -31,7 +31,7 @@ enum Fault {
     Scale(u8, u8),
     /// The event stream of a host breaks, for one scheduler.
     BreakStream(u8, u8),
-    /// Another scheduler leads; the one before hears of it so many milliseconds later.
+    /// Another scheduler leads; the one before hears of it this many milliseconds later.
     Leader(u16),
     ControllerDown(bool),
     Refuse(u8, bool),

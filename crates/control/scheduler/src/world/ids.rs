@@ -28,7 +28,7 @@ impl Ids {
         uuid::Builder::from_random_bytes(mixed.to_be_bytes()).into_uuid()
     }
 
-    /// So many were drawn from a copy.
+    /// This many were drawn from a copy.
     pub(crate) fn skip(&mut self, drawn: usize) {
         self.next += drawn as u64;
     }

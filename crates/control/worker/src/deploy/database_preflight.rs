@@ -17,7 +17,7 @@ use super::store;
 /// From one look whether it has registered to the next.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Gives the reason when it does not start.
+/// Returns the reason when it does not start.
 pub(super) async fn run(driver: &Driver, cluster: &Cluster, database: &Database) -> Result<Result<(), String>, Paused> {
     let deployment = &driver.deployment;
     let process = driver.sql(|| store::process(&driver.pool, deployment.new_release, &database.kind)).await?;

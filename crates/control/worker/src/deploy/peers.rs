@@ -89,7 +89,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Whether any one of so many peers may leave, and nobody misses it.
+    /// Whether any one of this many peers may leave, and nobody misses it.
     fn settled(&self, total: i64) -> Result<(), Unsettled> {
         self.writes()?;
         if let Some(peer) = self.list.iter().find(|peer| peer.release.is_none()) {

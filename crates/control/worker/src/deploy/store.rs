@@ -200,7 +200,7 @@ pub(super) async fn is_cancelled(pool: &PgPool, deployment: Uuid) -> Result<bool
     Ok(cancelled.bind(deployment).fetch_optional(pool).await?.unwrap_or(false))
 }
 
-/// From here on the deployment goes back. Gives the reason that counts: the first one.
+/// From here on the deployment goes back. Returns the reason that counts: the first one.
 pub(super) async fn save_failure(pool: &PgPool, deployment: Uuid, reason: &str) -> Result<String, sqlx::Error> {
     let save = sqlx::query_scalar(
         "UPDATE deployments SET failure = coalesce(failure, $2) WHERE deployment_id = $1 RETURNING failure",

@@ -17,7 +17,7 @@ const CAPACITY: usize = 1024;
 const JOBS: &str = "que_jobs";
 /// Channel of events; the payload is `<id>` or `<id>:<app>`.
 const EVENTS: &str = "events";
-/// After so long without a word it is asked whether the server is still there.
+/// After this long without a word it is asked whether the server is still there.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

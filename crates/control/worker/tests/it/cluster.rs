@@ -321,7 +321,7 @@ impl Scheduler {
         self.may.forget_permits(Semaphore::MAX_PERMITS);
     }
 
-    /// Lets it look at so many changes.
+    /// Lets it look at this many changes.
     pub(crate) fn allow(&self, changes: usize) {
         self.may.add_permits(changes);
     }

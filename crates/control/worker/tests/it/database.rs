@@ -49,7 +49,7 @@ impl Writer {
         until("more is written", async || (self.count() >= wanted).then_some(())).await;
     }
 
-    /// Everything that was acknowledged is there; gives the longest time in which nothing was.
+    /// Everything that was acknowledged is there; returns the longest time in which nothing was.
     async fn check(&self, leader: &PgConnectOptions) -> Duration {
         let acknowledged = self.acknowledged.lock().expect("no panic").clone();
         let mut connection = PgConnection::connect_with(leader).await.expect("connect");
@@ -161,7 +161,7 @@ impl Cluster {
     }
 }
 
-/// Deploys while clients write, and kills the worker after each of so many events.
+/// Deploys while clients write, and kills the worker after each of this many events.
 #[expect(clippy::print_stderr, reason = "the length of the outage is a result")]
 async fn deployed(peers: u8, kills: &[usize]) {
     let rig = Rig::start(peers).await;

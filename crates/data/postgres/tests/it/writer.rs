@@ -29,7 +29,7 @@ impl Writer {
         self.acknowledged.lock().unwrap().len()
     }
 
-    /// Waits until so many more are acknowledged.
+    /// Waits until this many more are acknowledged.
     pub(crate) async fn until_more(&self, count: usize) {
         let wanted = self.count() + count;
         let waiting = async {

@@ -43,7 +43,7 @@ impl<P: Position> Work<P> {
         self.config.as_ref().filter(|_| self.synced)?.downstream.as_ref()
     }
 
-    /// Begins what is asked for; what must be done before anything else, it does. Gives the reason for an end.
+    /// Begins what is asked for; what must be done before anything else, it does. Returns the reason for an end.
     pub(super) async fn begin(&mut self, effect: Effect<P>) -> Option<&'static str> {
         match effect {
             Effect::Remember(generation) => remember(self.world.memory.clone(), generation).await,
@@ -81,7 +81,7 @@ impl<P: Position> Work<P> {
         (self.operation, self.opening, self.synced) = (None, None, false);
     }
 
-    /// Waits for the next thing to be ready; gives what the machine has to hear of it. Cancel safe: what is under way
+    /// Waits for the next thing to be ready; returns what the machine has to hear of it. Cancel safe: what is under way
     /// lives here.
     pub(super) async fn next(&mut self) -> Option<Event<P>> {
         let timer = self.timer;

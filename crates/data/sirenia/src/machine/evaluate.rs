@@ -29,7 +29,7 @@ impl<P: Position> Step<P> {
         }
     }
 
-    /// Gives whether the role is known.
+    /// Returns whether the role is known.
     fn without_state(&mut self, view: &View) -> bool {
         let volume = self.state.volume;
         if volume.generation > 0 || volume.has_data {
@@ -53,7 +53,7 @@ impl<P: Position> Step<P> {
         true
     }
 
-    /// Gives whether the role is known.
+    /// Returns whether the role is known.
     fn follow(&mut self, cluster: &ClusterState, view: &View) -> bool {
         let known = self.state.volume.generation;
         if cluster.generation < known {

@@ -153,7 +153,7 @@ impl Workshop {
         root
     }
 
-    /// Runs the job of a part after so many of its steps; gives what people read.
+    /// Runs the job of a part after this many of its steps; returns what people read.
     async fn build(&self, number: usize, root: &Path, part: &BuildStage, done: usize) -> String {
         let variables = [("WORD", "hello"), ("KEY", "hidden")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let on_build = if number == 0 { vec![ON_BUILD.to_owned()] } else { Vec::new() };

@@ -31,7 +31,7 @@ use crate::error::ReceiveError;
 const PROCESS: &str = "web";
 const BUFFER: usize = 256 << 10;
 
-/// Builds the image; gives the id of its artifact, too. `variables` are the app's. What was done until `cancelled` is known
+/// Builds the image; returns the id of its artifact, too. `variables` are the app's. What was done until `cancelled` is known
 /// to the next build.
 pub(crate) async fn build(
     context: &BuildContext<'_>,
@@ -212,7 +212,7 @@ impl DockerfileBuild<'_> {
         Ok(Some(given.clone()))
     }
 
-    /// Runs the job of a part; gives the layers of its file system.
+    /// Runs the job of a part; returns the layers of its file system.
     async fn run_stage_job(
         &mut self,
         number: usize,
@@ -243,7 +243,7 @@ impl DockerfileBuild<'_> {
         ended.map(|_| layers)
     }
 
-    /// Takes down what the last job has done; gives the layers of its file system.
+    /// Takes down what the last job has done; returns the layers of its file system.
     fn note_progress(&mut self) -> Vec<ImageLayer> {
         let Some((progress, keys)) = self.running_job.take() else { return Vec::new() };
         let progress = std::mem::take(&mut *progress.lock());
@@ -253,7 +253,7 @@ impl DockerfileBuild<'_> {
         progress.layers
     }
 
-    /// Keeps what a part gives; gives its digests.
+    /// Keeps what a part gives; returns its digests.
     async fn store_outputs(
         &mut self,
         number: usize,

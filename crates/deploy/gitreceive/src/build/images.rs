@@ -87,7 +87,7 @@ pub(crate) async fn create_for_builds(
     store(config, layers, ImageEntrypoint::default(), &format!("builds_of={}", escaped(app_id))).await
 }
 
-/// Gives the id of the image's artifact.
+/// Returns the id of the image's artifact.
 async fn store(
     config: &Config,
     layers: Vec<ImageLayer>,

@@ -16,7 +16,7 @@ use crate::one_off_job;
 use crate::output::Output;
 use crate::source::Delivery;
 
-/// A build that says nothing for so long hangs.
+/// A build that says nothing for this long hangs.
 const BUILD_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Bytes for what a build installs, where the app says nothing else: other jobs have much less.
 const DISK: i64 = 16 << 30;
@@ -30,7 +30,7 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) out: &'a Output,
 }
 
-/// Runs the job of a build, which says what is its own; gives the slug, if it made one.
+/// Runs the job of a build, which says what is its own; returns the slug, if it made one.
 pub(crate) async fn run(
     context: &BuildContext<'_>,
     order: BuildOrder,

@@ -59,7 +59,7 @@ pub(crate) struct StageJob {
 pub(crate) struct Progress {
     /// Of its file system, bottom first, with those that it has made.
     pub(crate) layers: Vec<ImageLayer>,
-    /// The layers after so many steps, where it has made one.
+    /// The layers after this many steps, where it has made one.
     pub(crate) steps: BTreeMap<usize, Vec<ImageLayer>>,
 }
 

@@ -14,7 +14,7 @@ use crate::error::{ReceiveError, controller_error};
 /// Where the blob store has manifests of slugs.
 const MANIFESTS: &str = "/slugs/images";
 
-/// Builds a slug; gives the ids of the images that the release has, too.
+/// Builds a slug; returns the ids of the images that the release has, too.
 pub(crate) async fn build(
     context: &BuildContext<'_>,
     stack: &Stack,
@@ -51,7 +51,7 @@ async fn last_layers(config: &Config, previous: Option<&Release>) -> Result<Vec<
     Ok(rootfs.map(|rootfs| rootfs.layers).unwrap_or_default())
 }
 
-/// Gives the id of the image that was built.
+/// Returns the id of the image that was built.
 async fn create_artifact(config: &Config, result: &BuildResult) -> Result<String, ReceiveError> {
     let manifest = ImageManifest {
         entrypoints: [(DEFAULT_ENTRYPOINT.to_owned(), result.entrypoint.clone())].into(),

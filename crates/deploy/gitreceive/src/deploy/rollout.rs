@@ -34,7 +34,7 @@ pub enum DeployError {
     Failed(String),
     #[error("{WEB_FAILED}")]
     WebJob,
-    /// After so many seconds, and what is known of it.
+    /// After this many seconds, and what is known of it.
     #[error("the first web job was not up within {0} s: {1}")]
     Late(u64, String),
     #[error("the first web job was stopped: it does not answer, and nobody waits for it any more")]

@@ -109,7 +109,7 @@ impl<'a> Elsewhere<'a> {
     }
 }
 
-/// Fetches the end of a branch, or all of it when the revision is earlier, to `.git` in a folder; gives the commit.
+/// Fetches the end of a branch, or all of it when the revision is earlier, to `.git` in a folder; returns the commit.
 pub(crate) async fn fetch(origin: &Origin, to: &Path, ssh: Ssh<'_>) -> Result<String, SourceError> {
     let elsewhere = Elsewhere::new(to, "", ssh)?;
     let (branch, commit) = (format!("--branch={}", origin.branch), format!("{}^{{commit}}", origin.revision));

@@ -44,7 +44,7 @@ pub(crate) fn git(folder: &Path, more: &[(&str, &str)]) -> Command {
     command
 }
 
-/// Runs a command of git on a repository to its end; gives what it printed.
+/// Runs a command of git on a repository to its end; returns what it printed.
 pub(crate) async fn output(folder: &Path, arguments: &[&str]) -> Result<String, GitError> {
     let mut command = git(folder, &[]);
     command.args(arguments);
@@ -82,13 +82,13 @@ pub(crate) fn name(arguments: &[&str]) -> String {
     arguments.first().copied().unwrap_or_default().to_owned()
 }
 
-/// Runs `git NAME` to its end; gives what it printed.
+/// Runs `git NAME` to its end; returns what it printed.
 pub(crate) async fn run(mut command: Command, name: String) -> Result<String, GitError> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     ended(command.spawn()?, &name).await
 }
 
-/// Waits for the end of `git NAME`; gives what it printed.
+/// Waits for the end of `git NAME`; returns what it printed.
 pub(crate) async fn ended(child: Child, name: &str) -> Result<String, GitError> {
     let output = child.wait_with_output().await?;
     if output.status.success() {

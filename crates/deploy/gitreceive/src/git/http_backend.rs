@@ -191,7 +191,7 @@ struct Packets {
 }
 
 impl Packets {
-    /// Gives what the client is told now.
+    /// Returns what the client is told now.
     fn pass(&mut self, piece: &[u8]) -> Vec<u8> {
         self.follow(piece);
         let before = if self.has_ended { END } else { b"" };

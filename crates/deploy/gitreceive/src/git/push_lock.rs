@@ -98,7 +98,7 @@ impl Peers {
     async fn give_back(&self, app_id: &str) {
         let change = |turns: Option<BTreeMap<String, String>>| without(turns?, app_id, &self.job_id);
         if let Err(err) = self.document().update(change).await {
-            warn!(%err, app_id, "other instances take an app for pushed to until this one ends");
+            warn!(%err, app_id, "cannot release the push lock: other instances refuse pushes until this one exits");
         }
     }
 }

@@ -140,7 +140,7 @@ pub(crate) async fn finish(
     })
 }
 
-/// Answers what the authority asks. Gives the kind of challenge that was used.
+/// Answers what the authority asks. Returns the kind of challenge that was used.
 async fn prove(
     context: &Context<'_>,
     order: &mut Order,

@@ -119,7 +119,7 @@ impl Attempt {
         }
     }
 
-    /// Notes why there is no certificate, and when it is tried again. Gives that time when it cannot be noted.
+    /// Notes why there is no certificate, and when it is tried again. Returns that time when it cannot be noted.
     async fn note_failure(&self, managed: Managed, err: &OrderError, asked: Option<Duration>) -> Option<DateTime<Utc>> {
         self.orders.metrics.failures.inc();
         let now = Utc::now();

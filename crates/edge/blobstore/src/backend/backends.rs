@@ -116,7 +116,7 @@ impl Backends {
         self.default.as_ref().map(|(name, backend)| (name.as_str(), backend))
     }
 
-    /// For so long do clients come for a content that was moved away: with addresses that they were given.
+    /// For this long do clients come for a content that was moved away: with addresses that they were given.
     pub(crate) fn grace(&self, name: &str) -> Duration {
         match self.opened.read().get(name) {
             Some(Backend::Bucket(_)) => bucket::SIGNED_URL_TTL + bucket::SIGNED_URL_TTL / 10,

@@ -43,12 +43,12 @@ use crate::error::Error;
 const PART: usize = 8 * 1024 * 1024;
 /// Parts of an upload that are on their way at once: three parts are in memory at most.
 const PARTS_AT_ONCE: usize = 2;
-/// For so long can a content be fetched with an address that was given away.
+/// For this long can a content be fetched with an address that was given away.
 pub(crate) const SIGNED_URL_TTL: Duration = Duration::from_secs(600);
 /// Longest silence of the store, also while a part is sent: 8 MiB need 2.2 Mbit/s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// No request is tried again after so long. Clients of ours wait for a minute or more.
+/// No request is tried again after this long. Clients of ours wait for a minute or more.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Characters of what a store says that are shown.
 const MAX_REASON: usize = 300;
@@ -69,7 +69,7 @@ pub(crate) struct Bucket {
     store: Arc<dyn ObjectStore>,
     /// `None` when contents pass through the blob store.
     signer: Option<Arc<dyn Signer>>,
-    /// Up to so many bytes, the store copies a content itself.
+    /// Up to this many bytes, the store copies a content itself.
     copied: u64,
     /// `None` for one that is only looked at.
     availability: Option<Arc<Availability>>,

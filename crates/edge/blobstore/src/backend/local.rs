@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::PIECE;
 use crate::error::Error;
 
-/// After so many bytes the disk begins to write, while more come: not all is left to the end.
+/// After this many bytes the disk begins to write, while more come: not all is left to the end.
 const SYNCED: usize = 32 * 1024 * 1024;
 /// End of the names of contents that are being written.
 const UNFINISHED: &str = "unfinished";

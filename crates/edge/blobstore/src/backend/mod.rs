@@ -25,7 +25,7 @@ use crate::error::Error;
 
 /// The backend that is always there: large objects in the database of the names.
 pub(crate) const POSTGRES: &str = "postgres";
-/// Contents are read and written in pieces of so many bytes; large objects have pages of 2 KiB.
+/// Contents are read and written in pieces of this many bytes; large objects have pages of 2 KiB.
 pub(crate) const PIECE: usize = 256 * 1024;
 
 /// A place for contents outside of the database. Cheap to clone.

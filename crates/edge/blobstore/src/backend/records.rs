@@ -9,7 +9,7 @@ use tracing::warn;
 use super::POSTGRES;
 use super::settings::{Definition, Kind};
 
-/// For so long are settings kept that no content needs any more and no process uses.
+/// For this long are settings kept that no content needs any more and no process uses.
 const KEPT_HOURS: i32 = 1;
 /// Contents by which a store is recognised under another address.
 const SAMPLE: i64 = 5;

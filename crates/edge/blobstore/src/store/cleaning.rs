@@ -33,7 +33,7 @@ impl Store {
 
     /// Removes whatever deleted, replaced and moved files and broken uploads have left, `concurrency` contents at a time;
     /// what moved files have left by intention only when `old` says so. May be broken off and done again, by several at
-    /// once. Gives how many contents are gone, and how many could not be removed.
+    /// once. Returns how many contents are gone, and how many could not be removed.
     pub(crate) async fn clean_up(&self, old: Old, concurrency: usize) -> Result<(u64, u64), Error> {
         let (mut gone, mut left, mut after, mut unknown) = (0, 0, Uuid::nil(), BTreeSet::new());
         loop {

@@ -60,7 +60,7 @@ async fn start(bucket: &Bucket) -> Blobstore {
     Blobstore::start_with(Database::empty().await, settings(bucket, bucket.port(), &backend(bucket))).await
 }
 
-/// Waits until there are so many objects and no upload is unfinished.
+/// Waits until there are this many objects and no upload is unfinished.
 pub(crate) async fn wait_for_objects(bucket: &Bucket, count: usize) {
     wait_until_there(bucket, count, || (bucket.objects(), bucket.uploads())).await;
 }

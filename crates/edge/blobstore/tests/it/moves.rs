@@ -32,7 +32,7 @@ fn everywhere(folder: &Path, buckets: &[Bucket], default: &str) -> Settings {
     ])
 }
 
-/// Moves everything to the default backend; gives the errors and what was told.
+/// Moves everything to the default backend; returns the errors and what was told.
 pub(crate) async fn moved(config: &Config, old: Old, prefix: &str) -> (usize, Vec<String>) {
     let (told, migration) = (Mutex::new(Vec::new()), Migration { concurrency: 3, prefix: prefix.to_owned(), old });
     let report = |line: &str| told.lock().expect("no panic").push(line.to_owned());
@@ -45,7 +45,7 @@ async fn cleaned(config: &Config) {
     assert_eq!(left, Some(0));
 }
 
-/// Stores, reads, lengthens, copies, replaces and deletes files of its own until it is told to end. Gives how often.
+/// Stores, reads, lengthens, copies, replaces and deletes files of its own until it is told to end. Returns how often.
 async fn use_files(blobstore: Arc<Blobstore>, client: usize, stop: CancellationToken) -> usize {
     let mut rounds = 0;
     while !stop.is_cancelled() || rounds == 0 {

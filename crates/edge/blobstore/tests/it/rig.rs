@@ -107,7 +107,7 @@ impl Blobstore {
         }
     }
 
-    /// Waits until there are so many.
+    /// Waits until there are this many.
     pub(crate) async fn wait_for_contents(&self, count: i64) {
         let waiting = async {
             while self.contents().await != count {

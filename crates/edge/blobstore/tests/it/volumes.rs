@@ -44,7 +44,7 @@ async fn cluster<const N: usize>() -> (Database, [Host; N]) {
     (database, hosts.try_into().unwrap_or_else(|_| unreachable!()))
 }
 
-/// Waits until all of these hosts have so many contents.
+/// Waits until all of these hosts have this many contents.
 async fn wait_for_contents(hosts: &[&Host], count: i64) {
     let deadline = tokio::time::Instant::now() + flynn_patience::seconds(60);
     while hosts.iter().any(|host| host.contents() != count) {

@@ -13,7 +13,7 @@ pub(crate) struct Wire {
     port: u16,
     /// Changes when all connections are to be cut.
     cut: watch::Sender<()>,
-    /// Of the connections to come, so many are closed at once.
+    /// Of the connections to come, this many are closed at once.
     refuse: Arc<AtomicU32>,
     _passing: AbortOnDropHandle<()>,
 }
@@ -31,7 +31,7 @@ impl Wire {
         self.port
     }
 
-    /// Cuts all connections, and so many of those to come.
+    /// Cuts all connections, and this many of those to come.
     pub(crate) fn cut_and_refuse(&self, count: u32) {
         self.refuse.store(count, Ordering::SeqCst);
         self.cut.send_replace(());

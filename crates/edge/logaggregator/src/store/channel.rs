@@ -106,7 +106,7 @@ impl Channel {
         true
     }
 
-    /// Removes the oldest messages until at most so many bytes are left.
+    /// Removes the oldest messages until at most this many bytes are left.
     pub(super) fn shrink(&mut self, bytes: usize) {
         while self.bytes() > bytes && self.remove_oldest() {}
         self.ended &= self.bytes() <= bytes;

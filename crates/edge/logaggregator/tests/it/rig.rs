@@ -102,7 +102,7 @@ impl Aggregator {
         body.lines().map(text).collect()
     }
 
-    /// Waits until an app has so many messages, and gives their texts.
+    /// Waits until an app has this many messages, and gives their texts.
     pub(crate) async fn wait_for(&self, count: usize) -> Vec<String> {
         until(&format!("{count} messages"), async || {
             let texts = self.texts("").await;
@@ -175,7 +175,7 @@ impl Discovered {
         Self { client: client.with_patience(flynn_patience::seconds(30)), _discoverd: discoverd, _folder: folder }
     }
 
-    /// Waits until so many aggregators are registered.
+    /// Waits until this many aggregators are registered.
     pub(crate) async fn registered(&self, count: usize) {
         until("registered aggregators", async || {
             let instances = self.client.instances("logaggregator").await.unwrap_or_default();

@@ -24,7 +24,7 @@ impl Pace {
         Self { pause, least, waited: Duration::ZERO, came: 0, waiting_since: None, alarm: None }
     }
 
-    /// So many bytes have come.
+    /// This many bytes have come.
     pub(crate) fn came(&mut self, bytes: u64, now: Instant) {
         if let Some(since) = self.waiting_since.take() {
             self.waited += now - since;
@@ -40,7 +40,7 @@ impl Pace {
         self.waiting_since.is_some()
     }
 
-    /// Nothing is there. Gives when that will be so for too long.
+    /// Nothing is there. Returns when that will be so for too long.
     fn waits(&mut self, now: Instant) -> Instant {
         let since = *self.waiting_since.get_or_insert(now);
         since + self.pause.saturating_sub(self.waited)

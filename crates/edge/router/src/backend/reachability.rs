@@ -13,7 +13,7 @@ use super::{POLL_INTERVAL, dial};
 use crate::service::Backend;
 use crate::settings::Limits;
 
-/// A backend that was not heard for so long is worth a question.
+/// A backend that was not heard for this long is worth a question.
 pub(crate) const IDLE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Ends when nobody was there for `how_long`, for a request that waits there.

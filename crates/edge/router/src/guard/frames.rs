@@ -78,7 +78,7 @@ impl Default for Frames {
 }
 
 impl Frames {
-    /// Time has passed, and so many bytes were sent to the client.
+    /// Time has passed, and this many bytes were sent to the client.
     pub(crate) fn earn(&mut self, passed: Duration, sent: u64) {
         let ms = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
         for credit in [&mut self.control, &mut self.windows, &mut self.resets] {

@@ -150,7 +150,7 @@ impl<S: Connection + AsyncRead + Unpin> AsyncRead for Guarded<S> {
 }
 
 impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
-    /// Reads straight into the reader's buffer and takes back what may not pass yet. Gives whether the reader has its
+    /// Reads straight into the reader's buffer and takes back what may not pass yet. Returns whether the reader has its
     /// answer: bytes, or the end.
     fn poll_read_through(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<bool>> {
         let before = buf.filled().len();
@@ -172,7 +172,7 @@ impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
         Poll::Ready(Ok(scanned.cleared > 0))
     }
 
-    /// Reads more of a head that is held back. Gives whether the client has ended.
+    /// Reads more of a head that is held back. Returns whether the client has ended.
     fn poll_read_held(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let mut space = [0; 8 * 1024];
         let mut more = ReadBuf::new(&mut space);

@@ -26,11 +26,11 @@ pub(crate) struct Scanner {
 
 #[derive(Debug, PartialEq, Eq)]
 enum State {
-    /// At a head, or in one of which so many bytes were parsed and hold no end.
+    /// At a head, or in one of which this many bytes were parsed and hold no end.
     Head {
         searched: usize,
     },
-    /// In a body with so many bytes left.
+    /// In a body with this many bytes left.
     Body(u64),
     Chunks(Chunks),
     /// Another protocol, or a message that hyper refuses: nothing more is looked at.
@@ -40,7 +40,7 @@ enum State {
 /// What became of the bytes that were fed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Scanned {
-    /// So many of them may pass on. The rest is the begin of a head: feed it again, with more behind it.
+    /// This many of them may pass on. The rest is the begin of a head: feed it again, with more behind it.
     pub(crate) cleared: usize,
     /// Behind the cleared bytes is a head that has to be refused.
     pub(crate) refused: Option<Refusal>,
@@ -73,7 +73,7 @@ impl Scanner {
         self.is_last
     }
 
-    /// Whether nothing is known of the bytes any more.
+    /// Whether the rest of the connection passes unchecked: after an upgrade, or a message that hyper rejects.
     pub(crate) fn is_opaque(&self) -> bool {
         self.state == State::Opaque
     }

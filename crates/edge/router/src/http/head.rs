@@ -22,7 +22,7 @@ const NOT_IN_HTTP2: [HeaderName; 5] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// Turns a client's request head into the backend's. Gives the request id.
+/// Turns a client's request head into the backend's. Returns the request id.
 pub(super) fn make_head(
     head: &mut Parts,
     context: &ConnectionContext,

@@ -33,7 +33,7 @@ use super::{Change, Changes, Instance, Membership};
 
 /// Pause between looks at the file: a part of the 50 ms within which a change shall be served.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// For so long after a change the content is read at each look: time stamps are coarser than changes.
+/// For this long after a change the content is read at each look: time stamps are coarser than changes.
 const MTIME_MARGIN: Duration = Duration::from_millis(200);
 
 /// Why a file says nothing.

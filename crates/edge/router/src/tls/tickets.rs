@@ -17,7 +17,7 @@ use rustls::server::ProducesTickets;
 
 /// Seconds after which tickets get another key.
 const PERIOD: u64 = 4 * 3600;
-/// Tickets of so many periods before are taken.
+/// Tickets of this many periods before are taken.
 const PREVIOUS: u64 = 2;
 /// And of one to come: clocks of routers differ.
 const AHEAD: u64 = 1;

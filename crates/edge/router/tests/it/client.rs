@@ -109,7 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         }
     }
 
-    /// Reads exactly so many bytes of what follows.
+    /// Reads exactly this many bytes of what follows.
     pub(crate) async fn bytes(&mut self, count: usize) -> Vec<u8> {
         assert!(self.fill(count).await, "only {:?} came", self.buffer);
         self.buffer.drain(..count).collect()

@@ -19,7 +19,7 @@ use crate::peer::{Announce, Hello, Message, Reply};
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a node that has all it needs looks whether that is still so.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A call is remembered by the leader for so long.
+/// A call is remembered by the leader for this long.
 const JOIN_REQUEST_TTL: Duration = Duration::from_secs(5);
 /// More than any cluster has nodes.
 const MAX_CALLS: usize = 1024;

@@ -12,7 +12,7 @@ use crate::registry::Pin;
 
 /// A node that answered within this time is alive; heartbeats go every tenth of a second.
 pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
-/// An old node of a host that joins anew must have been silent for so long, or have lost its address to the new one.
+/// An old node of a host that joins anew must have been silent for this long, or have lost its address to the new one.
 const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(5);
 /// More voters only slow writes down.
 const MOST_VOTERS: usize = 5;

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use super::writer::{Done, LOG, Write, Writer, fact, read_fact, to_io};
 use super::{Entry, StorageError, TypeConfig};
 
-/// One message of replication carries at most so many bytes of entries (and at least one entry).
+/// One message of replication carries at most this many bytes of entries (and at least one entry).
 const READ_LIMIT_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]

@@ -17,7 +17,7 @@ use crate::peer::{Announce, Envelope, Message};
 use crate::registry::{Command, Pin};
 use crate::runtime;
 
-/// A change of the voters that another node has to be part of is waited for so long, below the clients' 5 s.
+/// A change of the voters that another node has to be part of is waited for this long, below the clients' 5 s.
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a node may take to become a voter.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);

@@ -30,7 +30,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause after a failed accept, for example for want of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_CONNECTIONS: usize = 16_384;
-/// Running requests may go on for so long after the end was asked for.
+/// Running requests may go on for this long after the end was asked for.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Serves a listener until the node ends.

@@ -9,7 +9,7 @@ use crate::registry::{Expiry, Registry};
 
 /// Vanishings per look that are believed at once; more of them only a [`SHARE`] at a time.
 const BELIEVED: usize = 32;
-/// One in so many instances may be dropped per look.
+/// One in this many instances may be dropped per look.
 const SHARE: usize = 20;
 
 /// When each registration was last confirmed.

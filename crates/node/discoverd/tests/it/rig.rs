@@ -129,7 +129,7 @@ impl TestNode {
         flynn_discoverd_client::Client::from_list(&self.addr.to_string()).unwrap()
     }
 
-    /// Waits until so many nodes vote.
+    /// Waits until this many nodes vote.
     pub(crate) async fn voters(&self, count: usize) -> Vec<String> {
         eventually(&format!("{count} voters at {}", self.addr), || async {
             let peers: Vec<String> = self.get("/raft/peers").await.json();

@@ -72,7 +72,7 @@ impl<'a> Answer<'a> {
         };
     }
 
-    /// A service record for the name asked for; `target` writes an uncompressed name (RFC 2782). Gives the offset of the
+    /// A service record for the name asked for; `target` writes an uncompressed name (RFC 2782). Returns the offset of the
     /// target if the record fitted.
     pub(crate) fn service(&mut self, port: u16, target: impl FnOnce(&mut Vec<u8>)) -> Option<usize> {
         let start = self.record(false, Owner::Question, rtype::SRV, |out| {
@@ -121,7 +121,7 @@ impl<'a> Answer<'a> {
         self.write(if additional { 2 } else { 0 }, owner, rtype, data)
     }
 
-    /// Gives the offset of the record's data.
+    /// Returns the offset of the record's data.
     fn write(&mut self, section: usize, owner: Owner, rtype: u16, data: impl FnOnce(&mut Vec<u8>)) -> Option<usize> {
         if self.truncated {
             return None;

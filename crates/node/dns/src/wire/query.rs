@@ -57,7 +57,7 @@ impl Name {
         }
     }
 
-    /// Whether the last labels are `zone` (lower case). Gives the number of labels before it.
+    /// Whether the last labels are `zone` (lower case). Returns the number of labels before it.
     pub(crate) fn below(&self, zone: &[Vec<u8>]) -> Option<usize> {
         let before = self.count.checked_sub(zone.len())?;
         (0..zone.len()).all(|i| self.label(before + i) == zone[i]).then_some(before)

@@ -52,7 +52,7 @@ pub(crate) struct Response {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Holds for so many seconds.
+    /// Holds for this many seconds.
     Lasting(u32),
     /// Not to be remembered.
     Momentary,

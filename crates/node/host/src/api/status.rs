@@ -111,7 +111,7 @@ pub(super) async fn undrain(State(host): State<Arc<Host>>) -> Result<Answer<Host
     Ok(Answer(host.status()))
 }
 
-/// TCP and UDP have so many.
+/// TCP and UDP have this many.
 const MAX_CHECKED_PORTS: usize = 2 << 16;
 
 fn taken_ports(ports: Vec<Port>) -> Result<Vec<Port>, ApiError> {

@@ -68,7 +68,7 @@ impl StartQueue {
         Arc::clone(&self.places).try_acquire_owned().ok()
     }
 
-    /// Waits until there is memory for a request of at most so many bytes.
+    /// Waits until there is memory for a request of at most this many bytes.
     pub(crate) async fn room_for_request(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
         let kib = usize::try_from(bytes.div_ceil(1024)).unwrap_or(usize::MAX).min(REQUESTS_KIB);
         self.requests.acquire_many(u32::try_from(kib).unwrap_or(u32::MAX)).await.ok() // never closed

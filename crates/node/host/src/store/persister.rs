@@ -15,7 +15,7 @@ use super::database::{Changes, Database, StoreError};
 /// Pause before a failed write is tried again, for example because the disk was full.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Gives the newest version of a job; `None` when there is nothing (more) to write of it.
+/// Returns the newest version of a job; `None` when there is nothing (more) to write of it.
 type Snapshot = Box<dyn Fn(&JobId) -> Option<Vec<u8>> + Send>;
 type Answer = oneshot::Sender<Result<(), Arc<StoreError>>>;
 

@@ -98,7 +98,7 @@ async fn converse(job: &mut Attachment<TcpStream>, input: &[u8]) -> JobOutput {
     heard
 }
 
-/// Passes connections on, each for a random number of bytes, both ways together. Gives how many there were.
+/// Passes connections on, each for a random number of bytes, both ways together. Returns how many there were.
 async fn cutter(host: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, count) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));

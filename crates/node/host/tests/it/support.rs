@@ -333,7 +333,7 @@ pub(crate) fn missing_layer(name: &str) -> Mountspec {
     }
 }
 
-/// Packs files into a layer; gives its bytes.
+/// Packs files into a layer; returns its bytes.
 pub(crate) fn squashfs(dir: &Dir, files: &[(&str, &[u8])]) -> Vec<u8> {
     let work = tempfile::tempdir_in(dir.join("")).unwrap();
     let root = work.path().join("root");

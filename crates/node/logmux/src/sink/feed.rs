@@ -22,7 +22,7 @@ use crate::writer::Writer;
 
 /// Most bytes that are sent at once.
 const BATCH_LEN: usize = 64 * 1024;
-/// Lines that come one after the other are gathered for so long.
+/// Lines that come one after the other are gathered for this long.
 const BATCH_WINDOW: Duration = Duration::from_millis(5);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A connection that lasted so long is not counted as a failed attempt when it ends.

@@ -80,7 +80,7 @@ impl Merger {
         &self.positions
     }
 
-    /// Gives messages, oldest first, to `each` until it says that it has enough (`false`) or all announced ones were
+    /// Returns messages, oldest first, to `each` until it says that it has enough (`false`) or all announced ones were
     /// given; with each goes how many messages of its app are missing before it. May block on the disk.
     pub(super) fn take(
         &mut self,

@@ -96,7 +96,7 @@ impl Server {
         self.received.lock().unwrap().connections
     }
 
-    /// Ends all connections; gives the address, to be used again.
+    /// Ends all connections; returns the address, to be used again.
     pub(crate) async fn stop(mut self) -> SocketAddr {
         self.tasks.shutdown().await;
         self.addr

@@ -22,7 +22,7 @@ use crate::mount;
 const ATTEMPTS: u32 = 5;
 /// Wait before another attempt; doubled each time.
 const BACKOFF: Duration = Duration::from_millis(200);
-/// A source that sends nothing for so long is asked again.
+/// A source that sends nothing for this long is asked again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 256 << 10;
 

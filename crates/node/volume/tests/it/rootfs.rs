@@ -50,7 +50,7 @@ async fn later_layers_hide_earlier_ones_and_the_job_writes_on_top() {
     dir.expect_nothing_mounted();
 }
 
-/// Writes until it cannot; gives how much went.
+/// Writes until it cannot; returns how much went.
 fn fill(path: &Path) -> (u64, std::io::ErrorKind) {
     let mut file = File::create(path).unwrap();
     let block = vec![7; 64 << 10];

@@ -143,7 +143,7 @@ impl VolumeStore for MemoryStore {
     }
 }
 
-/// Packs files into a layer; gives its bytes.
+/// Packs files into a layer; returns its bytes.
 pub(crate) fn squashfs(dir: &Dir, files: &[(&str, &[u8])]) -> Vec<u8> {
     let work = tempfile::tempdir_in(dir.join("")).unwrap();
     let (root, out) = (work.path().join("root"), work.path().join("out"));
@@ -188,7 +188,7 @@ pub(crate) fn job(name: &str) -> JobId {
 /// How a [`TestSource`] behaves.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Behaviour {
-    /// Break after so many bytes, each time.
+    /// Break after this many bytes, each time.
     pub(crate) break_after: Option<usize>,
     /// Always begin at the beginning.
     pub(crate) no_resume: bool,

@@ -131,7 +131,7 @@ impl Pair {
         (self.a.mount_path("v").unwrap(), self.b.mount_path("v").unwrap())
     }
 
-    /// Sends a new snapshot of `a` to `b`; gives the stream's length.
+    /// Sends a new snapshot of `a` to `b`; returns the stream's length.
     async fn sync(&self) -> usize {
         let snapshot = self.a.snapshot("v").await.unwrap();
         let stream = stream(&self.a, &snapshot.id, &self.b.haves("v").unwrap()).await.unwrap();

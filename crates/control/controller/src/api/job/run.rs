@@ -86,7 +86,7 @@ pub(super) async fn run(
     })
 }
 
-/// Runs a job without input for the API itself; gives what it says.
+/// Runs a job without input for the API itself; returns what it says.
 pub(in crate::api) async fn listen(shared: &Shared, app: &str, new: NewJob) -> Result<AttachReceiver> {
     let (_, connection) = plan(shared, app, new).await?.start_anywhere(shared, Audience::Connection).await?;
     let (mut sender, receiver) = connection.ok_or_else(|| ApiError::internal("the host has not attached"))?;

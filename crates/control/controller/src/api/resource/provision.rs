@@ -68,7 +68,7 @@ async fn make(shared: &Shared, provider: Provider, request: ResourceReq) -> Resu
         Err(err) => {
             warn!(%err, provider = provider.name, "a resource was made and cannot be recorded");
             if let Err(err) = unmake(&provider, &resource.external_id).await {
-                error!(%err, external_id = resource.external_id, "a resource stays that nobody knows");
+                error!(%err, external_id = resource.external_id, "cannot record or remove a new resource: delete it at its provider");
             }
             Err(err)
         }

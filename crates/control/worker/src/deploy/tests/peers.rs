@@ -293,7 +293,7 @@ impl World {
 
 #[derive(Clone, Copy, Default)]
 struct Weather {
-    /// The worker is killed once in so many events.
+    /// The worker is killed once in this many events.
     worker_ends: Option<u64>,
     cancelled: Option<u64>,
     new_jobs_crash: bool,

@@ -73,7 +73,7 @@ impl World {
     }
 }
 
-/// What may go wrong, each once in so many events; `None` never.
+/// What may go wrong, each once in this many events; `None` never.
 #[derive(Clone, Copy)]
 struct Weather {
     worker_ends: Option<u64>,

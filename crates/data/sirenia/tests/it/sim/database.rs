@@ -138,7 +138,7 @@ impl Database {
         Ok(position)
     }
 
-    /// A client's commit. Gives the generation if it is acknowledged at once.
+    /// A client's commit. Returns the generation if it is acknowledged at once.
     pub(crate) fn commit(&mut self, commit: u64) -> Option<u64> {
         let Mode::Primary { generation, singleton, .. } = self.mode else { return None };
         if !self.writable || self.fenced || self.pending.len() > 200 {
@@ -152,7 +152,7 @@ impl Database {
         None
     }
 
-    /// A standby has so much. Gives the commits that are acknowledged by that, with their generation.
+    /// A standby has so much. Returns the commits that are acknowledged by that, with their generation.
     pub(crate) fn confirmed(&mut self, by: &str, length: usize) -> (u64, Vec<u64>) {
         let reached = self.confirmed.entry(by.to_owned()).or_default();
         *reached = length.max(*reached);

@@ -11,7 +11,7 @@ use super::Break;
 
 /// Milliseconds after the last heartbeat.
 const TTL: u64 = 1000;
-/// So many changes the slowest reader lags behind.
+/// This many changes the slowest reader lags behind.
 const LAG: usize = 12;
 
 pub(crate) struct Discovery {

@@ -15,7 +15,7 @@ fn number(name: &str, usual: u64) -> u64 {
     std::env::var(name).ok().map_or(usual, |text| text.parse().expect("a number"))
 }
 
-/// One history. Gives commits and takeovers, or what was violated.
+/// One history. Returns commits and takeovers, or what was violated.
 fn run(seed: u64, broken: Option<Break>) -> Result<(usize, u64), String> {
     let mut world = World::new(seed, broken);
     world.run_until(FAULTS);

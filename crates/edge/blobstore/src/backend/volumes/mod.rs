@@ -42,7 +42,7 @@ const LOST_AFTER: u64 = 900;
 pub(crate) struct Options {
     /// Where the volume of each instance is.
     pub(crate) path: PathBuf,
-    /// A host that has been away for so long does not count any more: its contents are copied to others.
+    /// A host that has been away for this long does not count any more: its contents are copied to others.
     pub(crate) lost_after: Duration,
 }
 

@@ -18,7 +18,7 @@ use crate::error::Error;
 
 /// Where an instance answers its peers; behind it come the volume and the content.
 pub(crate) const PATH: &str = "/.well-known/volumes";
-/// A peer that takes no more bytes for so long has failed.
+/// A peer that takes no more bytes for this long has failed.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest wait until what was sent is on the peer's disk.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);

@@ -209,7 +209,7 @@ pub(super) async fn leave(pool: &PgPool, volume: Uuid) -> Result<()> {
     update.execute(&mut *flynn_database::acquire(pool).await?).await.map(drop)
 }
 
-/// Gives up volumes that have been away for so long. Returns their hosts.
+/// Gives up volumes that have been away for this long. Returns their hosts.
 pub(super) async fn give_up(pool: &PgPool, backend: &str, after: Duration) -> Result<Vec<String>> {
     let update = sqlx::query_scalar(
         "UPDATE volumes SET lost = true

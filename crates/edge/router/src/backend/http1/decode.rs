@@ -13,7 +13,7 @@ use crate::guard::MAX_FIELDS;
 pub(super) enum Decoder {
     /// Nothing is left, or there was nothing.
     Over,
-    /// So many bytes are left.
+    /// This many bytes are left.
     Length(u64),
     Chunked {
         chunks: Chunks,

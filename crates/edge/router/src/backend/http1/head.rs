@@ -58,7 +58,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Takes in what came next; gives the answer to a request with this method once its head is complete.
+    /// Takes in what came next; returns the answer to a request with this method once its head is complete.
     pub(super) fn feed(&mut self, piece: Bytes, method: &Method) -> io::Result<Option<Answer>> {
         let mut bytes = if self.held.is_empty() {
             piece
@@ -88,7 +88,7 @@ impl Reader {
     }
 }
 
-/// Refuses a head that is so long, or that has no end after so many bytes.
+/// Refuses a head that is so long, or that has no end after this many bytes.
 fn limited(length: usize) -> io::Result<()> {
     if length > MAX_HEAD { Err(invalid("its head is too long")) } else { Ok(()) }
 }
