@@ -9,6 +9,8 @@
 #[cfg(test)]
 mod documents;
 #[cfg(test)]
+mod names;
+#[cfg(test)]
 mod packages;
 #[cfg(test)]
 mod repository;
