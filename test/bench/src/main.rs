@@ -18,6 +18,7 @@ mod jobs;
 mod logs;
 mod memory;
 mod numbers;
+mod page;
 mod platform;
 mod push;
 mod recovery;
@@ -38,6 +39,9 @@ struct Cli {
     /// Rounds of each comparison
     #[arg(long, default_value_t = 15)]
     rounds: usize,
+    /// Writes the figures to docs/performance.md
+    #[arg(long)]
+    write: bool,
     /// Runs inside of a host: keeps instances alive at this address
     #[arg(long, hide = true)]
     beat: Option<String>,
@@ -96,7 +100,13 @@ fn main() -> ExitCode {
     };
     for (name, measure) in ALL.iter().filter(|(name, _)| is_wished(name)) {
         let _ = writeln!(std::io::stderr(), "── {name}");
-        if let Err(err) = measure(cli.rounds, &mut table) {
+        let mut part = Table::default();
+        let mut result = measure(cli.rounds, &mut part);
+        if cli.write {
+            result = result.and_then(|()| page::write(name, cli.rounds, &part));
+        }
+        table.append(part);
+        if let Err(err) = result {
             let _ = writeln!(std::io::stderr(), "error: {name}: {err:#}");
             failed = true;
         }

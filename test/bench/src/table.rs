@@ -86,6 +86,18 @@ impl Table {
         self.rows.push([what.to_owned(), ours.to_owned(), peer.to_owned(), "-".to_owned(), "-".to_owned()]);
     }
 
+    pub(crate) fn append(&mut self, other: Self) {
+        self.rows.extend(other.rows);
+    }
+
+    pub(crate) fn markdown(&self) -> String {
+        let mut text = "| What | Flynn | Peer | Ratio | Goal |\n|---|---|---|---|---|\n".to_owned();
+        for row in &self.rows {
+            let _ = writeln!(text, "| {} |", row.join(" | "));
+        }
+        text
+    }
+
     pub(crate) fn render(&self) -> String {
         let head = ["WHAT", "FLYNN", "PEER", "RATIO", "GOAL"].map(str::to_owned);
         let rows: Vec<_> = std::iter::once(&head).chain(&self.rows).collect();
