@@ -276,7 +276,12 @@ fn a_build_ends_with_its_push(platform: &Platform, site: &Repository<'_>) {
     assert_contains(&said, &["Another push to this app", "answers: 000 000 401"]);
     assert!(!said.contains("KEY="), "{said}");
     wait_until(Duration::from_secs(10), "the build's job is down", || no_build(platform)).unwrap();
-    assert_contains(&site.run("flynn build log"), &["hanging", "nobody waits for it any more"]);
+    // The receiver stores the log while the job ends. Until then, the last build is the one before.
+    let log = wait_until(CHANGE_TIMEOUT, "the build's log is stored", || {
+        let log = site.run("flynn build log");
+        if log.contains("hanging") { Ok(log) } else { Err(log) }
+    });
+    assert_contains(&log.unwrap(), &["nobody waits for it any more"]);
     // git clients wait forever for the rest of an answer that looks whole.
     let said =
         site.push_until("hanging", "pkill -9 -f '[g]it receive-pack'; set +e; timeout 30 tail -f /dev/null --pid=$pid");
