@@ -9,7 +9,7 @@ use flynn_types::image::Artifact;
 use flynn_types::time::GoTime;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
-use sqlx::{PgConnection, Row as _};
+use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 use uuid::Uuid;
 
 use super::{Columns as _, all};
@@ -19,26 +19,42 @@ use crate::error::Result;
 pub(crate) struct Stored {
     pub(crate) formation: Formation,
     pub(crate) deleted: bool,
+    /// The request that was pending for these very counts and tags.
+    pending_request: Option<Uuid>,
+}
+
+/// Selects [`Stored`] rows. The pending request comes from the same statement, and so from the same snapshot: given old
+/// counts with a newer request, a scheduler would report that request as complete without starting a job.
+fn select_stored(condition: &'static str) -> AssertSqlSafe<String> {
+    AssertSqlSafe(format!(
+        "SELECT f.*, (SELECT scale_request_id FROM scale_requests s
+                WHERE s.app_id = f.app_id AND s.release_id = f.release_id AND s.state = 'pending'
+                ORDER BY s.created_at DESC LIMIT 1) AS pending_request
+         FROM formations f WHERE {condition}"
+    ))
 }
 
 fn stored(row: &PgRow) -> sqlx::Result<Stored> {
-    let formation = Formation {
+    Ok(Stored {
+        formation: formation(row)?,
+        deleted: row.time("deleted_at")?.is_some(),
+        pending_request: row.try_get("pending_request")?,
+    })
+}
+
+fn formation(row: &PgRow) -> sqlx::Result<Formation> {
+    Ok(Formation {
         app_id: row.id("app_id")?,
         release_id: row.id("release_id")?,
         processes: row.json("processes")?,
         tags: row.json("tags")?,
         created_at: row.time("created_at")?,
         updated_at: row.time("updated_at")?,
-    };
-    Ok(Stored { formation, deleted: row.time("deleted_at")?.is_some() })
-}
-
-fn formation(row: &PgRow) -> sqlx::Result<Formation> {
-    Ok(stored(row)?.formation)
+    })
 }
 
 pub(crate) async fn find(sql: &mut PgConnection, app_id: Uuid, release_id: Uuid) -> Result<Option<Stored>> {
-    let row = sqlx::query("SELECT * FROM formations WHERE app_id = $1 AND release_id = $2");
+    let row = sqlx::query(select_stored("app_id = $1 AND release_id = $2"));
     Ok(row.bind(app_id).bind(release_id).fetch_optional(sql).await?.as_ref().map(stored).transpose()?)
 }
 
@@ -51,25 +67,25 @@ pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<F
 
 /// Those that some job runs of, newest update first.
 pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Stored>> {
-    let rows = sqlx::query(
-        "SELECT * FROM formations WHERE deleted_at IS NULL AND jsonb_typeof(processes) = 'object'
+    let rows = sqlx::query(select_stored(
+        "deleted_at IS NULL AND jsonb_typeof(processes) = 'object'
             AND (SELECT sum(value::bigint) FROM jsonb_each_text(processes)) > 0 ORDER BY updated_at DESC",
-    );
+    ));
     Ok(all(&rows.fetch_all(sql).await?, stored)?)
 }
 
 /// Live ones that changed since, the last change last, so that a reader who is cut off goes on from there. From the
 /// beginning of time only those of which something runs or shall: of all others there is nothing to know.
 pub(crate) async fn since(sql: &mut PgConnection, since: chrono::DateTime<chrono::Utc>) -> Result<Vec<Stored>> {
-    let rows = sqlx::query(
-        "SELECT * FROM formations f WHERE deleted_at IS NULL AND updated_at >= $1
+    let rows = sqlx::query(select_stored(
+        "deleted_at IS NULL AND updated_at >= $1
             AND ($1 > 'epoch'::timestamptz + interval '1 day'
                 OR jsonb_typeof(processes) = 'object' AND EXISTS (SELECT FROM jsonb_each_text(processes)
                     WHERE value::bigint > 0)
                 OR EXISTS (SELECT FROM scale_requests s WHERE s.app_id = f.app_id AND s.release_id = f.release_id
                     AND s.state = 'pending'))
          ORDER BY updated_at, release_id",
-    );
+    ));
     Ok(all(&rows.bind(since).fetch_all(sql).await?, stored)?)
 }
 
@@ -123,8 +139,9 @@ pub(crate) async fn expand(sql: &mut PgConnection, formations: Vec<Stored>) -> R
         releases.values().flat_map(|release| &release.artifact_ids).filter_map(|id| id.parse().ok()).collect();
     let artifacts = super::artifact::even_deleted(sql, &artifact_ids).await?;
     let artifacts: BTreeMap<_, _> = artifacts.into_iter().map(|artifact| (artifact.id.clone(), artifact)).collect();
-    let mut pending = pending(sql, &app_ids).await?;
-    let expanded = formations.into_iter().map(|Stored { formation, deleted }| {
+    let request_ids: Vec<_> = formations.iter().filter_map(|stored| stored.pending_request).collect();
+    let mut pending = pending(sql, &request_ids).await?;
+    let expanded = formations.into_iter().map(|Stored { formation, deleted, .. }| {
         let release = releases.get(&formation.release_id).cloned();
         ExpandedFormation {
             app: apps.get(&formation.app_id).cloned(),
@@ -162,14 +179,13 @@ fn request(row: &PgRow) -> sqlx::Result<ScaleRequest> {
     })
 }
 
-/// The pending request of each formation of these apps; within formations `updated_at` is null.
-async fn pending(sql: &mut PgConnection, app_ids: &[Uuid]) -> Result<BTreeMap<(String, String), ScaleRequest>> {
-    let rows =
-        sqlx::query("SELECT * FROM scale_requests WHERE app_id = ANY($1) AND state = 'pending' ORDER BY created_at");
-    let requests = all(&rows.bind(app_ids).fetch_all(sql).await?, request)?;
+/// Returns requests by their formations, as they were while pending; within formations `updated_at` is null.
+async fn pending(sql: &mut PgConnection, ids: &[Uuid]) -> Result<BTreeMap<(String, String), ScaleRequest>> {
+    let rows = sqlx::query("SELECT * FROM scale_requests WHERE scale_request_id = ANY($1)");
+    let requests = all(&rows.bind(ids).fetch_all(sql).await?, request)?;
     let key = |request: &ScaleRequest| (request.app_id.clone(), request.release_id.clone());
-    let without_update = |request| ScaleRequest { updated_at: None, ..request };
-    Ok(requests.into_iter().map(|request| (key(&request), without_update(request))).collect())
+    let as_pending = |request| ScaleRequest { state: ScaleRequestState::Pending, updated_at: None, ..request };
+    Ok(requests.into_iter().map(|request| (key(&request), as_pending(request))).collect())
 }
 
 /// Cancels what is pending for a formation.

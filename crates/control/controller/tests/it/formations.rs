@@ -1,6 +1,7 @@
 use axum::http::Method;
 use flynn_types::controller::{App, ExpandedFormation, Formation, Release, ScaleRequest, ScaleRequestState};
 use serde_json::{Value, json};
+use sqlx::{Connection as _, Executor as _};
 
 use crate::fixture::{Controller, KEY, authorization, data};
 
@@ -35,6 +36,35 @@ async fn formations_fit_their_release() {
     let not_deployable = controller.put(&format!("/apps/shop/formations/{}", empty.id), &json!({})).await;
     not_deployable.error(400, "release is not deployable");
     controller.put("/apps/shop/formations/00000000-0d4b-4b7c-8d0f-3c1b7e0a1d11", &json!({})).await.not_found();
+}
+
+/// A scheduler that got old counts with a new request would call it complete without starting a job.
+#[tokio::test]
+async fn scaling_while_a_formation_is_read_never_pairs_old_counts_with_the_new_request() {
+    let controller = Controller::start().await;
+    let (_, release) = app_with_release(&controller).await;
+    let request = json!({ "state": "pending", "new_processes": { "web": 1 } });
+    let first: ScaleRequest = controller.put(&format!("/apps/shop/scale/{}", release.id), &request).await.json();
+    let mut connection = controller.database.connect().await;
+    let mut transaction = connection.begin().await.unwrap();
+    // Stops the reader after it has read the counts.
+    transaction.execute("LOCK TABLE artifacts").await.unwrap();
+    let scaling = async {
+        let is_blocked = "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND relation = 'artifacts'::regclass)";
+        while !sqlx::query_scalar::<_, bool>(is_blocked).fetch_one(&mut *transaction).await.unwrap() {}
+        let scale = r#"UPDATE formations SET processes = '{"web": 2}', updated_at = now();
+            UPDATE scale_requests SET state = 'cancelled';
+            INSERT INTO scale_requests (scale_request_id, app_id, release_id, state, new_processes)
+                SELECT gen_random_uuid(), app_id, release_id, 'pending', processes FROM formations"#;
+        transaction.execute(scale).await.unwrap();
+        transaction.commit().await.unwrap();
+    };
+    let both = async { tokio::join!(controller.get("/formations?active=true"), scaling) };
+    let (answer, ()) = tokio::time::timeout(flynn_patience::seconds(30), both).await.unwrap();
+    let [formation] = answer.json::<[ExpandedFormation; 1]>();
+    assert_eq!(counts(&formation.processes), [("web", 1)]);
+    let pending = formation.pending_scale_request.unwrap();
+    assert_eq!((pending.id, pending.state), (first.id, ScaleRequestState::Pending));
 }
 
 #[tokio::test]
