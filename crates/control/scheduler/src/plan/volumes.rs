@@ -34,7 +34,7 @@ impl<'a> Draft<'a> {
         let best = found.iter().min_by_key(|(host, volumes)| {
             let has = volumes.iter().flatten().count();
             let ending = volumes.iter().flatten().filter(|usable| usable.ending.is_some()).count();
-            let is_old = volumes.iter().flatten().all(|usable| self.is_of_deleted_release(usable.volume));
+            let is_old = volumes.iter().flatten().all(|usable| self.is_of_unknown_release(usable.volume));
             (is_old, Reverse(has), self.unfit(host, kind).is_some(), ending, *host)
         });
         let Some((host_id, volumes)) = best else {
@@ -87,7 +87,7 @@ impl<'a> Draft<'a> {
             for volume in self.world.volumes.made_for(&formation.key.app, &kind.name, &request.path) {
                 let Some(usable) = self.usable(formation, volume) else { continue };
                 let of_host = found.entry(&volume.host).or_insert_with(|| vec![None; kind.volumes.len()]);
-                let rank = |usable: &Usable<'_>| (self.is_of_deleted_release(usable.volume), usable.ending.is_some());
+                let rank = |usable: &Usable<'_>| (self.is_of_unknown_release(usable.volume), usable.ending.is_some());
                 if of_host[place].as_ref().is_none_or(|before| rank(&usable) < rank(before)) {
                     of_host[place] = Some(usable);
                 }
@@ -96,9 +96,9 @@ impl<'a> Draft<'a> {
         found
     }
 
-    /// Whether the release for which a volume was created is gone. The volume is still the app's, since releases are deleted
-    /// as new ones come. Newer volumes go first: an app that has both has been writing to the newer one.
-    fn is_of_deleted_release(&self, volume: &Volume) -> bool {
+    /// Whether the release for which a volume was created is unknown: it was deleted or scaled to 0 before this scheduler
+    /// started. The volume is still the app's. Newer volumes go first: an app that has both has been writing to the newer one.
+    fn is_of_unknown_release(&self, volume: &Volume) -> bool {
         let key = FormationKey { app: volume.app.clone(), release: volume.release.clone() };
         self.world.formation(&key).is_none_or(|formation| formation.known.is_none())
     }
@@ -115,7 +115,10 @@ impl<'a> Draft<'a> {
             Some((Phase::Stopping { .. }, job)) => Some(Usable { volume, ending: Some(job) }),
             // A single database moves to its next release with its data, and must not begin anew beside itself.
             Some((Phase::Placed { .. } | Phase::Starting { .. } | Phase::Running { .. }, job)) => {
-                alone.then_some(Usable { volume, ending: Some(job) })
+                // So does a rolling type, also from a release of which the scheduler knows only the jobs.
+                let is_rolling = formation.kind(&volume.kind).is_some_and(|kind| formation.is_rolling(kind));
+                let is_replaced = self.world.job(job).is_some_and(|job| job.release != formation.key.release);
+                (alone || (is_rolling && is_replaced)).then_some(Usable { volume, ending: Some(job) })
             }
         }
     }

@@ -6,6 +6,7 @@ use flynn_types::controller::ExpandedFormation;
 
 use super::cluster::{Cluster, data, formation, omni};
 use super::placement::volumes;
+use crate::world::FormationKey;
 
 const HOSTS: [&str; 3] = ["host1", "host2", "host3"];
 
@@ -90,6 +91,20 @@ fn two_releases_that_are_both_scaled_up_never_get_two_volumes_on_a_host() {
     cluster.settle();
     assert_eq!(counts(&cluster).iter().sum::<usize>(), 4);
     assert!(cluster.hosts.values().all(|host| host.volumes.len() == 1));
+    cluster.check();
+}
+
+#[test]
+fn a_scheduler_that_never_heard_of_the_old_release_hands_its_volumes_over_too() {
+    let (mut cluster, before) = running(1);
+    cluster.put(files("r2"));
+    cluster.settle();
+    cluster.controller.formations.remove(&FormationKey::new("files", "r1"));
+    cluster.start_scheduler(7);
+    cluster.settle();
+    cluster.lead(2);
+    cluster.run(Duration::from_secs(5));
+    assert_eq!(volumes(&cluster, "files", "r2"), before);
     cluster.check();
 }
 
