@@ -29,7 +29,7 @@ struct AcmeSetup {
 
 impl AcmeSetup {
     fn new() -> Self {
-        let ports = [flynn_test_port::reserve(), flynn_test_port::reserve()];
+        let ports = [flynn_test_support::port::reserve(), flynn_test_support::port::reserve()];
         let folder = tempfile::tempdir().expect("a folder");
         let routes = serde_json::json!({
             "routes": [{"domain": DOMAIN, "service": "s", "managed_certificate_domain": DOMAIN}],
@@ -94,7 +94,7 @@ fn check_json(path: &Path) {
 
 /// Looks again and again, for a limited time.
 fn until(what: &str, pause: Duration, mut look: impl FnMut() -> bool) {
-    flynn_patience::until(what, WAIT_TIMEOUT, pause, || look().then_some(()));
+    flynn_test_support::timeout::wait_until(what, WAIT_TIMEOUT, pause, || look().then_some(()));
 }
 
 #[test]

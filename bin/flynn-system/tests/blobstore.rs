@@ -35,8 +35,8 @@ impl Program {
         let port = TcpListener::bind("127.0.0.1:0").expect("bind").local_addr().expect("an address").port();
         let child = command.env("PORT", port.to_string()).spawn().expect("start flynn-system");
         let program = Self { child, port };
-        let limit = flynn_patience::seconds(60);
-        flynn_patience::until("the blob store answers", limit, Duration::from_millis(20), || {
+        let limit = flynn_test_support::timeout::seconds(60);
+        flynn_test_support::timeout::wait_until("the blob store answers", limit, Duration::from_millis(20), || {
             program.request("GET /.well-known/status HTTP/1.0\r\n\r\n")?.contains("healthy").then_some(())
         });
         program

@@ -63,13 +63,18 @@ fn request(port: u16, head: &str, body: &str) -> Option<(String, String)> {
 
 /// Looks until there is something.
 fn eventually<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    flynn_patience::until(what, flynn_patience::seconds(60), Duration::from_millis(20), look)
+    flynn_test_support::timeout::wait_until(
+        what,
+        flynn_test_support::timeout::seconds(60),
+        Duration::from_millis(20),
+        look,
+    )
 }
 
 #[tokio::test]
 async fn the_controller_serves_an_empty_database_and_ends_when_told() {
     let database = Database::empty().await;
-    let port = flynn_test_port::reserve();
+    let port = flynn_test_support::port::reserve();
     let mut program = controller(&database, port);
     let (status, app) = eventually("the API does not answer", || request(port, "POST /apps", r#"{"name":"shop"}"#));
     assert!(status.contains("200") && app.contains(r#""name":"shop""#), "{status} {app}");
@@ -81,15 +86,15 @@ async fn the_controller_serves_an_empty_database_and_ends_when_told() {
 #[tokio::test]
 async fn a_router_serves_the_controllers_routes_and_without_it_those_it_knew() {
     let (database, folder) = (Database::empty().await, tempfile::tempdir().expect("a folder"));
-    let port = flynn_test_port::reserve();
+    let port = flynn_test_support::port::reserve();
     let mut controller = controller(&database, port);
     let (_, app) = eventually("the API does not answer", || request(port, "POST /apps", r#"{"name":"shop"}"#));
     let app: serde_json::Value = serde_json::from_str(&app).expect("an app");
     let create = format!("POST /apps/{}/routes", app["id"].as_str().expect("an id"));
     let (kept, url) = (folder.path().join("routes.json"), format!("http://127.0.0.1:{port}"));
-    let http = flynn_test_port::reserve();
+    let http = flynn_test_support::port::reserve();
     // As the releases of existing clusters start it.
-    let ports = [http, flynn_test_port::reserve()].map(|port| port.to_string());
+    let ports = [http, flynn_test_support::port::reserve()].map(|port| port.to_string());
     let [http_port, https_port] = &ports;
     let start = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
@@ -97,7 +102,7 @@ async fn a_router_serves_the_controllers_routes_and_without_it_those_it_knew() {
         command.args(["-tcp-range-start", "3000", "-tcp-range-end", "3500"]).env_clear();
         command.envs([("CONTROLLER_URL", &*url), ("CONTROLLER_KEY", "key"), ("LISTEN_IP", "127.0.0.1")]);
         command.envs([("COOKIE_KEY", "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc="), ("PROXY_PROTOCOL", "")]);
-        command.env("ROUTES_KEPT", &kept).env("PORT", flynn_test_port::reserve().to_string());
+        command.env("ROUTES_KEPT", &kept).env("PORT", flynn_test_support::port::reserve().to_string());
         Program(command.spawn().expect("start flynn-system"))
     };
     let mut router = start();

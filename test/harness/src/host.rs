@@ -373,7 +373,7 @@ impl Host<'_> {
     /// Status of a GET.
     pub fn probe(&self, port: u16, path: &str) -> anyhow::Result<u16> {
         let mut stream = TcpStream::connect(self.address(port)?)?;
-        stream.set_read_timeout(Some(PROBE_TIMEOUT * flynn_patience::factor()))?;
+        stream.set_read_timeout(Some(PROBE_TIMEOUT * flynn_test_support::timeout::factor()))?;
         let ip = self.ip();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {ip}:{port}\r\nConnection: close\r\n\r\n")?;
         let mut head = [0; 12];

@@ -229,7 +229,7 @@ fn make_certificate(folder: &Path) {
 /// A port that nobody uses, for TCP and UDP.
 fn free_port() -> u16 {
     loop {
-        let port = flynn_test_port::reserve();
+        let port = flynn_test_support::port::reserve();
         if UdpSocket::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }

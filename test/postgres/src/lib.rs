@@ -129,7 +129,7 @@ impl Server {
 
     /// Waits until the server's socket is there.
     fn wait(&self) {
-        let deadline = std::time::Instant::now() + flynn_patience::seconds(60);
+        let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(60);
         let ready = |folder: &Path| std::fs::read_to_string(folder.join("data/postmaster.pid")).unwrap_or_default();
         while !ready(&self.folder).contains("ready") {
             let log = || std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
@@ -209,7 +209,7 @@ mod tests {
             .stdout(Stdio::null())
             .spawn()
             .expect("start this program");
-        let deadline = std::time::Instant::now() + flynn_patience::seconds(60);
+        let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(60);
         let wait = |done: &dyn Fn() -> bool, what: &str| {
             while !done() {
                 assert!(std::time::Instant::now() < deadline, "{what}");

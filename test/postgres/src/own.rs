@@ -83,7 +83,7 @@ impl OwnServer {
 
     /// Waits until it takes connections.
     pub async fn ready(&self) {
-        let deadline = Instant::now() + flynn_patience::seconds(60);
+        let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
         while let Err(err) = PgConnection::connect_with(&self.options()).await {
             let log = || std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
             assert!(!self.folder.join("failed").exists(), "PostgreSQL does not start:\n{}", log());
@@ -116,7 +116,7 @@ impl OwnServer {
         writeln!(self.orders, "{order}").expect("the server's holder lives");
         self.ordered += 1;
         let done = || std::fs::read_to_string(self.folder.join("orders")).unwrap_or_default();
-        let deadline = Instant::now() + flynn_patience::seconds(60);
+        let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
         while done().trim() != self.ordered.to_string() {
             assert!(Instant::now() < deadline, "{order} is not done in time");
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -97,7 +97,7 @@ impl Terminal {
                 }
             }
         };
-        let limit: Duration = CHANGE_TIMEOUT * flynn_patience::factor();
+        let limit: Duration = CHANGE_TIMEOUT * flynn_test_support::timeout::factor();
         let frame = block_on(async { tokio::time::timeout(limit, read).await });
         match frame.with_context(|| format!("nothing new after {:?}", self.shown))?? {
             Frame::Data { stream: attach::STREAM_STDOUT, payload } => {

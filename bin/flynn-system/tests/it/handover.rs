@@ -191,7 +191,7 @@ fn a_backend_is_drained_when_the_former_process_has_answered_too() {
 fn tcp_routes_are_handed_over_too() {
     let backend = Backend::start("backend 1");
     let mut router = Router::start(&[&backend], &[]);
-    let port = flynn_test_port::reserve();
+    let port = flynn_test_support::port::reserve();
     router.write(&routes(&[&backend], &[serde_json::json!({"type": "tcp", "port": port, "service": "s"})]));
     drop(connect(port));
     let (stop, asked) = (AtomicBool::new(false), AtomicUsize::new(0));

@@ -19,7 +19,7 @@ fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
         r#"{{"routes": [{{"domain": "*", "service": "s"}}], "services": {{"s": {{"instances": ["{address}"]}}}}}}"#
     );
     std::fs::write(&routes, text).expect("the folder is ours");
-    let (http, https) = (flynn_test_port::reserve(), flynn_test_port::reserve());
+    let (http, https) = (flynn_test_support::port::reserve(), flynn_test_support::port::reserve());
     let arguments = ["--http-port", &http.to_string(), "--https-port", &https.to_string(), "--api-port", "0"];
     let mut program = Program::start(&mut command(&routes, &arguments));
 
@@ -72,7 +72,8 @@ fn the_router_is_registered_while_it_serves() {
     let folder = tempfile::tempdir().expect("a folder");
     let routes = folder.path().join("routes.json");
     std::fs::write(&routes, "{}").expect("the folder is ours");
-    let (http, https, api) = (flynn_test_port::reserve(), flynn_test_port::reserve(), flynn_test_port::reserve());
+    let (http, https, api) =
+        (flynn_test_support::port::reserve(), flynn_test_support::port::reserve(), flynn_test_support::port::reserve());
     let notes = Arc::new(Mutex::new(Vec::new()));
     let written = Arc::clone(&notes);
     std::thread::spawn(move || {

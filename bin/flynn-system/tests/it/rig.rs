@@ -16,7 +16,7 @@ use crate::certificate::Certificate;
 
 /// Longest wait for anything.
 pub(crate) fn limit() -> Duration {
-    flynn_patience::seconds(30)
+    flynn_test_support::timeout::seconds(30)
 }
 
 /// Variable by which a program and all that it starts are known as one test's.
@@ -114,7 +114,7 @@ pub(crate) fn command(routes: &Path, arguments: &[&str]) -> Command {
 
 /// Looks again and again, for a limited time.
 pub(crate) fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    flynn_patience::until(what, limit(), Duration::from_millis(10), look)
+    flynn_test_support::timeout::wait_until(what, limit(), Duration::from_millis(10), look)
 }
 
 pub(crate) fn connect(port: u16) -> TcpStream {
@@ -145,7 +145,11 @@ impl Router {
             path.to_string_lossy().into_owned()
         };
         let (cert, key) = (file("cert.pem", &certificate.chain), file("key.pem", &certificate.key));
-        let (http, https, api) = (flynn_test_port::reserve(), flynn_test_port::reserve(), flynn_test_port::reserve());
+        let (http, https, api) = (
+            flynn_test_support::port::reserve(),
+            flynn_test_support::port::reserve(),
+            flynn_test_support::port::reserve(),
+        );
         let own = [("--http-port", http), ("--https-port", https), ("--api-port", api)];
         let mut all: Vec<String> = own.iter().flat_map(|(name, port)| [(*name).to_owned(), port.to_string()]).collect();
         all.extend(["--workers", "2", "--tls-cert", &cert, "--tls-key", &key].map(str::to_owned));

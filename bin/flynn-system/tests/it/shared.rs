@@ -17,7 +17,12 @@ const DOMAIN: &str = "shop.example.com";
 
 /// Looks again and again, for a limited time: a lease runs out after 15 s, and only then another router orders.
 fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    flynn_patience::until(what, flynn_patience::seconds(120), Duration::from_millis(20), look)
+    flynn_test_support::timeout::wait_until(
+        what,
+        flynn_test_support::timeout::seconds(120),
+        Duration::from_millis(20),
+        look,
+    )
 }
 
 struct Cluster {
@@ -31,11 +36,17 @@ struct Cluster {
 
 impl Cluster {
     async fn new() -> Self {
-        let ports = [flynn_test_port::reserve(), flynn_test_port::reserve()];
+        let ports = [flynn_test_support::port::reserve(), flynn_test_support::port::reserve()];
         // It refuses no nonces here: what it logs is counted.
         let pebble = Pebble::start(Options { bad_nonces: 0, ..Options::new(ports[0], ports[1]) });
         let folder = tempfile::tempdir().expect("a folder");
-        Self { database: Database::empty().await, folder, pebble, controller_port: flynn_test_port::reserve(), ports }
+        Self {
+            database: Database::empty().await,
+            folder,
+            pebble,
+            controller_port: flynn_test_support::port::reserve(),
+            ports,
+        }
     }
 
     fn log(&self) -> File {
@@ -87,7 +98,7 @@ impl Cluster {
     }
 
     fn router(&self, name: &str) -> Router {
-        let (api, kept) = (flynn_test_port::reserve(), self.folder.path().join(name));
+        let (api, kept) = (flynn_test_support::port::reserve(), self.folder.path().join(name));
         std::fs::create_dir_all(&kept).expect("the folder is ours");
         let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
         command

@@ -123,7 +123,10 @@ async fn scaling_ends_with_the_reason_why_it_does_not_come_to_its_end() {
     request["error"] =
         json!("web job failed to start: exit status 3\nthe last lines of job host1-1:\n  no configuration");
     let _: Value = rig.send(Method::PUT, &format!("/apps/{}/scale/{}", app.id, release.id), &request).await;
-    let ended = tokio::time::timeout(flynn_patience::seconds(60), scaling.wait_with_output()).await.unwrap().unwrap();
+    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), scaling.wait_with_output())
+        .await
+        .unwrap()
+        .unwrap();
     let said = String::from_utf8(ended.stderr).unwrap();
     assert_eq!((ended.status.code(), said.trim_end()), (Some(1), request["error"].as_str().unwrap()));
     let formation = rig.get(&format!("/apps/shop/formations/{}?expand=true", release.id)).await;
@@ -140,7 +143,10 @@ async fn scaling_waits_for_the_scheduler_also_over_a_lost_connection() {
     done["state"] = json!("complete");
     let path = format!("/apps/{}/scale/{}", app.id, release.id);
     let _: Value = rig.send(Method::PUT, &path, &done).await;
-    let ended = tokio::time::timeout(flynn_patience::seconds(60), scaling.wait_with_output()).await.unwrap().unwrap();
+    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), scaling.wait_with_output())
+        .await
+        .unwrap()
+        .unwrap();
     let text = String::from_utf8(ended.stdout).unwrap();
     let lines: Vec<_> = text.lines().collect();
     assert_eq!((ended.status.code(), lines.len(), lines[0], lines[1]), (Some(0), 5, "scaling web: 0=>1", ""), "{text}");

@@ -128,7 +128,7 @@ impl Home {
         let mut stdin = child.stdin.take().expect("an input");
         let _ = stdin.write_all(input.as_bytes()).await; // not everybody reads
         drop(stdin);
-        let ended = tokio::time::timeout(flynn_patience::seconds(60), child.wait_with_output()).await;
+        let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), child.wait_with_output()).await;
         let output = ended.unwrap_or_else(|_| panic!("{words:?} does not end")).expect("an output");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
         CommandOutput {

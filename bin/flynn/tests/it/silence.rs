@@ -145,7 +145,7 @@ async fn people_are_told_of_the_silence_and_can_end_it() {
     screen.read_exact(&mut seen).await.unwrap();
     assert_eq!(String::from_utf8(seen).unwrap(), told);
     keys.write_all(b"\x03").await.unwrap();
-    let ended = tokio::time::timeout(flynn_patience::seconds(10), apps.wait()).await;
+    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(10), apps.wait()).await;
     assert!(!ended.expect("Ctrl-C ends it").unwrap().success());
 }
 
@@ -160,6 +160,6 @@ async fn an_interrupted_backup_leaves_nothing() {
     let id = backup.id().unwrap().to_string();
     assert!(tokio::process::Command::new("kill").args(["-INT", &id]).status().await.unwrap().success());
     assert_eq!(backup.wait().await.unwrap().code(), Some(130));
-    assert!(begin.elapsed() < flynn_patience::seconds(10));
+    assert!(begin.elapsed() < flynn_test_support::timeout::seconds(10));
     assert!(std::fs::read_dir(&home.work).unwrap().next().is_none());
 }

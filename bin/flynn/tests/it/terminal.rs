@@ -28,7 +28,7 @@ fn shell_in_terminal(home: &Home, line: &str) -> Command {
 async fn typed(rig: &Rig, line: &str, variables: &[(&str, &str)]) -> String {
     let mut script = in_terminal(&rig.home, line);
     let output = script.envs(variables.iter().copied()).output();
-    let output = tokio::time::timeout(flynn_patience::seconds(60), output).await.unwrap().unwrap();
+    let output = tokio::time::timeout(flynn_test_support::timeout::seconds(60), output).await.unwrap().unwrap();
     String::from_utf8(output.stdout).unwrap().replace('\r', "")
 }
 

@@ -5,16 +5,13 @@
 
 #![forbid(unsafe_code)]
 
-mod backoff;
 mod client;
 mod parser;
-mod retry;
 
-pub use backoff::Backoff;
 pub use client::{
     Addresses, AnyCertificate, Attached, Attachment, Client, ClientError, Detached, Download, Follow, Followed,
     Hijacked, certificate_of, path_segment,
 };
+pub use flynn_tasks::{Backoff, retry};
 pub use flynn_types::sse::Item;
 pub use parser::{EventParser, RawEvent};
-pub use retry::retry;

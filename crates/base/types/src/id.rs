@@ -146,6 +146,55 @@ macro_rules! string_id {
 string_id!(HostId, InvalidHostId);
 string_id!(JobId, InvalidJobId);
 
+/// Declares the id of one kind of controller record, so that the compiler refuses an app's id in place of a release's.
+///
+/// The text is not validated: the API answers 404 for a malformed id, as it does for an unknown one. Fields of the wire
+/// types stay `String`, because released programs use them.
+macro_rules! record_id {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[serde(transparent)]
+        pub struct $name(String);
+
+        impl $name {
+            pub fn new(id: impl Into<String>) -> Self {
+                Self(id.into())
+            }
+
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+        }
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&self.0)
+            }
+        }
+        impl std::borrow::Borrow<str> for $name {
+            fn borrow(&self) -> &str {
+                &self.0
+            }
+        }
+    };
+}
+record_id! {
+    /// Identifies an app.
+    AppId
+}
+record_id! {
+    /// Identifies a release.
+    ReleaseId
+}
+record_id! {
+    /// Identifies an artifact.
+    ArtifactId
+}
+record_id! {
+    /// Identifies a deployment.
+    DeploymentId
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,6 +23,7 @@ pub mod image;
 pub mod init;
 pub mod resource;
 pub mod router;
+pub mod secret;
 pub mod sirenia;
 pub mod sse;
 pub mod status;

@@ -15,7 +15,7 @@ async fn read_only(database: &Database, on: bool) {
     connection.execute(sqlx::AssertSqlSafe(statement)).await.expect("alter the system");
     connection.execute("SELECT pg_reload_conf()").await.expect("reload");
     // Done when a new connection has it: the server tells those that exist before it takes another.
-    let deadline = Instant::now() + flynn_patience::seconds(30);
+    let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
     let seen = if on { "on" } else { "off" };
     while setting(database).await != seen {
         assert!(Instant::now() < deadline, "the server does not read its settings");
@@ -47,7 +47,7 @@ async fn a_connection_to_a_deposed_primary_is_not_given_out() {
     // The old connection is closed, which only whoever asks for one does.
     let mut watcher = database.connect().await;
     let gone = "SELECT count(*) FROM pg_stat_activity WHERE pid = $1";
-    let deadline = Instant::now() + flynn_patience::seconds(30);
+    let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
     while sqlx::query_scalar::<_, i64>(gone).bind(before).fetch_one(&mut watcher).await.expect("ask") > 0 {
         assert!(Instant::now() < deadline, "the old connection is not closed");
         tokio::time::sleep(Duration::from_millis(10)).await;

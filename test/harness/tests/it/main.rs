@@ -24,7 +24,8 @@ fn options(hosts: usize) -> ClusterOptions {
 
 /// Whether one host gets an answer of another's web server.
 fn hears(cluster: &Cluster, from: usize, to: usize) -> bool {
-    let (url, limit) = (format!("http://{}:{PORT}/id", cluster.host(to).ip()), flynn_patience::factor().to_string());
+    let (url, limit) =
+        (format!("http://{}:{PORT}/id", cluster.host(to).ip()), flynn_test_support::timeout::factor().to_string());
     cluster.host(from).exec(["curl", "-sf", "--max-time", &limit, &url]).unwrap().status.success()
 }
 

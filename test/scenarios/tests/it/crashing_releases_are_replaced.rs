@@ -41,7 +41,11 @@ fn succeeds(person: &Person<'_>, words: &[&str]) {
     let began = Instant::now();
     let printed = person.flynn(words.iter().copied()).unwrap();
     assert_eq!(printed.status, 0, "{words:?}: {printed:?}");
-    assert!(began.elapsed() < Duration::from_secs(60) * flynn_patience::factor(), "{words:?}: {:?}", began.elapsed());
+    assert!(
+        began.elapsed() < Duration::from_secs(60) * flynn_test_support::timeout::factor(),
+        "{words:?}: {:?}",
+        began.elapsed()
+    );
 }
 
 /// Asks an app while something is done. From its first good answer on, all have to be good.
@@ -123,7 +127,7 @@ fn assert_fails_with(person: &Person<'_>, words: &[&str], (least, most): (u64, u
     let took = began.elapsed();
     assert_eq!(status, 1, "{words:?}: {stderr}");
     assert_contains(&stderr, parts);
-    let most = Duration::from_secs(most) * flynn_patience::factor();
+    let most = Duration::from_secs(most) * flynn_test_support::timeout::factor();
     assert!(Duration::from_secs(least) <= took && took < most, "{words:?} took {took:?}");
 }
 

@@ -28,7 +28,7 @@ fn a_job_runs_and_everything_about_it_is_told() {
     let kinds = block_on(async {
         let mut kinds = Vec::new();
         while kinds.last() != Some(&JobEventKind::Cleanup) {
-            let event = tokio::time::timeout(SETTLE_TIMEOUT * flynn_patience::factor(), events.next())
+            let event = tokio::time::timeout(SETTLE_TIMEOUT * flynn_test_support::timeout::factor(), events.next())
                 .await
                 .unwrap()
                 .unwrap()

@@ -54,7 +54,7 @@ pub(crate) fn commands_print_what_is_shown(
         let command = names.here(&shown.command);
         let looks = LOOKS.iter().any(|begin| command.starts_with(begin));
         let begin = Instant::now();
-        let end = begin + flynn_patience::seconds(if looks { 10 } else { 0 });
+        let end = begin + flynn_test_support::timeout::seconds(if looks { 10 } else { 0 });
         loop {
             let (Ok(printed) | Err(printed)) = types(person, folder, &command);
             if names.fit(&shown.output, &printed) {

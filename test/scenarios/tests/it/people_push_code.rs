@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, seeded, under_load};
-use flynn_test_tokens::Authority;
+use flynn_test_support::tokens::Authority;
 use flynn_types::controller::{App, JobState};
 use http::{Method, StatusCode};
 use rand::seq::IteratorRandom as _;

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 
 /// Generous: machines are slow at times.
 fn limit() -> Duration {
-    flynn_patience::seconds(20)
+    flynn_test_support::timeout::seconds(20)
 }
 
 fn instance(n: u8, version: &str) -> Instance {

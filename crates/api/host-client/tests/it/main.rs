@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 fn limit() -> Duration {
-    flynn_patience::seconds(20)
+    flynn_test_support::timeout::seconds(20)
 }
 
 async fn start(router: Router) -> Client {

@@ -24,7 +24,7 @@ const USERS: &str = "me:$2b$04$eyMiKwzwFK.51dSksAiC4e2J43qkRpQYWRpOyG6wKTMT5MVHb
 impl Registry {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let address = format!("127.0.0.1:{}", flynn_test_port::reserve());
+        let address = format!("127.0.0.1:{}", flynn_test_support::port::reserve());
         let users = folder.path().join("users");
         std::fs::write(&users, USERS).unwrap();
         let config = format!(

@@ -105,7 +105,7 @@ async fn a_deployment_is_cancelled_while_it_can_be_taken_back() {
     listener.listen("que_jobs").await.unwrap();
     for _ in 0..2 {
         assert_eq!(cancel(&pending.id).await.json::<Deployment>(), pending, "asking again changes nothing");
-        let told = tokio::time::timeout(flynn_patience::seconds(30), listener.recv()).await;
+        let told = tokio::time::timeout(flynn_test_support::timeout::seconds(30), listener.recv()).await;
         assert_eq!(told.expect("told at once").unwrap().payload(), "deployment");
     }
     let due = "SELECT count(*), bool_and(run_at <= now()) FROM que_jobs";

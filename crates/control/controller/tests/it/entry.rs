@@ -1,6 +1,6 @@
 use axum::http::{Method, StatusCode, header};
 use flynn_controller::TokenKey;
-use flynn_test_tokens::Authority;
+use flynn_test_support::tokens::Authority;
 use flynn_types::controller::App;
 use serde_json::{Value, json};
 

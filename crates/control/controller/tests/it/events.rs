@@ -78,7 +78,7 @@ async fn ids_become_visible_in_their_order() {
     });
     let mut watcher = controller.database.connect().await;
     let waiting = "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)";
-    let deadline = std::time::Instant::now() + flynn_patience::seconds(30);
+    let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(30);
     while !sqlx::query_scalar::<_, bool>(waiting).fetch_one(&mut watcher).await.unwrap() {
         assert!(std::time::Instant::now() < deadline, "the second writer does not wait for the first one");
         tokio::task::yield_now().await;
@@ -119,7 +119,7 @@ async fn a_reader_that_does_not_read_is_cut_off_and_others_go_on() {
     assert_eq!(reader.next().await.object_id, "5000");
     let mut received = Vec::new();
     let ended = async { while tokio::io::AsyncReadExt::read_buf(&mut slow, &mut received).await.unwrap() > 0 {} };
-    let ended = tokio::time::timeout(flynn_patience::seconds(60), ended).await;
+    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), ended).await;
     let (length, end) = (received.len(), String::from_utf8_lossy(&received[received.len().saturating_sub(200)..]));
     assert!(ended.is_ok(), "the stream goes on after {length} bytes: {end}");
     assert!(end.contains("event: error\ndata: event stream buffer overflow\n\n"), "{end}");

@@ -38,7 +38,7 @@ fn may_be_asked_again(answer: &Answer) -> String {
 
 /// Waits until an app can be created.
 async fn recovers(controller: &Controller, name: &str) {
-    let deadline = Instant::now() + flynn_patience::seconds(120);
+    let deadline = Instant::now() + flynn_test_support::timeout::seconds(120);
     loop {
         let answer = controller.post("/apps", &json!({ "name": name })).await;
         if answer.status == StatusCode::OK {
@@ -68,7 +68,7 @@ async fn the_public_health_check_fails_while_the_database_is_away() {
     let mut server = OwnServer::start(Limits::default()).await;
     let controller = controller(server.options()).await;
     let becomes = async |status: u16| {
-        let deadline = Instant::now() + flynn_patience::seconds(60);
+        let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
         while controller.raw(Method::GET, "/status", &[], "").await.status != status {
             assert!(Instant::now() < deadline, "the health check does not answer {status}");
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -107,7 +107,7 @@ async fn a_server_that_is_killed_under_writes_loses_none_that_was_acknowledged()
         })
         .collect();
     let written = async |number: usize| {
-        let deadline = Instant::now() + flynn_patience::seconds(120);
+        let deadline = Instant::now() + flynn_test_support::timeout::seconds(120);
         let goal = acknowledged.lock().unwrap().len() + number;
         while acknowledged.lock().unwrap().len() < goal {
             assert!(Instant::now() < deadline, "nothing is written any more");
@@ -158,7 +158,7 @@ async fn when_no_connections_are_left_clients_hear_that_they_may_ask_again() {
     let server = OwnServer::start(Limits { connections: 12, ..Limits::default() }).await;
     let controller = controller(server.options()).await;
     let mut others = vec![PgConnection::connect_with(&server.options()).await.unwrap()];
-    let deadline = Instant::now() + flynn_patience::seconds(60);
+    let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
     // Whatever becomes free is taken, until the API has none.
     let of_api = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'controller'";
     while sqlx::query_scalar::<_, i64>(of_api).fetch_one(&mut others[0]).await.unwrap() > 0 {
@@ -266,7 +266,7 @@ async fn a_database_whose_host_vanished_without_a_word_is_noticed() {
     let waiting = controller.post("/apps", &body);
     let losing = async {
         let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-        let deadline = Instant::now() + flynn_patience::seconds(30);
+        let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
         while sqlx::query_scalar::<_, i64>(waits).fetch_one(&mut watcher).await.unwrap() == 0 {
             assert!(Instant::now() < deadline, "no statement waits for the lock");
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -293,7 +293,7 @@ async fn an_idle_api_holds_few_connections() {
     let _stream = controller.stream::<Event>("/events").await;
     futures_util::future::join_all((0..40).map(|_| controller.get("/apps"))).await;
     let mut other = PgConnection::connect_with(&server.options()).await.unwrap();
-    let deadline = Instant::now() + flynn_patience::seconds(60);
+    let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
     loop {
         let of_api = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'controller'";
         let number = sqlx::query_scalar::<_, i64>(of_api).fetch_one(&mut other).await.unwrap();

@@ -60,7 +60,7 @@ async fn scaling_while_a_formation_is_read_never_pairs_old_counts_with_the_new_r
         transaction.commit().await.unwrap();
     };
     let both = async { tokio::join!(controller.get("/formations?active=true"), scaling) };
-    let (answer, ()) = tokio::time::timeout(flynn_patience::seconds(30), both).await.unwrap();
+    let (answer, ()) = tokio::time::timeout(flynn_test_support::timeout::seconds(30), both).await.unwrap();
     let [formation] = answer.json::<[ExpandedFormation; 1]>();
     assert_eq!(counts(&formation.processes), [("web", 1)]);
     let pending = formation.pending_scale_request.unwrap();

@@ -40,7 +40,7 @@ impl Cluster {
             Config { register: false, ..Config::new("h1", address, folder.path().join("raft.redb"), Vec::new()) };
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = DiscoverdClient::from_list(&format!("http://{address}")).unwrap();
-        let client = client.with_patience(flynn_patience::seconds(30));
+        let client = client.with_patience(flynn_test_support::timeout::seconds(30));
         client.add_service("flynn-host", &ServiceConfig::default()).await.unwrap();
         Self { discoverd, client, _folder: folder }
     }
@@ -53,7 +53,7 @@ impl Cluster {
 
     /// Waits until the instances of a service are as they should be.
     async fn instances(&self, service: &str, right: impl Fn(&[Instance]) -> bool) -> Vec<Instance> {
-        let deadline = std::time::Instant::now() + flynn_patience::seconds(30);
+        let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(30);
         loop {
             let found = self.client.instances(service).await.unwrap_or_default();
             if right(&found) {
@@ -102,7 +102,7 @@ struct TestHost {
 impl TestHost {
     async fn wait(&self, what: impl Fn(&Observed) -> bool) {
         let mut seen = self.seen.subscribe();
-        let waited = tokio::time::timeout(flynn_patience::seconds(30), seen.wait_for(|seen| what(seen)));
+        let waited = tokio::time::timeout(flynn_test_support::timeout::seconds(30), seen.wait_for(|seen| what(seen)));
         waited.await.expect("the host is asked in time").unwrap();
     }
 }

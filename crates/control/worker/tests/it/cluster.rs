@@ -32,7 +32,7 @@ const FILES_KEY: &str = "key";
 const FILES_AUTHORIZATION: &[u8] = b"Basic OmtleQ==";
 
 pub(crate) fn patience() -> Duration {
-    flynn_patience::seconds(60)
+    flynn_test_support::timeout::seconds(60)
 }
 
 /// Waits until there is something.

@@ -179,7 +179,7 @@ async fn deployed(peers: u8, kills: &[usize]) {
     writer.until_more(50).await;
     let outage = writer.check(&leader).await;
     eprintln!("{peers} peers: {} commits, none lost; longest pause {outage:?}", writer.count());
-    assert!(outage < flynn_patience::seconds(OUTAGE), "nobody could write for {outage:?}");
+    assert!(outage < flynn_test_support::timeout::seconds(OUTAGE), "nobody could write for {outage:?}");
     assert_eq!(rig.releases().await, vec![new.id.clone(); usize::from(peers)]);
     assert_eq!(rig.machines.discovery.instances(KIND).await.expect("discovery").len(), usize::from(peers));
     assert!(rig.state().await.deposed.is_empty());

@@ -75,7 +75,7 @@ async fn an_app_goes_with_all_that_it_has_and_its_name_is_free() {
 #[tokio::test]
 async fn a_blob_store_that_is_away_for_a_moment_fails_no_deletion() {
     let mut cluster = Cluster::start().await;
-    let address = format!("127.0.0.1:{}", flynn_test_port::reserve());
+    let address = format!("127.0.0.1:{}", flynn_test_support::port::reserve());
     cluster.files = format!("http://{address}");
     let _worker = cluster.worker().await;
     cluster.app("app", "one-by-one").await;

@@ -46,7 +46,7 @@ async fn a_hundred_thousand_dead_jobs_slow_nothing_and_are_forgotten() {
     assert_eq!(cluster.over(&back).await.status, Some(DeploymentStatus::Complete));
     let took = began.elapsed();
     eprintln!("with {CRASHES} dead jobs: lists and a deployment of two jobs in {took:?}");
-    assert!(took < flynn_patience::seconds(5), "{took:?}");
+    assert!(took < flynn_test_support::timeout::seconds(5), "{took:?}");
 
     let began = Instant::now();
     let keep = Keep { jobs: 100, ..Keep::default() };

@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) fn limit() -> Duration {
-    flynn_patience::seconds(60)
+    flynn_test_support::timeout::seconds(60)
 }
 
 pub(crate) struct Cluster {

@@ -122,7 +122,7 @@ impl Rig {
     }
 
     async fn until(&self, what: &str, condition: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + flynn_patience::seconds(60);
+        let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
         while !condition(self) {
             assert!(Instant::now() < deadline, "in vain until {what}: {}", self.shows());
             self.step().await;

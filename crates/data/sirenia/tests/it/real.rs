@@ -20,7 +20,7 @@ use crate::sim::database::At;
 const SERVICE: &str = "postgres";
 
 fn limit() -> Duration {
-    flynn_patience::seconds(60)
+    flynn_test_support::timeout::seconds(60)
 }
 
 struct Node {

@@ -244,7 +244,7 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
     #[tokio::test]
     async fn private_code_with_a_private_submodule_is_fetched_with_the_key() {
         let folder = tempfile::tempdir().unwrap();
-        let port = flynn_test_port::reserve();
+        let port = flynn_test_support::port::reserve();
         let url = format!("ssh://root@127.0.0.1:{port}{}", folder.path().display());
         let made = Command::new("sh").args(["-ec", CODE, &url]).current_dir(folder.path()).status().unwrap();
         assert!(made.success());
@@ -256,7 +256,7 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(flynn_patience::seconds(30), listening).await.expect("the server listens");
+        tokio::time::timeout(flynn_test_support::timeout::seconds(30), listening).await.expect("the server listens");
         let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
         let (key, hosts) = (read("client"), format!("[127.0.0.1]:{port} {}", read("host.pub")));
 

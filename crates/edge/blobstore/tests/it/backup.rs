@@ -33,7 +33,7 @@ async fn dumped(server: &OwnServer, script: &str) -> (Result<(), BackupError>, V
 }
 
 async fn wait_for_file(path: &Path) {
-    let deadline = tokio::time::Instant::now() + flynn_patience::seconds(60);
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     while !path.exists() {
         assert!(tokio::time::Instant::now() < deadline, "{} does not come", path.display());
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -72,7 +72,7 @@ async fn a_restored_cluster_has_all_files_of_the_moment_of_its_dump() {
     let text = String::from_utf8_lossy(&dump);
     assert!(text.ends_with("\n-- PostgreSQL database cluster dump complete\n--\n\n") && !text.contains("'later'"));
     // Nothing is kept for the backup any more: three files, two copies each.
-    let deadline = tokio::time::Instant::now() + flynn_patience::seconds(60);
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     while [first, second].iter().any(|folder| files_below(&folder.join("contents")) != 4) {
         assert!(tokio::time::Instant::now() < deadline, "what was deleted meanwhile stays");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;

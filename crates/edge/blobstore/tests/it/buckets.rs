@@ -66,7 +66,7 @@ pub(crate) async fn wait_for_objects(bucket: &Bucket, count: usize) {
 }
 
 async fn wait_until_there(bucket: &Bucket, count: usize, there: impl Fn() -> (usize, usize)) {
-    let deadline = tokio::time::Instant::now() + flynn_patience::seconds(60);
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     while there() != (count, 0) {
         let last = there();
         assert!(tokio::time::Instant::now() < deadline, "{bucket:?}: waited for {count} objects, there are {last:?}");

@@ -22,7 +22,8 @@ fn moving(settings: Settings) -> Settings {
 
 /// Waits until all files are in one backend.
 async fn wait_until_moved(database: &Database, backend: &str) {
-    let (mut connection, deadline) = (database.connect().await, Instant::now() + flynn_patience::seconds(120));
+    let (mut connection, deadline) =
+        (database.connect().await, Instant::now() + flynn_test_support::timeout::seconds(120));
     let elsewhere = "SELECT count(*) FROM files WHERE deleted_at IS NULL AND backend <> $1";
     loop {
         let left: i64 = sqlx::query_scalar(elsewhere).bind(backend).fetch_one(&mut connection).await.unwrap();
@@ -84,7 +85,7 @@ async fn files_move_to_the_new_backend_by_themselves_and_are_always_readable() {
     assert_eq!(records(&database).await, ["azure", "gcs", "s3"]);
     sqlx::query("UPDATE backends SET updated_at = now() - interval '2 hours'").execute(&mut connection).await.unwrap();
     let _forgetting = Blobstore::start_with(database.clone(), variables(&[])).await;
-    let deadline = Instant::now() + flynn_patience::seconds(30);
+    let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
     while !records(&database).await.is_empty() {
         assert!(Instant::now() < deadline, "the keys stay");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -171,7 +172,7 @@ async fn a_store_that_is_away_at_the_start_makes_only_its_files_unavailable() {
         for default in [&*name, "postgres"] {
             let blobstore = Blobstore::start_with(database.clone(), told(default)).await;
             assert_eq!(blobstore.get("/database").await.text(), "x");
-            let deadline = Instant::now() + flynn_patience::seconds(30);
+            let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
             let answer = loop {
                 let answer = blobstore.get("/bucket").await;
                 if answer.status != 302 {

@@ -63,7 +63,7 @@ async fn a_reader_gets_the_content_that_it_began_with() {
         blobstore.delete("/f").await;
         let mut rest = Vec::new();
         let reading = stream.read_to_end(&mut rest);
-        tokio::time::timeout(flynn_patience::seconds(60), reading).await.unwrap().unwrap();
+        tokio::time::timeout(flynn_test_support::timeout::seconds(60), reading).await.unwrap().unwrap();
         let answer = [&begin[..], &rest].concat();
         let body = answer.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4;
         assert!(answer[body..] == content);

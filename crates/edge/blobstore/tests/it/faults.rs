@@ -66,7 +66,7 @@ async fn a_database_that_is_away_is_told_and_used_when_it_is_back() {
         assert_eq!(local.get(path).await.text(), "new");
     }
     // What the upload has left is removed with the old content.
-    let deadline = tokio::time::Instant::now() + flynn_patience::seconds(60);
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     while files_below(folder.path()) > 0 {
         assert!(tokio::time::Instant::now() < deadline, "{} contents stay", files_below(folder.path()));
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -138,7 +138,7 @@ async fn a_bucket_that_goes_away_in_an_upload_is_told_and_nothing_stays() {
         assert_eq!(blobstore.follow("/f", &[]).await.text(), "old");
         blobstore.put("/f", "new", &[]).await;
         assert_eq!(blobstore.follow("/f", &[]).await.text(), "new");
-        let deadline = tokio::time::Instant::now() + flynn_patience::seconds(120);
+        let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(120);
         while (bucket.objects(), blobstore.leftovers().await) != (1, 0) {
             assert!(tokio::time::Instant::now() < deadline, "{bucket:?}: {} objects", bucket.objects());
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -203,7 +203,7 @@ async fn contents_that_could_not_be_removed_are_removed_later() {
     // Serving begins with a look for such contents.
     let again = Blobstore::start_with(database, settings(folder.path(), "local")).await;
     let gone = || (files_below(folder.path()) == 0).then_some(());
-    let deadline = tokio::time::Instant::now() + flynn_patience::seconds(30);
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(30);
     while gone().is_none() {
         assert!(tokio::time::Instant::now() < deadline, "they are not removed");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;

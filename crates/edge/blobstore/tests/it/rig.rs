@@ -114,13 +114,15 @@ impl Blobstore {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         };
-        let waited = tokio::time::timeout(flynn_patience::seconds(30), waiting).await;
+        let waited = tokio::time::timeout(flynn_test_support::timeout::seconds(30), waiting).await;
         waited.unwrap_or_else(|_| panic!("waited in vain for {count} contents"));
     }
 
     /// Why it does not run.
     pub(crate) async fn ended(self) -> String {
-        let ended = tokio::time::timeout(flynn_patience::seconds(60), self.serving).await.expect("it ends in time");
+        let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), self.serving)
+            .await
+            .expect("it ends in time");
         flynn_types::error::with_causes(&ended.expect("no panic").expect_err("an error"))
     }
 
@@ -166,7 +168,7 @@ impl Blobstore {
             Answer { status: parts.status.as_u16(), headers: parts.headers, body }
         };
         // A store that does not answer is tried for a minute.
-        tokio::time::timeout(flynn_patience::seconds(150), answered).await.expect("an answer in time")
+        tokio::time::timeout(flynn_test_support::timeout::seconds(150), answered).await.expect("an answer in time")
     }
 
     pub(crate) async fn get(&self, path: &str) -> Answer {

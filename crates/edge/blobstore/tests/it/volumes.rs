@@ -46,7 +46,7 @@ async fn cluster<const N: usize>() -> (Database, [Host; N]) {
 
 /// Waits until all of these hosts have this many contents.
 async fn wait_for_contents(hosts: &[&Host], count: i64) {
-    let deadline = tokio::time::Instant::now() + flynn_patience::seconds(60);
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     while hosts.iter().any(|host| host.contents() != count) {
         let there: Vec<_> = hosts.iter().map(|host| host.contents()).collect();
         assert!(tokio::time::Instant::now() < deadline, "waited in vain for {count} contents: {there:?}");

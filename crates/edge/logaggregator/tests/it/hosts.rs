@@ -95,7 +95,7 @@ async fn a_leader_that_talks_nonsense_or_hangs_is_done_without() {
         let address = leader.local_addr().unwrap();
         let instance = flynn_types::discoverd::Instance::new("tcp", &address.to_string(), Default::default());
         let registration = discovered.client.register("logaggregator", instance);
-        assert!(registration.wait(flynn_patience::seconds(30)).await);
+        assert!(registration.wait(flynn_test_support::timeout::seconds(30)).await);
         let answering = tokio::spawn(async move {
             let mut open = Vec::new();
             while let Ok((mut stream, _)) = leader.accept().await {
@@ -110,7 +110,7 @@ async fn a_leader_that_talks_nonsense_or_hangs_is_done_without() {
         let limit = std::time::Duration::from_millis(500);
         let change = |config: &mut flynn_logaggregator::Config| {
             config.peer_api_port = address.port();
-            config.snapshot_limit = if name == "silent" { limit } else { flynn_patience::seconds(30) };
+            config.snapshot_limit = if name == "silent" { limit } else { flynn_test_support::timeout::seconds(30) };
         };
         let aggregator = Aggregator::start_at(1, 0, Some(&discovered), change).await;
         discovered.registered(2).await;

@@ -25,7 +25,7 @@ pub(crate) const APP: &str = "5f2c6f0e-8f2b-4a3e-9d0a-3f6f3c1f7b11";
 
 /// Waits until `look` gives something.
 pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + flynn_patience::seconds(60);
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     loop {
         if let Some(found) = look().await {
             return found;
@@ -89,7 +89,10 @@ impl Aggregator {
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
         let reading = stream.read_to_end(&mut answer);
-        tokio::time::timeout(flynn_patience::seconds(60), reading).await.expect("an answer in time").unwrap();
+        tokio::time::timeout(flynn_test_support::timeout::seconds(60), reading)
+            .await
+            .expect("an answer in time")
+            .unwrap();
         let answer = String::from_utf8(answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
         (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
@@ -135,7 +138,7 @@ impl Follower {
     async fn line(&mut self) -> String {
         let mut line = String::new();
         let reading = self.stream.read_line(&mut line);
-        tokio::time::timeout(flynn_patience::seconds(60), reading).await.expect("a line in time").unwrap();
+        tokio::time::timeout(flynn_test_support::timeout::seconds(60), reading).await.expect("a line in time").unwrap();
         line.trim_end().to_owned()
     }
 
@@ -172,7 +175,11 @@ impl Discovered {
         };
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = DiscoverdClient::from_list(&format!("http://{address}")).unwrap();
-        Self { client: client.with_patience(flynn_patience::seconds(30)), _discoverd: discoverd, _folder: folder }
+        Self {
+            client: client.with_patience(flynn_test_support::timeout::seconds(30)),
+            _discoverd: discoverd,
+            _folder: folder,
+        }
     }
 
     /// Waits until this many aggregators are registered.

@@ -85,7 +85,7 @@ fn trust(pebble: &Pebble) -> Trust {
 
 /// Waits until this is so.
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT * flynn_patience::factor() * 2;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT * flynn_test_support::timeout::factor() * 2;
     loop {
         if let Some(seen) = look().await {
             return seen;

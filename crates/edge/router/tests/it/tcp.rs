@@ -35,7 +35,7 @@ async fn talk(port: u16) -> Option<String> {
 #[tokio::test]
 async fn a_port_is_open_while_it_has_a_route() {
     let (one, two) = (greeter("one ").await, greeter("two ").await);
-    let port = flynn_test_port::reserve();
+    let port = flynn_test_support::port::reserve();
     let rig = Rig::start(vec![], vec![members("1", &[one.address]), members("2", &[two.address])]).await;
     assert_eq!(talk(port).await, None, "a port without a route refuses");
     rig.set(tcp_route(port, "1")).await;
@@ -53,7 +53,7 @@ async fn a_port_is_open_while_it_has_a_route() {
 #[tokio::test]
 async fn the_leader_gets_the_connections() {
     let (one, two) = (greeter("one ").await, greeter("two ").await);
-    let (port, addresses) = (flynn_test_port::reserve(), [one.address, two.address]);
+    let (port, addresses) = (flynn_test_support::port::reserve(), [one.address, two.address]);
     let leads = Route { leader: true, ..tcp_route(port, "s") };
     let rig = Rig::start(vec![leads], vec![led("s", &addresses, two.address)]).await;
     eventually(Some("two asdf".to_owned()), async || talk(port).await).await;
@@ -66,7 +66,7 @@ async fn the_leader_gets_the_connections() {
 #[tokio::test]
 async fn routes_at_the_start_are_served_and_lists_again_change_nothing() {
     let backend = greeter("hi ").await;
-    let port = flynn_test_port::reserve();
+    let port = flynn_test_support::port::reserve();
     let rig = Rig::start(vec![tcp_route(port, "s")], vec![members("s", &[backend.address])]).await;
     eventually(Some("hi asdf".to_owned()), async || talk(port).await).await;
     let files = || std::fs::read_dir("/proc/self/fd").expect("Linux").count();
@@ -83,7 +83,7 @@ async fn routes_at_the_start_are_served_and_lists_again_change_nothing() {
 
 #[tokio::test]
 async fn without_backends_connections_end_and_the_router_goes_on() {
-    let port = flynn_test_port::reserve();
+    let port = flynn_test_support::port::reserve();
     let rig = Rig::start(vec![tcp_route(port, "s")], vec![]).await;
     eventually(true, async || TcpStream::connect((LOOPBACK, port)).await.is_ok()).await;
     for _ in 0..1000 {
@@ -99,7 +99,7 @@ async fn without_backends_connections_end_and_the_router_goes_on() {
 async fn a_port_that_is_taken_is_waited_for() {
     let backend = greeter("hi ").await;
     let taken = TcpListener::bind((LOOPBACK, 0)).await.expect("a free port");
-    let (port, other) = (taken.local_addr().expect("it is bound").port(), flynn_test_port::reserve());
+    let (port, other) = (taken.local_addr().expect("it is bound").port(), flynn_test_support::port::reserve());
     let routes = vec![tcp_route(port, "s"), tcp_route(other, "s")];
     let _rig = Rig::start(routes, vec![members("s", &[backend.address])]).await;
     eventually(Some("hi asdf".to_owned()), async || talk(other).await).await;
@@ -113,7 +113,7 @@ async fn backends_learn_of_their_clients_where_a_route_says_so() {
     for (version, start) in
         [("v1", &b"PROXY TCP4 127.0.0.1 127.0.0.1 "[..]), ("v2", b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c")]
     {
-        let port = flynn_test_port::reserve();
+        let port = flynn_test_support::port::reserve();
         let told = Route { proxy_protocol: version.into(), ..tcp_route(port, "s") };
         let rig = Rig::start(vec![told], vec![members("s", &[backend.address])]).await;
         eventually(true, async || TcpStream::connect((LOOPBACK, port)).await.is_ok()).await;

@@ -222,7 +222,7 @@ async fn a_server_that_is_down_or_sends_elsewhere_is_no_obstacle() {
     let url = leader.url();
     let follower = Server::start(move |got| (307, format!("{url}{}", got.path))).await;
     let mut spec = with_service(sandbox.shell(IDLE), 4711, &[&follower], None);
-    spec.init.discoverd.insert(0, format!("http://127.0.0.1:{}", flynn_test_port::reserve()));
+    spec.init.discoverd.insert(0, format!("http://127.0.0.1:{}", flynn_test_support::port::reserve()));
     let job = sandbox.run(spec).await;
     leader.until("the registration", |got| got.iter().any(|got| got.path == registration(4711))).await;
     assert!(leader.got().iter().all(|got| got.method == "PUT" && !got.body.is_empty()));
@@ -234,7 +234,7 @@ async fn a_server_that_is_down_or_sends_elsewhere_is_no_obstacle() {
 async fn without_discoverd_the_job_runs_and_ends_as_ever() {
     let sandbox = Sandbox::new();
     let mut spec = with_service(sandbox.shell(IDLE), 4711, &[], None);
-    spec.init.discoverd = vec![format!("http://127.0.0.1:{}", flynn_test_port::reserve())];
+    spec.init.discoverd = vec![format!("http://127.0.0.1:{}", flynn_test_support::port::reserve())];
     let job = sandbox.run(spec).await;
     job.wrote("ready").await;
     job.container.stop().await.unwrap();
@@ -245,7 +245,7 @@ async fn without_discoverd_the_job_runs_and_ends_as_ever() {
 async fn a_checked_port_is_registered_when_it_opens_and_withdrawn_when_it_closes() {
     let sandbox = Sandbox::new();
     let discoverd = discoverd().await;
-    let port = flynn_test_port::reserve();
+    let port = flynn_test_support::port::reserve();
     let job = sandbox.run(with_service(sandbox.shell(IDLE), port, &[&discoverd], Some(check("tcp")))).await;
     job.wrote("ready").await;
     assert_eq!(discoverd.got(), []);
@@ -312,8 +312,9 @@ async fn a_job_that_does_not_come_up_in_time_is_killed() {
     let sandbox = Sandbox::new();
     let discoverd = discoverd().await;
     let check = HealthCheck { kill_down: true, start_timeout: Some(Duration::from_millis(300)), ..check("tcp") };
-    let job =
-        sandbox.run(with_service(sandbox.shell(IDLE), flynn_test_port::reserve(), &[&discoverd], Some(check))).await;
+    let job = sandbox
+        .run(with_service(sandbox.shell(IDLE), flynn_test_support::port::reserve(), &[&discoverd], Some(check)))
+        .await;
     let ended = job.ended().await;
     assert_eq!(ended.status(), 137, "that is no requested stop");
     assert!(ended.init_log.contains("health check"), "{}", ended.init_log);

@@ -12,7 +12,7 @@ use flynn_types::init::{ExitRecord, InitConfig, InitState, files, spool};
 
 /// Longest wait for anything: much longer than it should take on a busy machine.
 pub(crate) fn patience() -> Duration {
-    flynn_patience::seconds(30)
+    flynn_test_support::timeout::seconds(30)
 }
 
 /// Directory, cgroup and runtime of one test.

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 
 /// Everything that is waited for happens within this, also on a busy machine.
 pub(crate) fn limit() -> Duration {
-    flynn_patience::seconds(30)
+    flynn_test_support::timeout::seconds(30)
 }
 
 /// A node with the folder of its store.

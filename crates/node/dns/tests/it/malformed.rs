@@ -99,7 +99,7 @@ async fn connections_that_stall_or_lie_do_not_disturb_others() {
         assert_eq!(Message::from_vec(&packet).unwrap().metadata.id, id);
     }
     assert_alive(addr).await;
-    timeout(flynn_patience::seconds(5), server.shutdown())
+    timeout(flynn_test_support::timeout::seconds(5), server.shutdown())
         .await
         .expect("the stalled connection does not hold the end up");
 }

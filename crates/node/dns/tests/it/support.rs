@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 pub(crate) fn patience() -> Duration {
-    flynn_patience::seconds(20)
+    flynn_test_support::timeout::seconds(20)
 }
 
 #[derive(Default)]
@@ -52,7 +52,7 @@ pub(crate) fn instance(proto: &str, addr: &str) -> Instance {
 pub(crate) fn start(registry: Registry, upstreams: Vec<SocketAddr>) -> (DnsServer, SocketAddr) {
     let registry = Arc::new(registry);
     let started = (0..10).find_map(|_| {
-        let addr = (Ipv4Addr::LOCALHOST, flynn_test_port::reserve()).into();
+        let addr = (Ipv4Addr::LOCALHOST, flynn_test_support::port::reserve()).into();
         let config = DnsConfig { listen: vec![addr], upstreams: upstreams.clone(), ..DnsConfig::default() };
         // A client may have this port for UDP.
         Some((DnsServer::start(config, Arc::clone(&registry) as _).ok()?, addr))

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Longest that anything may take.
 pub(crate) fn patience() -> Duration {
-    flynn_patience::seconds(30)
+    flynn_test_support::timeout::seconds(30)
 }
 
 /// A folder that takes all its mounts with it, also when the test fails.

@@ -11,7 +11,7 @@ use flynn_types::init::{SpoolProgress, spool};
 use tokio::sync::watch;
 
 pub(crate) fn patience() -> Duration {
-    flynn_patience::seconds(30)
+    flynn_test_support::timeout::seconds(30)
 }
 pub(crate) const APP: &str = "5f2c6f0e-8f2b-4a3e-9d0a-3f6f3c1f7b11";
 

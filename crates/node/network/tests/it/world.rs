@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 /// Longest wait for anything.
 fn limit() -> Duration {
-    flynn_patience::seconds(20)
+    flynn_test_support::timeout::seconds(20)
 }
 
 /// A lease document in memory, with compare-and-set.
@@ -223,7 +223,7 @@ impl Container {
 
 pub(crate) fn client(namespace: &File) -> UdpSocket {
     let socket = inside(namespace, || UdpSocket::bind("0.0.0.0:0").unwrap());
-    socket.set_read_timeout(Some(Duration::from_millis(200) * flynn_patience::factor())).unwrap();
+    socket.set_read_timeout(Some(Duration::from_millis(200) * flynn_test_support::timeout::factor())).unwrap();
     socket
 }
 

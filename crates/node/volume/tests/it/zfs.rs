@@ -47,9 +47,9 @@ impl Drop for Pool {
             run(&["list", "-H"]).is_ok_and(|listed| !listed.status.success()).then_some(())
         };
         if !std::thread::panicking() {
-            flynn_patience::until(
+            flynn_test_support::timeout::wait_until(
                 "the pool is destroyed",
-                flynn_patience::seconds(30),
+                flynn_test_support::timeout::seconds(30),
                 Duration::from_millis(100),
                 gone,
             );

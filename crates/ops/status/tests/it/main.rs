@@ -31,7 +31,11 @@ impl Cluster {
         };
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = Client::from_list(&format!("http://{address}")).unwrap();
-        Self { client: client.with_patience(flynn_patience::seconds(30)), _discoverd: discoverd, _folder: folder }
+        Self {
+            client: client.with_patience(flynn_test_support::timeout::seconds(30)),
+            _discoverd: discoverd,
+            _folder: folder,
+        }
     }
 
     /// A component that answers every request with these bytes, or never.
@@ -40,7 +44,7 @@ impl Cluster {
         let address = listener.local_addr().unwrap();
         let meta = BTreeMap::from([("AUTH_KEY".to_owned(), "k".to_owned())]);
         let registration = self.client.register(service, Instance::new("http", &address.to_string(), meta));
-        assert!(registration.wait(flynn_patience::seconds(30)).await);
+        assert!(registration.wait(flynn_test_support::timeout::seconds(30)).await);
         let (heads, asked) = tokio::sync::mpsc::channel(100);
         let serving = tokio::spawn(async move {
             let mut open = Vec::new();
@@ -96,7 +100,10 @@ impl Service {
         stream.write_all(format!("{head}connection: close\r\nhost: x\r\n\r\n").as_bytes()).await.unwrap();
         let mut answer = String::new();
         let reading = stream.read_to_string(&mut answer);
-        tokio::time::timeout(flynn_patience::seconds(30), reading).await.expect("an answer in time").unwrap();
+        tokio::time::timeout(flynn_test_support::timeout::seconds(30), reading)
+            .await
+            .expect("an answer in time")
+            .unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         let code = head.split(' ').nth(1).unwrap().parse().unwrap();
         (code, head.to_ascii_lowercase(), serde_json::from_str(body).unwrap_or(Value::Null))

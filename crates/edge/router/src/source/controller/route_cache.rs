@@ -163,7 +163,7 @@ mod tests {
     }
 
     async fn until_kept(kept: &RouteCache, ids: &[&str]) {
-        let deadline = Instant::now() + flynn_patience::seconds(20);
+        let deadline = Instant::now() + flynn_test_support::timeout::seconds(20);
         loop {
             let read = kept.read().await.unwrap().unwrap_or_default();
             if read.iter().map(|route| &*route.id).eq(ids.iter().copied()) {

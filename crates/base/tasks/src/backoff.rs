@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use rand::Rng as _;
 
+/// Returns `base` doubled `doublings` times, at most `cap`. It has no jitter, so pure decisions can use it.
+pub fn exponential_delay(base: Duration, cap: Duration, doublings: u32) -> Duration {
+    base.saturating_mul(2u32.saturating_pow(doublings)).min(cap)
+}
+
 /// Exponential back-off with full jitter: each pause is random between nothing and a bound that doubles up to a cap.
 /// Source: "Exponential Backoff And Jitter", AWS Architecture Blog, 2015.
 #[derive(Clone, Debug)]
@@ -20,7 +25,7 @@ impl Backoff {
 
     /// The next pause.
     pub fn pause(&mut self) -> Duration {
-        let bound = self.base.saturating_mul(1 << self.attempt.min(20)).min(self.cap);
+        let bound = exponential_delay(self.base, self.cap, self.attempt);
         self.attempt = self.attempt.saturating_add(1);
         // Never zero: a loop without any pause would spin.
         bound.mul_f64(rand::rng().random_range(0.05..=1.0))
@@ -35,6 +40,12 @@ impl Backoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn delays_double_and_stay_at_the_cap_after_any_number_of_failures() {
+        let delay = |doublings| exponential_delay(Duration::from_secs(1), Duration::from_secs(5), doublings).as_secs();
+        assert_eq!([0, 1, 2, 3, 32, u32::MAX].map(delay), [1, 2, 4, 5, 5, 5]);
+    }
 
     #[test]
     fn pauses_grow_to_the_cap_and_begin_anew() {

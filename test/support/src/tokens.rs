@@ -1,7 +1,5 @@
 //! Signs access tokens as login servers of existing clusters do, for tests.
 
-#![forbid(unsafe_code)]
-
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
 use base64::Engine as _;

@@ -4,8 +4,6 @@
 //! A port that is only looked for and let go may be another test's a moment later. Routers would even share it, and each
 //! answer some of the other one's requests.
 
-#![forbid(unsafe_code)]
-
 use std::net::{Ipv4Addr, SocketAddr};
 
 use parking_lot::Mutex;

@@ -4,8 +4,6 @@
 //! machine is ten times slower than a real one, and nothing that a test waits for is about speed. Times in which something
 //! must *not* happen, and times that the product promises, are no patience: they stay as they are.
 
-#![forbid(unsafe_code)]
-
 use std::time::{Duration, Instant};
 
 /// Environment variable: how many times longer than on a usual machine tests wait, a whole number from 1. `script/test-vm`
@@ -31,7 +29,7 @@ pub fn seconds(usual: u64) -> Duration {
 /// # Panics
 ///
 /// When the limit is over.
-pub fn until<T>(what: &str, limit: Duration, pause: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn wait_until<T>(what: &str, limit: Duration, pause: Duration, mut look: impl FnMut() -> Option<T>) -> T {
     let begin = Instant::now();
     loop {
         if let Some(seen) = look() {
@@ -52,7 +50,7 @@ fn parse(variable: Option<&str>) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, parse, until};
+    use super::{Duration, parse, wait_until};
 
     #[test]
     fn patience_is_a_whole_number_from_one() {
@@ -69,8 +67,8 @@ mod tests {
             looks += 1;
             (looks == 3).then_some(looks)
         };
-        assert_eq!(until("the third look", Duration::from_secs(60), Duration::ZERO, third), 3);
-        let never = || until("never", Duration::ZERO, Duration::ZERO, || None::<()>);
+        assert_eq!(wait_until("the third look", Duration::from_secs(60), Duration::ZERO, third), 3);
+        let never = || wait_until("never", Duration::ZERO, Duration::ZERO, || None::<()>);
         assert!(std::panic::catch_unwind(never).is_err());
     }
 }
