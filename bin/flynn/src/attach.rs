@@ -1,4 +1,4 @@
-//! One-off jobs whose input, output, signals and exit status are those of this program.
+//! Runs one-off jobs attached to this process's input, output, signals and exit status.
 
 use std::time::Duration;
 
@@ -12,16 +12,16 @@ use crate::context::variable;
 use crate::failure::Failure;
 use crate::{interrupt, output};
 
-/// Between a signal that is passed on and SIGKILL, for what people run.
+/// Delay between a forwarded signal and SIGKILL, for the user's own jobs.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// The same for jobs that only serve a command: who ends that waits for no longer than [`interrupt`](crate::interrupt) lets
-/// him, and leaves no job behind.
+/// The same delay for helper jobs. It is shorter than the grace period of [`interrupt`](crate::interrupt), so that an
+/// interrupted command leaves no job behind.
 const HELPER_STOP_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// First word of jobs in images that `git push` made: it sets up the environment of the app.
+/// The entrypoint of images built by `git push`. It sets up the app's environment.
 const RUNNER: &str = "/runner/init";
 
-/// Has commands of apps that came by `git push` run as the app does.
+/// Prepends the slug runner to the command if the release was built by `git push`.
 pub(crate) fn prepare(job: &mut NewJob, release: &Release) {
     let by_git = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
     if by_git && job.args.first().is_none_or(|first| first != RUNNER) {
@@ -29,7 +29,7 @@ pub(crate) fn prepare(job: &mut NewJob, release: &Release) {
     }
 }
 
-/// Runs a job here: at the terminal if there is one.
+/// Runs a job attached to stdin and stdout, with a TTY if both are terminals.
 pub(crate) async fn run(controller: &Client, app: &str, mut job: NewJob) -> Result<(), Failure> {
     let interactive = flynn_attach::is_interactive();
     if interactive {
@@ -44,7 +44,7 @@ pub(crate) async fn run(controller: &Client, app: &str, mut job: NewJob) -> Resu
     join(job?, Side { input, output, interactive, happenings, kill_after: STOP_GRACE_PERIOD, say: output::say }).await
 }
 
-/// Runs a job whose input comes from somewhere else, or whose output goes there.
+/// Runs a helper job with this input and output.
 pub(crate) async fn pipe(
     controller: &Client,
     app: &str,
@@ -73,7 +73,7 @@ impl From<Parted> for Failure {
             return Self::Exit(status);
         }
         match parted {
-            // As existing clients say it.
+            // The message matches existing clients.
             Parted::Detached(Detached::Ended) => Self::new("EOF").hint("the connection ended before the job did"),
             Parted::Detached(Detached::Gone(err)) => {
                 Self::new(format!("the connection to the job was lost, and it cannot be had back: {err}"))

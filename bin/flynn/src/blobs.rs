@@ -1,4 +1,4 @@
-//! Files of the cluster's blob store. Only what runs in the cluster reaches it, so jobs with curl carry them.
+//! Transfers files to and from the blob store. It is reachable only inside the cluster, so one-off jobs run curl.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _};
@@ -11,9 +11,8 @@ use sha2::{Digest as _, Sha512_256};
 use crate::attach::{self, Sink, Source};
 use crate::failure::Failure;
 
-/// The app that keeps files.
 const APP: &str = "blobstore";
-/// Key of an artifact's meta: its files are in the blob store.
+/// Artifact metadata key that marks its layers as stored in the blob store.
 const KEPT: &str = "blobstore";
 /// Name of a layer's hash, which is also its id.
 const HASH: &str = "sha512_256";
@@ -31,12 +30,12 @@ impl<'a> Blobs<'a> {
         Ok(Self { controller, release })
     }
 
-    /// Copies a file of the store.
+    /// Downloads a file.
     pub(crate) async fn fetch(&self, url: &str, to: Sink) -> Result<(), Failure> {
         self.curl(&["--location", url], Box::new(io::empty()), to).await
     }
 
-    /// Puts a file into the store, in the place of one that may be there.
+    /// Uploads a file, replacing an existing one.
     pub(crate) async fn put(&self, url: &str, from: Source) -> Result<(), Failure> {
         self.curl(&["--request", "PUT", "--upload-file", "-", url], from, Box::new(io::sink())).await
     }
@@ -45,7 +44,7 @@ impl<'a> Blobs<'a> {
         let args = ["curl", "--silent", "--show-error", "--fail"].iter().chain(words);
         let job = NewJob {
             release_id: self.release.id.clone(),
-            // With the key for writing.
+            // The release's environment has the key for writing.
             release_env: true,
             args: args.map(|word| (*word).to_owned()).collect(),
             disable_log: true,
@@ -66,7 +65,7 @@ pub(crate) fn has(artifact: &Artifact) -> bool {
     artifact.kind == "flynn" && artifact.meta.get(KEPT).is_some_and(|value| value == "true")
 }
 
-/// The layers of an artifact, each once.
+/// Returns the layers of an artifact without duplicates.
 pub(crate) fn layers(artifact: &Artifact) -> Vec<&ImageLayer> {
     let all = artifact.manifest.iter().flat_map(|manifest| &manifest.rootfs).flat_map(|rootfs| &rootfs.layers);
     let mut layers: Vec<&ImageLayer> = Vec::new();
@@ -78,7 +77,7 @@ pub(crate) fn layers(artifact: &Artifact) -> Vec<&ImageLayer> {
     layers
 }
 
-/// Compares a layer's file with what its image says.
+/// Verifies a layer's length and hash against its manifest.
 pub(crate) fn check(layer: &ImageLayer, contents: &mut impl Read) -> Result<(), Failure> {
     let mut hash = Sha512_256::new();
     let length = io::copy(contents, &mut hash)?;
@@ -93,7 +92,7 @@ pub(crate) fn check(layer: &ImageLayer, contents: &mut impl Read) -> Result<(), 
     }
 }
 
-/// [`check`]s a file from its beginning.
+/// Rewinds a file and runs [`check`] on it.
 pub(crate) fn check_file(layer: &ImageLayer, mut file: &File) -> Result<(), Failure> {
     file.rewind()?;
     check(layer, &mut file)

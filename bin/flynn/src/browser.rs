@@ -1,8 +1,8 @@
-//! The person's browser.
+//! Opens the user's browser.
 
 use std::process::{Command, Stdio};
 
-/// What opens addresses on this system.
+/// The program that opens URLs on this operating system.
 const OPENER: (&str, &[&str]) = if cfg!(target_os = "macos") {
     ("open", &[])
 } else if cfg!(windows) {
@@ -11,7 +11,7 @@ const OPENER: (&str, &[&str]) = if cfg!(target_os = "macos") {
     ("xdg-open", &[])
 };
 
-/// Whether a browser shows an address now.
+/// Opens a URL in the browser and returns whether that succeeded.
 pub(crate) fn open(url: &str) -> bool {
     let mut opener = Command::new(OPENER.0);
     opener.args(OPENER.1).arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

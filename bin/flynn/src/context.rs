@@ -1,4 +1,4 @@
-//! What all commands have: whom they are for, and how that is reached.
+//! The context of a command: its cluster, its app, and API clients.
 
 use std::cell::OnceCell;
 use std::path::PathBuf;
@@ -12,23 +12,23 @@ use flynn_oauth::{AccessToken, Issuer, Session};
 use crate::failure::Failure;
 use crate::output;
 
-/// Says in seconds how long clusters are waited for, instead of [`Limits::USUAL`].
+/// Overrides [`Timeouts::DEFAULT`], in seconds.
 const TIMEOUT: &str = "FLYNN_TIMEOUT";
-/// Longest time that a cluster may take to pack a layer of an image.
+/// How long a cluster may take to convert a layer of an image.
 const PACKING_TIMEOUT: Duration = Duration::from_secs(1800);
-/// After this silence people are told why nothing happens.
+/// After this delay, an unresponsive cluster is reported to the user.
 const WAITING_NOTICE_DELAY: Duration = Duration::from_secs(2);
-/// Longest wait for the answer that tells why: longer than an attempt to connect.
+/// Timeout of the probe for that report. It is longer than one connection attempt.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long clusters are waited for.
+/// Timeouts for requests to a cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Until one can be reached.
+    /// How long connecting is retried.
     connect: Duration,
-    /// Until it takes what it refuses for now.
+    /// How long retryable errors are retried.
     retry: Duration,
-    /// For each answer: some requests wait for jobs to end.
+    /// Per response. It is long, because some requests wait for jobs to exit.
     pub(crate) answer: Duration,
 }
 
@@ -46,7 +46,7 @@ impl Limits {
     }
 }
 
-/// Of one run of the program.
+/// The state of one invocation.
 #[derive(Debug)]
 pub(crate) struct Context {
     wish: Wish,
@@ -54,32 +54,31 @@ pub(crate) struct Context {
     choice: OnceCell<Choice>,
 }
 
-/// A variable of the environment; empty ones count as unset.
+/// Returns an environment variable. An empty one counts as unset.
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// A folder of the person's own.
+/// Returns the user's home directory, or `%APPDATA%` on Windows.
 fn home() -> PathBuf {
     let variable = if cfg!(windows) { "APPDATA" } else { "HOME" };
     std::env::var_os(variable).map(PathBuf::from).unwrap_or_default()
 }
 
 impl Context {
-    /// With the options that stand before the command.
+    /// Takes the global options `-a` and `-c`.
     pub(crate) fn new(app: Option<String>, cluster: Option<String>) -> Self {
         let cluster = cluster.or_else(|| variable("FLYNN_CLUSTER"));
         let wish = Wish { app, app_variable: variable("FLYNN_APP"), cluster };
         Self { wish, git: Git::here(), choice: OnceCell::new() }
     }
 
-    /// The file with the clusters.
     fn config_path() -> PathBuf {
         let own = if cfg!(windows) { "flynn/flynnrc" } else { ".flynnrc" };
         variable("FLYNNRC").map_or_else(|| home().join(own), PathBuf::from)
     }
 
-    /// The folder for everything else.
+    /// Returns the directory for tokens and CA certificates.
     pub(crate) fn folder() -> PathBuf {
         home().join(if cfg!(windows) { "flynn" } else { ".flynn" })
     }
@@ -121,12 +120,12 @@ impl Context {
     }
 }
 
-/// What this machine has of who issues a cluster's tokens.
+/// Returns the user's session with an issuer.
 pub(crate) fn session(issuer: Issuer) -> Session {
     Session::new(issuer, &Context::folder())
 }
 
-/// What a cluster takes that wants people to log in; `None` for one with a key.
+/// Returns an access token for an OAuth cluster, or `None` for a cluster with a key.
 pub(crate) async fn token(cluster: &Cluster) -> Result<Option<AccessToken>, Failure> {
     if cluster.oauth_url.is_empty() {
         return Ok(None);
@@ -139,7 +138,7 @@ pub(crate) async fn controller(cluster: &Cluster) -> Result<Client, Failure> {
     Ok(Client::authorized(client(cluster, &cluster.controller_url).await?))
 }
 
-/// A client of what receives a cluster's pushes.
+/// Returns a client of the cluster's git receiver.
 pub(crate) async fn receiver(cluster: &Cluster) -> Result<flynn_http_client::Client, Failure> {
     if cluster.git_url.is_empty() {
         let text = format!("cluster {:?} takes no pushes, as far as its configuration says", cluster.name);
@@ -148,7 +147,7 @@ pub(crate) async fn receiver(cluster: &Cluster) -> Result<flynn_http_client::Cli
     client(cluster, &cluster.git_url).await
 }
 
-/// A client of what takes images in. Clusters that were added by older clients may have no address of it.
+/// Returns a client of the cluster's image receiver. Older clients did not store its URL.
 pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http_client::Client, Failure> {
     let url = if cluster.image_url.is_empty() {
         cluster.controller_url.replacen("controller", "images", 1)
@@ -158,7 +157,7 @@ pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http_client::Clien
     Ok(client(cluster, &url).await?.with_stall_limit(PACKING_TIMEOUT))
 }
 
-/// A client of one of a cluster's own names: they have one certificate, and take the same key or token.
+/// Returns a client for one of the cluster's URLs. They share one certificate and accept the same key or token.
 async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Client, Failure> {
     let http = match (token(cluster).await?, pin(&cluster.tls_pin)?) {
         // Tokens go only to servers with a certificate of a trusted authority; the pin is not used.
@@ -183,7 +182,7 @@ fn pin(text: &str) -> Result<Option<[u8; 32]>, Failure> {
     pin.map(Some).map_err(|reason| Failure::new(format!("error decoding tls pin: {reason}")))
 }
 
-/// For people: says why nothing happens while a cluster is still waited for.
+/// Probes the cluster in the background and, on a terminal, reports why the command is waiting.
 fn tell_if_silent(http: &flynn_http_client::Client, limits: Limits) {
     let url = url::Url::parse(http.base()).ok();
     let address = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port_or_known_default()?)));
@@ -201,7 +200,7 @@ fn tell_if_silent(http: &flynn_http_client::Client, limits: Limits) {
                 let limit = limits.answer.as_secs();
                 output::say(&format!("{host}:{port} does not answer; waiting for {limit} s"));
             }
-            // It is there, and whatever takes long takes long. Or the command will say what is wrong.
+            // Either the cluster is up and the command is slow, or the command will report the error.
             _ => {}
         }
     });

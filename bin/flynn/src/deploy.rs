@@ -1,4 +1,4 @@
-//! New releases, and their way to the app's jobs.
+//! Creates and deploys releases.
 
 pub(crate) use flynn_controller_client::event_data as data;
 use flynn_controller_client::{Client, DeployError};
@@ -17,7 +17,7 @@ pub(crate) async fn base(controller: &Client, app: &str) -> Result<Release, Fail
     Ok(Release { app_id: app.id, ..Release::default() })
 }
 
-/// Says that there is no such app, and which one may be meant.
+/// Returns the error for an unknown app, with a similar name as a hint.
 pub(crate) async fn no_app(controller: &Client, name: &str) -> Failure {
     let apps = controller.apps().await.unwrap_or_default();
     let failure = Failure::new("controller: resource not found");
@@ -27,7 +27,7 @@ pub(crate) async fn no_app(controller: &Client, name: &str) -> Failure {
     }
 }
 
-/// Commands that find nothing say so as existing clients do, also when the app itself is not there: people are told that.
+/// Adds a hint to a "not found" error if the app itself does not exist. The message stays that of existing clients.
 pub(crate) async fn explained(context: &Context, failure: Failure) -> Failure {
     let found_nothing = match &failure {
         Failure::Said { text, hint: None } => {
@@ -46,7 +46,7 @@ pub(crate) async fn explained(context: &Context, failure: Failure) -> Failure {
     }
 }
 
-/// For people: that there is no such app, if that is so.
+/// Returns a hint if the app does not exist and stderr is a terminal.
 pub(crate) async fn missing(context: &Context) -> Option<String> {
     let name = context.app().ok().filter(|_| output::is_watched())?;
     let controller = context.controller().await.ok()?;
@@ -59,7 +59,7 @@ pub(crate) async fn missing(context: &Context) -> Option<String> {
     }
 }
 
-/// Makes a new release of what `release` has now, and deploys it. Returns its id.
+/// Creates a copy of `release`, deploys it, and returns its id.
 pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> Result<String, Failure> {
     let new = Release { id: String::new(), created_at: None, ..release };
     let created = controller.create_release(&new).await?;
@@ -67,7 +67,7 @@ pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> 
     Ok(created.id)
 }
 
-/// Deploys a release and waits for the end, however long it takes.
+/// Deploys a release and waits, without a timeout, until the deployment finishes.
 pub(crate) async fn deploy(controller: &Client, app: &str, release: &str) -> Result<(), Failure> {
     controller.deploy_to_the_end(app, release, show).await.map_err(|err| match err {
         DeployError::Request(err) => err.into(),
@@ -75,7 +75,7 @@ pub(crate) async fn deploy(controller: &Client, app: &str, release: &str) -> Res
     })
 }
 
-/// Shows people what goes on.
+/// Prints a deployment's progress on a terminal.
 fn show(event: &DeploymentEvent) {
     let Some(state) = event.job_state.filter(|_| output::is_watched()) else { return };
     let line = format!("==> {} {}", event.job_type, state.as_str());

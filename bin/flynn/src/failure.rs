@@ -3,16 +3,16 @@
 use flynn_controller_client::ClientError;
 use flynn_types::error::{ErrorCode, with_causes};
 
-/// Why a command ends without success.
+/// Why a command failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Said {
-        /// For scripts: as existing clients say it, where Go Flynn has a text.
+        /// Matches the Go client where that has a message, because scripts compare it.
         text: String,
-        /// What to do now, for people at a terminal.
+        /// A suggested next step, shown only on terminals.
         hint: Option<String>,
     },
-    /// All is said; the process ends with this status.
+    /// The process exits with this status and prints nothing more.
     Exit(u8),
 }
 
@@ -30,13 +30,13 @@ impl Failure {
     }
 }
 
-/// As existing clients print what the API says.
+/// Formats API errors as existing clients do.
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Status { status: 401, .. } => Self::new("unauthorized: the cluster does not accept the key")
                 .hint("`flynn-host cli-add-command` on a host of the cluster prints the line that sets the right one"),
-            // Without a body in JSON; the text was made up.
+            // The response had no JSON body, so its message is not the controller's.
             ClientError::Status { status: 404, error } if error.code == ErrorCode::NotFound => {
                 Self::new("controller: resource not found")
             }
@@ -55,7 +55,7 @@ impl From<ClientError> for Failure {
 impl From<flynn_oauth::OauthError> for Failure {
     fn from(error: flynn_oauth::OauthError) -> Self {
         let text = with_causes(&error);
-        // Existing clients say it to scripts, too.
+        // Not a hint, because existing clients print it for scripts too.
         Self::new(if error.wants_login() {
             format!("{text}\nReauthentication required. Run `flynn login` to get new credentials.")
         } else {

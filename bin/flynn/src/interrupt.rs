@@ -1,4 +1,4 @@
-//! Ctrl-C for commands that take long and run jobs meanwhile.
+//! Ctrl-C handling for long commands that run jobs.
 
 use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -6,31 +6,31 @@ use std::time::Duration;
 
 use flynn_attach::{Happenings, Parted};
 
-/// From Ctrl-C until a command is ended that has not ended by itself.
+/// How long a command may take to exit after Ctrl-C before it is terminated.
 const INTERRUPT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// What [`status`] gives; 0 for nothing.
+/// The value of [`status`]; 0 until an interrupt.
 static STATUS: AtomicU8 = AtomicU8::new(0);
 
-/// The exit status when the person wants no more of this command: it must not succeed, however far it is. As far as
-/// [`end_when_interrupted`] listens.
+/// Returns the exit status if the user has interrupted. The command must then fail, however far it got. Requires
+/// [`exit_on_interrupt`].
 pub(crate) fn status() -> Option<u8> {
     Some(STATUS.load(Ordering::Relaxed)).filter(|status| *status > 0)
 }
 
-/// Somebody else has heard of it first.
+/// Records an interrupt that an attachment received first.
 pub(crate) fn heard(parted: &Parted) {
     if let Some(status) = parted.status() {
         STATUS.store(status, Ordering::Relaxed);
     }
 }
 
-/// For commands that take long and run jobs meanwhile: jobs hear of Ctrl-C first, and then nobody else would. `last` is done
-/// before the end.
+/// Runs `clean_up` and exits after Ctrl-C. Attaching to a job replaces the default signal handlers, so without this the
+/// process would ignore Ctrl-C afterwards.
 pub(crate) fn end_when_interrupted(last: impl FnOnce() + Send + 'static) {
-    // A thread, as the command may be busy with its data.
+    // Uses a thread, because the command may block the runtime with file I/O.
     std::thread::spawn(move || {
-        // Signals that cannot be heard end the program at once.
+        // Without a handler, a signal terminates the process immediately.
         let Ok(status) = interrupted() else { return };
         STATUS.store(status, Ordering::Relaxed);
         std::thread::sleep(INTERRUPT_GRACE_PERIOD);
@@ -39,7 +39,7 @@ pub(crate) fn end_when_interrupted(last: impl FnOnce() + Send + 'static) {
     });
 }
 
-/// Returns the exit status that shells have for it.
+/// Blocks until SIGINT or SIGTERM, and returns the exit status that shells use for it.
 fn interrupted() -> io::Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let happening = runtime.block_on(async { io::Result::Ok(Happenings::watch()?.end().await) })?;

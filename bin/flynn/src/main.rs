@@ -1,7 +1,7 @@
-//! `flynn`: the client of people who run apps.
+//! `flynn`: the command-line client for app developers.
 //!
-//! `commands` has a file for each command, `context` knows whom it is for, `output` and `table` are what people and scripts
-//! read. What a command line means is in `flynn-usage`, what the machine knows of clusters in `flynn-local`, requests are in
+//! `commands` has a file per command, and `usage` parses command lines. `context` connects to the cluster, using the
+//! configuration in `local` and the tokens of `oauth`. `output` and `table` print results. API requests are in
 //! `flynn-controller-client`.
 
 #![forbid(unsafe_code)]
@@ -40,18 +40,18 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let status = match (run(&words), interrupt::status()) {
         (Ok(()), _) => 0,
-        // Who has ended it knows why.
+        // An interrupted command prints no error.
         (Err(_), Some(status)) | (Err(Failure::Exit(status)), None) => status,
         (Err(Failure::Said { text, hint }), None) => {
             output::say(&text);
-            // Scripts compare what is said; people can read on.
+            // Hints appear only on terminals, because scripts compare the output.
             if let Some(hint) = hint.filter(|_| output::is_watched()) {
                 output::say(&format!("hint: {hint}"));
             }
             1
         }
     };
-    // Not by returning: a thread may still wait for input that never comes.
+    // Exit explicitly: a thread may still be blocked reading stdin.
     std::process::exit(status.into())
 }
 
@@ -75,7 +75,7 @@ fn run(words: &[String]) -> Result<(), Failure> {
     perform(command, &context, &read)
 }
 
-/// Reads the command line of what is called so. `None` asks for help; mistakes are answered with the usage.
+/// Parses a command line. Returns `None` if it requests help, and prints the usage if it is invalid.
 fn read(usage: &Usage, called: &str, text: &str, words: &[String], order: Order) -> Result<Option<Arguments>, Failure> {
     let mistake = match usage.read(words, order) {
         Ok(arguments) => return Ok(Some(arguments)),
@@ -95,7 +95,7 @@ fn read(usage: &Usage, called: &str, text: &str, words: &[String], order: Order)
 }
 
 fn perform(command: &Command, context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    // One thread starts faster, and no command computes.
+    // A single thread starts faster, and no command is CPU-bound.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|err| Failure::new(format!("start: {err}")))?;
     let done = runtime.block_on(async {

@@ -1,10 +1,10 @@
-//! What is wrong with a command line that fits no usage line, for people. Scripts get the usage alone.
+//! Hints for command lines that match no usage line. Scripts get only the usage.
 
 use flynn_usage::Usage;
 
 use crate::suggest::closest;
 
-/// Says it, if it can be told. `command` is how the command is called: `flynn route`.
+/// Returns a hint if the mistake can be identified. `command` is the full name, such as `flynn route`.
 pub(crate) fn explain(usage: &Usage, command: &str, words: &[String]) -> Option<String> {
     let options: Vec<_> = usage.options().collect();
     let is_unknown = |word: &&str| word.starts_with("--") && !options.iter().any(|option| option.starts_with(word));
@@ -17,7 +17,7 @@ pub(crate) fn explain(usage: &Usage, command: &str, words: &[String]) -> Option<
     for (at, word) in words.iter().enumerate() {
         let before = &words[..at];
         let next = usage.next(before);
-        // Options, their values, and whatever is anybody's choice.
+        // Skip options, their values, and valid positional arguments.
         let is_free = next.iter().any(|next| next.starts_with('<') || next == word);
         if word.starts_with('-') || usage.value(before).is_some() || is_free {
             continue;

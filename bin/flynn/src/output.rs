@@ -1,4 +1,4 @@
-//! What people and scripts read: data on standard output, all else on standard error.
+//! Output: data goes to stdout, messages go to stderr.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 
-/// Status of a process that a broken pipe ends.
+/// The exit status of a process killed by SIGPIPE.
 pub(crate) const PIPE_BROKE: u8 = 141;
 
-/// Prints data as it is. Whoever reads it may have seen enough.
+/// Prints data verbatim. A closed pipe ends the command without a message.
 pub(crate) fn print(data: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     let printed = stdout.write_all(data.as_bytes()).and_then(|()| stdout.flush());
@@ -24,7 +24,7 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
     print(&format!("{line}\n"))
 }
 
-/// Says something besides the data.
+/// Prints a message to stderr.
 pub(crate) fn say(line: &str) {
     crate::progress::clear();
     let _ = writeln!(io::stderr(), "{line}"); // nobody is left to be told
@@ -36,25 +36,25 @@ pub(crate) fn print_json(object: &impl Serialize) -> Result<(), Failure> {
     print_line(&text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
 }
 
-/// What a text means, shown as a colour on terminals. Never the only sign of it.
+/// The meaning of a text, shown as a colour on terminals. Colour is never the only indicator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Tone {
     #[default]
     Plain,
     Good,
     Bad,
-    /// Something goes on.
+    /// In progress.
     Busy,
     Head,
-    /// One of several that are told apart.
+    /// An ANSI colour from [`PALETTE`].
     Own(u8),
 }
 
-/// For what is told apart by its colour: neither that of errors nor one that some terminals do not show.
+/// Colours that distinguish names. Excludes red and those that are invisible on some terminals.
 const OWN: [u8; 5] = [36, 32, 35, 33, 34];
 
 impl Tone {
-    /// The same for the same name, and different for most others.
+    /// Returns a stable colour for a name.
     pub(crate) fn one_of_many(name: &str) -> Self {
         let sum = name.bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
         Self::Own(OWN[sum % OWN.len()])
@@ -74,7 +74,6 @@ impl Tone {
     }
 }
 
-/// Where people read.
 pub(crate) fn stdout_has_colours() -> bool {
     io::stdout().is_terminal() && wants_colours()
 }
@@ -89,7 +88,6 @@ fn wants_colours() -> bool {
     set("NO_COLOR").is_none() && set("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Whether somebody reads what is said.
 pub(crate) fn is_watched() -> bool {
     io::stderr().is_terminal()
 }

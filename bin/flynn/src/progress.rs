@@ -1,4 +1,4 @@
-//! How far something is that takes long, for people at a terminal: a line on standard error that is always the last one.
+//! A progress bar on the last line of stderr, shown only on terminals.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,40 +6,38 @@ use std::time::{Duration, Instant};
 
 use crate::output;
 
-/// Between two looks of somebody who waits.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
-/// Longest bar in characters; shorter than the shortest it says nothing.
+/// The bar's width in characters. It is omitted if the minimum does not fit.
 const BAR: std::ops::RangeInclusive<usize> = 10..=30;
 
 /// Whether the line is on the screen.
 static SHOWN: AtomicBool = AtomicBool::new(false);
 
-/// Takes the line away, before something else is printed.
+/// Erases the line. Call it before printing anything else.
 pub(crate) fn clear() {
     if SHOWN.swap(false, Ordering::Relaxed) {
         let _ = write!(io::stderr(), "\r\x1b[K"); // only a courtesy
     }
 }
 
-/// Bytes on their way.
+/// The progress of a transfer.
 #[derive(Debug)]
 pub(crate) struct Progress {
     passed: u64,
-    /// How many there are, if that is known.
     all: Option<u64>,
     begin: Instant,
-    /// When it was last; `None` where nobody looks.
+    /// When the line was last drawn; `None` if progress is hidden.
     shown: Option<Instant>,
 }
 
 impl Progress {
-    /// `quiet`: nobody wants to know.
+    /// `quiet` hides the progress.
     pub(crate) fn new(quiet: bool) -> Self {
         let begin = Instant::now();
         Self { passed: 0, all: None, begin, shown: (!quiet && output::is_watched()).then_some(begin) }
     }
 
-    /// This many more will pass.
+    /// Adds to the expected total.
     pub(crate) fn expect(&mut self, bytes: u64) {
         *self.all.get_or_insert_default() += bytes;
     }
@@ -49,7 +47,7 @@ impl Progress {
         let now = Instant::now();
         if self.shown.is_some_and(|shown| now - shown >= REFRESH_INTERVAL) {
             self.shown = Some(now);
-            // Asked each time: windows change.
+            // Query the width each time, because the window may be resized.
             let line = line(self.passed, self.all, now - self.begin, flynn_attach::size().width.into());
             SHOWN.store(true, Ordering::Relaxed);
             let _ = write!(io::stderr(), "\r\x1b[K{line}"); // only a courtesy
@@ -63,7 +61,7 @@ impl Drop for Progress {
     }
 }
 
-/// A stream whose bytes are counted while they pass.
+/// A reader or writer that shows its progress.
 #[derive(Debug)]
 pub(crate) struct Counted<T> {
     inner: T,
@@ -71,12 +69,12 @@ pub(crate) struct Counted<T> {
 }
 
 impl<T> Counted<T> {
-    /// `quiet`: nobody wants to know.
+    /// `quiet` hides the progress.
     pub(crate) fn new(inner: T, quiet: bool) -> Self {
         Self { inner, progress: Progress::new(quiet) }
     }
 
-    /// Says how many bytes will pass.
+    /// Sets the expected number of bytes.
     pub(crate) fn of(mut self, bytes: u64) -> Self {
         self.progress.expect(bytes);
         self
@@ -103,7 +101,7 @@ impl<T: Write> Write for Counted<T> {
     }
 }
 
-/// As much as a window of this width shows in one line.
+/// Returns the most detailed progress line that fits into `width`.
 fn line(passed: u64, all: Option<u64>, time: Duration, width: usize) -> String {
     let rate = passed as f64 / time.as_secs_f64().max(0.001);
     let fits = |text: &String| text.chars().count() < width;

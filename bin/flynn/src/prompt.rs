@@ -1,4 +1,4 @@
-//! Questions.
+//! Prompts for passwords and confirmations.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
@@ -7,22 +7,22 @@ use flynn_attach::Raw;
 use crate::failure::Failure;
 use crate::output;
 
-/// What terminals send for Ctrl-C, and for the key that takes back.
+/// The bytes that terminals send for Ctrl-C and Backspace.
 const INTERRUPT: u8 = 3;
 const BACK: [u8; 2] = [8, 127];
 
-/// Reads a line that nobody shall see. People are asked, others have it in the standard input.
+/// Reads a secret from stdin. On a terminal, it prompts and does not echo.
 pub(crate) fn secret(question: &str) -> Result<String, Failure> {
     let mut line = Vec::new();
     if io::stdin().is_terminal() {
-        // First of all: nothing is shown of what is typed early.
+        // Turn echo off before prompting, so that early keystrokes stay hidden.
         let _raw = Raw::enter()?;
         write!(io::stderr(), "{question}")?;
         for byte in io::stdin().lock().bytes() {
             match byte? {
                 b'\r' | b'\n' => break,
                 INTERRUPT => return Err(Failure::Exit(130)),
-                // A character may be of several bytes, of which all but the first begin with 10.
+                // Remove a whole UTF-8 character: continuation bytes start with the bits 10.
                 byte if BACK.contains(&byte) => while line.pop().is_some_and(|byte| byte >> 6 == 0b10_u8) {},
                 byte => line.push(byte),
             }
@@ -35,7 +35,7 @@ pub(crate) fn secret(question: &str) -> Result<String, Failure> {
     if text.is_empty() { Err(Failure::new("there is no password")) } else { Ok(text) }
 }
 
-/// Asks until there is an answer. Whoever cannot answer has not agreed.
+/// Prompts until the user types yes or no. Fails at EOF.
 pub(crate) fn confirm(question: &str) -> Result<bool, Failure> {
     let mut prompt = format!("{question} (yes/no): ");
     let mut input = io::stdin().lock();

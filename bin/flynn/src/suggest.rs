@@ -1,13 +1,13 @@
-//! What somebody meant who mistyped a name.
+//! Suggestions for mistyped names.
 
-/// The name that is fewest changes away; none if all are too different.
+/// Returns the name with the smallest edit distance, or `None` if all are too different.
 pub(crate) fn closest<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let allowed = (typed.chars().count() / 3).max(1);
     let near = names.into_iter().map(|name| (distance(typed, name), name)).filter(|(changes, _)| *changes <= allowed);
     near.min().map(|(_, name)| name)
 }
 
-/// Changes of one letter between two words; two letters that changed places count as one (optimal string alignment).
+/// Returns the edit distance; a transposition counts as one edit (optimal string alignment).
 fn distance(one: &str, other: &str) -> usize {
     let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let mut rows = vec![vec![0; other.len() + 1]; one.len() + 1];

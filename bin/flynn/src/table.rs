@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::output::{self, Tone};
 
-/// Between columns.
+/// Spaces between columns.
 const GAP: usize = 2;
 
 #[derive(Clone, Debug, Default)]
@@ -38,7 +38,7 @@ impl Table {
         self.rows.push(cells.into_iter().collect());
     }
 
-    /// Prints it, in colours for people.
+    /// Prints the table, with colours on a terminal.
     pub(crate) fn print(&self) -> Result<(), Failure> {
         output::print(&self.text(output::stdout_has_colours()))
     }
@@ -58,8 +58,8 @@ impl Table {
         text
     }
 
-    /// Width of a column at a row: that of the widest cell in the consecutive rows that go on behind this column. The last
-    /// cell of a row is in no column.
+    /// Returns a column's width at a row: that of the widest cell in the adjacent rows that have a cell after this
+    /// column. The last cell of a row is not padded.
     fn width(&self, at: usize, column: usize) -> Option<usize> {
         let goes_on = |row: &&Vec<Cell>| row.len() > column + 1;
         if !goes_on(&&self.rows[at]) {

@@ -1,4 +1,4 @@
-//! Where large data goes that a command makes: a file that appears only when it is complete, or standard output.
+//! The destination of dumps and archives: stdout, or a file that appears only when it is complete.
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Write};
@@ -10,11 +10,11 @@ use crate::failure::Failure;
 use crate::interrupt;
 use crate::progress::Counted;
 
-/// Nobody but its owner reads such a file: it has everything in it.
+/// Only the owner can read a file, because it holds secrets.
 #[derive(Debug)]
 pub(crate) enum Target {
     Stdout,
-    /// A device or pipe, which must stay what it is.
+    /// A device or pipe, which must not be replaced by a file.
     Device(File, String),
     File {
         partial: NamedTempFile,
@@ -23,7 +23,7 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    /// Standard output without a path.
+    /// Opens the path, or stdout if there is no path.
     pub(crate) fn open(path: Option<&str>) -> Result<Self, Failure> {
         let Some(path) = path else {
             interrupt::end_when_interrupted(|| {});
@@ -33,7 +33,7 @@ impl Target {
     }
 
     fn at(name: &str) -> io::Result<Self> {
-        // A link stays one.
+        // Write through a symlink instead of replacing it.
         let path = std::fs::canonicalize(name).unwrap_or_else(|_| PathBuf::from(name));
         if path.metadata().is_ok_and(|found| !found.is_file()) {
             return Ok(Self::Device(File::options().write(true).open(&path)?, name.to_owned()));
@@ -41,23 +41,23 @@ impl Target {
         let file = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?.to_string_lossy().into_owned();
         let partial =
             tempfile::Builder::new().prefix(&format!("{file}.")).suffix(".partial").tempfile_in(folder(&path))?;
-        // Half of everything, passwords included, is not left lying about.
+        // A partial file may hold passwords, so Ctrl-C must not leave it behind.
         let half = partial.path().to_owned();
         interrupt::end_when_interrupted(move || drop(std::fs::remove_file(half)));
         Ok(Self::File { partial, path })
     }
 
-    /// What the data is written to; people see how much it is, unless they want quiet.
+    /// Returns a writer that shows progress unless `quiet` is set.
     pub(crate) fn writer(&self, quiet: bool) -> Result<Box<dyn Write + Send>, Failure> {
         Ok(match self {
-            // Where the data itself is looked at, counts between its lines would be a mess.
+            // Progress would garble data that goes to the same terminal.
             Self::Stdout => Box::new(Counted::new(io::stdout(), quiet || io::stdout().is_terminal())),
             Self::Device(file, _) => Box::new(Counted::new(file.try_clone()?, quiet)),
             Self::File { partial, .. } => Box::new(Counted::new(partial.as_file().try_clone()?, quiet)),
         })
     }
 
-    /// A file for what has to be complete before it is written; where there is space for the whole, if that is known.
+    /// Returns a temporary file. It is next to the destination if possible, because that file system must have room.
     pub(crate) fn scratch(&self) -> Result<File, Failure> {
         let file = match self {
             Self::File { path, .. } => tempfile::tempfile_in(folder(path)),
@@ -66,7 +66,7 @@ impl Target {
         file.map_err(|err| Failure::new(format!("make a temporary file: {err}")))
     }
 
-    /// The file as it is now, to be read again.
+    /// Reopens the partial file for verification.
     pub(crate) fn written(&self) -> Result<Option<File>, Failure> {
         match self {
             Self::File { partial, .. } => Ok(Some(partial.reopen()?)),
@@ -74,7 +74,7 @@ impl Target {
         }
     }
 
-    /// All is there: the file gets its name.
+    /// Moves the complete file to its destination. Fails if the user has interrupted.
     pub(crate) fn keep(self) -> Result<(), Failure> {
         if let Some(status) = interrupt::status() {
             return Err(Failure::Exit(status));

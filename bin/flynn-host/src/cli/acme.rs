@@ -14,7 +14,7 @@ use super::{Outcome, print};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 const STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
-/// Metadata of the platform's apps.
+/// The metadata key that marks system apps.
 const SYSTEM_APP: &str = "flynn-system-app";
 
 /// Order certificates from Let's Encrypt, or show how they are ordered
@@ -26,38 +26,38 @@ pub(super) struct Acme {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Say by whom certificates are issued, and begin to order them
+    /// Choose the certificate authority and start ordering certificates
     Configure(Configure),
-    /// Order certificates again, as it was configured
+    /// Resume ordering certificates with the stored configuration
     Enable,
-    /// Order no more certificates; those that are there are presented until they end
+    /// Stop ordering certificates; existing ones are served until they expire
     Disable,
     /// Show how certificates are ordered
     Status,
-    /// Order certificates for the platform's own routes
+    /// Order certificates for the routes of system apps
     EnableSystemRoutes,
-    /// Give the platform's own routes their former certificates
+    /// Restore the previous certificates of the routes of system apps
     DisableSystemRoutes,
 }
 
 #[derive(Args)]
 struct Configure {
-    /// Address for the authority. Let's Encrypt does not use it; others may write to it when something is wrong
+    /// Contact address. Let's Encrypt ignores it; other certificate authorities may report problems to it
     #[arg(long)]
     email: Option<String>,
     /// Agree to the authority's terms of service
     #[arg(long)]
     agree_tos: bool,
-    /// Use Let's Encrypt's authority for tries, whose certificates no browser trusts
+    /// Use Let's Encrypt's staging environment, whose certificates no browser trusts
     #[arg(long, conflicts_with = "directory_url")]
     staging: bool,
-    /// Directory of another authority
+    /// ACME directory of another certificate authority
     #[arg(long, value_name = "URL")]
     directory_url: Option<String>,
-    /// Key id of your account on the authority's website, where it demands one, as ZeroSSL and Google do
+    /// Key id for external account binding, which ZeroSSL and Google require
     #[arg(long, value_name = "ID")]
     eab_kid: Option<String>,
-    /// HMAC key of that account; without it the one that was configured before with the same key id stays
+    /// HMAC key of that account [default: the stored key, if the key id is unchanged]
     #[arg(long, value_name = "KEY", requires = "eab_kid")]
     eab_hmac_key: Option<String>,
 }
@@ -106,7 +106,7 @@ impl Configure {
     }
 }
 
-/// A controller, with the key that it tells in discovery.
+/// Returns a controller client, with the key that the controller publishes in discoverd.
 async fn controller() -> anyhow::Result<Client> {
     let instances = Cluster::connect()?.discoverd.instances("controller").await.context("ask discoverd")?;
     let found = instances.iter().find_map(|instance| {
@@ -143,7 +143,7 @@ fn status(config: &AcmeConfig) -> String {
     )
 }
 
-/// Switches the automatic certificates of the platform's HTTP routes, and of the cluster's own name.
+/// Enables or disables automatic certificates for the HTTP routes of system apps and of the cluster's domain.
 async fn system_routes(controller: &Client, enabled: bool) -> Outcome {
     let apps = controller.apps().await.context("list the apps")?;
     let controller_env = controller.current_release("controller").await.map(|release| release.env).unwrap_or_default();
@@ -164,7 +164,7 @@ async fn system_routes(controller: &Client, enabled: bool) -> Outcome {
     Ok(if counts.contains_key("error") { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// What was done with a route, and why not more.
+/// Updates one route. Returns the outcome, and the reason if it was skipped or failed.
 async fn switch_route(controller: &Client, app: &str, route: &Route, enabled: bool) -> (&'static str, String) {
     let skip = if route.domain.starts_with('*') {
         Some("authorities demand a DNS challenge for wildcards")

@@ -16,7 +16,7 @@ const IMAGES: &str = "/etc/flynn/images";
 const STATE: &str = "/var/lib/flynn/bootstrap.json";
 const API_PORT: u16 = 1113;
 
-/// Make a cluster of running daemons; run it again after an interruption, and it goes on
+/// Make a cluster of running daemons; run it again to resume after an interruption
 #[derive(Args)]
 pub(super) struct Bootstrap {
     /// Hosts that must be online [default: as many as peers are given, else 1]
@@ -31,22 +31,22 @@ pub(super) struct Bootstrap {
     /// Addresses of the hosts, separated by commas [default: this host]
     #[arg(long, value_name = "IPLIST", value_delimiter = ',')]
     peer_ips: Vec<String>,
-    /// Take only these steps, separated by commas
+    /// Run only these steps, separated by commas
     #[arg(long, value_delimiter = ',')]
     steps: Option<Vec<String>>,
     /// Seconds to wait for each job that is started directly
     #[arg(long, value_name = "SECS", default_value_t = 30)]
     job_timeout: u64,
-    /// Folder of the images' artifacts
+    /// Directory of the image artifacts
     #[arg(long, value_name = "DIR", default_value = IMAGES)]
     images: PathBuf,
-    /// File in which what is done is kept, secrets included
+    /// File that records progress, including secrets
     #[arg(long, value_name = "FILE", default_value = STATE)]
     state: PathBuf,
-    /// Make the hosts the cluster that this file of `flynn cluster backup` is of
+    /// Restore the cluster from this file of `flynn cluster backup`
     #[arg(long, value_name = "FILE")]
     from_backup: Option<PathBuf>,
-    /// Print the secrets that are made
+    /// Print the generated secrets
     #[arg(long)]
     show_secrets: bool,
     /// Steps to take, - for standard input [default: /etc/flynn/bootstrap-manifest.json, else those of a whole cluster]
@@ -113,7 +113,7 @@ impl Bootstrap {
     }
 }
 
-/// Prints the line that tells the `flynn` client of this cluster.
+/// Prints the `flynn cluster add` command for this cluster.
 pub(super) async fn cli_add_command() -> Outcome {
     let cluster = Cluster::connect()?;
     print(&format!("{}\n", flynn_bootstrap::add_command(&cluster.discoverd).await?));

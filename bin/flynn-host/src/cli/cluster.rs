@@ -35,7 +35,7 @@ impl Cluster {
         Ok(Self { discoverd, auth_key })
     }
 
-    /// What hosts ask of their clients, if they do.
+    /// Returns the key of the host API, if one is set.
     pub(super) fn host_key(&self) -> Option<String> {
         self.auth_key.clone()
     }
@@ -78,7 +78,7 @@ impl Cluster {
         }
     }
 
-    /// The jobs of all hosts that answer; those that do not are named on stderr.
+    /// Returns the jobs of all reachable hosts, and warns about the other hosts.
     pub(super) async fn jobs(&self, active: bool) -> anyhow::Result<Vec<ActiveJob>> {
         let hosts = self.hosts().await?;
         let answers = join_all(hosts.iter().map(|host| host.client.jobs(active))).await;
@@ -93,7 +93,7 @@ impl Cluster {
     }
 }
 
-/// Tells something on stderr without failing.
+/// Prints a line to stderr, ignoring errors.
 pub(super) fn warn(text: &str) {
     use std::io::Write as _;
     let _ = writeln!(std::io::stderr(), "{text}");

@@ -1,4 +1,4 @@
-//! `collect-debug-info`: a tarball of what helps to understand a problem. Nothing leaves the machine.
+//! `collect-debug-info`: writes a tarball of diagnostics. Nothing is uploaded.
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -10,7 +10,7 @@ use super::cluster::{Cluster, warn};
 use super::{Outcome, print};
 use crate::daemon;
 
-/// Most bytes of one log that go into the tarball, counted from its end.
+/// Only this many bytes from the end of a log go into the tarball.
 const LOG_BYTES: u64 = 10 << 20;
 
 #[derive(Args)]
@@ -77,7 +77,7 @@ impl Collect {
         let cluster = Cluster::connect()?;
         for host in cluster.hosts().await? {
             let mut status = host.client.status().await?;
-            // Earlier daemons tell their keys.
+            // Older daemons include their key in the flags.
             status.flags = status.flags.map(|flags| daemon::public_flags(&flags));
             std::fs::write(directory.join(format!("host-{}.json", host.id)), serde_json::to_string_pretty(&status)?)?;
         }
@@ -90,7 +90,7 @@ impl Collect {
     }
 }
 
-/// What a command says; also how it failed.
+/// Returns a command's stdout and stderr, or the error that prevented its start.
 async fn output(command: &[&str]) -> Vec<u8> {
     let Some((program, args)) = command.split_first() else { return Vec::new() };
     match tokio::process::Command::new(program).args(args).stdin(Stdio::null()).output().await {

@@ -70,7 +70,7 @@ impl Promote {
 
 #[derive(Args)]
 pub(super) struct Demote {
-    /// Remove the member through the leader when it does not answer
+    /// Remove the member through the leader if the member is unreachable
     #[arg(short, long)]
     force: bool,
     addr: String,

@@ -10,16 +10,16 @@ use flynn_repair::{Cluster, Fix as Options};
 use super::cluster::warn;
 use super::{Outcome, cluster};
 
-/// Start database, controller and scheduler again when they do not run; clusters do so by themselves after a while
+/// Restart database, controller and scheduler if they are down; clusters also do this automatically after a while
 #[derive(Args)]
 pub(super) struct Fix {
-    /// Hosts that must be there
+    /// Hosts that must be online
     #[arg(short = 'n', long, value_name = "MIN")]
     min_hosts: Option<String>,
-    /// Addresses of hosts, separated by commas, any of which can tell the others [default: DISCOVERD, else this host]
+    /// Comma separated addresses of hosts from which to discover the others [default: DISCOVERD, else this host]
     #[arg(long, value_name = "IPLIST", value_delimiter = ',')]
     peer_ips: Vec<String>,
-    /// Only say what would be started
+    /// Only print what would be started
     #[arg(long)]
     dry_run: bool,
 }

@@ -61,7 +61,7 @@ const OPTIONAL: [&str; 12] = [
     "resources",
 ];
 
-/// The job by a template; `metadata "key"` is the value of a key of its metadata.
+/// Renders a job with a template. `metadata "key"` looks up the job's metadata.
 fn shown(job: &ActiveJob, format: &str) -> anyhow::Result<String> {
     let metadata = job.job.metadata.clone();
     let scope =

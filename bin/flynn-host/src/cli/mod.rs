@@ -41,11 +41,11 @@ enum Command {
     Daemon(Box<daemon::Options>),
     /// Make a cluster of running daemons
     Bootstrap(bootstrap::Bootstrap),
-    /// Start database, controller and scheduler again when they do not run
+    /// Restart database, controller and scheduler if they are down
     Fix(fix::Fix),
     /// Order certificates for routes from Let's Encrypt or another authority
     Acme(acme::Acme),
-    /// Print the line that tells the flynn client of this cluster
+    /// Print the command that adds this cluster to the flynn client
     #[command(name = "cli-add-command")]
     ClientLine,
     /// List the hosts of the cluster
@@ -67,9 +67,9 @@ enum Command {
     Tags(hosts::Tags),
     /// Show the instances of services
     Discover(discovery::Discover),
-    /// Make a host a member of the consensus
+    /// Add a host to the Raft cluster
     Promote(discovery::Promote),
-    /// Take a host out of the consensus
+    /// Remove a host from the Raft cluster
     Demote(discovery::Demote),
     /// Manage volumes
     Volume(volumes::Volume),
@@ -77,11 +77,11 @@ enum Command {
     LogSink(hosts::LogSink),
     /// Check whether ports are free on a host
     ResourceCheck(hosts::ResourceCheck),
-    /// Collect what helps to understand a problem
+    /// Collect logs and diagnostics into a tarball
     CollectDebugInfo(debug::Collect),
 }
 
-/// What a command's success is: most have exit code 0.
+/// The result of a command, with its exit code.
 pub(crate) type Outcome = anyhow::Result<ExitCode>;
 
 pub(crate) fn main(args: &[String]) -> ExitCode {
@@ -129,7 +129,8 @@ fn usage(command: Option<&str>) -> String {
     }
 }
 
-/// Appends the configuration file's arguments to those of the `daemon` command, which sees to its environment itself.
+/// Appends the configuration file's arguments to those of the `daemon` command. The daemon applies the file's
+/// environment itself.
 fn with_config_file(args: &[String]) -> anyhow::Result<Vec<String>> {
     let mut args = args.to_vec();
     if args.get(1).map(String::as_str) == Some("daemon") {
@@ -177,7 +178,7 @@ fn run(command: Command, args: &[String]) -> Outcome {
     }
 }
 
-/// Runs a command that talks to others.
+/// Runs an async command on a single-threaded runtime.
 fn wait(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(command);
@@ -200,7 +201,7 @@ mod tests {
     #[test]
     fn what_is_written_can_be_typed() {
         let mut wrong = Vec::new();
-        // What containers are started by is no command for people.
+        // `supervise` is an internal command that starts containers.
         let told = flynn_documents::told("flynn-host").into_iter().filter(|told| told.words != ["supervise"]);
         for told in told {
             let words = std::iter::once("flynn-host").chain(told.words.iter().map(String::as_str));

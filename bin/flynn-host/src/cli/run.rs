@@ -1,4 +1,4 @@
-//! `run`, and what jobs have written.
+//! `run`, and printing the output of jobs.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::Outcome;
 use super::cluster::{Cluster, HostEntry};
 
-/// Between a signal that is passed on and SIGKILL.
+/// Delay between a forwarded signal and SIGKILL.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
@@ -39,7 +39,7 @@ pub(super) struct Run {
     limits: String,
     #[arg(long, value_name = "DIR", default_value = "")]
     workdir: String,
-    /// Share the host's network, as a job of the platform
+    /// Share the host's network, as a system job
     #[arg(long)]
     hostnet: bool,
     /// Comma separated profiles
@@ -134,7 +134,7 @@ impl Run {
             capabilities.extend(self.extra_caps.iter().cloned());
             config.linux_capabilities = Some(capabilities);
         }
-        // Apps have a network of their own; who types this is root on the host already.
+        // Only system apps may use the host's network. The operator is root on the host anyway.
         let system = self.hostnet.then(|| (metadata::SYSTEM_APP.to_owned(), "true".to_owned()));
         Ok(Job {
             id: id.to_string(),
@@ -148,7 +148,7 @@ impl Run {
     }
 }
 
-/// The outcome of a job is its exit status.
+/// Converts a job's exit status into that of the command.
 fn ended(ended: Result<u8, Parted>) -> Outcome {
     match ended {
         Ok(status) => Ok(ExitCode::from(status)),

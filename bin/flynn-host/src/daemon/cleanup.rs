@@ -9,7 +9,7 @@ use flynn_types::id::JobId;
 
 use super::setup::Setup;
 
-/// Ends all containers, removes network, control groups and mounts. Volumes, layers, state and logs stay.
+/// Kills all containers and removes network, cgroups and mounts. Volumes, layers, state and logs stay.
 pub(super) async fn clean_up(setup: &Setup) -> anyhow::Result<ExitCode> {
     let config = RuntimeConfig {
         cgroup_root: setup.options.cgroup_root.clone(),

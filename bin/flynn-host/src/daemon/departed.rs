@@ -1,5 +1,5 @@
-//! Instances of jobs that have ended leave discovery at once. A job withdraws its own; one that was killed, or that ended
-//! with its machine, cannot, and whoever waits for a leader would wait until the instance expires.
+//! Deregisters the service instances of jobs that have exited. A job normally does this itself, but cannot if it was
+//! killed or its machine went down. Clients that need a new leader would then wait until the instance expires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tracing::{debug, info};
 
-/// What an instance says of its job.
+/// The instance metadata key that holds the job id.
 const JOB_ID: &str = "FLYNN_JOB_ID";
-/// After the end of a job: it withdraws its instances itself if it can, and jobs end in groups.
+/// Delay after a job exits. It lets the job deregister itself, and batches jobs that exit together.
 const DEREGISTER_GRACE_PERIOD: Duration = Duration::from_millis(200);
-/// Between two comparisons when no job ends: news may have been missed, or discovery had no leader.
+/// The periodic scan covers missed events and times when discoverd had no leader.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Withdraws what ended jobs of this host have left. Does not end.
+/// Deregisters the instances of this host's exited jobs. Never returns.
 pub(super) async fn withdraw(
     mut events: broadcast::Receiver<Arc<JobEvent>>,
     host: Arc<Host>,
@@ -41,7 +41,7 @@ pub(super) async fn withdraw(
         };
         if tokio::time::timeout(INTERVAL, ended).await.is_ok() {
             tokio::time::sleep(DEREGISTER_GRACE_PERIOD).await;
-            // What else has ended by now is seen by the same comparison.
+            // The scan below also covers the jobs that have exited meanwhile.
             events = events.resubscribe();
         }
         for (service, id, job) in left(&host, &registry) {
@@ -53,7 +53,7 @@ pub(super) async fn withdraw(
     }
 }
 
-/// Service, instance and job of what jobs that do not run on this host any more have registered.
+/// Returns service, instance id and job id of the instances whose job has exited on this host.
 fn left(host: &Host, registry: &RegistryHandle) -> Vec<(String, String, JobId)> {
     if !registry.is_filled() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! This node in service discovery: what it registers, and what DNS answers from.
+//! This host's registrations in discoverd, and the registry as a source for DNS.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::setup::Setup;
 
-/// Service of the daemons.
+/// The service under which daemons register.
 pub(super) const HOST_SERVICE: &str = "flynn-host";
 
-/// The registry as DNS wants it.
+/// Adapts the registry to the DNS server.
 pub(super) struct RegistryDirectory(pub(super) RegistryHandle);
 
 impl Directory for RegistryDirectory {
@@ -33,8 +33,8 @@ impl Directory for RegistryDirectory {
     }
 }
 
-/// What the node says of itself, besides what discoverd does. Kept up until dropped, and then left to expire or to be
-/// taken over by the next daemon.
+/// The instances that this host registers, apart from discoverd's own. Dropping stops the heartbeats: the instances
+/// then expire unless the next daemon takes them over.
 pub(super) struct Registrations {
     host: Option<Registration>,
     network: Option<Registration>,
@@ -69,12 +69,12 @@ impl Registrations {
         this
     }
 
-    /// The network is up.
+    /// Registers the overlay network once it is up.
     pub(super) fn network_is_up(&mut self, setup: &Setup, port: u16) {
         self.network = Some(self.client.register(super::leases::SERVICE, own_instance(setup, port)));
     }
 
-    /// Withdraws everything: the machine goes down.
+    /// Deregisters all instances before the machine shuts down.
     pub(super) async fn withdraw(&mut self) {
         let all = [self.host.take(), self.network.take()];
         futures_util::future::join_all(all.into_iter().flatten().map(Registration::deregister)).await;
@@ -85,7 +85,7 @@ fn host_instance(address: &str, metadata: &mut watch::Receiver<BTreeMap<String, 
     Instance::new("tcp", address, metadata.borrow_and_update().clone())
 }
 
-/// This node, at one of its ports, for a service of daemons.
+/// Returns an instance for this host at `port`.
 pub(super) fn own_instance(setup: &Setup, port: u16) -> Instance {
     Instance::new("tcp", &format!("{}:{port}", setup.external_ip), node_metadata(setup))
 }

@@ -1,4 +1,4 @@
-//! Which address others reach this host by, when nobody says.
+//! Detects the host's address if `--external-ip` is not set.
 
 use std::net::Ipv4Addr;
 

@@ -13,14 +13,14 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// Service whose metadata the document is.
+/// The service whose metadata holds the document.
 pub(super) const SERVICE: &str = "flannel";
 
-/// The lease document, and who follows it.
+/// Stores subnet leases in discoverd and watches them.
 pub(super) struct DiscoverdLeases {
     discoverd: Discoverd,
     document: Document<Leases>,
-    /// The newest index that we wrote: an older answer to a read is behind the times.
+    /// The index of our latest write. A read with a lower index is stale.
     written: AtomicU64,
     changed: watch::Receiver<u64>,
 }

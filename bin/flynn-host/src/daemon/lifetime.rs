@@ -1,4 +1,4 @@
-//! From the first node to the last signal.
+//! The daemon's main loop: start, replacement and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::replace::{self, Order, Orders, Successor};
 use super::setup::Setup;
 use super::sockets::{self, Sockets};
 
-/// How long a replaced daemon stays, for answers under way.
+/// How long a replaced daemon keeps running to finish responses in flight.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
 
 enum End {
@@ -32,7 +32,7 @@ struct Signals {
     hang_up: Signal,
 }
 
-/// Runs nodes until a signal ends the daemon or another daemon has replaced it.
+/// Runs the node until a signal stops the daemon or another daemon has replaced it.
 pub(super) async fn run(setup: Setup, logs: Logs) -> anyhow::Result<()> {
     let setup = Arc::new(setup);
     let mut signals = Signals {
@@ -100,7 +100,7 @@ pub(super) async fn run(setup: Setup, logs: Logs) -> anyhow::Result<()> {
     }
 }
 
-/// Ends the node for good, with its jobs or without.
+/// Shuts the node down. `on_exit` decides whether its jobs are stopped.
 async fn end(node: Node, on_exit: OnExit) -> anyhow::Result<()> {
     notify("STOPPING=1");
     let stop_jobs = match on_exit {
@@ -129,8 +129,7 @@ async fn wait_for_end(node: &Node, signals: &mut Signals, inbox: &mut mpsc::Rece
     }
 }
 
-/// Lets programs reserve more memory than there is. In a namespace where that is not ours to say
-/// the machine's setting stays.
+/// Enables memory overcommit. In a namespace that forbids this, the machine's setting stays.
 fn overcommit_memory() {
     const FILE: &str = "/proc/sys/vm/overcommit_memory";
     let set = std::fs::read_to_string(FILE).is_ok_and(|value| value.trim() == "1");

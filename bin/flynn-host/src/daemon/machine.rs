@@ -1,6 +1,6 @@
-//! How the machine is doing.
+//! Queries systemd for the machine's state.
 
-/// Whether the machine is going down, so that jobs must be stopped rather than left.
+/// Whether the machine is shutting down, in which case jobs must be stopped.
 pub(super) async fn machine_is_stopping() -> bool {
     if !std::path::Path::new("/run/systemd/system").is_dir() {
         return false;

@@ -1,7 +1,7 @@
-//! The daemon: what a node does, put together from the crates below `crates/node`.
+//! The daemon, which wires up the crates in `crates/node`.
 //!
-//! A [`node::Node`] is everything between start and end; [`lifetime`] runs one, and another when a replacement failed.
-//! Listening sockets live outside of it (`sockets`), so that none is ever closed between two of them.
+//! A [`node::Node`] owns all running components. [`lifetime`] runs one, and starts another if a replacement fails. The
+//! listening sockets (`sockets`) outlive nodes, so they stay open between two of them.
 
 mod cleanup;
 mod departed;
@@ -29,9 +29,9 @@ use flynn_telemetry::{LogConfig, LogFile};
 
 pub(crate) use options::{CONFIG_FILE, ConfigFile, Options, public_flags, read_config};
 
-/// Runs the daemon until it is told to end. `arguments` is the command line after `daemon`.
+/// Runs the daemon until it is stopped or replaced. `arguments` is the command line after `daemon`.
 pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<ExitCode> {
-    // Whoever starts it may hold signals back: without SIGCHLD, every job that ended would leave a process behind.
+    // The parent may have blocked signals. Without SIGCHLD, every exited job would leave a zombie.
     nix::sys::signal::SigSet::empty().thread_set_mask().context("let signals in")?;
     with_configured_environment()?;
     let setup = setup::Setup::new(options, arguments)?;
@@ -57,8 +57,8 @@ pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<E
     ended.map(|()| ExitCode::SUCCESS)
 }
 
-/// Starts this program anew with the configuration file's environment when some of it is not set yet: a process cannot
-/// safely change its own.
+/// Re-executes this program if variables from the configuration file are not set yet, because a process cannot safely
+/// change its own environment.
 fn with_configured_environment() -> anyhow::Result<()> {
     let named = std::env::var_os("FLYNN_HOST_CONFIG");
     let config = read_config(named.as_deref().map(Path::new))?;

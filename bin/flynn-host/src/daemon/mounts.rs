@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use rustix::mount::UnmountFlags;
 
-/// Unmounts all below the given folders, innermost first.
+/// Unmounts all below the given directories, innermost first.
 pub(super) fn unmount_below(folders: &[&Path]) -> anyhow::Result<()> {
     let table = std::fs::read_to_string("/proc/self/mountinfo").context("read the mounts")?;
     for target in mounts_below(&table, folders).into_iter().rev() {
@@ -15,7 +15,7 @@ pub(super) fn unmount_below(folders: &[&Path]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Mount points below the folders, in the order in which they were mounted.
+/// Mount points below the directories, in the order in which they were mounted.
 fn mounts_below(table: &str, folders: &[&Path]) -> Vec<PathBuf> {
     let targets = table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape);
     targets.filter(|target| folders.iter().any(|folder| target.starts_with(folder) && target != folder)).collect()

@@ -1,4 +1,4 @@
-//! Bringing the network up, with DNS and discovery on the bridge, and keeping what must be remembered of it.
+//! Starts the network, with DNS and discoverd on the bridge, and persists the subnet lease.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -23,10 +23,10 @@ use super::setup::{DISCOVERD_PORT, Setup};
 use super::sockets;
 
 const DNS_PORT: u16 = 53;
-/// How often the host's own resolvers are looked at.
+/// How often the host's resolvers are re-read.
 const RESOLVERS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a node has once its network is up.
+/// The running network and its DNS server.
 pub(super) struct Up {
     pub(super) network: Arc<Network>,
     dns: DnsServer,
@@ -38,7 +38,7 @@ impl Up {
     }
 }
 
-/// What the network is brought up with.
+/// Everything needed to start the network.
 #[derive(Clone)]
 pub(super) struct BringUp {
     pub(super) setup: Arc<Setup>,
@@ -52,7 +52,7 @@ pub(super) struct BringUp {
 }
 
 impl BringUp {
-    /// Tries until it is up or the node ends.
+    /// Retries until the network is up or the node shuts down.
     pub(super) async fn run(self, remembered: Option<Lease>) -> Option<Up> {
         let mut pause = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
         let stop = self.stop.clone();
@@ -116,7 +116,7 @@ impl BringUp {
         Ok(Up { network, dns })
     }
 
-    /// Writes down every lease of the network, so that the next start needs nobody.
+    /// Saves each new lease to disk, so that the next start does not depend on other hosts.
     fn remember(&self, network: &Network) {
         let (mut lease, path) = (network.lease(), lease_file(&self.setup));
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
@@ -139,7 +139,7 @@ impl BringUp {
     }
 }
 
-/// Follows the host's resolvers for as long as the node lives.
+/// Keeps the DNS upstreams in sync with the host's resolvers while the node runs.
 pub(super) async fn follow_resolvers(up: Arc<Mutex<Option<Up>>>) {
     let mut last = None;
     loop {
@@ -161,7 +161,7 @@ fn lease_file(setup: &Setup) -> PathBuf {
     setup.state_dir.join("network-lease.json")
 }
 
-/// The lease of the last run. An unreadable one counts as none: the cluster still knows it.
+/// Returns the lease of the last run. An unreadable file is ignored, because the cluster still has the lease.
 pub(super) fn remembered_lease(setup: &Setup) -> Option<Lease> {
     let path = lease_file(setup);
     let text = match std::fs::read(&path) {
@@ -186,8 +186,8 @@ fn write_lease(path: &Path, lease: &Lease) -> io::Result<()> {
     AtomicFile::new(path).write(text)
 }
 
-/// What containers see as `/etc/resolv.conf`: the host's search list, and this node as the only server. Written in place
-/// when it is there already, as running containers have the file itself mounted.
+/// Writes the containers' `/etc/resolv.conf`: the host's search list, and this host as the only name server. It is
+/// written in place, because running containers have the file bind-mounted.
 fn write_resolv_conf(path: &Path, gateway: std::net::Ipv4Addr) -> io::Result<()> {
     let host = std::fs::read_to_string(resolv_conf::PATH).unwrap_or_default();
     let search = host.lines().rev().find_map(|line| line.strip_prefix("search ")).map(str::trim);

@@ -1,6 +1,6 @@
-//! Everything between a daemon's start and its end. It comes up from its own disk, in this order: state, volumes, logs,
-//! discovery, network, DNS, API, jobs. Only a node that never had a network waits for others, and even then its API
-//! answers meanwhile.
+//! Starts and stops the daemon's components. They start from local state, in this order: state, volumes, logs,
+//! discovery, network, DNS, jobs, API. Only a host that never had a network waits for others, and its API serves
+//! meanwhile.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ use super::sockets::Sockets;
 use super::upkeep;
 use crate::version::VERSION;
 
-/// How long requests may go on while the node ends. A replacement is itself a request that outlasts its node.
+/// How long requests may continue during shutdown. A replacement is itself a request that outlives its node.
 const API_GRACE_PERIOD: Duration = Duration::from_secs(150);
-/// Longest that a part of the node may take to end.
+/// How long the node's components may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A running node.
@@ -43,12 +43,12 @@ pub(super) struct Node {
     database: Database,
     registrations: Arc<Mutex<Registrations>>,
     network: JoinHandle<Arc<Mutex<Option<Up>>>>,
-    /// Ends everything that belongs to the node.
+    /// Cancels all tasks of the node.
     stop: CancellationToken,
 }
 
 impl Node {
-    /// Brings the node up. Jobs of the last daemon are taken over before the API answers.
+    /// Starts the node. It adopts the previous daemon's jobs before the API serves requests.
     pub(super) async fn start(
         setup: &Arc<Setup>,
         sockets: Sockets,
@@ -100,7 +100,7 @@ impl Node {
         let remembers = remembered.is_some();
         let network = tokio::spawn(hold_network(bring_up.run(remembered), stop.clone()));
         if remembers {
-            // The jobs that are taken over have addresses there.
+            // The adopted jobs have addresses in this network.
             let mut up = slot.subscribe();
             let waited = tokio::time::timeout(SHUTDOWN_TIMEOUT, up.wait_for(Option::is_some)).await;
             if waited.is_err() {
@@ -124,15 +124,15 @@ impl Node {
         Ok(Self { host, discoverd, volumes, database, registrations, network, stop })
     }
 
-    /// Resolves when discovery was shut down by a client of its own: a node cannot do without.
+    /// Waits until a client has shut discoverd down. The node cannot work without it.
     pub(super) async fn lost_discovery(&self) {
         self.discoverd.ended().await;
     }
 
-    /// Ends everything but the jobs, and closes all files, so that another node can be started over them.
+    /// Stops everything but the jobs and closes all files, so that another node can open them.
     pub(super) async fn leave(self) {
         self.stop.cancel();
-        // Dropping the registrations ends the heartbeats only.
+        // Dropping the registrations only stops the heartbeats.
         drop(self.registrations);
         self.host.leave().await;
         let network = async {
@@ -150,7 +150,7 @@ impl Node {
         self.database.close();
     }
 
-    /// Stops the jobs and withdraws from the cluster: the machine goes down.
+    /// Stops the jobs and deregisters from the cluster before the machine shuts down.
     pub(super) async fn retire(self) {
         self.host.begin_shutdown();
         self.host.stop_jobs().await;
@@ -163,7 +163,7 @@ impl Node {
     }
 }
 
-/// Has the network as long as the node lives.
+/// Owns the network until the node stops, then returns it for shutdown.
 async fn hold_network(bring_up: impl Future<Output = Option<Up>>, stop: CancellationToken) -> Arc<Mutex<Option<Up>>> {
     let up = Arc::new(Mutex::new(bring_up.await));
     stop.run_until_cancelled(follow_resolvers(Arc::clone(&up))).await;
@@ -229,7 +229,7 @@ fn host_config(setup: &Setup) -> HostConfig {
     }
 }
 
-/// 2 when the unified hierarchy is all there is.
+/// Returns 2 if only the unified hierarchy is mounted.
 fn cgroup_version() -> u8 {
     if PathBuf::from("/sys/fs/cgroup/cgroup.controllers").exists() { 2 } else { 1 }
 }

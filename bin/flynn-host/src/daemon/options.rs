@@ -13,7 +13,7 @@ const DEFAULT_PARTITIONS: &str = "system=cpu_shares:4096 background=cpu_shares:4
 const MANDATORY_PARTITIONS: [&str; 3] = ["user", "system", "background"];
 const DEFAULT_JOB_CONCURRENCY: usize = 4;
 
-/// What happens to the jobs when the daemon ends.
+/// Whether jobs are stopped when the daemon exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnExit {
     /// Stop them when the machine goes down, keep them otherwise.
@@ -51,7 +51,7 @@ pub(crate) struct Options {
     /// Directory of volumes
     #[arg(long, value_name = "PATH", default_value = "/var/lib/flynn/volumes")]
     pub(crate) volpath: PathBuf,
-    /// Volume provider, `zfs` or `dir` [default: what the volumes are in; at first zfs where the kernel has it, else dir]
+    /// Volume provider, `zfs` or `dir` [default: that of existing volumes; else zfs if the kernel has it, else dir]
     #[arg(long, value_name = "VOL")]
     pub(crate) vol_provider: Option<String>,
     /// Container backend, only `libcontainer`
@@ -75,7 +75,7 @@ pub(crate) struct Options {
     /// Network of all hosts' containers
     #[arg(long, value_name = "CIDR", default_value = "100.100.0.0/16")]
     pub(crate) network: String,
-    /// Do not start jobs again that a reboot ended
+    /// Do not restart jobs after a reboot
     #[arg(long)]
     pub(crate) no_resurrect: bool,
     /// Containers started at once
@@ -90,16 +90,17 @@ pub(crate) struct Options {
     /// ZFS pool of volumes
     #[arg(long, value_name = "NAME", default_value = "flynn-default")]
     pub(crate) zpool_name: String,
-    /// Parent of all our control groups
+    /// Parent of all Flynn cgroups
     #[arg(long, value_name = "PATH", default_value = "flynn")]
     pub(crate) cgroup_root: String,
     /// Key that requests to the host API must carry [env: FLYNN_HOST_AUTH_KEY]
     #[arg(long, value_name = "KEY")]
     pub(crate) auth_key: Option<String>,
-    /// Let jobs of apps share the host's network and processes when they ask for it: such a job can do anything in the cluster
+    /// Let jobs of apps share the host's network and processes when they ask for it: such a job can do anything in the
+    /// cluster
     #[arg(long)]
     pub(crate) privileged_apps: bool,
-    /// What happens to jobs when the daemon ends
+    /// Whether to stop jobs when the daemon exits
     #[arg(long, value_name = "WHAT", default_value = "auto")]
     pub(crate) on_exit: OnExit,
     /// File written as the containers' /etc/resolv.conf
@@ -108,10 +109,10 @@ pub(crate) struct Options {
     /// Directory of programs that replace those in the containers' /bin
     #[arg(long, value_name = "DIR", default_value = "/etc/flynn/bin-overrides")]
     pub(crate) bin_overrides: PathBuf,
-    /// Silence of a host in seconds, after which another one votes in its place
+    /// Seconds after which an unreachable Raft voter is replaced by another host
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub(crate) replace_voters_after: Option<u64>,
-    /// Remove network, control groups and mounts of this daemon, and exit
+    /// Remove network, cgroups and mounts of this daemon, and exit
     #[arg(long)]
     pub(crate) clean_up: bool,
 }
@@ -119,7 +120,7 @@ pub(crate) struct Options {
 /// Options whose values are secrets.
 const SECRET_OPTIONS: [&str; 1] = ["--auth-key"];
 
-/// A daemon's command line without the options that hold secrets: the host's status shows it to everybody.
+/// Returns the daemon's command line without secret options, because the host's status is public.
 pub(crate) fn public_flags(arguments: &[String]) -> Vec<String> {
     let mut flags = Vec::new();
     let mut rest = arguments.iter();

@@ -1,4 +1,4 @@
-//! Other hosts, as jobs and volumes of this one need them.
+//! Looks up the API URLs of other hosts.
 
 use async_trait::async_trait;
 use flynn_discoverd_client::Client;
@@ -6,7 +6,7 @@ use flynn_host::Peers;
 
 use super::discovery::HOST_SERVICE;
 
-/// Hosts by what they register.
+/// Finds hosts by their registrations in discoverd.
 pub(super) struct DiscoverdPeers(pub(super) Client);
 
 #[async_trait]

@@ -1,8 +1,8 @@
 //! Replacing the daemon by a new process without closing a socket.
 //!
-//! The new process is started first, with the sockets and one end of a pair to talk over. Then our node ends, and one
-//! byte tells the new process that all files are free. It answers with one byte when it serves. Whatever goes wrong,
-//! [`lifetime`](super::lifetime) starts our node again over the same sockets.
+//! The new process starts first, with the listening sockets and a control socket. Then this node shuts down and sends
+//! one byte to signal that all files are closed. The new process replies with one byte once it serves. After any
+//! failure, [`lifetime`](super::lifetime) restarts this node with the same sockets.
 
 use std::io::{Read as _, Write as _};
 use std::os::fd::OwnedFd;
@@ -20,18 +20,18 @@ use tracing::{info, warn};
 
 use super::sockets::Sockets;
 
-/// How long the new daemon may take from our byte to its own.
+/// How long the new daemon may take between [`GO`] and [`SERVING`].
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 const GO: u8 = 0;
 const SERVING: u8 = 1;
 
-/// A replacement that was asked for, and where its outcome goes.
+/// A request to replace the daemon, with the channel for its result.
 pub(super) struct Order {
     pub(super) command: Command,
     pub(super) outcome: oneshot::Sender<Result<Command, String>>,
 }
 
-/// Passes orders of the API on to the daemon's main loop.
+/// Forwards replacement requests from the API to the daemon's main loop.
 pub(super) struct Orders(pub(super) mpsc::Sender<Order>);
 
 #[async_trait]
@@ -44,15 +44,15 @@ impl Replacer for Orders {
     }
 }
 
-/// A new daemon that waits for its turn.
+/// A new daemon that waits for [`GO`].
 pub(super) struct Successor {
     child: Child,
     control: UnixStream,
 }
 
 impl Successor {
-    /// Starts it. The key of the host API goes on, as nobody can read it from the flags in the host's status: it counts unless
-    /// the command names another.
+    /// Spawns the new daemon. It inherits the host API's key, which callers cannot copy from the flags in the host's
+    /// status. A key in the command takes precedence.
     pub(super) fn spawn(
         command: &Command,
         sockets: &Sockets,
@@ -75,13 +75,13 @@ impl Successor {
         Ok(Self { child, control: ours })
     }
 
-    /// Tells it to begin, and waits until it serves. One that does not is killed.
+    /// Lets the new daemon start and waits until it serves. Kills it if it fails to.
     pub(super) async fn take_over(mut self) -> Result<u32, String> {
         let taken = tokio::task::spawn_blocking(move || {
             let pid = self.child.id();
             match self.handshake() {
                 Ok(()) => {
-                    // Reaped if it ends before us; otherwise process 1 inherits it.
+                    // Reap it if it exits first; otherwise process 1 inherits it.
                     std::thread::spawn(move || self.child.wait());
                     Ok(pid)
                 }
@@ -95,7 +95,7 @@ impl Successor {
     }
 
     fn handshake(&mut self) -> Result<(), String> {
-        // Jobs' unfinished lines lie in their spools: there is nothing else to tell.
+        // The JSON object is empty, because the jobs' unfinished log lines are in their spool files.
         let mut greeting = vec![GO];
         greeting.extend_from_slice(b"{}\n");
         self.control.write_all(&greeting).map_err(|err| format!("the new daemon does not listen: {err}"))?;
@@ -110,7 +110,7 @@ impl Successor {
     }
 }
 
-/// Waits, as the new daemon, for the old one to free its files.
+/// Waits, in the new daemon, until the old one has closed its files.
 pub(super) async fn wait_for_turn(control: &Arc<UnixStream>) -> anyhow::Result<()> {
     let control = Arc::clone(control);
     tokio::task::spawn_blocking(move || {
@@ -123,7 +123,7 @@ pub(super) async fn wait_for_turn(control: &Arc<UnixStream>) -> anyhow::Result<(
     .await?
 }
 
-/// Tells the old daemon that this one serves.
+/// Notifies the old daemon that this one serves.
 pub(super) fn say_serving(control: &UnixStream) -> std::io::Result<()> {
     let mut control = control;
     control.write_all(&[SERVING])

@@ -1,4 +1,4 @@
-//! The daemon's settings, checked and completed.
+//! The daemon's validated settings, with defaults filled in.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,7 +15,6 @@ use super::options::{self, Options, Partition};
 /// Port of discoverd.
 pub(super) const DISCOVERD_PORT: u16 = 1111;
 
-/// What the daemon runs with.
 #[derive(Debug)]
 pub(super) struct Setup {
     pub(super) options: Options,
@@ -30,9 +29,9 @@ pub(super) struct Setup {
     pub(super) peers: Vec<IpAddr>,
     pub(super) network: Ipv4Net,
     pub(super) provider: ProviderChoice,
-    /// Folder of the state file; holds what else this daemon remembers.
+    /// Directory of the state file and of the daemon's other persistent data.
     pub(super) state_dir: PathBuf,
-    /// Of run directories, sockets and mount points; gone after a reboot on most systems, which is fine.
+    /// Parent of run directories, sockets and mount points. They need not survive a reboot.
     pub(super) run_root: PathBuf,
     pub(super) log_file: PathBuf,
     pub(super) auth_key: Option<String>,

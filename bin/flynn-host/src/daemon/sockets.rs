@@ -24,7 +24,7 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    /// Binds them: all addresses, or with `--listen-ip` that one and the loopback for the operator's commands.
+    /// Binds to all addresses or, with `--listen-ip`, to that one and to loopback for the operator's commands.
     pub(super) fn bind(setup: &Setup) -> anyhow::Result<Self> {
         let addresses: Vec<IpAddr> = match setup.listen_ip {
             None => vec![IpAddr::V4(Ipv4Addr::UNSPECIFIED)],
@@ -41,18 +41,18 @@ impl Sockets {
         })
     }
 
-    /// Duplicates for a node.
+    /// Duplicates the sockets for a node.
     pub(super) fn try_clone(&self) -> io::Result<Self> {
         let clone = |listeners: &[TcpListener]| listeners.iter().map(TcpListener::try_clone).collect::<io::Result<_>>();
         Ok(Self { http: clone(&self.http)?, discoverd: clone(&self.discoverd)? })
     }
 
-    /// Duplicates with their names, in the order in which a new daemon gets them.
+    /// Returns named duplicates, in the order in which a new daemon receives them.
     pub(super) fn to_pass(&self, control: OwnedFd) -> io::Result<Vec<(&'static str, OwnedFd)>> {
         let Self { http, discoverd } = self.try_clone()?;
         let mut http = http.into_iter().map(|listener| (HTTP, OwnedFd::from(listener)));
         let mut all: Vec<_> = http.next().into_iter().collect();
-        // Third and fourth descriptor are what the Go daemon passes too.
+        // Descriptors 3 and 4 match those that the Go daemon passes.
         all.push((CONTROL, control));
         all.extend(http);
         all.extend(discoverd.into_iter().map(|listener| (DISCOVERD, OwnedFd::from(listener))));
@@ -60,14 +60,14 @@ impl Sockets {
     }
 }
 
-/// What a new daemon got from the one it replaces.
+/// The sockets that a new daemon inherits from its predecessor.
 #[derive(Debug)]
 pub(super) struct Inherited {
     pub(super) sockets: Sockets,
     pub(super) control: UnixStream,
 }
 
-/// Takes what a daemon that is being replaced left us; `None` when this one was started afresh.
+/// Takes the inherited sockets. Returns `None` if this daemon replaces no other.
 pub(super) fn inherited() -> anyhow::Result<Option<Inherited>> {
     let Ok(names) = std::env::var(flynn_handover::NAMES) else { return Ok(None) };
     let mut passed = Passed::new(&names);
@@ -83,7 +83,7 @@ pub(super) fn inherited() -> anyhow::Result<Option<Inherited>> {
     Ok(Some(Inherited { sockets, control: control.context("no control socket was passed")? }))
 }
 
-/// Listens with an address that may have been in use a moment ago, and a queue long enough for a pause of the server.
+/// Listens with `SO_REUSEADDR` and a backlog that is long enough to bridge a replacement.
 pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

@@ -1,4 +1,4 @@
-//! What the daemon does from time to time: log aggregators become sinks, unused layers go.
+//! Background tasks: syncs log sinks with the log aggregators, and removes unused layers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tracing::{info, warn};
 /// Service whose instances get all logs.
 const AGGREGATOR: &str = "logaggregator";
 const GC_INTERVAL: Duration = Duration::from_secs(600);
-/// How long an aggregator that is no longer registered is kept: its cursor saves it a replay when it comes back.
+/// How long the sink of a deregistered aggregator is kept. Its cursor avoids a replay if the aggregator returns.
 const AGGREGATOR_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Begins both, until `stop`.
+/// Runs both tasks until `stop` is cancelled.
 pub(super) fn begin(client: &Client, logs: &LogMux, volumes: &VolumeManager, stop: &CancellationToken) {
     tokio::spawn(stop.clone().run_until_cancelled_owned(feed_aggregators(client.clone(), logs.clone())));
     tokio::spawn(stop.clone().run_until_cancelled_owned(collect_garbage(volumes.clone())));
@@ -29,7 +29,7 @@ async fn feed_aggregators(client: Client, logs: LogMux) {
     let mut complete = false;
     loop {
         complete |= watch.next().await.kind == EventKind::Current;
-        // What is not known is not removed: only after a whole replay.
+        // Wait for the complete list, or sinks of live aggregators would be removed.
         if !complete {
             continue;
         }

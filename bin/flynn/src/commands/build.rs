@@ -25,7 +25,6 @@ Options:
   --json  as JSON
 ";
 
-/// Characters of a commit that are enough for people.
 const SHORT: usize = 7;
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {

@@ -25,7 +25,7 @@ Options:
   -d, --describe  and, behind a tab, what it is for
 ";
 
-// Where nothing is known, there may be files.
+// Falls back to file names if there are no candidates.
 
 const BASH: &str = r#"_flynn() {
   local IFS=$'\n'
@@ -60,7 +60,7 @@ end
 complete -c flynn -f -a '(__flynn)'
 ";
 
-/// What may stand somewhere, with what it is for if that is not clear.
+/// A completion and its description, which may be empty.
 type Candidate = (String, &'static str);
 
 pub(super) async fn run(_: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -84,7 +84,7 @@ pub(super) async fn run(_: &Context, arguments: &Arguments) -> Result<(), Failur
     }
 }
 
-/// What may follow these words. Nobody waits for a cluster that does not answer: then there is nothing.
+/// Returns the completions after these words. A cluster that does not respond quickly contributes none.
 async fn candidates(before: &[String], last: &str) -> Vec<Candidate> {
     let (mut app, mut cluster, mut rest) = (None, None, before);
     loop {
@@ -123,14 +123,14 @@ async fn candidates(before: &[String], last: &str) -> Vec<Candidate> {
     found
 }
 
-/// What a help text says of an option.
+/// Returns the description of an option in a help text.
 fn about(help: &'static str, option: &str) -> &'static str {
     let names = |line: &&str| line.starts_with('-') && line.split([' ', ',', '=']).any(|name| name == option);
     let line = help.lines().map(str::trim).find(names);
     line.and_then(|line| line.split_once("  ")).map_or("", |(_, text)| text.trim())
 }
 
-/// What may stand for a value of the usage.
+/// Returns the completions for a placeholder such as `<app>`.
 async fn values(context: &Context, command: &str, name: &str) -> Vec<Candidate> {
     let limit = std::time::Duration::from_secs(2);
     let asked = tokio::time::timeout(limit, ask(context, command, name)).await;

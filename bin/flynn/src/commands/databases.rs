@@ -66,26 +66,26 @@ Options:
   -q, --quiet        without progress
 ";
 
-/// For shells of databases: what they print is shown a page at a time.
+/// Makes database consoles page their output.
 const PAGER: [(&str, &str); 2] = [
     ("PAGER", "less"),
     ("LESS", "--ignore-case --LONG-PROMPT --SILENT --tabs=4 --quit-if-one-screen --no-init --quit-at-eof"),
 ];
 
-/// What MySQL's tools have to know.
+/// Environment variables that MySQL's tools need.
 const MYSQL_PASSED: [&str; 4] = ["MYSQL_HOST", "MYSQL_USER", "MYSQL_PWD", "MYSQL_DATABASE"];
 
 /// The database of an app, and how its tools are run.
 struct Database<'a> {
     controller: Client,
     app: &'a str,
-    /// The app's own, with the address of its database.
+    /// The app's environment, which has the address of its database.
     env: BTreeMap<String, String>,
-    /// Of the app that runs the database: its image has the tools.
+    /// The release of the app that runs the database. Its image has the tools.
     appliance: Release,
     /// Name of that app.
     name: String,
-    /// Passed on to each tool.
+    /// Environment variables passed to each tool.
     passed: BTreeMap<String, String>,
 }
 
@@ -136,7 +136,7 @@ impl<'a> Database<'a> {
         job
     }
 
-    /// Runs a shell here.
+    /// Runs a database console attached to this process.
     async fn console<S: Into<String>>(&self, args: impl IntoIterator<Item = S>) -> Result<(), Failure> {
         let mut job = self.job(args);
         job.env.extend(PAGER.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -157,7 +157,7 @@ fn required<'a>(env: &'a BTreeMap<String, String>, name: &str) -> Result<&'a str
     env.get(name).map(String::as_str).ok_or_else(|| Failure::new(format!("missing {name} in app environment")))
 }
 
-/// The words of a shell: its own, then those of the person.
+/// Appends the user's arguments to a console's command line.
 fn with<'a>(own: &[&'a str], arguments: &'a Arguments) -> Vec<&'a str> {
     own.iter().copied().chain(arguments.values("<argument>")).collect()
 }

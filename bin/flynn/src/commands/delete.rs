@@ -20,7 +20,7 @@ Options:
   -y, --yes              do it without asking
 ";
 
-/// Between signs of life of a long deletion.
+/// A progress message is printed after this long without an event.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
     let controller = context.controller().await?;
     let Some(app) = controller.app(name).await? else { return Err(deploy::no_app(&controller, name).await) };
-    // From before the order, so that its event is not missed, however long it takes.
+    // Read before the request, so that the deletion event cannot be missed.
     let newest = controller.newest_event().await?;
     controller.delete_app(&app.id).await?;
     let mut events = controller.events(&format!("object_types=app_deletion&object_id={}", app.id), Some(newest));

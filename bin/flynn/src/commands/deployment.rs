@@ -65,7 +65,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let size = text.parse::<u32>().ok().filter(|size| *size > 0);
     let size =
         size.ok_or_else(|| Failure::new(format!("error parsing batch size {text:?}: it must be a number of jobs")))?;
-    // The whole map is replaced: what else is in it must stay.
+    // The update replaces the whole map, so the other keys are sent too.
     meta.insert(app_meta::DEPLOY_BATCH_SIZE.to_owned(), size.to_string());
     controller.update_app(&app.id, &json!({ "meta": meta })).await?;
     Ok(())

@@ -65,7 +65,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             Ok(())
         }
         _ => {
-            // The key by a pipe: other users of the machine see arguments.
+            // The key goes through a pipe, because other users of the machine can see arguments.
             docker(&["login", "--username=user", "--password-stdin", host(&cluster)?], Some(&cluster.key))?;
             output::say(&format!("Docker is logged in to cluster {:?}.", cluster.name));
             Ok(())
@@ -84,7 +84,7 @@ fn docker(words: &[&str], input: Option<&str>) -> Result<(), Failure> {
     command.args(words).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|err| wrong(err.to_string()))?;
     if let (Some(mut stdin), Some(input)) = (child.stdin.take(), input) {
-        // One that ends early says why.
+        // If docker exits early, its stderr has the reason.
         let _ = stdin.write_all(input.as_bytes());
     }
     let ended = child.wait_with_output().map_err(|err| wrong(err.to_string()))?;

@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
 }
 
-/// What jobs of a type see, or what all see.
+/// Returns the release's environment, merged with that of the process type if there is one.
 fn merged(release: &Release, kind: Option<&str>) -> BTreeMap<String, String> {
     let mut variables = release.env.clone();
     let process = kind.and_then(|kind| release.processes.get(kind));
@@ -85,7 +85,7 @@ fn get<'a>(release: &'a Release, kind: Option<&str>, name: &str) -> Result<&'a s
     })
 }
 
-/// Sets variables, or takes those without a value out, and deploys that.
+/// Sets variables, unsets those without a value, and deploys the new release.
 async fn change(
     context: &Context,
     kind: Option<&str>,

@@ -29,7 +29,7 @@ Options:
   -q, --quiet        without progress
 ";
 
-/// Variables that are of no use elsewhere: Redis gets a new password with each server.
+/// Not exported, because each Redis server gets a new password.
 const LEFT_OUT: &str = "REDIS_PASSWORD";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         exit @ Failure::Exit(_) => exit,
     };
     let target = Target::open(arguments.value("--file")).map_err(wrong)?;
-    // People see how what comes from the cluster goes on, and that takes the time.
+    // Progress is shown for the downloads instead, which take most of the time.
     let archive = Writer::new(target.writer(true)?, &app.name)?;
     let mut export =
         Export { controller: &controller, app: &app, target: &target, archive, quiet: arguments.has("--quiet") };
@@ -61,7 +61,7 @@ struct Export<'a, W: Write> {
 }
 
 impl<W: Write> Export<'_, W> {
-    /// Members are in the order that scripts know.
+    /// Scripts depend on the order of the members.
     async fn all(&mut self) -> Result<(), Failure> {
         let (controller, app) = (self.controller, self.app);
         self.archive.json("app.json", app)?;
@@ -109,7 +109,7 @@ impl<W: Write> Export<'_, W> {
         Ok(())
     }
 
-    /// A temporary file, and the way into it that people can watch.
+    /// Returns a temporary file and a writer to it that shows progress.
     fn scratch(&self) -> Result<(File, Counted<File>), Failure> {
         let file = self.target.scratch()?;
         let counted = Counted::new(file.try_clone()?, self.quiet);

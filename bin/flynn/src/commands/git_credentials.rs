@@ -1,4 +1,4 @@
-//! `flynn git-credentials`, which git calls when a cluster asks who pushes.
+//! `flynn git-credentials`, the credential helper that git calls.
 
 use std::collections::BTreeMap;
 use std::io::BufRead as _;
@@ -17,7 +17,7 @@ See gitcredentials(7). `flynn cluster add` sets it up.
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    // Whatever is wrong here, git asks elsewhere.
+    // Printing nothing makes git try its other sources of credentials.
     if arguments.value("<operation>") != Some("get") {
         return Ok(());
     }

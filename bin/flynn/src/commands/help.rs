@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 
-/// Read by the program itself, before it knows the command.
+/// The usage text of the global options.
 pub(crate) const PROGRAM: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]
        flynn --version
 
@@ -30,12 +30,12 @@ Options:
   --json  all texts as JSON, by command
 ";
 
-/// What the program accepts before the command.
+/// Returns the grammar of the global options.
 pub(crate) fn program_usage() -> Usage {
     Usage::of("", PROGRAM)
 }
 
-/// The first line of a help text behind its usage.
+/// Returns the first line of a help text after its usage lines.
 pub(crate) fn summary(command: &Command) -> &'static str {
     let text = command.help.split("\n\n").nth(1).unwrap_or_default();
     text.lines().next().unwrap_or_default()

@@ -62,7 +62,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             app.name
         )),
         Err(failure) => {
-            // Half an app would only be in the way of the next attempt.
+            // A partly imported app would block the next attempt.
             if controller.delete_app(&app.id).await.is_ok() {
                 output::say(&format!("{} was not imported and is deleted again", app.name));
             }
@@ -71,7 +71,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
 }
 
-/// What an archive describes.
+/// The JSON members of an archive.
 struct Parts {
     app: App,
     release: Option<Release>,
@@ -81,7 +81,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// Reads them all, so that nothing is made of an archive that lacks something.
+    /// Reads and verifies all members first, so that an incomplete archive creates nothing.
     fn read(archive: &Archive) -> Result<Self, Failure> {
         let parts = Self {
             app: archive.json("app.json")?.ok_or_else(|| Failure::new("missing app.json"))?,
@@ -140,12 +140,12 @@ impl Import<'_> {
                 controller.put_formation(&formation).await?;
             }
         }
-        // The app has one by itself.
+        // Every new app has a default route.
         let mut routes = 1;
         for route in self.parts.routes.iter().filter(|_| with_routes) {
             match controller.create_route(&app.id, &self.route(route)).await {
                 Ok(_) => routes += 1,
-                // Somebody has it, such as the app that the archive is of.
+                // Another app has the route, such as the exported one.
                 Err(ClientError::Status { error, .. }) if error.code == ErrorCode::Conflict => {}
                 Err(err) => return Err(err.into()),
             }
@@ -153,7 +153,7 @@ impl Import<'_> {
         Ok(Done { routes, resources })
     }
 
-    /// Makes databases with the data of the old ones; the release gets their environment. Returns how many.
+    /// Provisions and restores the databases, and adds their environment to the release. Returns their number.
     async fn databases(&self, release: &mut Release) -> Result<usize, Failure> {
         let mut made = 0;
         for kept in KEPT {
@@ -184,14 +184,14 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Makes the image known here; returns its artifacts.
+    /// Uploads the layers, creates the artifacts, and returns their ids.
     async fn image(&self, release: &Release) -> Result<Vec<String>, Failure> {
         let by_git = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
         let mut ids = Vec::new();
         let mut store = None;
         for (at, artifact) in self.parts.artifacts.iter().enumerate() {
             if by_git && at == 0 {
-                // What runs apps that came by `git push` is the cluster's own.
+                // Slugs run on this cluster's own runner image.
                 ids.push(runner::find(self.controller, release).await?);
                 continue;
             }

@@ -19,7 +19,6 @@ Options:
   --json  as JSON
 ";
 
-/// Where browsers find a route.
 pub(super) fn web_url(route: &Route) -> String {
     let encrypted = route.certificate.is_some() || !route.tls_cert.is_empty();
     format!("{}://{}", if encrypted { "https" } else { "http" }, route.domain)

@@ -1,4 +1,4 @@
-//! `flynn install`, which made clusters once
+//! `flynn install`, which is deprecated
 
 use flynn_usage::Arguments;
 

@@ -22,7 +22,7 @@ Options:
   --json                     as JSON
 ";
 
-/// Type of the jobs that build apps: no release has it.
+/// The process type of build jobs. Releases do not declare it by default.
 const BUILDER: &str = "slugbuilder";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -59,7 +59,7 @@ fn shown(kind: ResourceType, resource: &Resource) -> Option<String> {
     Some(format!("{}={}", kind.as_str(), format_value(kind, resource.limit?)))
 }
 
-/// Reads `type=value` words. Those of this client, which has always been without `max_procs`.
+/// Parses `type=value` words. Like the Go client, it does not accept `max_procs`.
 pub(super) fn parse(words: &[&str]) -> Result<Vec<(ResourceType, i64)>, Failure> {
     let limit = |word: &&str| {
         let (name, value) = word.split_once('=').ok_or_else(|| InvalidResource::Limit((*word).to_owned()))?;
@@ -71,7 +71,7 @@ pub(super) fn parse(words: &[&str]) -> Result<Vec<(ResourceType, i64)>, Failure>
     Ok(words.iter().map(limit).collect::<Result<_, _>>()?)
 }
 
-/// What a job may use that nobody limits.
+/// Returns the default limits of a job.
 pub(super) fn defaults() -> Resources {
     let mut resources = Resources::default();
     for kind in ResourceType::KNOWN {

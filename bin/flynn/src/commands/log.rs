@@ -35,7 +35,7 @@ Options:
   -i, --init                 also what the platform says in the jobs' containers
 ";
 
-/// Most lines that a cluster keeps of an app.
+/// The cluster retains at most this many lines per app.
 const KEPT: usize = 10_000;
 /// Source of messages that are about the log itself.
 const PLATFORM: &str = "flynn";
@@ -56,7 +56,7 @@ impl Message {
         DateTime::parse_from_rfc3339(&self.timestamp).ok().map(|time| time.to_utc())
     }
 
-    /// When it was said and by whom, for people at that time.
+    /// Returns the short time and job name shown on terminals. Today's date is omitted.
     fn head(&self, now: DateTime<Local>) -> (String, String) {
         let time = self.time().unwrap_or_default().with_timezone(&now.timezone());
         let form = if time.date_naive() == now.date_naive() { "%H:%M:%S" } else { "%Y-%m-%d %H:%M:%S" };
@@ -64,7 +64,7 @@ impl Message {
             return (time.format(form).to_string(), PLATFORM.to_owned());
         }
         let kind = if self.process_type.is_empty() { ps::ONE_OFF } else { &self.process_type };
-        // Of `host1-5f2c6f0e-8f2b-…`.
+        // The second part of `host1-5f2c6f0e-8f2b-…`.
         let job = self.job_id.split('-').nth(1).unwrap_or_default();
         (time.format(form).to_string(), format!("{kind}.{job}"))
     }
@@ -80,7 +80,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
     let mut filter = vec![("stream_types", streams.join(","))];
     filter.extend(arguments.value("--job").map(|job| ("job_id", job.to_owned())));
-    // An empty one is sent, too: it stands for one-off jobs.
+    // An empty type is sent too: it selects one-off jobs.
     filter.extend(arguments.value("--process-type").map(|kind| ("process_type", kind.to_owned())));
     let reading = Reading {
         controller: context.controller().await?,
@@ -106,7 +106,7 @@ impl Reading<'_> {
     async fn all(&self, lines: Option<usize>) -> Result<(), Failure> {
         let mut seen = Deduplicator::default();
         if self.follow {
-            // Where a lost connection is taken up if nothing has come by then.
+            // The newest line is the resume point if the connection breaks before any line arrives.
             self.each(Some(1), false, |messages| {
                 messages.iter().for_each(|message| seen.begin_after(message.time()));
                 Ok(())
@@ -142,7 +142,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Goes through a log once; `take` gets the messages that came together.
+    /// Reads one log response and passes each batch of messages to `on_batch`.
     async fn each(
         &self,
         lines: Option<usize>,
@@ -163,7 +163,7 @@ impl Reading<'_> {
             rest.extend_from_slice(&bytes?);
             let (mut begin, mut messages) = (0, Vec::new());
             while let Some(length) = rest[begin..].iter().position(|byte| *byte == b'\n') {
-                // A message that this version cannot read spoils no other.
+                // Messages that this version cannot parse are skipped.
                 messages.extend(serde_json::from_slice::<Message>(&rest[begin..begin + length]));
                 begin += length + 1;
             }
@@ -193,7 +193,7 @@ impl Reading<'_> {
     }
 }
 
-/// Writes lines that came together at once, as an app may log more of them in a second than there could be single writes.
+/// Batches lines into one write, because a write per line cannot keep up with a busy app.
 #[derive(Default)]
 struct Printer {
     text: String,
@@ -221,7 +221,7 @@ impl Printer {
     }
 }
 
-/// What is said in front of a message when older ones were lost with the connection.
+/// Returns the notice for lines that the cluster dropped while the client was disconnected.
 fn lost_while_away(next: &Message) -> Message {
     let reason = "the connection was lost for longer than the cluster keeps them";
     Message {
@@ -259,7 +259,7 @@ impl From<Broken> for Failure {
     }
 }
 
-/// A time in RFC 3339 with microseconds, whatever it came with; its offset stays.
+/// Formats an RFC 3339 time with exactly six decimals, keeping its offset.
 fn six_decimals(time: &str) -> String {
     let Some((date, clock)) = time.split_once('T') else { return time.to_owned() };
     let zone = clock.find(['Z', '+', '-']).unwrap_or(clock.len());

@@ -28,7 +28,6 @@ Options:
   -f, --force                  replace a cluster of this name or address
 ";
 
-/// How the addresses of clusters begin.
 const CONTROLLER: &str = "https://controller.";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -55,7 +54,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         None => choose(session.audiences().await?, arguments.has("--prompt"))?,
     };
     let cluster = cluster(&issuer, audience, arguments)?;
-    // Whether there is such a cluster.
+    // Verify that the cluster exists.
     context::controller(&cluster).await?.status().await?;
     config.add(cluster.clone(), arguments.has("--force"))?;
     if config.clusters.len() == 1 {
@@ -67,7 +66,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     Ok(())
 }
 
-/// Who issues the tokens, and the cluster that is known here to take them.
+/// Returns the token issuer, and the configured cluster that uses it.
 fn whom(context: &Context, config: &Config, wanted: Option<&str>) -> Result<(Issuer, Option<Cluster>), Failure> {
     let cluster = match wanted {
         Some(address) if address.contains("://") || address.starts_with("http") && address.contains(':') => {
@@ -87,7 +86,7 @@ fn whom(context: &Context, config: &Config, wanted: Option<&str>) -> Result<(Iss
     Ok((Issuer::parse(url)?, Some(cluster.clone())))
 }
 
-/// By a browser on this machine, or by a code that the person types.
+/// Logs in through a local browser, or with a code that the user types.
 async fn log_in(session: &Session, audience: &str, by_hand: bool) -> Result<(), Failure> {
     let callback = if by_hand { None } else { Callback::listen().await.ok() };
     if let Some(callback) = callback {
@@ -105,10 +104,10 @@ async fn log_in(session: &Session, audience: &str, by_hand: bool) -> Result<(), 
     Ok(login.finish(&code).await?)
 }
 
-/// The code that a browser brings; `None` if there is no browser.
+/// Waits for the code from the browser. Returns `None` if no browser can be opened.
 async fn by_browser(login: &Login<'_>, callback: Callback) -> Result<Option<String>, Failure> {
     let url = login.url.clone();
-    // Some systems say only when the browser has ended that there was one.
+    // On some systems the opener returns only when the browser exits.
     let opening = tokio::task::spawn_blocking(move || browser::open(&url));
     let mut code = std::pin::pin!(callback.code(&login.state));
     tokio::select! {
@@ -121,7 +120,7 @@ async fn by_browser(login: &Login<'_>, callback: Callback) -> Result<Option<Stri
     Ok(Some(code.await?))
 }
 
-/// A line of the person's; empty at the end of the input.
+/// Prompts for a line. Returns an empty string at EOF.
 fn ask(question: &str) -> Result<String, Failure> {
     output::print(&format!("{question}: "))?;
     let mut line = String::new();
@@ -129,7 +128,7 @@ fn ask(question: &str) -> Result<String, Failure> {
     Ok(line.trim().to_owned())
 }
 
-/// One is taken without asking, unless that is wanted.
+/// Lets the user choose a cluster. A single one is chosen without a prompt unless `always` is set.
 fn choose(mut audiences: Vec<Audience>, always: bool) -> Result<Audience, Failure> {
     if audiences.is_empty() {
         return Err(Failure::new("there is no cluster that you may use").hint("an administrator gives you the right"));

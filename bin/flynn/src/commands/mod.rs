@@ -1,4 +1,4 @@
-//! Commands, each in its file with the help that says how it is used.
+//! The table of commands. Each has a file with its help text and implementation.
 
 mod apps;
 mod build;
@@ -46,10 +46,10 @@ type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 /// A command.
 pub(crate) struct Command {
     pub(crate) name: &'static str,
-    /// Usage lines, then what it does; its options are read by this text.
+    /// Usage lines and description. The command line is parsed by this text.
     pub(crate) help: &'static str,
     pub(crate) order: Order,
-    /// Whether people are told of it.
+    /// Whether help and completion list it.
     pub(crate) listed: bool,
     pub(crate) run: for<'a> fn(&'a Context, &'a Arguments) -> Running<'a>,
 }
@@ -109,7 +109,7 @@ pub(crate) const ALL: &[Command] = &[
     command!("git-credentials", git_credentials::HELP, git_credentials::run, Order::Anywhere, false),
 ];
 
-/// What others call our commands.
+/// Commands of other platforms and their equivalents.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("addons", "flynn resource"),
     ("config", "flynn env"),
@@ -125,7 +125,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("status", "flynn ps"),
 ];
 
-/// The command of this name.
+/// Returns the command with this name.
 pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
     if let Some(command) = ALL.iter().find(|command| command.name == name) {
         return Ok(command);
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether the program takes these words; with `mentioned`, others may be missing behind them.
+    /// Whether the program accepts these words. With `mentioned`, trailing arguments may be missing.
     fn takes(words: &[String], mentioned: bool) -> bool {
         let program = match help::program_usage().read(words, Order::OptionsFirst) {
             Ok(program) => program,
@@ -175,7 +175,7 @@ mod tests {
         assert!(wrong.is_empty(), "these lines are refused:\n{}", wrong.join("\n"));
     }
 
-    /// The literal words with which a usage can be called, behind those given.
+    /// Returns all subcommands of a usage that start with `words`.
     fn verbs(usage: &Usage, words: Vec<String>) -> Vec<Vec<String>> {
         let next = usage.next(&words);
         let is_verb = |word: &&&str| !word.starts_with(['<', '-']);

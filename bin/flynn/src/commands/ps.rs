@@ -22,21 +22,21 @@ Options:
   --json             as JSON
 ";
 
-/// What jobs without a type are called.
+/// The type shown for jobs without a process type.
 pub(super) const ONE_OFF: &str = "run";
 
-/// What people call a job: by its host's id if it has a host.
+/// Returns the job's id with the host prefix, or its UUID if it has no host yet.
 pub(super) fn id(job: &Job) -> &str {
     if job.id.is_empty() { &job.uuid } else { &job.id }
 }
 
-/// Why a job does not run, as far as the cluster says. `jobs` are all, oldest first.
+/// Returns why a job is not running, if the cluster reports a reason. `jobs` has all jobs, oldest first.
 fn reason(job: &Job, jobs: &[Job]) -> Option<String> {
     let told = job.host_error.as_deref().and_then(|error| error.lines().next()).filter(|line| !line.is_empty());
     let told = told.map(str::to_owned);
     match job.state? {
         JobState::Pending | JobState::Blocked if told.is_some() => told,
-        // It crashed, and is started again.
+        // It is being restarted after a crash.
         JobState::Pending | JobState::Starting if job.restarts.unwrap_or_default() > 0 => {
             let ended = |other: &&Job| {
                 let is_same = (&other.kind, &other.release_id) == (&job.kind, &job.release_id);
@@ -53,7 +53,7 @@ fn reason(job: &Job, jobs: &[Job]) -> Option<String> {
     }
 }
 
-/// Whether the job runs or shall run.
+/// Whether the job is running or waiting to run.
 fn is_wanted(job: &Job) -> bool {
     matches!(job.state, Some(JobState::Up | JobState::Starting | JobState::Pending | JobState::Blocked))
 }
@@ -86,7 +86,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
     let reasons: Vec<_> = jobs.iter().map(|job| reason(job, &known)).collect();
     let (with_command, with_reason) = (arguments.has("--command"), reasons.iter().any(Option::is_some));
-    // What scripts know stands where it has always been.
+    // Extra columns come last, because scripts depend on the positions of the others.
     let more = [("COMMAND", with_command), ("REASON", with_reason)];
     let more = more.into_iter().filter(|(_, is_shown)| *is_shown).map(|(name, _)| name);
     let mut table = Table::with_header(["ID", "TYPE", "STATE", "CREATED", "RELEASE"].into_iter().chain(more));

@@ -69,7 +69,6 @@ async fn create(controller: &Client, app: &str, release: Release) -> Result<(), 
     Ok(())
 }
 
-/// What a file has as JSON.
 fn json<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
     let text = std::fs::read_to_string(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
     serde_json::from_str(&text).map_err(|err| Failure::new(format!("{path}: {err}")))
@@ -90,7 +89,7 @@ fn list(releases: &[Release], arguments: &Arguments) -> Result<(), Failure> {
     table.print()
 }
 
-/// The release of this id, or the current one.
+/// Returns the release with this id, or the current one.
 async fn wanted(controller: &Client, app: &str, id: Option<&str>) -> Result<Release, Failure> {
     let found = match id {
         Some(id) => controller.release(id).await?,

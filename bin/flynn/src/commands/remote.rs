@@ -15,15 +15,15 @@ Options:
   -y, --yes  replace a remote of this name without asking
 ";
 
-/// What remotes are called unless told.
+/// The default name of the remote.
 pub(super) const DEFAULT: &str = "flynn";
 
-/// Where an app is pushed to; `None` for clusters without git.
+/// Returns the app's git URL, or `None` for clusters without git.
 pub(super) fn url(cluster: &Cluster, app: &str) -> Option<String> {
     Some(format!("{}/{app}.git", cluster.git_url)).filter(|_| !cluster.git_url.is_empty())
 }
 
-/// Asks whether the remote that is there may go.
+/// Asks whether to replace the existing remote.
 pub(super) fn may_replace(remote: &str) -> Result<bool, Failure> {
     output::print_line(&format!("There is already a git remote called {remote}"))?;
     prompt::confirm("Are you sure you want to replace it?")

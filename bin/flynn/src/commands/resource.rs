@@ -62,7 +62,7 @@ async fn add(controller: &Client, app: &str, provider: &str) -> Result<(), Failu
     Ok(())
 }
 
-/// The app first lets go of it, so that no job is without its database while it still uses it.
+/// Deploys a release without the resource first, so that no job loses a database that it still uses.
 async fn remove(controller: &Client, app: &str, provider: &str, id: Option<&str>) -> Result<(), Failure> {
     let found = controller.provider(provider).await?;
     let found = found.ok_or_else(|| Failure::new("controller: resource not found"))?;
@@ -79,7 +79,7 @@ async fn remove(controller: &Client, app: &str, provider: &str, id: Option<&str>
         }
     };
     let mut release = deploy::base(controller, app).await?;
-    // What was changed since is somebody's own.
+    // Keep the variables that the user has changed since.
     release.env.retain(|name, value| resource.env.get(name) != Some(value));
     let release = deploy::create(controller, app, release).await?;
     controller.delete_resource(&resource.provider_id, &resource.id).await?;

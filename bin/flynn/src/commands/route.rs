@@ -50,7 +50,7 @@ Options:
   --json                   as JSON
 ";
 
-/// Which word a kind has in ids and paths.
+/// Returns the name of a route kind in ids and paths.
 fn word(kind: RouteKind) -> &'static str {
     match kind {
         RouteKind::Http => "http",
@@ -58,7 +58,7 @@ fn word(kind: RouteKind) -> &'static str {
     }
 }
 
-/// What commands call a route.
+/// Returns the id that commands accept, such as `http/<uuid>`.
 pub(super) fn id(route: &Route) -> String {
     format!("{}/{}", word(route.kind), route.id)
 }
@@ -79,7 +79,7 @@ async fn list(context: &Context, as_json: bool) -> Result<(), Failure> {
         let routes: Vec<_> = routes.into_iter().map(Route::without_key).collect();
         return output::print_json(&routes);
     }
-    // Scripts know six columns.
+    // Scripts expect six columns.
     let columns = ["ROUTE", "SERVICE", "ID", "STICKY", "LEADER", "PATH", "TLS"];
     let for_people = std::io::stdout().is_terminal();
     let shown = if for_people { columns.len() } else { columns.len() - 1 };
@@ -101,7 +101,7 @@ async fn list(context: &Context, as_json: bool) -> Result<(), Failure> {
     table.print()
 }
 
-/// What it is called from outside. Scripts get a domain as the cluster has it.
+/// Returns the route's external address. Scripts get the domain in Punycode, as it is stored.
 fn external(route: &Route, for_people: bool) -> String {
     let port = if route.port == 0 { String::new() } else { format!(":{}", route.port) };
     match route.kind {
@@ -124,7 +124,7 @@ fn tls(route: &Route) -> &'static str {
     }
 }
 
-/// The route with what is told even when it is off.
+/// Serializes a route with extra fields that must be sent even when they are false or empty.
 fn sent(route: &Route, more: &[(&str, Value)]) -> Result<Value, Failure> {
     let mut sent = serde_json::to_value(route).map_err(|err| Failure::new(err.to_string()))?;
     for (name, value) in more {
@@ -142,7 +142,7 @@ async fn service(controller: &Client, app: &str, arguments: &Arguments) -> Resul
     if let Some(service) = arguments.value("--service") {
         return Ok(service.to_owned());
     }
-    // The app may be known by its id here.
+    // `app` may be an id.
     let name = controller.app(app).await?.map_or_else(|| app.to_owned(), |app| app.name);
     Ok(format!("{name}-web"))
 }
@@ -232,7 +232,7 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
     let pair = certificate::read(arguments)?;
     let found = controller.route(app, kind, &id).await?;
     let mut route = found.ok_or_else(|| Failure::new("controller: resource not found"))?;
-    // What is not sent stays as it is.
+    // The controller leaves the certificate unchanged if none is sent.
     (route.certificate, route.tls_cert, route.tls_key) = (None, String::new(), String::new());
     if let Some(service) = arguments.value("--service") {
         service.clone_into(&mut route.service);

@@ -71,7 +71,7 @@ fn list(text: &str) -> Vec<String> {
     text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-/// Limits on top of what jobs have anyway.
+/// Returns the default limits, overridden by those in `text`.
 fn limits(text: &str) -> Result<Resources, Failure> {
     let mut resources = limit::defaults();
     let words: Vec<_> = text.split(',').filter(|word| !word.is_empty()).collect();

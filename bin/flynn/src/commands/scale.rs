@@ -88,7 +88,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         None => patience(&controller, app).await?,
     };
     let begin = Instant::now();
-    // From before the request, so that nothing of it is missed, also when the connection breaks.
+    // Read before the request, so that no event is missed even if the connection breaks.
     let newest = controller.newest_event().await?;
     let begun = controller.scale(&request).await?;
     say_begun(&begun)?;
@@ -97,7 +97,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     output::print(&format!("\nscale completed in {}\n", go_duration(begin.elapsed())))
 }
 
-/// Seconds without news after which waiting is given up. The cluster says before that what is wrong, if it can.
+/// Returns how many seconds to wait without progress. If the cluster finds a cause, it reports it before then.
 async fn patience(controller: &Client, app: &str) -> Result<u64, Failure> {
     let Some(app) = controller.app(app).await? else { return Err(deploy::no_app(controller, app).await) };
     Ok(u64::try_from(app.deploy_timeout).unwrap_or_default().max(30))
@@ -134,7 +134,7 @@ fn show(release: &Release, formation: Option<Formation>, as_json: bool) -> Resul
     if as_json {
         return output::print_json(&counts);
     }
-    // Scripts take no line for "never scaled".
+    // Scripts interpret empty output as "never scaled".
     if told.is_empty() { Ok(()) } else { output::print_line(&line_of(&counts)) }
 }
 
@@ -162,7 +162,6 @@ async fn show_all(controller: &Client, app: &str, as_json: bool) -> Result<(), F
     output::print(&blocks.collect::<Vec<_>>().join("\n"))
 }
 
-/// Says what changes.
 fn say_begun(request: &ScaleRequest) -> Result<(), Failure> {
     let old = |kind: &String| request.old_processes.get(kind).copied().unwrap_or_default();
     let new = request.new_processes.iter().flatten();
@@ -171,7 +170,7 @@ fn say_begun(request: &ScaleRequest) -> Result<(), Failure> {
     output::print(&format!("scaling {}\n\n", changed.join(", ")))
 }
 
-/// Shows what becomes of jobs until the request is fulfilled.
+/// Prints job events until the scale request is complete.
 async fn follow(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -> Result<(), Failure> {
     const GOES_ON: &str = "the cluster goes on trying: `flynn ps -a` shows the jobs, and `flynn log` what they say";
     let limit_from_now = || tokio::time::Instant::now() + Duration::from_secs(limit);
@@ -187,7 +186,7 @@ async fn follow(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -
                 continue;
             };
             output::print_line(&line(&job))?;
-            // A job that is started again after a crash brings nothing nearer.
+            // A restart after a crash is not progress.
             if job.restarts.unwrap_or_default() == 0 {
                 deadline = limit_from_now();
             }
@@ -208,7 +207,7 @@ async fn follow(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -
 fn line(job: &Job) -> String {
     let state = job.state.unwrap_or_default().as_str();
     let line = format!("{} ==> {} {} {state}", Local::now().format("%H:%M:%S%.3f"), job.kind, ps::id(job));
-    // Scripts take the state for the end of the line.
+    // Scripts expect the state at the end of the line.
     match job.host_error.as_ref().filter(|_| std::io::stdout().is_terminal()) {
         Some(reason) => format!("{line}: {reason}"),
         None => line,

@@ -10,7 +10,7 @@ pub(super) const HELP: &str = "usage: flynn update
 Replace this program by the newest version
 ";
 
-/// Nothing is fetched that nobody has signed, and there is no signed place to fetch from yet.
+/// Always fails: only signed releases may be installed, and there is no source of them yet.
 pub(super) async fn run(_: &Context, _: &Arguments) -> Result<(), Failure> {
     let text = match crate::VERSION {
         "dev" => "Dev builds don't support auto-updates",

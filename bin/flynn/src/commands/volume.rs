@@ -23,7 +23,7 @@ Options:
   --json  as JSON
 ";
 
-/// What its job is called: `host-uuid`.
+/// Returns the id of the attached job: `host-uuid`.
 fn job(volume: &Volume) -> String {
     let job = volume.job_id.as_deref().filter(|job| !job.is_empty());
     job.map(|job| format!("{}-{job}", volume.host_id)).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Apps, their environment, limits and notes.
+//! Apps, their environment, limits and metadata.
 
 use serde_json::json;
 
@@ -14,7 +14,7 @@ async fn apps_come_and_go_with_their_remotes() {
     assert!(remotes.contains("flynn\thttps://git.default.example.com/shop.git (push)"), "{remotes}");
     rig.flynn(&["apps"]).await.is(0, "ID                                    NAME\nUUID  shop\nUUID  plain\n", "");
 
-    // The remote is taken: whoever says no gets no app either.
+    // The remote exists. Declining to replace it creates no app either.
     let question = "There is already a git remote called flynn\nAre you sure you want to replace it? (yes/no): ";
     let declared = "The remote was not created. Please declare the desired local git remote name with --remote flag.\n";
     let answer = |text: &'static str| rig.home.flynn_with(&["create", "other"], &[], text);
@@ -48,7 +48,7 @@ async fn remotes_are_added_later() {
     rig.flynn(&["create", "quoted", "--remote", "\"\""]).await.is(0, "", "Created quoted\n");
     assert!(rig.home.git(&["remote"]).starts_with("\"\"\n"));
     assert!(rig.flynn(&["-a", "r", "info"]).await.data().starts_with("=== shop\nGit URL:  https://git."));
-    // Other commands do not mind.
+    // Commands that need no app still work.
     assert!(rig.flynn(&["apps"]).await.data().contains("shop"));
 }
 

@@ -1,11 +1,11 @@
-//! Apps in files. Databases and layers are carried by jobs, and tested in `test/scenarios`.
+//! Export and import. Databases and layers need jobs, so they are tested in `test/scenarios`.
 
 use http::Method;
 use serde_json::{Value, json};
 
 use crate::rig::{Rig, file};
 
-/// The members of an archive, without their folder.
+/// The members of an archive, without their directory.
 fn members(rig: &Rig, file: &str) -> Vec<String> {
     let listed = std::process::Command::new("tar").args(["tf", file]).current_dir(&rig.home.work).output().unwrap();
     let names = String::from_utf8(listed.stdout).unwrap();
@@ -44,14 +44,14 @@ async fn an_app_goes_through_a_file() {
     let path = format!("/apps/new/formations/{}", release["id"].as_str().unwrap());
     assert_eq!(rig.get(&path).await["processes"], json!({ "web": 2 }));
 
-    // Repacked by another tool, and where all its routes are taken.
+    // An archive repacked by another tool, imported while all its routes are in use.
     let repack = "tar xf shop.tar && mv shop other && tar cf other.tar $(ls -r other/*)";
     let packed = std::process::Command::new("sh").args(["-ec", repack]).current_dir(&rig.home.work).status();
     assert!(packed.unwrap().success());
     let imported = "Imported again (added 1 routes, provisioned 0 resources)\n";
     rig.flynn(&["import", "-r", "-n", "again", "-f", "other.tar"]).await.is(0, imported, "");
 
-    // Elsewhere, where nobody has its routes.
+    // In another cluster, its routes are free.
     let elsewhere = Rig::start().await;
     std::fs::copy(rig.home.work.join("shop.tar"), elsewhere.home.work.join("shop.tar")).unwrap();
     let imported = "Imported moved (added 3 routes, provisioned 0 resources)\n";

@@ -12,7 +12,7 @@ async fn a_cluster_is_trusted_by_its_pin() {
     let front = Front::before(&rig.url, "somebody.else").await;
     let domain = format!("flynn.localhost:{}", front.port);
     let home = &rig.home;
-    // Without a pin the certificate is that of a stranger.
+    // Without a pin, the certificate is untrusted.
     let refused = home.flynn(&["cluster", "add", "new", &domain, KEY]).await;
     assert!(refused.status == 1 && refused.stderr.contains("invalid peer certificate"), "{refused:?}");
     assert!(!home.config().contains("new"));

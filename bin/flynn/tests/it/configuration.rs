@@ -1,4 +1,4 @@
-//! The clusters that a machine knows.
+//! The clusters in `~/.flynnrc`.
 
 use crate::rig::Home;
 

@@ -1,4 +1,4 @@
-//! TLS before servers that have none.
+//! TLS termination for plain test servers.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::rig::listen;
 
-/// What stands before a server: TLS with a certificate of our own.
+/// A TLS proxy with a self-signed certificate.
 pub(crate) struct Front {
     pub(crate) port: u16,
     pub(crate) pin: String,
@@ -23,7 +23,7 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    /// Before the server at `url`, with a certificate for `name`.
+    /// Starts a proxy for the server at `url`, with a certificate for `name`.
     pub(crate) async fn before(url: &str, name: &str) -> Self {
         let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());

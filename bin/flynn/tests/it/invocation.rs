@@ -1,10 +1,10 @@
-//! How the program is called, and what it says when that is wrong.
+//! Command-line parsing, help and error messages.
 
 use serde_json::{Value, json};
 
 use crate::rig::{Home, Rig, listen};
 
-/// A home whose cluster must not be asked for anything.
+/// Returns a home whose cluster must receive no request.
 async fn untouched() -> (Home, tokio::net::TcpListener) {
     let (listener, url) = listen().await;
     let home = Home::new();
@@ -12,7 +12,7 @@ async fn untouched() -> (Home, tokio::net::TcpListener) {
     (home, listener)
 }
 
-/// Nobody has connected.
+/// Asserts that no client has connected.
 async fn assert_untouched(listener: &tokio::net::TcpListener) {
     let asked = tokio::time::timeout(std::time::Duration::ZERO, listener.accept()).await;
     assert!(asked.is_err(), "a request was made");

@@ -1,4 +1,4 @@
-//! People who log in, at a server that issues tokens as existing clusters take them.
+//! OAuth login against a mock issuer whose tokens existing clusters accept.
 
 use std::collections::HashMap;
 use std::process::Stdio;
@@ -24,12 +24,12 @@ use crate::rig::{Home, Rig, listen};
 
 type Fields = HashMap<String, String>;
 
-/// An issuer of tokens for one person, who always agrees.
+/// An issuer with one user, who always consents.
 struct Issuer {
     authority: Authority,
     url: String,
     cluster: String,
-    /// The person has left the company.
+    /// Simulates a revoked refresh token.
     refuses: AtomicBool,
 }
 
@@ -39,7 +39,7 @@ async fn metadata(State(issuer): State<Arc<Issuer>>) -> Json<Value> {
     Json(json!({ "authorization_endpoint": authorize, "token_endpoint": token, "audiences_endpoint": audiences }))
 }
 
-/// The code says what it was given for.
+/// The code embeds the challenge and nonce, so the issuer needs no state.
 async fn authorize(Query(asked): Query<Fields>) -> Response {
     assert_eq!((asked["response_type"].as_str(), asked["code_challenge_method"].as_str()), ("code", "S256"));
     let code = format!("{} {}", asked["code_challenge"], asked["nonce"]);
@@ -80,7 +80,7 @@ async fn audiences(State(issuer): State<Arc<Issuer>>, headers: HeaderMap) -> Jso
     Json(json!({ "audiences": [other, { "URL": issuer.cluster, "Name": "work", "Type": "flynn_controller" }] }))
 }
 
-/// Logs in by hand; returns what the program said.
+/// Logs in with an out-of-band code and returns the last line of stderr.
 async fn type_the_code(home: &Home, words: &[&str], authority: &str) -> String {
     let mut flynn = home.command(words);
     flynn.env("SSL_CERT_FILE", authority).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -134,7 +134,7 @@ async fn people_log_in_and_stay_so_until_they_are_refused() {
     let told = home.flynn_with(&["git-credentials", "get"], &[("SSL_CERT_FILE", &authority)], &asked).await.data();
     assert!(told.contains("\nusername=Bearer\n") && told.contains("\npassword=C"), "{told}");
 
-    // An old token is replaced by a new one; a browser brings the code of a new login.
+    // An expired token is refreshed. After revocation, a new login goes through the browser.
     let tokens = home.folder.path().join(format!(".flynn/tokens/login.localhost:{}/flynn-cli.json", front.port));
     let age = || {
         let mut old: Value = serde_json::from_slice(&std::fs::read(&tokens).unwrap()).unwrap();

@@ -1,5 +1,4 @@
-//! `flynn` as people and scripts run it, against a real controller and worker on a real PostgreSQL.
-//! What needs containers is in `test/scenarios`.
+//! Runs `flynn` against a real controller, worker and PostgreSQL. Tests that need containers are in `test/scenarios`.
 
 #![forbid(unsafe_code)]
 

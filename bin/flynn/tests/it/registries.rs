@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::rig::Rig;
 use crate::terminal::in_terminal;
 
-/// What builds of the app `shop` have, and its jobs have not.
+/// Returns the registry logins of the builds of `shop`, and asserts that its jobs have none.
 async fn logins(rig: &Rig) -> Value {
     let release = rig.current().await;
     assert_eq!(release["env"]["DOCKER_AUTH_CONFIG"], Value::Null);

@@ -1,4 +1,4 @@
-//! What commands ask a cluster for, where earlier versions of clusters depend on it to the letter, and answers of theirs.
+//! The exact requests that older clusters depend on, and the handling of their responses.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +15,7 @@ use crate::terminal::in_terminal;
 /// Requests in their order, with their bodies.
 type RequestLog = Arc<Mutex<Vec<(String, Value)>>>;
 
-/// A cluster with an app that has a release; it writes down what it is asked.
+/// A mock cluster with one app and release. It records all requests.
 struct Recorder {
     home: Home,
     asked: RequestLog,
@@ -32,7 +32,7 @@ async fn answer(State(asked): State<RequestLog>, method: Method, uri: Uri, body:
         "/apps/x/log" => StatusCode::OK.into_response(),
         "/releases" => Json(body).into_response(),
         "/apps/x/deploy" => Json(json!({ "id": "d", "app": "x", "status": "pending" })).into_response(),
-        // A deployment fails for the reason that the last release has as a variable.
+        // The deployment fails with the `REASON` variable of the last release.
         "/events" => {
             let asked = asked.lock().unwrap();
             let reason = &asked.iter().rfind(|(request, _)| request == "POST /releases").unwrap().1["env"]["REASON"];
@@ -55,7 +55,7 @@ impl Recorder {
         Self { home, asked, _serving: AbortOnDropHandle::new(serving) }
     }
 
-    /// What a command asks for.
+    /// Runs a command and returns its requests.
     async fn of(&self, words: &[&str]) -> Vec<(String, Value)> {
         self.home.flynn(words).await;
         std::mem::take(&mut self.asked.lock().unwrap())

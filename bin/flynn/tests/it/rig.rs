@@ -1,4 +1,4 @@
-//! A controller with its worker, a home folder, and the program.
+//! A controller with its worker, a home directory, and the program.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -22,7 +22,6 @@ pub(crate) const KEY: &str = "test-key";
 /// Domain of the cluster.
 pub(crate) const DOMAIN: &str = "example.com";
 
-/// What the program said.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommandOutput {
     pub(crate) status: i32,
@@ -31,14 +30,14 @@ pub(crate) struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// Compares all of it; ids are `UUID`, ages `AGO`.
+    /// Asserts status and output. Ids are masked as `UUID`, ages as `AGO`.
     #[track_caller]
     pub(crate) fn is(&self, status: i32, stdout: &str, stderr: &str) {
         let expected = Self { status, stdout: stdout.into(), stderr: stderr.into() };
         assert_eq!(Self { status: self.status, stdout: plain(&self.stdout), stderr: plain(&self.stderr) }, expected);
     }
 
-    /// A success that says nothing of interest; returns its data.
+    /// Asserts success and returns stdout.
     #[track_caller]
     pub(crate) fn data(self) -> String {
         assert_eq!(self.status, 0, "{self:?}");
@@ -46,7 +45,7 @@ impl CommandOutput {
     }
 }
 
-/// The text without what differs between runs.
+/// Masks the parts that differ between runs.
 fn plain(text: &str) -> String {
     let mut out = String::new();
     for line in text.split_inclusive('\n') {
@@ -70,7 +69,7 @@ fn is_uuid(text: &str) -> bool {
     text.len() == 36 && text.bytes().filter(|byte| *byte == b'-').count() == 4 && text.parse::<uuid::Uuid>().is_ok()
 }
 
-/// A person's machine.
+/// A user's home directory.
 pub(crate) struct Home {
     pub(crate) folder: TempDir,
     /// Where commands run.
@@ -119,7 +118,7 @@ impl Home {
         self.flynn_with(words, &[], "").await
     }
 
-    /// With variables and an input.
+    /// Runs `flynn` with environment variables and stdin.
     pub(crate) async fn flynn_with(&self, words: &[&str], variables: &[(&str, &str)], input: &str) -> CommandOutput {
         let mut command = self.command(words);
         command.envs(variables.iter().copied());
@@ -138,7 +137,7 @@ impl Home {
         }
     }
 
-    /// Runs git in the folder where commands run.
+    /// Runs git in the directory where commands run.
     pub(crate) fn git(&self, words: &[&str]) -> String {
         let mut git = std::process::Command::new("git");
         git.args(words).current_dir(&self.work).env("HOME", self.folder.path()).env_remove("XDG_CONFIG_HOME");
@@ -146,7 +145,7 @@ impl Home {
     }
 }
 
-/// A cluster without hosts, and a person who knows it as `default`.
+/// A cluster without hosts, and a home in which it is configured as `default`.
 pub(crate) struct Rig {
     pub(crate) home: Home,
     pub(crate) url: String,
@@ -172,7 +171,7 @@ impl Rig {
         let shutdown = CancellationToken::new();
         let serving = serve(config, database.options(), listener, None, shutdown.clone());
         let serving = AbortOnDropHandle::new(tokio::spawn(async move { serving.await.expect("serve") }));
-        // A blob store, as far as deleting files shows.
+        // A stub blob store that accepts deletions.
         let (listener, files) = listen().await;
         let router = axum::Router::new().fallback(|| async { http::StatusCode::OK });
         let keeping =
@@ -250,7 +249,7 @@ pub(crate) async fn listen() -> (TcpListener, String) {
     (listener, url)
 }
 
-/// A file with this text in the folder where commands run.
+/// A file with this text in the directory where commands run.
 pub(crate) fn file(folder: &Path, name: &str, text: &str) -> String {
     std::fs::write(folder.join(name), text).expect("write a file");
     name.to_owned()

@@ -1,4 +1,4 @@
-//! Clusters that answer slowly, in part or not at all: every command ends, and says why.
+//! Clusters that respond slowly, partly or not at all: every command exits and reports why.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -14,18 +14,18 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::rig::{CommandOutput, Home, KEY, listen};
 use crate::terminal::in_terminal;
 
-/// What there is to answer to `flynn apps`.
+/// The response body for `flynn apps`.
 const APPS: &str = r#"[{"id":"1","name":"shop"}]"#;
-/// Commands at the same time: they hardly do anything.
+/// The commands mostly wait, so many can run at once.
 const AT_ONCE: usize = 24;
 
-/// How a server treats a connection, the number of which counts from 0.
+/// How the server responds.
 #[derive(Clone, Copy)]
 enum Manner {
     Silent,
-    /// This many answers break off in their middle.
+    /// Truncates this many responses.
     Cut(usize),
-    /// A byte after the other, each after this pause.
+    /// Sends one byte at a time with this delay.
     Slow(Duration),
 }
 
@@ -50,7 +50,7 @@ impl Server {
         Self { url, connections, _serving: AbortOnDropHandle::new(serving) }
     }
 
-    /// A person's machine that knows it as a cluster.
+    /// Returns a home in which this server is configured as the cluster.
     fn home(&self) -> Home {
         let (home, url) = (Home::new(), &self.url);
         let text = format!(
@@ -72,7 +72,7 @@ async fn answer(mut stream: TcpStream, manner: Manner, number: usize) {
     let _ = stream.read(&mut request).await; // its head fits
     let head = format!("HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n", APPS.len());
     let all = format!("{head}{APPS}").into_bytes();
-    // Whoever asks may have lost interest.
+    // Write errors are ignored, because the client may have disconnected.
     match manner {
         Manner::Silent => std::future::pending().await,
         Manner::Cut(times) => {
@@ -88,7 +88,7 @@ async fn answer(mut stream: TcpStream, manner: Manner, number: usize) {
     }
 }
 
-/// Each call of the program on the pages that show all its commands.
+/// Returns every `flynn` command line in the command reference.
 fn all_calls() -> BTreeSet<Vec<String>> {
     let shown = flynn_documents::CLIENT.into_iter().flat_map(|(_, page)| flynn_documents::shown(page));
     let calls = shown.flat_map(|shown| flynn_documents::calls("flynn", &shown.command));

@@ -1,4 +1,4 @@
-//! What people see that scripts do not, in a pseudo-terminal.
+//! Output that appears only on terminals, tested in a pseudo-terminal.
 
 use std::process::Stdio;
 

@@ -1,7 +1,7 @@
-//! What a backup of a cluster has in it, and the jobs that write it.
+//! The members of a cluster backup, and the jobs that write them.
 //!
-//! Nearly all of a cluster is in its databases. A restore has to know some apps before there is one: they are described in
-//! [`APPS`].
+//! Nearly all cluster state is in its databases. [`APPS`] describes the apps that a restore needs before a database
+//! runs.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -19,26 +19,26 @@ pub const APPS: &str = "flynn.json";
 
 /// Apps that are described if the cluster has them.
 pub const DESCRIBED: [&str; 6] = ["postgres", "controller", "discoverd", "flannel", "mariadb", "mongodb"];
-/// How many of them every cluster has.
+/// The first this many of them exist in every cluster.
 pub const REQUIRED: usize = 2;
 
-/// Jobs that take long and may wait for others.
+/// The partition for long, low-priority jobs.
 const PARTITION: &str = "background";
 
-/// How a whole dump of PostgreSQL ends.
+/// The trailer of a complete PostgreSQL dump.
 const END: &[u8] = b"PostgreSQL database cluster dump complete";
 
-/// A database of the platform, with the databases of all apps in it.
+/// The dump of a database appliance, with the databases of all apps.
 #[derive(Clone, Copy, Debug)]
 pub struct Dump {
     /// The app that runs the database.
     pub app: &'static str,
-    /// What people call it.
+    /// The name used in messages.
     pub what: &'static str,
     pub member: &'static str,
     /// The process type that has the data.
     process: &'static str,
-    /// For a shell that fails when a part of it does.
+    /// A shell pipeline, run with `pipefail`.
     command: &'static str,
     env: &'static [&'static str],
 }
@@ -72,25 +72,25 @@ pub const DUMPS: [Dump; 3] = [
     },
 ];
 
-/// The folder of a backup that begins now, which is also how its file is called.
+/// Returns the name of a backup, used for its file and its top-level directory.
 pub fn folder(now: DateTime<Utc>) -> String {
     format!("flynn-backup-{}", now.format("%Y-%m-%d_%H%M%S"))
 }
 
-/// An app as [`APPS`] has it.
+/// Returns an app's entry in [`APPS`].
 pub fn described(app: App, release: Release, processes: Processes) -> ExpandedFormation {
     ExpandedFormation {
         app: Some(app),
         release: Some(release),
         processes,
-        // Old versions take no file without it.
+        // Old versions reject a backup without it.
         deprecated_artifact: Some(Artifact { kind: "docker".into(), ..Artifact::default() }),
         ..ExpandedFormation::default()
     }
 }
 
 impl Dump {
-    /// The job that writes it to its standard output, compressed. `None` where the cluster has no such data.
+    /// Returns the job that writes the compressed dump to stdout, or `None` if the cluster does not run this database.
     pub fn job<N: Ord + Borrow<str>>(&self, apps: &BTreeMap<N, ExpandedFormation>) -> Option<NewJob> {
         let app = apps.get(self.app)?;
         let runs = app.processes.get(self.process).is_some_and(|count| *count > 0);
@@ -109,18 +109,18 @@ impl Dump {
         })
     }
 
-    /// Like [`Dump::job`], for those who must know the length first and have no space: the job keeps the dump on a volume of
-    /// its own, and writes the length, a line's end, and then the dump.
+    /// Like [`Dump::job`], for callers that need the length first and have no disk space. The job spools the dump to
+    /// its own volume, then writes the length, a newline and the dump.
     pub fn kept_job<N: Ord + Borrow<str>>(&self, apps: &BTreeMap<N, ExpandedFormation>) -> Option<NewJob> {
         let command = format!("{} >/data/dump; stat --format=%s /data/dump; cat /data/dump", self.command);
         let args = ["bash", "-c", &format!("set -eo pipefail; {command}")].map(str::to_owned).to_vec();
         Some(NewJob { args, data: true, ..self.job(apps)? })
     }
 
-    /// Reads it to its end: what was cut short is no backup.
+    /// Reads the whole dump to verify that it is not truncated.
     ///
     /// # Errors
-    /// When it is damaged, or lacks its last line.
+    /// Fails if it is damaged, or lacks its last line.
     pub fn check(&self, dump: impl Read) -> Result<(), ArchiveError> {
         let damaged = |source| ArchiveError::Damaged { name: self.member.to_owned(), source };
         let mut dump = MultiGzDecoder::new(dump);

@@ -1,11 +1,11 @@
-//! Archives of apps and clusters, as people keep them: uncompressed tar files whose members are below
-//! one folder. Those of the Go implementation can be read here, and ours there.
+//! App exports and cluster backups: uncompressed tar files with one top-level directory. The format is compatible with
+//! the Go implementation in both directions.
 //!
-//! [`Writer`] writes one and knows what it wrote, [`Archive`] reads one and can [`check`](Archive::check) that it is that.
-//! [`backup`] says what is in that of a cluster.
+//! [`Writer`] writes an archive and returns its checksums. [`Archive`] reads one and can [`check`](Archive::check)
+//! them. [`backup`] defines the members of a cluster backup.
 //!
-//! **Invariant:** no member is ever in memory as a whole, but for those that are JSON.
-//! **Invariant:** an archive that breaks off is refused, whatever can still be read of it.
+//! **Invariant:** only JSON members are ever held in memory as a whole.
+//! **Invariant:** a truncated archive is rejected, even if some members are readable.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Dumps of an app's PostgreSQL database: scripts for bash and PostgreSQL's own tools, which find the database by `PGHOST`,
-//! `PGUSER`, `PGPASSWORD` and `PGDATABASE`.
+//! Dumps of an app's PostgreSQL database: scripts for bash and PostgreSQL's own tools, which find the database by
+//! `PGHOST`, `PGUSER`, `PGPASSWORD` and `PGDATABASE`.
 //!
 //! An app owns its database, but not all that is in it: some extensions and the schema `public` belong to the server.
 
@@ -8,13 +8,15 @@ pub const DUMP_SQL: &str = include_str!("postgres/dump.sh");
 /// Restores what [`DUMP_SQL`] or `pg_dump` wrote, from standard input.
 pub const RESTORE: &str = include_str!("postgres/restore.sh");
 
-/// Entries in the list of a dump, as regular expressions: what all others may need, and what belongs to the server.
+/// Regular expressions for `pg_restore --list`: entries that others may depend on, and entries that the server owns.
 const FOUNDATION: &str = "(EXTENSION|SCHEMA) -";
 const SERVERS: &str = "^[0-9]+; [0-9]+ [0-9]+ (COMMENT - (EXTENSION|SCHEMA)|SCHEMA - public|EXTENSION - plpgsql)( |$)";
-/// Objects that are restored in one transaction. It takes locks for each and its parts, and the server has room for 25,600.
+/// Limits the objects restored in one transaction. Each object and its parts take locks, and the server has room for
+/// 25,600.
 const MOST_IN_TRANSACTION: &str = "4000";
 
-/// What the scripts read besides the database: a folder with room for the dump, and how many connections restore at once.
+/// Returns the scripts' environment variables. `directory` must have room for the dump; `jobs` is the number of
+/// parallel connections.
 pub fn environment(folder: &str, jobs: u16) -> impl Iterator<Item = (String, String)> + use<> {
     let values = [
         ("FOLDER", folder.to_owned()),

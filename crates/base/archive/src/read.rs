@@ -15,7 +15,7 @@ use crate::{ArchiveError, Written};
 const BLOCK: u64 = 512;
 const END: u64 = 2 * BLOCK;
 
-/// An archive in a file. Members are found by their own name, in whatever folder and order they are.
+/// An archive in a file. Members are looked up by file name, regardless of directory and order.
 #[derive(Clone, Debug)]
 pub struct Archive {
     file: Arc<File>,
@@ -23,10 +23,10 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Looks through a file. One that is empty has no members.
+    /// Indexes a file. An empty file has no members.
     ///
     /// # Errors
-    /// When it is no tar file, or breaks off.
+    /// Fails if the file is not a tar file or is truncated.
     pub fn open(file: File) -> Result<Self, ArchiveError> {
         let length = file.metadata().map_err(ArchiveError::Read)?.len();
         (&file).rewind().map_err(ArchiveError::Read)?;
@@ -52,10 +52,10 @@ impl Archive {
         Ok(Self { file: Arc::new(file), members })
     }
 
-    /// Copies an archive that comes by a pipe into a temporary file, and looks through that.
+    /// Copies a streamed archive into a temporary file and opens that.
     ///
     /// # Errors
-    /// Those of [`Archive::open`], and when there is no space.
+    /// Fails if [`Archive::open`] fails or the disk is full.
     pub fn receive(mut input: impl Read) -> Result<Self, ArchiveError> {
         let mut file = tempfile::tempfile().map_err(ArchiveError::Read)?;
         io::copy(&mut input, &mut file).map_err(ArchiveError::Read)?;
@@ -68,10 +68,10 @@ impl Archive {
         Some(Member { file: Arc::clone(&self.file), rest: range })
     }
 
-    /// An object, if the archive has it.
+    /// Parses a JSON member. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// When it cannot be read as what it is wanted for.
+    /// Fails if the member cannot be read or deserialized.
     pub fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ArchiveError> {
         let Some(mut member) = self.member(name) else { return Ok(None) };
         let mut text = Vec::new();
@@ -79,10 +79,10 @@ impl Archive {
         serde_json::from_slice(&text).map(Some).map_err(|source| ArchiveError::Json { name: name.to_owned(), source })
     }
 
-    /// Reads all of it, and compares it with what was written.
+    /// Verifies the members against the checksums from the writer.
     ///
     /// # Errors
-    /// When a member is missing or differs.
+    /// Fails if a member is missing or differs.
     pub fn check(&self, written: &[Written]) -> Result<(), ArchiveError> {
         for Written { name, sha256 } in written {
             let changed = || ArchiveError::Changed(name.clone());

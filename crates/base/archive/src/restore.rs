@@ -1,16 +1,16 @@
-//! What the client and the job that restores a cluster say to each other. The job's standard input has an [`Order`] in a
-//! line of its own, the dump, and then a line with [`AGREED`], or its end. On standard output the job writes a [`Plan`] in
-//! one line, and [`FINISHED`] in the last: a job that was ended has no other mark.
+//! The protocol between the client and the restore job. The job's stdin carries a line with an [`Order`], the dump, and
+//! then a line with [`AGREED`] or EOF. Its stdout carries a line with the [`Plan`] and finally [`FINISHED`], whose
+//! absence is the only sign that the job was interrupted.
 
 use serde::{Deserialize, Serialize};
 
-/// The answer that lets the job begin.
+/// The confirmation that lets the job start.
 pub const AGREED: &str = "yes";
 
-/// What the job says when it has come to its end, whatever could be restored.
+/// The job's last line, also if some apps could not be restored.
 pub const FINISHED: &str = "finished";
 
-/// What the job has to know.
+/// The parameters of a restore.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     /// Length of the compressed dump that follows, in bytes.
@@ -23,7 +23,7 @@ pub struct Order {
     pub key: String,
 }
 
-/// What a restore will do. Apps are in the order in which they are restored.
+/// The apps of a restore, in the order in which they are restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     pub apps: Vec<Planned>,
@@ -37,7 +37,7 @@ pub struct Planned {
     pub databases: usize,
 }
 
-/// What becomes of an app.
+/// The effect of a restore on one app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fate {
@@ -45,8 +45,8 @@ pub enum Fate {
     Created,
     /// The app of this name gets the releases, settings and data of the backup.
     Replaced,
-    /// The same, and it is necessary: a restore ended in the middle of it.
+    /// Like `Replaced`, for an app that an interrupted restore left incomplete.
     Finished,
-    /// The cluster needs the app of this name itself.
+    /// A system app has this name.
     LeftOut,
 }

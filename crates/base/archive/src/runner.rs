@@ -1,13 +1,14 @@
-//! The image that apps run in which came by `git push`: each cluster has its own.
+//! Chooses the slug runner image for apps built by `git push`. Each cluster has its own images.
 
 use std::collections::BTreeMap;
 
-/// The app that receives code, and knows the images by its environment.
+/// The app whose environment lists the images.
 pub const RECEIVER: &str = "gitreceive";
-/// Key of a release's meta: which image it was made for.
+/// The release metadata key for the stack that the slug was built for.
 pub const STACK: &str = "slugrunner.stack";
 
-/// Id of the image for the stack (`heroku-24`, `cedar-14`), else of the newest; and whether it is the stack's own.
+/// Returns the id of the image for the stack (`heroku-24`, `cedar-14`), or else of the default or newest image. The
+/// flag is true if the image matches the stack.
 pub fn choose<'a>(env: &'a BTreeMap<String, String>, stack: &str) -> Option<(&'a str, bool)> {
     let number = stack.rsplit('-').next().filter(|number| !number.is_empty()).unwrap_or("14");
     let named = |name: &str| env.get(name).filter(|id| !id.is_empty()).map(String::as_str);

@@ -8,7 +8,7 @@ use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, Header};
 
-/// What a member was when it was written.
+/// The checksum of a written member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
     pub(crate) name: String,
@@ -19,7 +19,7 @@ pub struct Written {
 pub struct Writer<W: Write> {
     tar: Builder<W>,
     folder: String,
-    /// User and time, which all members have.
+    /// Owner, mode and time of all members.
     like: Header,
     written: Vec<Written>,
 }
@@ -31,14 +31,14 @@ impl<W: Write> std::fmt::Debug for Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// An archive whose members are below `folder`.
+    /// Starts an archive whose members are below `directory`.
     ///
     /// # Errors
-    /// When no temporary file can be made.
+    /// Fails if no temporary file can be made.
     pub fn new(out: W, folder: &str) -> io::Result<Self> {
         let mut like = Header::new_gnu();
         like.set_mode(0o644);
-        // A new file belongs to whoever runs this, and is of now.
+        // A new file's metadata provides the current user and time.
         let own = tempfile::tempfile()?.metadata()?;
         #[cfg(unix)]
         {
@@ -50,10 +50,10 @@ impl<W: Write> Writer<W> {
         Ok(Self { tar: Builder::new(out), folder: folder.to_owned(), like, written: Vec::new() })
     }
 
-    /// Adds an object: JSON for people, and a line's end.
+    /// Adds an object as indented JSON with a final newline.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// Fails if it cannot be written.
     pub fn json(&mut self, name: &str, object: &impl Serialize) -> io::Result<()> {
         let mut text = serde_json::to_vec_pretty(object)?;
         text.push(b'\n');
@@ -63,16 +63,16 @@ impl<W: Write> Writer<W> {
     /// Adds the contents of a file, from its beginning.
     ///
     /// # Errors
-    /// When it cannot be read or written, or changes its length meanwhile.
+    /// Fails if it cannot be read or written, or changes its length meanwhile.
     pub fn file(&mut self, name: &str, mut file: &File) -> io::Result<()> {
         file.rewind()?;
         self.stream(name, file.metadata()?.len(), file)
     }
 
-    /// Adds what is read while it is written; `length` is that of all of it.
+    /// Adds a member of `length` bytes from a reader.
     ///
     /// # Errors
-    /// When it cannot be read or written, or ends too early.
+    /// Fails if it cannot be read or written, or ends too early.
     pub fn stream(&mut self, name: &str, length: u64, contents: impl Read) -> io::Result<()> {
         let mut header = self.like.clone();
         header.set_size(length);
@@ -85,10 +85,10 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Ends the archive; returns what is in it.
+    /// Finishes the archive and returns the checksums of its members.
     ///
     /// # Errors
-    /// When the end cannot be written.
+    /// Fails if the end cannot be written.
     pub fn finish(self) -> io::Result<Vec<Written>> {
         self.tar.into_inner()?.flush()?;
         Ok(self.written)

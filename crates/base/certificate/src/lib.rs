@@ -1,7 +1,6 @@
-//! The certificate of a cluster's domain, which no public authority signs: [`issue`] makes one, and clients know it by its
-//! [`pin`].
+//! The self-issued certificate of a cluster's domain. [`issue`] creates one, and clients verify it by its [`pin`].
 //!
-//! **Invariant:** the authority's key is forgotten at once: nothing else can ever be signed with it.
+//! **Invariant:** the certificate authority's key is discarded at once, so it can never sign anything else.
 
 #![forbid(unsafe_code)]
 
@@ -16,7 +15,6 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 
-/// How long the certificate is good.
 const YEARS: i32 = 5;
 const ORGANISATION: &str = "Flynn";
 
@@ -29,14 +27,14 @@ pub enum CertificateError {
     Read(rustls_pki_types::pem::Error),
 }
 
-/// A certificate for these hosts, the first of which is its name, of an authority of its own.
+/// Issues a certificate for these hosts from a new certificate authority. The first host is the common name.
 pub fn issue(hosts: &[String]) -> Result<TlsCert, CertificateError> {
     let (ca_cert, cert, key) = make(hosts).map_err(|err| CertificateError::Issue { hosts: hosts.join(", "), err })?;
     let pin = pin(&cert)?;
     Ok(TlsCert { ca_cert, cert, pin, key })
 }
 
-/// What clients check of a chain of certificates in PEM: base64 of the SHA-256 of its leaf.
+/// Returns the pin of a PEM certificate chain: base64 of the SHA-256 of its leaf.
 pub fn pin(cert: &str) -> Result<String, CertificateError> {
     let leaf = CertificateDer::from_pem_slice(cert.as_bytes()).map_err(CertificateError::Read)?;
     Ok(BASE64_STANDARD.encode(Sha256::digest(&leaf)))
@@ -64,14 +62,14 @@ fn params(hosts: &[String], name: &str) -> Result<CertificateParams, rcgen::Erro
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, ORGANISATION);
     params.distinguished_name.push(DnType::CommonName, name);
-    // A day early: clocks differ.
+    // Backdated by a day to tolerate clock skew.
     let (from, to) = (Utc::now() - chrono::Duration::days(1), Utc::now());
     params.not_before = date_time_ymd(from.year(), byte(from.month()), byte(from.day()));
     params.not_after = date_time_ymd(to.year() + YEARS, byte(to.month()), byte(to.day().min(28)));
     Ok(params)
 }
 
-/// Months and days are small.
+/// Months and days always fit into a byte.
 fn byte(number: u32) -> u8 {
     u8::try_from(number).unwrap_or(1)
 }

@@ -1,7 +1,7 @@
-//! Replaces files durably: writes a temporary file, syncs it, renames it, and syncs the folder.
+//! Replaces files durably: writes a temporary file, syncs it, renames it, and syncs the directory.
 //!
-//! **Invariant:** readers see the whole old or the whole new content, also after a power cut. **Invariant:** after success,
-//! the new content is on disk.
+//! **Invariant:** readers see the whole old or the whole new content, also after a power cut. **Invariant:** after
+//! success, the new content is on disk.
 
 #![forbid(unsafe_code)]
 
@@ -31,7 +31,8 @@ impl<'a> AtomicFile<'a> {
         Self { mode: 0o600, ..self }
     }
 
-    /// Allows several writers at once; the last one wins. The temporary file is `.NAME.RANDOM`, which a crash leaves behind.
+    /// Allows several writers at once; the last one wins. The temporary file is `.NAME.RANDOM`, which a crash leaves
+    /// behind.
     pub fn concurrent(self) -> Self {
         Self { concurrent: true, ..self }
     }
@@ -78,7 +79,8 @@ impl<'a> AtomicFile<'a> {
     }
 }
 
-/// Syncs the folder that holds `path`, which makes a rename to that path durable. Only Unix can; elsewhere it does nothing.
+/// Syncs the directory that holds `path`, which makes a rename to that path durable. Only Unix can; elsewhere it does
+/// nothing.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }

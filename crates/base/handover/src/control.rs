@@ -11,30 +11,30 @@ use rustix::net::{
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 
-/// Descriptors in one message. The kernel takes up to 253 (`SCM_MAX_FD`).
+/// Maximum descriptors per message. The kernel allows up to 253 (`SCM_MAX_FD`).
 pub const MAX_DESCRIPTORS: usize = 64;
-/// Bytes in one message.
+/// Maximum length of a message.
 const MAX_BYTES: usize = 256;
 
-/// One end of a connection. Messages keep their bounds and their descriptors (`SOCK_SEQPACKET`); the runtime only has to
-/// watch it, and so takes it for a stream.
+/// One end of a `SOCK_SEQPACKET` connection, which preserves message boundaries. It is wrapped as a stream, because
+/// tokio only polls it for readiness.
 #[derive(Debug)]
 pub struct Control(pub(crate) UnixStream);
 
 impl Control {
-    /// Takes a connected socket of this kind. Within a runtime.
+    /// Wraps a connected `SOCK_SEQPACKET` socket. Must be called within a runtime.
     ///
     /// # Errors
-    /// When the runtime cannot watch it.
+    /// Fails if the socket cannot be registered with the runtime.
     pub fn new(socket: OwnedFd) -> io::Result<Self> {
         rustix::io::ioctl_fionbio(&socket, true)?;
         Ok(Self(UnixStream::from_std(socket.into())?))
     }
 
-    /// Two ends; the second is for another process.
+    /// Returns a connected pair. The second end is for another process.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if there are no descriptors left.
     pub fn pair() -> io::Result<(Self, OwnedFd)> {
         let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         Ok((Self::new(ours)?, theirs))
@@ -43,7 +43,7 @@ impl Control {
     /// Sends a message with at most [`MAX_DESCRIPTORS`].
     ///
     /// # Errors
-    /// When the peer is gone.
+    /// Fails if the peer has closed the connection.
     pub async fn send(&self, message: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
         let sent = self.0.async_io(Interest::WRITABLE, || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_DESCRIPTORS))];
@@ -56,14 +56,14 @@ impl Control {
         sent.await.map(drop)
     }
 
-    /// The next message with its descriptors; `None` when the peer has ended.
+    /// Waits for the next message and its descriptors. Returns `None` if the peer has closed the connection.
     ///
     /// # Errors
-    /// When a message is longer than any of ours, or the connection breaks.
+    /// Fails if a message is longer than any of ours, or the connection breaks.
     pub async fn receive(&self) -> io::Result<Option<(Vec<u8>, Vec<OwnedFd>)>> {
         let received = self.0.async_io(Interest::READABLE, || receive(self.0.as_fd())).await;
         match received {
-            // An end with unread messages is an end.
+            // A peer that closes with unread messages causes a reset.
             Err(err) if err.kind() == io::ErrorKind::ConnectionReset => Ok(None),
             received => received,
         }

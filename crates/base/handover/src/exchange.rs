@@ -1,4 +1,4 @@
-//! What the old process and the new one say to each other.
+//! The protocol between the old process and the new one.
 //!
 //! ```text
 //! new ── take ──────────────► old   goes on serving
@@ -9,7 +9,7 @@
 //! new ── passed on ─────────► old   when the new one is replaced in its turn
 //! ```
 //!
-//! Whoever ends before `serving` changes nothing for the other.
+//! If either process exits before `serving`, the other is unaffected.
 
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
@@ -23,13 +23,13 @@ const END: &[u8] = b"end";
 const SERVING: &[u8] = b"serving";
 const YOURS: &[u8] = b"yours";
 const PASSED_ON: &[u8] = b"passed on";
-/// Followed by what it is.
+/// Followed by the name of the released resource.
 const RELEASED: &[u8] = b"released ";
 const DONE: &[u8] = b"done";
 
 /// How long the new process may take until it serves.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long the other may take to answer.
+/// How long the other process may take to respond.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why sockets were not handed over.
@@ -45,13 +45,13 @@ pub enum HandoverError {
     Talk(#[from] io::Error),
 }
 
-/// Offers sockets, as the old process, and waits until the new one serves. What the new one binds of its own meanwhile
-/// is its affair: nothing is to be bound here until this is over.
+/// Offers the old process's sockets and waits until the new process serves. The new one may bind more sockets
+/// meanwhile, so the old one must not bind any until this returns.
 ///
-/// After this, stop taking connections and say so by [`Control::yielded`].
+/// Afterwards, stop accepting connections and call [`Control::yielded`].
 ///
 /// # Errors
-/// When the new process ends or takes too long: then everything is as before.
+/// Fails if the new process exits or times out. Nothing has changed then.
 pub async fn offer(control: &Control, sockets: &[OwnedFd]) -> Result<(), HandoverError> {
     expect(control, "take", TAKE, SERVE_TIMEOUT).await?;
     for some in sockets.chunks(MAX_DESCRIPTORS) {
@@ -64,40 +64,40 @@ pub async fn offer(control: &Control, sockets: &[OwnedFd]) -> Result<(), Handove
 }
 
 impl Control {
-    /// Tells the new process, as the old one, that connections are no longer taken here.
+    /// Notifies the new process that the old one has stopped accepting connections.
     ///
     /// # Errors
-    /// When the new process is gone.
+    /// Fails if the new process has exited.
     pub async fn yielded(&self) -> Result<(), HandoverError> {
         Ok(self.send(YOURS, &[]).await?)
     }
 
-    /// Tells the old process, as the new one, that another one serves now: our end will mean nothing.
+    /// Notifies the old process that a third one serves now, so that it ignores this process's exit.
     ///
     /// # Errors
-    /// When the old process is gone.
+    /// Fails if the old process has exited.
     pub async fn passed_on(&self) -> Result<(), HandoverError> {
         Ok(self.send(PASSED_ON, &[]).await?)
     }
 
-    /// Tells the new process, as the old one after it has yielded, of something that it does not use any more; both
-    /// know it by the same name of at most 200 bytes.
+    /// Notifies the new process that the old one, after yielding, no longer uses a resource. Both use the same name for
+    /// it, of at most 200 bytes.
     ///
     /// # Errors
-    /// When the new process is gone.
+    /// Fails if the new process has exited.
     pub async fn release(&self, what: &str) -> Result<(), HandoverError> {
         Ok(self.send(&[RELEASED, what.as_bytes()].concat(), &[]).await?)
     }
 
-    /// Tells the new process, as the old one, that nothing is used here any more.
+    /// Notifies the new process that the old one has released everything.
     ///
     /// # Errors
-    /// When the new process is gone.
+    /// Fails if the new process has exited.
     pub async fn done(&self) -> Result<(), HandoverError> {
         Ok(self.send(DONE, &[]).await?)
     }
 
-    /// What the old process has released, as the new one; `None` when it uses nothing any more, or is gone.
+    /// Waits for the next resource that the old process releases. Returns `None` once it is done or has exited.
     pub async fn released(&self) -> Option<String> {
         while let Ok(Some((said, _))) = self.receive().await {
             if said == DONE {
@@ -110,7 +110,7 @@ impl Control {
         None
     }
 
-    /// Waits, as the old process, until the new one ends without having passed the sockets on: then nobody serves.
+    /// Waits until the new process exits without having passed the sockets on, which leaves them unserved.
     pub async fn abandoned(&self) {
         while let Ok(Some((said, _))) = self.receive().await {
             if said == PASSED_ON {
@@ -124,10 +124,10 @@ impl Control {
 #[derive(Debug)]
 pub struct Predecessor(Control);
 
-/// Takes the sockets of the old process, as the new one.
+/// Receives the sockets of the old process.
 ///
 /// # Errors
-/// When the old process is gone or does not answer: then there are none, and they have to be bound.
+/// Fails if the old process has exited or does not respond. The caller must then bind its own sockets.
 pub async fn take(control: Control) -> Result<(Vec<OwnedFd>, Predecessor), HandoverError> {
     control.send(TAKE, &[]).await?;
     let mut sockets = Vec::new();
@@ -142,11 +142,11 @@ pub async fn take(control: Control) -> Result<(Vec<OwnedFd>, Predecessor), Hando
 }
 
 impl Predecessor {
-    /// Says that this process serves, and waits until the old one takes no more connections. The control is to be kept:
-    /// by its end the old process learns of ours.
+    /// Reports that this process serves, and waits until the old one stops accepting. Keep the returned connection
+    /// open: the old process treats its closing as this process's exit.
     ///
     /// # Errors
-    /// When the old process is gone meanwhile; this one serves either way.
+    /// Fails if the old process has exited meanwhile. This one serves either way.
     pub async fn serving(self) -> (Control, Result<(), HandoverError>) {
         let told = async {
             self.0.send(SERVING, &[]).await?;

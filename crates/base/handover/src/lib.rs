@@ -1,11 +1,10 @@
 //! A process hands its sockets to the one that replaces it.
 //!
-//! Two ways: [`pass`] gives a child descriptors with names, which it takes by [`Passed`]; [`offer`] and [`take`] move
-//! any number of sockets over a [`Control`] connection, between processes that need not be related. [`notify`] tells
-//! systemd.
+//! There are two ways. [`pass`] gives named descriptors to a child, which receives them with [`Passed`]. [`offer`] and
+//! [`take`] move any number of sockets over a [`Control`] connection, also between unrelated processes. [`notify`]
+//! reports to systemd.
 //!
-//! **Invariant:** a socket that is handed over is never closed by both sides at once, so that no connection which waits
-//! in its queue is reset: the giver keeps its own until the taker serves.
+//! **Invariant:** the old process keeps its sockets open until the new one serves, so no queued connection is reset.
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,8 @@
-//! Telling systemd how a program is doing: sd_notify(3).
+//! Reports a program's state to systemd: sd_notify(3).
 
 use std::os::unix::net::UnixDatagram;
 
-/// Sends `state` to who started us, if that wants to know. Never fails: without systemd there is nobody to tell.
+/// Sends `state` to the service manager. Does nothing without `NOTIFY_SOCKET`, and only logs errors.
 pub fn notify(state: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let send = || {

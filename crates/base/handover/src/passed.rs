@@ -1,4 +1,4 @@
-//! Descriptors that a child gets at its start, each with a name.
+//! Named file descriptors that a child inherits.
 
 use std::io;
 use std::net::TcpListener;
@@ -10,17 +10,17 @@ use listenfd::ListenFd;
 
 /// Variable with the names of the descriptors from [`FIRST_DESCRIPTOR`] on, separated by commas.
 pub const NAMES: &str = "FLYNN_SOCKETS";
-/// Where passed descriptors begin, as sd_listen_fds(3) says.
+/// The first inherited descriptor, as in sd_listen_fds(3).
 pub const FIRST_DESCRIPTOR: i32 = 3;
-/// Address family and type of sockets, as getsockopt(2) tells them.
+/// Address family and socket types, as getsockopt(2) returns them.
 const AF_UNIX: i32 = 1;
 const SOCK_STREAM: i32 = 1;
 const SOCK_SEQPACKET: i32 = 5;
 
-/// Lets a child have these descriptors.
+/// Makes a child inherit these descriptors.
 ///
 /// # Errors
-/// Never with the numbers that are chosen here.
+/// Fails if descriptor numbers collide, which the consecutive numbering prevents.
 pub fn pass(command: &mut Command, descriptors: Vec<(&str, OwnedFd)>) -> io::Result<()> {
     let names: Vec<&str> = descriptors.iter().map(|(name, _)| *name).collect();
     // The process that LISTEN_PID would name is not known yet.
@@ -31,14 +31,14 @@ pub fn pass(command: &mut Command, descriptors: Vec<(&str, OwnedFd)>) -> io::Res
     Ok(())
 }
 
-/// Descriptors that this process got.
+/// Descriptors that this process inherited.
 pub struct Passed {
     names: Vec<String>,
     descriptors: ListenFd,
 }
 
 impl Passed {
-    /// What the value of [`NAMES`] announces.
+    /// Takes the value of the environment variable [`NAMES`].
     pub fn new(names: &str) -> Self {
         Self { names: names.split(',').map(str::to_owned).collect(), descriptors: ListenFd::from_env() }
     }
@@ -48,26 +48,26 @@ impl Passed {
         &self.names
     }
 
-    /// The listener of IPv4 at this place.
+    /// Takes the TCP listener at this index.
     ///
     /// # Errors
-    /// When there is none, or it is something else.
+    /// Fails if the descriptor is missing or has another type.
     pub fn listener(&mut self, index: usize) -> io::Result<TcpListener> {
         self.descriptors.take_tcp_listener(index)?.ok_or_else(|| self.missing(index))
     }
 
-    /// The Unix stream at this place.
+    /// Takes the Unix stream at this index.
     ///
     /// # Errors
-    /// When there is none, or it is something else.
+    /// Fails if the descriptor is missing or has another type.
     pub fn stream(&mut self, index: usize) -> io::Result<std::os::unix::net::UnixStream> {
         self.unix(index, SOCK_STREAM)
     }
 
-    /// The end of a [`Control`](crate::Control) at this place.
+    /// Takes the [`Control`](crate::Control) socket at this index.
     ///
     /// # Errors
-    /// When there is none, or it is something else.
+    /// Fails if the descriptor is missing or has another type.
     pub fn control(&mut self, index: usize) -> io::Result<OwnedFd> {
         self.unix(index, SOCK_SEQPACKET)
     }

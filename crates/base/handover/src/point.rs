@@ -1,4 +1,4 @@
-//! Where a new process finds the old one: a socket in the file system.
+//! The Unix socket at which a new process finds the old one.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -10,7 +10,7 @@ use tokio::net::UnixListener;
 
 use crate::Control;
 
-/// New processes that wait; one at a time is served.
+/// New processes are served one at a time.
 const BACKLOG: i32 = 4;
 
 /// A socket at a path, open to its owner and to root.
@@ -18,10 +18,10 @@ const BACKLOG: i32 = 4;
 pub struct MeetingPoint(UnixListener);
 
 impl MeetingPoint {
-    /// Takes the path over from whoever had it: from one moment to the next, who comes by the path comes to us.
+    /// Listens at `path`, atomically replacing any previous listener.
     ///
     /// # Errors
-    /// When the folder is missing or not ours to write.
+    /// Fails if the directory is missing or not writable.
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut new = path.as_os_str().to_owned();
         new.push(format!(".{}", std::process::id()));
@@ -29,7 +29,7 @@ impl MeetingPoint {
         let _ = std::fs::remove_file(&new); // of a former process with our number
         let socket = socket()?;
         bind(&socket, &SocketAddrUnix::new(&new)?)?;
-        // Nobody can connect before `listen`.
+        // There is no race: connecting fails until `listen`.
         rustix::fs::chmod(&new, Mode::RUSR | Mode::WUSR)?;
         listen(&socket, BACKLOG)?;
         rustix::io::ioctl_fionbio(&socket, true)?;
@@ -37,19 +37,19 @@ impl MeetingPoint {
         Ok(Self(UnixListener::from_std(socket.into())?))
     }
 
-    /// The next process that wants our sockets.
+    /// Waits for the next process that requests the sockets.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if there are no descriptors left.
     pub async fn accept(&self) -> io::Result<Control> {
         let (socket, _) = self.0.accept().await?;
         Ok(Control(socket))
     }
 
-    /// Connects to the process at a path; `None` when there is none.
+    /// Connects to the process at `path`. Returns `None` if no process listens there.
     ///
     /// # Errors
-    /// When there is one that does not take connections.
+    /// Fails if connecting fails for any other reason.
     pub fn connect(path: &Path) -> io::Result<Option<Control>> {
         let socket = socket()?;
         match connect(&socket, &SocketAddrUnix::new(path)?) {

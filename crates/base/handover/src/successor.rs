@@ -1,22 +1,22 @@
-//! Ending children.
+//! Signals and terminates child processes.
 
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a child may take to end.
+/// Delay between SIGTERM and SIGKILL.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Sends a signal to a process; one that has ended gets none.
+/// Sends a signal to a process. Does nothing if it has exited.
 pub fn signal_to(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         let _ = kill_process(pid, signal); // ended meanwhile
     }
 }
 
-/// Ends a child: asks first, and kills it after ten seconds. Says how it ended. Blocks.
+/// Sends SIGTERM, and SIGKILL after ten seconds. Blocks until the child exits, and describes its exit status.
 pub fn end(child: &mut Child) -> String {
     if let Ok(Some(status)) = child.try_wait() {
         return described(status);

@@ -1,7 +1,8 @@
-//! The HTTP client of all our programs: [`Client`], with [`Client::follow`] for event streams that resume, [`Attachment`] for
-//! the streams of a job, and [`retry`] with its [`Backoff`].
+//! The HTTP client of all our programs: [`Client`], with [`Client::follow`] for event streams that resume,
+//! [`Attachment`] for the streams of a job, and [`retry`] with its [`Backoff`].
 //!
-//! **Invariant:** every wait for a server has a timeout. **Invariant:** nothing here needs Linux: the `flynn` client uses it.
+//! **Invariant:** every wait for a server has a timeout. **Invariant:** nothing here needs Linux: the `flynn` client
+//! uses it.
 
 #![forbid(unsafe_code)]
 

@@ -15,7 +15,7 @@ pub struct EventParser {
     has_data: bool,
 }
 
-/// One event: its type (empty is the usual one), its data, and its id if it has one.
+/// One event. An empty `event` is the default type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawEvent {
     pub event: String,
@@ -32,7 +32,7 @@ impl EventParser {
     /// The next whole event. Events without data are skipped.
     ///
     /// # Errors
-    /// When an event is longer than any of ours.
+    /// Fails if an event is longer than any of ours.
     pub fn next_event(&mut self) -> Result<Option<RawEvent>, String> {
         while let Some(end) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
             let line = self.buffer.split_to(self.searched + end);

@@ -1,4 +1,4 @@
-//! Server-sent events, byte for byte as existing clients want them.
+//! Server-sent events, byte for byte as existing clients expect them.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -12,7 +12,7 @@ use flynn_types::sse::Item;
 use futures_util::{Stream, StreamExt as _};
 use serde::Serialize;
 
-/// Silence after which a keep-alive is sent.
+/// A keep-alive is sent after this idle time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Whether the client asks for an event stream.
@@ -21,7 +21,7 @@ pub fn wants_events(headers: &HeaderMap) -> bool {
     headers.get_all(header::ACCEPT).iter().any(accepts)
 }
 
-/// Answers with an event per item. An error is sent as the last event and ends the stream.
+/// Responds with an event per item. An error is sent as the last event and ends the stream.
 pub fn sse<T, E>(items: impl Stream<Item = Result<T, E>> + Send + 'static) -> Response
 where
     T: Serialize + 'static,
@@ -30,7 +30,7 @@ where
     sse_items(items.map(|item| item.map(|data| Item { id: None, data })))
 }
 
-/// Like [`sse`], with a comment after so much silence.
+/// Like [`sse`], with a custom keep-alive interval.
 pub fn sse_every<T, E>(items: impl Stream<Item = Result<T, E>> + Send + 'static, keep_alive: Duration) -> Response
 where
     T: Serialize + 'static,

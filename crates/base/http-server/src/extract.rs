@@ -17,7 +17,7 @@ pub const MAX_BODY: usize = 10 << 20;
 /// Longest time that a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A JSON body. Whatever is wrong with it is a 400 with the texts that clients know.
+/// A JSON body. An invalid one is rejected with 400 and the messages that existing clients expect.
 #[derive(Clone, Copy, Debug)]
 pub struct Json<T>(pub T);
 
@@ -36,10 +36,10 @@ impl<T: DeserializeOwned> Json<T> {
         Self::read_untyped(request, limit).await
     }
 
-    /// For the endpoints that never looked at the content type.
+    /// Like [`Json::read_limited`], for endpoints that accept any content type.
     pub async fn read_untyped(request: Request, limit: usize) -> Result<Self, Failure> {
         let bytes = read_body(request.into_body(), limit).await?;
-        // Whatever follows the first value is left alone, as Go's decoders do.
+        // Data after the first value is ignored, as in Go's decoder.
         let first = serde_json::Deserializer::from_slice(&bytes).into_iter().next();
         match first {
             Some(Ok(value)) => Ok(Self(value)),

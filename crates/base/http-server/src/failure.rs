@@ -1,4 +1,4 @@
-//! An error as an answer.
+//! Error responses.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Answers to paths and methods that a router does not know, as Go's routers give them.
+//! Responses for unknown paths and methods, identical to those of Go's routers.
 
 use axum::Router;
 use axum::http::{StatusCode, header};

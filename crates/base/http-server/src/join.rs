@@ -1,4 +1,4 @@
-//! Connections that are passed on.
+//! Proxies raw connections.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 /// Bytes that are read at once.
 const CHUNK: usize = 64 << 10;
 
-/// Passes bytes on between two connections, until either has said its last. Then both are closed.
+/// Copies bytes in both directions until either side reaches EOF, then closes both.
 pub async fn join(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead + AsyncWrite) -> io::Result<()> {
     let (from_one, to_one) = tokio::io::split(one);
     let (from_other, to_other) = tokio::io::split(other);
@@ -17,7 +17,7 @@ pub async fn join(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead + Asyn
     }
 }
 
-/// Until `from` ends.
+/// Copies until `from` reaches EOF.
 async fn pass_on(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = vec![0; CHUNK];
     loop {
@@ -30,7 +30,7 @@ async fn pass_on(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unp
             to.flush().await
         };
         if written.await.is_err() {
-            // It hears nothing more, but what it said last may be on its way: the other direction sees its end.
+            // The peer's last bytes may still be in flight. The other direction delivers them and detects the close.
             std::future::pending::<()>().await;
         }
     }

@@ -1,5 +1,5 @@
-//! The HTTP server of all our services: [`serve`], the extractor [`Json`], the error response [`Failure`], event streams with
-//! [`sse`], and files with [`SendFile`].
+//! The HTTP server of all our services: [`serve`], the extractor [`Json`], the error response [`Failure`], event
+//! streams with [`sse`], and files with [`SendFile`].
 //!
 //! **Invariant:** a keep-alive of an event stream is exactly `:` and a line feed; existing clients take an empty line
 //! for the end of an item. **Invariant:** every wait for a client has a timeout.

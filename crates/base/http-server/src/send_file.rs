@@ -1,8 +1,8 @@
-//! Answers with parts of files, which the kernel sends from where it has them: no byte is copied through this process.
+//! Zero-copy responses from files.
 //!
-//! hyper sends bodies from memory. In place of a part of a file it gets as many blank bytes, and [`Output`], to which it
-//! writes, sends that part instead (sendfile(2)). Which bytes are blank is known by their position in all that the connection
-//! sends. To know the position where a body begins, the body waits until all before it is written.
+//! hyper sends bodies from memory. For each part of a file it gets a placeholder of the same length, and [`Output`], to
+//! which it writes, sends the file's bytes instead (sendfile(2)). Placeholders are recognized by their offset in the
+//! connection's output. To learn its own offset, a body waits until all earlier output is written.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -27,18 +27,17 @@ pub enum Piece {
     File(FilePart),
 }
 
-/// Bytes of a file that are there, and stay as they are until they are sent.
+/// A range of a file. It must exist and stay unchanged until it is sent.
 #[derive(Clone, Debug)]
 pub struct FilePart {
     pub file: Arc<File>,
-    /// Where it begins in the file.
     pub offset: u64,
-    /// At most [`FilePart::MAX`]. While it is sent, the thread waits for what is not in the kernel's memory.
+    /// At most [`FilePart::MAX`]. Sending blocks the thread on data that is not in the page cache.
     pub length: usize,
 }
 
-/// Sends parts of files through the connection of a request, which has it in its extensions. Without a connection of its own,
-/// as a request of HTTP/2, it reads them.
+/// A request extension that sends parts of files over the request's connection. For HTTP/2, where requests share a
+/// connection, it reads them into memory.
 #[derive(Clone, Debug, Default)]
 pub struct SendFile(Option<Connection>);
 
@@ -48,11 +47,11 @@ type Connection = Arc<Mutex<Sending>>;
 struct Sending {
     /// Bytes that the connection has sent.
     position: u64,
-    /// What belongs where, in order.
+    /// Pending parts with their offsets in the output, in order.
     parts: VecDeque<(u64, FilePart)>,
-    /// A body that waits until all before it is written.
+    /// A body that waits until all earlier output is written.
     waiting: Option<Waker>,
-    /// Where it begins: it was told to go on.
+    /// The offset of that body, set when it is woken.
     begin: Option<u64>,
 }
 
@@ -69,7 +68,7 @@ pub(crate) struct Output {
     sending: Connection,
 }
 
-/// Takes no memory: nobody writes or reads it.
+/// Uses no physical memory, because its pages are never touched.
 static BLANK: LazyLock<Bytes> = LazyLock::new(|| vec![0; FilePart::MAX].into());
 
 impl FilePart {
@@ -77,12 +76,12 @@ impl FilePart {
 }
 
 impl SendFile {
-    /// For a connection of HTTP/1: nothing is between a body and the connection there.
+    /// Only for HTTP/1, which writes a body of known length to the connection unchanged.
     pub(crate) fn new(output: &Output) -> Self {
         Self(Some(Arc::clone(&output.sending)))
     }
 
-    /// The body of an answer to the request. Its pieces have `length` bytes in all.
+    /// Returns a response body. The pieces must total `length` bytes.
     pub fn body<E: Into<axum::BoxError> + Send + 'static>(
         &self,
         length: u64,
@@ -98,7 +97,7 @@ impl SendFile {
 }
 
 impl Piece {
-    /// Bytes that it has.
+    /// Returns the length in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -124,7 +123,7 @@ impl Piece {
     }
 }
 
-/// Blank bytes for parts of files, and notes where those belong.
+/// Replaces parts of files with placeholders and records their offsets.
 fn with_blanks<E>(
     connection: Connection,
     pieces: impl Stream<Item = Result<Piece, E>>,
@@ -149,7 +148,7 @@ fn with_blanks<E>(
     begun.map(blank).flatten_stream()
 }
 
-/// Waits until all is written that comes before the body that asks. Returns the position where the body begins.
+/// Waits until all earlier output is written, and returns the offset at which the body starts.
 async fn begun(connection: Connection) -> u64 {
     std::future::poll_fn(|cx| {
         let mut sending = connection.lock();
@@ -249,7 +248,7 @@ impl AsyncWrite for Output {
     }
 }
 
-/// Sends up to `length` bytes of a part, which is shorter afterwards.
+/// Sends up to `length` bytes of a part and advances it.
 fn send(stream: &TcpStream, cx: &mut Context<'_>, part: &mut FilePart, length: usize) -> Poll<io::Result<usize>> {
     loop {
         ready!(stream.poll_write_ready(cx))?;
@@ -262,7 +261,7 @@ fn send(stream: &TcpStream, cx: &mut Context<'_>, part: &mut FilePart, length: u
                 part.length -= sent;
                 return Poll::Ready(Ok(sent));
             }
-            // The socket is full, or a signal has come.
+            // The socket is full, or a signal interrupted the call.
             Err(err) if matches!(err.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
             Err(err) => return Poll::Ready(Err(err)),
         }

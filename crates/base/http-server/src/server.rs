@@ -1,4 +1,4 @@
-//! Serving: connections, limits, request ids, and an end without cut-off answers.
+//! The server loop: connection limits, request ids and graceful shutdown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,9 +33,9 @@ use crate::stall::{Lift, StallGuard};
 /// Limits of a server.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// Longest time between a connection's begin (or its last answer) and the next request's headers.
+    /// How long a new or idle connection may take to send the next request's headers.
     pub header_timeout: Duration,
-    /// How long running requests may go on after shutdown was asked for.
+    /// How long requests in flight may continue after shutdown starts.
     pub grace: Duration,
     /// Connections at once; more wait in the listener's queue.
     pub max_connections: usize,
@@ -43,7 +43,7 @@ pub struct ServerOptions {
     pub stall_limit: Duration,
     /// Log each request at level info and not only at debug.
     pub log_requests: bool,
-    /// Paths that are asked all the time, such as those of heartbeats: always only at debug.
+    /// Frequently requested paths, such as heartbeats, that are always logged at debug level.
     pub heartbeats: &'static [&'static str],
 }
 
@@ -61,13 +61,12 @@ impl Default for ServerOptions {
 }
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// How long a new connection's first request is waited for after shutdown was asked for.
+/// How long shutdown waits for the first request of a new connection.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause after a failed accept, for example for want of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Serves until `shutdown` is cancelled; then ends event streams, and finishes running requests for at most the grace
-/// time. Connections that were upgraded no longer belong to the server.
+/// Serves until `shutdown` is cancelled. Then it closes event streams and lets requests finish within the grace period.
+/// Upgraded connections outlive the server.
 pub async fn serve(
     listener: TcpListener,
     router: Router,
@@ -75,7 +74,7 @@ pub async fn serve(
     options: ServerOptions,
 ) -> io::Result<()> {
     let (slots, tasks) = (Arc::new(Semaphore::new(options.max_connections)), TaskTracker::new());
-    // Cancelled when the grace time is over: what still runs is cut off.
+    // Cancelled after the grace period, which aborts the remaining connections.
     let cut_off = CancellationToken::new();
     let _cut_off_when_dropped = cut_off.clone().drop_guard();
     loop {
@@ -161,7 +160,7 @@ async fn serve_connection(
     }
 }
 
-/// What one request needs.
+/// Handles the requests of one connection.
 #[derive(Clone)]
 struct Exchange {
     router: Router,
@@ -169,7 +168,7 @@ struct Exchange {
     lift: Lift,
     send_file: SendFile,
     shutdown: CancellationToken,
-    /// Cancelled when the connection's first request has come.
+    /// Cancelled when the connection's first request arrives.
     begun: CancellationToken,
     log_requests: bool,
     heartbeats: &'static [&'static str],
@@ -179,7 +178,7 @@ impl Exchange {
     async fn answer(mut self, request: Request<Incoming>) -> Result<Response, std::convert::Infallible> {
         self.begun.cancel();
         self.log_requests &= !self.heartbeats.contains(&request.uri().path());
-        // Who waits for leave to send its body does not send it when it is refused.
+        // A client that waits for `100 Continue` sends no body after a rejection, so there is nothing to drain.
         let waits = request.headers().contains_key(header::EXPECT);
         let (parts, body) = request.into_parts();
         let (kept, rest) = keep(body);

@@ -1,8 +1,8 @@
-//! Request bodies that can be read to their end after the handler has lost interest.
+//! Drains request bodies that the handler did not read.
 //!
-//! A handler that refuses a request answers before it has read the body. Closing the connection then makes the kernel
-//! send a reset while the client still sends, and the answer is lost on the way. So what is left of a body is read, up to
-//! [`DRAINED`] bytes, before the answer goes out.
+//! A handler may reject a request without reading its body. Closing the connection while the client is still sending
+//! causes a reset, which discards the response. So up to [`MAX_DRAINED_BYTES`] of the body are read before the response
+//! is sent.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 
-/// Most that is read of a body that nobody wants, in bytes: more than the kernel holds of a connection (`tcp_rmem` and
-/// `tcp_wmem` are 6 and 4 MiB at most), so that who ends after a refusal gets the answer.
+/// Exceeds the kernel's buffers for a connection (`tcp_rmem` and `tcp_wmem` are at most 6 and 4 MiB), so that a client
+/// that stops sending after a rejection gets the response.
 const DRAINED: usize = 16 << 20;
-/// Longest that such a body is waited for.
+/// How long draining may take.
 const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Shared = Arc<Mutex<Option<Incoming>>>;
@@ -26,10 +26,10 @@ type Shared = Arc<Mutex<Option<Incoming>>>;
 /// The handler's end of a body.
 pub(crate) struct SharedBody(Shared);
 
-/// Our end of a body.
+/// The server's end of a body.
 pub(crate) struct Rest(Shared);
 
-/// Divides a body.
+/// Shares a body between the handler and the server.
 pub(crate) fn keep(body: Incoming) -> (SharedBody, Rest) {
     let shared = Arc::new(Mutex::new(Some(body)));
     (SharedBody(Arc::clone(&shared)), Rest(shared))

@@ -12,8 +12,8 @@ use tokio::time::Sleep;
 
 use crate::send_file::Output;
 
-/// Fails writes that made no progress for a time: a peer that holds its window shut would otherwise hold a connection,
-/// and what it streams, for ever.
+/// Fails writes that make no progress for too long. Otherwise a peer that stops reading would hold the connection and
+/// its stream forever.
 pub(crate) struct StallGuard {
     stream: Output,
     limit: Duration,
@@ -21,7 +21,7 @@ pub(crate) struct StallGuard {
     lifted: Lift,
 }
 
-/// Takes the limit off, for connections that were taken over: at a terminal, a pause is nothing unusual.
+/// Disables the limit for upgraded connections, because pauses are normal in terminal sessions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lift(Arc<AtomicBool>);
 

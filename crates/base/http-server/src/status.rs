@@ -1,4 +1,4 @@
-//! The answer to `GET /.well-known/status`.
+//! The response to `GET /.well-known/status`.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};

@@ -1,6 +1,7 @@
 //! The HTTP client and server under one name, for services, which need both. Its tests run the two against each other.
 //!
-//! **Invariant:** every type that the API clients' signatures name is exported here: other programs import it from this crate.
+//! **Invariant:** every type that the API clients' signatures name is exported here: other programs import it from this
+//! crate.
 
 #![forbid(unsafe_code)]
 

@@ -51,7 +51,7 @@ fn json<T: serde::de::DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T, E
 fn saved(files: &Files, bytes: &[u8]) -> Result<(Config, Vec<String>), Error> {
     let mut images: Vec<Saved> = json(bytes, DOCKER)?;
     let (Some(image), true) = (images.pop(), images.is_empty()) else {
-        // Both were taken: one by `pop`, which must have been the only one.
+        // Count again, because `pop` has changed the list.
         let count = json::<Vec<serde::de::IgnoredAny>>(bytes, DOCKER)?.len();
         return Err(Error::NoImage(format!("expected 1 docker manifest, got {count}")));
     };

@@ -1,7 +1,7 @@
-//! What a registry wants to see before it answers (RFC 9110 section 11.6.1, distribution specification "Token
+//! Authentication challenges of registries (RFC 9110 section 11.6.1, distribution specification "Token
 //! Authentication").
 
-/// The first kind of authentication in a `WWW-Authenticate` header that we can do.
+/// A supported scheme in a `WWW-Authenticate` header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Challenge {
     Basic,

@@ -1,4 +1,4 @@
-//! What an image says about itself (OCI image specification, "Image Configuration").
+//! The configuration of an image (OCI image specification, "Image Configuration").
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub struct Config {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct Rootfs {
-    /// Of the layers' uncompressed tars, bottom first.
+    /// Digests of the uncompressed layers, bottom first.
     #[serde(deserialize_with = "null_as_default")]
     pub diff_ids: Vec<Digest>,
 }
@@ -30,7 +30,7 @@ pub struct Rootfs {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Settings {
-    /// `USER`: name or number, with `:` and a group's after it.
+    /// `USER`: `user[:group]`, by name or number.
     pub user: String,
     /// `EXPOSE`: `80/tcp`
     #[serde(deserialize_with = "null_as_default")]
@@ -53,13 +53,13 @@ fn null_as_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(fro
 }
 
 impl Settings {
-    /// The variables; what has no `=` is none.
+    /// Returns the environment variables. Entries without `=` are ignored.
     pub fn variables(&self) -> BTreeMap<String, String> {
         let pairs = self.env.iter().filter_map(|pair| pair.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// The same for jobs of the platform. Whose `user` the name is, only the image's files say.
+    /// Converts the settings into a Flynn entrypoint. `user` is omitted, because resolving it needs the image's files.
     pub fn entrypoint(&self) -> ImageEntrypoint {
         ImageEntrypoint {
             env: self.variables(),

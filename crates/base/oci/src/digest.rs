@@ -1,4 +1,4 @@
-//! Digests: what contents are known by.
+//! Content digests.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,6 @@ use sha2::{Digest as _, Sha256};
 #[serde(try_from = "String", into = "String")]
 pub struct Digest([u8; 32]);
 
-/// What was no digest.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?} is no digest of the form sha256:…")]
 pub struct InvalidDigest(String);

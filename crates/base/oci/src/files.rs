@@ -1,4 +1,4 @@
-//! The files of an archive: members of a tar file, or those of a folder.
+//! The files of an archive: members of a tar file, or those of a directory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +11,7 @@ use tempfile::TempPath;
 use crate::Error;
 use crate::manifest::MAX_LENGTH;
 
-/// Most links from one member to the next.
+/// Limits chains of links between members.
 const MAX_LINKS: usize = 8;
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 
@@ -27,7 +27,7 @@ pub(crate) enum Member {
         offset: u64,
         length: u64,
     },
-    /// To another member. Older engines write equal layers so.
+    /// A link to another member. Older engines store duplicate layers this way.
     Link(String),
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct FileRange {
 }
 
 impl Files {
-    /// A folder, or a tar file that may be compressed with gzip: then it is unpacked into a temporary file.
+    /// A directory, or a tar file that may be compressed with gzip: then it is unpacked into a temporary file.
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let io = |err| Error::Read { path: path.to_owned(), err };
         if path.is_dir() {
@@ -61,7 +61,7 @@ impl Files {
         Ok(Self::Tar { path: unpacked.to_path_buf(), members, _unpacked: Some(unpacked) })
     }
 
-    /// Where a file's contents are.
+    /// Returns the location of a file's contents.
     pub(crate) fn find(&self, name: &str) -> Option<FileRange> {
         let mut name = inside("", name)?;
         match self {
@@ -84,7 +84,7 @@ impl Files {
         }
     }
 
-    /// The contents of a small file; `None` if there is none.
+    /// Reads a small file. Returns `None` if it does not exist.
     pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let Some(place) = self.find(name) else { return Ok(None) };
         if place.length > MAX_LENGTH as u64 {
@@ -133,7 +133,7 @@ fn members(file: &File) -> io::Result<BTreeMap<String, Member>> {
     Ok(members)
 }
 
-/// The name of `path` as seen from `folder`, in one form; `None` if it leads outside.
+/// Resolves and normalizes `path` relative to `directory`. Returns `None` if it escapes the archive.
 fn inside(folder: &str, path: &str) -> Option<String> {
     let mut parts: Vec<&str> = Vec::new();
     for part in folder.split('/').chain(path.split(['/', '\\'])) {

@@ -17,7 +17,7 @@ use crate::{Config, Digest, Error, Reference, archive};
 /// Bytes that are read from a file at once.
 const CHUNK: usize = 256 << 10;
 
-/// An image: what it says about itself, and how its layers are read.
+/// An image's configuration and layers.
 #[derive(Debug)]
 pub struct Image {
     pub config: Config,
@@ -38,9 +38,9 @@ enum Source {
 /// A layer of an image.
 #[derive(Clone, Debug)]
 pub struct Layer {
-    /// Of its uncompressed tar.
+    /// The digest of the uncompressed tar.
     pub id: Digest,
-    /// Bytes as it is stored.
+    /// The stored size in bytes.
     pub size: u64,
     place: LayerLocation,
 }
@@ -56,7 +56,7 @@ pub(crate) enum LayerLocation {
 pub type Content = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
 impl Layer {
-    /// Layers by their sizes and places, with the ids that the configuration has for them.
+    /// Pairs sizes and locations with the layer ids in the configuration.
     pub(crate) fn of(config: &Config, places: Vec<(u64, LayerLocation)>) -> Result<Vec<Self>, Error> {
         let ids = &config.rootfs.diff_ids;
         if ids.len() != places.len() {
@@ -69,11 +69,11 @@ impl Layer {
 }
 
 impl Image {
-    /// Reads what `docker save` wrote, or an OCI layout: a tar file, which may be compressed with gzip, or a folder.
+    /// Reads what `docker save` wrote, or an OCI layout: a tar file, which may be compressed with gzip, or a directory.
     /// Blocks.
     ///
     /// # Errors
-    /// It is no image or more than one, it is not complete, or it is for other platforms.
+    /// Fails if the archive does not hold exactly one image, is incomplete, or is for another platform.
     pub fn from_archive(path: &Path, architecture: &str) -> Result<Self, Error> {
         let files = Files::open(path)?;
         let (config, layers) = archive::read(&files, path, architecture)?;
@@ -83,7 +83,7 @@ impl Image {
     /// Asks a registry for an image; its layers are fetched when they are opened.
     ///
     /// # Errors
-    /// There is none, it is for other platforms, or the registry wants another login.
+    /// Fails if the image does not exist, is for another platform, or the registry denies access.
     pub async fn from_registry(reference: &Reference, login: Option<Login>, architecture: &str) -> Result<Self, Error> {
         let registry = Registry::new(reference.clone(), login);
         let (config, layers) = registry.image(architecture).await?;
@@ -92,7 +92,7 @@ impl Image {
         Self { config, layers, source: Source::Registry(Box::new(registry)) }.on(architecture)
     }
 
-    /// What names no platform where images are listed says it itself.
+    /// Checks the platform in the configuration, because an index need not name one.
     fn on(self, architecture: &str) -> Result<Self, Error> {
         let Config { architecture: own, os, .. } = &self.config;
         let fits = |own: &str, wanted| own.is_empty() || own == wanted;
@@ -105,7 +105,7 @@ impl Image {
     /// Opens one of the image's layers.
     ///
     /// # Errors
-    /// The file is gone, or the registry does not give it.
+    /// Fails if the file cannot be opened or the registry request fails.
     pub async fn open(&self, layer: &Layer) -> Result<Content, Error> {
         match (&layer.place, &self.source) {
             (LayerLocation::Blob(digest), Source::Registry(registry)) => registry.open(*digest).await,

@@ -1,12 +1,14 @@
 //! Reads container images: archives as `docker save` writes them, OCI layouts, and registries.
 //!
-//! [`Image::from_archive`] and [`Image::from_registry`] give the image for one platform: its [`Config`], and its layers,
-//! which [`Image::open`] streams as they are stored, compressed or not. Compiles for every platform the client runs on.
+//! [`Image::from_archive`] and [`Image::from_registry`] return the image for one platform: its [`Config`] and its
+//! layers. [`Image::open`] streams a layer as it is stored, compressed or not. The crate compiles for every platform of
+//! the client.
 //!
-//! **Invariant:** manifests and configurations have the digest by which they were asked for. Layers are not checked here:
-//! whoever unpacks one compares its tar with the layer's id.
+//! **Invariant:** manifests and configurations match the digest by which they were requested. Layers are not verified
+//! here: the code that unpacks one compares its tar with the layer's id.
 //! **Invariant:** no layer is ever in memory as a whole.
-//! **Invariant:** a login goes to the registry that it is for, and to whom that sends for tokens, by TLS or to this machine.
+//! **Invariant:** credentials go only to their registry and its token server. They use TLS unless the registry is local
+//! or named with `http://`.
 
 #![forbid(unsafe_code)]
 

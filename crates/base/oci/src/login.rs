@@ -1,4 +1,4 @@
-//! Logins at registries, as `docker login` and `podman login` keep them.
+//! Registry credentials, as `docker login` and `podman login` store them.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Reference};
 
-/// Variable with the text of a `config.json` that has [`Logins`]: in the environment of an app's builds, those for its
-/// base images.
+/// The environment variable of builds that holds a `config.json` with the [`Logins`] for base images.
 pub const AUTH_CONFIG: &str = "DOCKER_AUTH_CONFIG";
 
 /// A user of a registry.
@@ -24,7 +23,7 @@ pub struct Login {
     pub password: String,
 }
 
-/// Without the password.
+/// Omits the password.
 impl std::fmt::Debug for Login {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
@@ -59,10 +58,10 @@ impl std::fmt::Debug for Auth {
 }
 
 impl Logins {
-    /// Reads those of the files that there are; what stands in earlier ones counts.
+    /// Reads the files that exist. Earlier ones take precedence.
     ///
     /// # Errors
-    /// One cannot be read or understood.
+    /// Fails if a file is unreadable or invalid.
     pub fn read(files: impl IntoIterator<Item = PathBuf>) -> Result<Self, Error> {
         let read = |path: &Path| match std::fs::read(path) {
             Ok(text) => {
@@ -76,27 +75,27 @@ impl Logins {
         found.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Reads the text of one file. Nobody else is asked for what is not in it: it may come from anybody.
+    /// Parses the text of one file. Credential helpers are ignored, because the text is untrusted.
     ///
     /// # Errors
-    /// It is no JSON of this form.
+    /// Fails if the text is not a valid `config.json`.
     pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
         let Stored { auths, .. } = serde_json::from_str(text)?;
         Ok(Self(vec![Stored { auths, ..Stored::default() }]))
     }
 
-    /// The login that a text has for an image's registry. One without TLS needs a login that is named so, with `http://`:
-    /// else the name of an image could send any password through the open.
+    /// Returns the login for an image's registry. A registry without TLS needs an entry with `http://`; otherwise an
+    /// image name could cause any password to be sent in clear text.
     pub fn of_image(&self, image: &Reference) -> Option<Login> {
         let stored = self.0.iter().flat_map(|stored| &stored.auths);
         let is_for = |key: &str| registry_of(key) == image.registry() && key.starts_with(OPEN) == image.is_open();
         stored.filter(|(key, _)| is_for(key)).find_map(|(_, auth)| auth.login())
     }
 
-    /// The text with another login for a registry, or without any.
+    /// Returns the text with the login for a registry replaced or removed.
     ///
     /// # Errors
-    /// The text is no JSON of this form.
+    /// Fails if the text is not a valid `config.json`.
     pub fn change(text: &str, registry: &str, login: Option<&Login>) -> Result<String, serde_json::Error> {
         let mut stored: Stored = if text.is_empty() { Stored::default() } else { serde_json::from_str(text)? };
         let is_open = registry.starts_with(OPEN);
@@ -108,13 +107,13 @@ impl Logins {
         serde_json::to_string(&stored)
     }
 
-    /// The login for a registry, which a helper may know. Blocks.
+    /// Returns the login for a registry. Blocks, because it may run a credential helper.
     pub fn of(&self, registry: &str) -> Option<Login> {
         self.0.iter().find_map(|stored| stored.of(registry))
     }
 }
 
-/// Before the names of registries without TLS.
+/// The prefix of registries without TLS.
 const OPEN: &str = "http://";
 
 impl Auth {
@@ -139,7 +138,7 @@ impl Stored {
             return Some(login);
         }
         let helper = helper.unwrap_or(&self.store);
-        // Helpers know registries by the names that they were given.
+        // Helpers look registries up by the exact name used at login.
         let key = match (known, registry) {
             (Some((key, _)), _) => key,
             (None, "docker.io") => "https://index.docker.io/v1/",
@@ -149,13 +148,13 @@ impl Stored {
     }
 }
 
-/// `docker-credential-NAME get`: the registry to its input, the login from its output. One that knows none fails.
+/// Runs `docker-credential-NAME get` with the registry on stdin. The helper fails if it has no login.
 fn ask(helper: &str, registry: &str) -> Option<Login> {
     let mut command = Command::new(format!("docker-credential-{helper}"));
     command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.spawn().ok()?;
     if let Some(mut input) = child.stdin.take() {
-        // One that ends early is no help either.
+        // A helper that exits early yields no login below.
         let _ = input.write_all(registry.as_bytes());
     }
     let output = child.wait_with_output().ok().filter(|output| output.status.success())?;

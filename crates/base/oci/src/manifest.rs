@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::{Digest, Error};
 
-/// What registries are asked for: OCI image specification "Media Types", Docker's image manifest version 2 schema 2.
+/// The `Accept` header: OCI image specification "Media Types", and Docker's image manifest version 2 schema 2.
 pub(crate) const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
@@ -22,7 +22,7 @@ pub(crate) enum Manifest {
     Index { manifests: Vec<Descriptor> },
 }
 
-/// Where something is found: by its digest.
+/// A reference to content by its digest.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Descriptor {
     pub(crate) digest: Digest,
@@ -49,8 +49,8 @@ impl Manifest {
     }
 }
 
-/// The one manifest of a list that is for jobs of `architecture` on Linux. One without a platform may be: its
-/// configuration tells.
+/// Chooses the manifest for `architecture` on Linux. One without a platform qualifies; its configuration is checked
+/// later.
 pub(crate) fn choose(manifests: &[Descriptor], architecture: &str) -> Result<Digest, Error> {
     let wanted = Platform { architecture: architecture.to_owned(), os: "linux".to_owned() };
     let fits = |it: &&Descriptor| it.platform.as_ref().is_none_or(|platform| *platform == wanted);

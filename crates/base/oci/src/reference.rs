@@ -1,13 +1,13 @@
-//! Names of images in registries, as people write them (`github.com/distribution/reference`).
+//! Image references (`github.com/distribution/reference`).
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::Digest;
 
-/// Registry of names that name none.
+/// The default registry.
 const DOCKER_HUB: &str = "docker.io";
-/// Where that answers.
+/// The host that serves its API.
 const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
 
 /// `[REGISTRY/]NAME[:TAG][@DIGEST]`; with `http://` before it, the registry is asked without TLS.
@@ -20,7 +20,6 @@ pub struct Reference {
     plain: bool,
 }
 
-/// What was no name of an image.
 #[derive(Debug, thiserror::Error)]
 #[error("{text:?} is no name of an image: {reason}")]
 pub struct InvalidReference {
@@ -34,12 +33,12 @@ impl Reference {
         &self.registry
     }
 
-    /// The registry as people name it.
+    /// Returns the registry as the user writes it, with `http://` if it has no TLS.
     pub(crate) fn named_registry(&self) -> String {
         format!("{}{}", if self.plain { "http://" } else { "" }, self.registry)
     }
 
-    /// Whether it says that the registry has no TLS.
+    /// Whether the reference starts with `http://`.
     pub(crate) fn is_open(&self) -> bool {
         self.plain
     }
@@ -52,7 +51,8 @@ impl Reference {
         &self.version
     }
 
-    /// The registry's URL. Those on this machine have no certificate, and others could not listen in.
+    /// Returns the registry's URL. Local registries use HTTP: they have no certificate, and their traffic stays on the
+    /// machine.
     pub(crate) fn base(&self) -> String {
         let host = if self.registry == DOCKER_HUB { DOCKER_HUB_HOST } else { &self.registry };
         let scheme = if self.plain || is_local(host) { "http" } else { "https" };

@@ -14,13 +14,13 @@ use crate::login::Login;
 use crate::manifest::{ACCEPTED, Descriptor, MAX_DEPTH, MAX_LENGTH, Manifest, choose};
 use crate::{Config, Digest, Error, Reference};
 
-/// One image's place in a registry.
+/// A registry client for one image.
 #[derive(Debug)]
 pub(crate) struct Registry {
     reference: Reference,
     login: Option<Login>,
     client: Client,
-    /// `Authorization` as the registry wanted it last: tokens are for minutes.
+    /// The current `Authorization` header. Tokens expire within minutes.
     pass: Mutex<Option<String>>,
 }
 
@@ -100,7 +100,7 @@ impl Registry {
         Error::Refused { registry, image, with_login: self.login.is_some() }
     }
 
-    /// Gets what the registry wants to see.
+    /// Obtains the credentials that a 401 response demands.
     async fn authenticate(&self, refusal: &HeaderMap) -> Result<(), Error> {
         let challenges = refusal.get_all(header::WWW_AUTHENTICATE).iter();
         let challenge = challenges.filter_map(|header| Challenge::parse(header.to_str().ok()?)).next();
@@ -124,7 +124,7 @@ impl Registry {
     ) -> Result<String, Error> {
         let failed = |err| Error::Registry { what: "a token".into(), err };
         let mut url = url::Url::parse(realm).map_err(|_| failed(ClientError::Url(realm.to_owned())))?;
-        // A registry behind TLS does not send its users' passwords through the open.
+        // Never send the password of a TLS registry in clear text.
         if url.scheme() != "https" && self.client.base().starts_with("https") {
             return Err(failed(ClientError::Url(realm.to_owned())));
         }
@@ -144,7 +144,7 @@ impl Registry {
         Ok(token.token)
     }
 
-    /// A blob that is read whole.
+    /// Reads a small blob into memory and verifies its digest.
     async fn small(&self, digest: Digest) -> Result<Vec<u8>, Error> {
         let mut content = self.open(digest).await?;
         let mut bytes = Vec::new();
@@ -168,7 +168,7 @@ impl Registry {
             };
             match client.open(&path, &HeaderMap::new()).await {
                 Ok(download) => return Ok(download.bytes.map_err(std::io::Error::other).boxed()),
-                // A token that has run out while other layers were fetched.
+                // The token expired while other layers were fetched.
                 Err(err) if err.status() == Some(401) && !asked => {
                     let answer = self.get_without_pass(&path).await;
                     let answer = answer.map_err(|err| Error::Registry { what: digest.to_string(), err })?;

@@ -8,8 +8,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Waits for the next connection: `accept("dns", || listener.accept())`.
 ///
-/// Errors are logged with the name of the `listener` and retried, because they concern one connection or a passing shortage.
-/// Cancel safe if `try_accept` is.
+/// Errors are logged with the name of the `listener` and retried, because they concern one connection or a passing
+/// shortage. Cancel safe if `try_accept` is.
 pub async fn accept<T, E: Display, F>(listener: impl Display, mut try_accept: impl FnMut() -> F) -> T
 where
     F: Future<Output = Result<T, E>>,

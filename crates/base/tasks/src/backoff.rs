@@ -1,4 +1,4 @@
-//! Pauses between tries.
+//! Delays between retries.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl Backoff {
         Self { base, cap, attempt: 0 }
     }
 
-    /// The next pause.
+    /// Returns the next delay.
     pub fn pause(&mut self) -> Duration {
         let bound = exponential_delay(self.base, self.cap, self.attempt);
         self.attempt = self.attempt.saturating_add(1);
@@ -31,7 +31,7 @@ impl Backoff {
         bound.mul_f64(rand::rng().random_range(0.05..=1.0))
     }
 
-    /// Begins anew after a success.
+    /// Returns to the base delay. Call it after a success.
     pub fn reset(&mut self) {
         self.attempt = 0;
     }

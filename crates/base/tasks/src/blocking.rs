@@ -4,7 +4,8 @@ use std::io;
 
 /// Runs `work` on the blocking thread pool. Once started, it runs to its end even if the caller is cancelled.
 ///
-/// Fails if `work` panics or the runtime shuts down, so that one request fails instead of the task that serves all of them.
+/// Fails if `work` panics or the runtime shuts down, so that one request fails instead of the task that serves all of
+/// them.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }

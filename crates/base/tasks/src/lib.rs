@@ -1,4 +1,5 @@
-//! The mechanisms that every async component needs: [`Backoff`] and [`retry`], [`accept`] for accept loops, and [`blocking`].
+//! The mechanisms that every async component needs: [`Backoff`] and [`retry`], [`accept`] for accept loops, and
+//! [`blocking`].
 //!
 //! **Invariant:** no loop here repeats a failure without a delay.
 

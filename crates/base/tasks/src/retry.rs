@@ -1,4 +1,4 @@
-//! Trying again.
+//! Retries with back-off.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Backoff;
 
-/// Repeats `work` while it fails in a way that may pass, for at most `limit` and until cancelled; then gives the last
-/// error. Work in flight is not cut off: it has limits of its own.
+/// Retries `work` after retryable errors until `limit` has passed or `cancel` fires, then returns the last error. An
+/// attempt in flight is not aborted, so it needs its own timeout.
 pub async fn retry<T, E, F>(
     mut backoff: Backoff,
     limit: Duration,

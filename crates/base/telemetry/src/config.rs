@@ -1,21 +1,20 @@
-//! What is logged, how and where to.
+//! Log level, format and destination.
 
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use tracing_subscriber::EnvFilter;
 
-/// What is logged unless something else is asked for: changes of state of ours, trouble of libraries. (sqlx calls each
-/// connection to a database that takes no writes an error; `flynn_database` tells of it, once. rustls warns of each client
-/// that asks for an address by name: anybody could fill the log. openraft warns thirteen times a second of a node that is
-/// away; `flynn_discoverd` tells of it, once.)
+/// Logs our state changes and the libraries' problems, without these sources of noise. sqlx logs an error for each
+/// connection to a read-only database; `flynn_database` reports that once. rustls warns about each client that sends an
+/// IP address as its server name, so anyone could fill the log. openraft warns thirteen times a second about an
+/// unreachable node; `flynn_discoverd` reports that once.
 const DEFAULT_FILTER: &str = "info,openraft=warn,openraft::replication=off,\
                               openraft::engine::handler::replication_handler=error,\
                               hyper=warn,h2=warn,hickory_proto=warn,hickory_server=warn,\
                               libcontainer=warn,libcgroups=warn,netlink_proto=warn,sqlx_core::pool::inner=off,\
                               rustls=error";
 
-/// The look of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
     /// `t=… lvl=info msg="…" key=value`.
@@ -23,7 +22,7 @@ pub enum LogFormat {
     Logfmt,
     /// One object per line.
     Json,
-    /// For people at a terminal.
+    /// Human-readable, for terminals.
     Text,
 }
 
@@ -57,7 +56,7 @@ impl LogFile {
     }
 }
 
-/// What a program logs.
+/// The log settings of a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
     /// The program, as the `app` of each line.
@@ -66,11 +65,10 @@ pub struct LogConfig {
     /// Directives of `tracing_subscriber::EnvFilter`, such as `debug` or `info,flynn_discoverd=debug`.
     pub filter: String,
     pub file: Option<LogFile>,
-    /// Also to standard error. Used as well while the file cannot be written.
+    /// Whether to log to stderr too. Lines always go there while the file cannot be written.
     pub stderr: bool,
 }
 
-/// A setting of the log that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidLogConfig {
     #[error("FLYNN_LOG_FORMAT is {0:?}, it must be logfmt, json or text")]
@@ -86,11 +84,11 @@ impl LogConfig {
         Self { app: app.to_owned(), format: LogFormat::default(), filter, file: None, stderr: true }
     }
 
-    /// Like [`LogConfig::new`] with what the variables `FLYNN_LOG` (a level or directives) and `FLYNN_LOG_FORMAT` say.
-    /// A level alone is that of our own code; empty is unset.
+    /// Like [`LogConfig::new`], overridden by `FLYNN_LOG` (a level or directives) and `FLYNN_LOG_FORMAT`. A bare level
+    /// keeps the default filters for libraries. Empty variables count as unset.
     ///
     /// # Errors
-    /// When a variable has a value that means nothing.
+    /// Fails if a variable has an invalid value.
     pub fn from_vars(app: &str, vars: impl Fn(&str) -> Option<String>) -> Result<Self, InvalidLogConfig> {
         let mut config = Self::new(app);
         if let Some(format) = vars("FLYNN_LOG_FORMAT").filter(|text| !text.is_empty()) {

@@ -15,7 +15,7 @@ use crate::config::{InvalidLogConfig, LogConfig, LogFormat};
 use crate::logfmt::{Logfmt, LogfmtFields};
 use crate::rotation::RotatingFile;
 
-/// Why there is no log.
+/// Why logging could not be initialized.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     #[error(transparent)]
@@ -31,11 +31,10 @@ pub struct Logs {
     filter: reload::Handle<EnvFilter, tracing_subscriber::Registry>,
 }
 
-/// Sets up the log of this process, panics included. A file that cannot be written is no error: lines go to standard
-/// error until it can.
+/// Initializes logging for this process, including panics. While the file cannot be written, lines go to stderr.
 ///
 /// # Errors
-/// When the filter means nothing, or on a second call.
+/// Fails if the filter is invalid or logging is already initialized.
 pub fn init(config: LogConfig) -> Result<Logs, InitError> {
     let (filter, handle) = reload::Layer::new(config.parsed_filter()?);
     let logfmt = Logfmt { app: config.app, pid: std::process::id() };
@@ -61,7 +60,7 @@ pub fn init(config: LogConfig) -> Result<Logs, InitError> {
 }
 
 impl Logs {
-    /// Opens the file again, as log rotation by others wants on SIGHUP.
+    /// Reopens the file, as external log rotation expects after SIGHUP.
     pub fn reopen(&self) {
         if let Some(file) = &self.output.file {
             file.lock().reopen();
@@ -77,7 +76,7 @@ impl Logs {
     /// Changes what is logged, see [`LogConfig::filter`].
     ///
     /// # Errors
-    /// When the filter means nothing.
+    /// Fails if the filter is invalid.
     pub fn set_filter(&self, filter: &str) -> Result<(), InvalidLogConfig> {
         let filter = LogConfig { filter: filter.to_owned(), ..LogConfig::new("") }.parsed_filter()?;
         let _ = self.filter.reload(filter); // fails only without a subscriber, which is never taken away
@@ -85,7 +84,7 @@ impl Logs {
     }
 }
 
-/// A panic is logged like everything else; whether the program goes on is its own business.
+/// Logs panics as errors. The hook does not abort the process.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = std::backtrace::Backtrace::capture();
@@ -114,7 +113,7 @@ impl<'a> MakeWriter<'a> for Output {
 }
 
 impl Write for Output {
-    /// `tracing_subscriber` gives one whole line per call.
+    /// `tracing_subscriber` passes one whole line per call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let written = self.file.as_ref().is_some_and(|file| {
             let mut file = file.lock();

@@ -1,7 +1,7 @@
-//! What the programs tell about themselves: logs and metrics.
+//! Logs and metrics.
 //!
-//! Logs: [`init`] once per program with a [`LogConfig`]; the [`Logs`] it gives reopen the file. Metrics: a [`Metrics`]
-//! registry per program, written out in the text format of Prometheus.
+//! Call [`init`] once per program with a [`LogConfig`]; the returned [`Logs`] can reopen the file. Each program has one
+//! [`Metrics`] registry, which is encoded in the Prometheus text format.
 //!
 //! **Invariant:** logging never fails, blocks on a queue or ends the program: a line that cannot be written is counted,
 //! and the count is logged when writing works again. **Invariant:** one line is one `write`.

@@ -1,4 +1,4 @@
-//! Lines of `key=value`, with the names that readers of our logs know.
+//! The logfmt format, with the keys and level names that existing log consumers expect.
 
 use std::fmt::{self, Write as _};
 
@@ -69,7 +69,7 @@ where
 }
 
 impl Logfmt {
-    /// The line that tells of lines that could not be written.
+    /// Returns the line that reports lost lines.
     pub(crate) fn gap(&self, lost: u64, reason: &str) -> String {
         let mut line = head(Level::ERROR, "log lines were lost");
         push(&mut line, "app", &self.app);
@@ -94,7 +94,7 @@ fn head(level: Level, message: &str) -> String {
     line
 }
 
-/// The crate of a target, as it is called among us: `flynn_discoverd::raft` is `discoverd`.
+/// Returns a target's crate without the prefix: `flynn_discoverd::raft` becomes `discoverd`.
 fn component(target: &str) -> &str {
     let krate = target.split("::").next().unwrap_or(target);
     krate.strip_prefix("flynn_").unwrap_or(krate)
@@ -126,7 +126,7 @@ fn push(line: &mut String, key: &str, value: &str) {
     line.push('"');
 }
 
-/// Fields as they are met; message and component apart.
+/// Collects fields in order, with message and component separate.
 #[derive(Default)]
 struct Pairs {
     message: String,
@@ -150,7 +150,7 @@ impl Visit for Pairs {
     }
 
     fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
-        // The chain, once.
+        // Include the chain of sources.
         let mut text = value.to_string();
         let mut source = value.source();
         while let Some(err) = source {

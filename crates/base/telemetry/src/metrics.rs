@@ -40,7 +40,7 @@ impl Metrics {
         Self { registry: Arc::clone(&self.registry), prefix: prefix.into() }
     }
 
-    /// Registers a metric of any kind: give it a clone and keep the other. Names are given once.
+    /// Registers a metric of any kind: pass a clone and keep the original. Each name may be registered once.
     pub fn register(&self, name: &str, help: &str, metric: impl Metric) {
         let name = format!("{}_{name}", self.prefix);
         // The library ends the help with a full stop itself.
@@ -79,7 +79,7 @@ impl Metrics {
         metric
     }
 
-    /// Everything as text, for the answer to `GET /metrics` with [`METRICS_CONTENT_TYPE`].
+    /// Everything as text, for the response to `GET /metrics` with [`METRICS_CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::new();
         let registry = self.registry.lock();

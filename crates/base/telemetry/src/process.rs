@@ -13,7 +13,7 @@ pub(crate) struct Process {
     started: f64,
 }
 
-/// What `/proc/self/stat` says, in seconds and bytes.
+/// Values from `/proc/self/stat`.
 struct Usage {
     cpu_seconds: f64,
     resident_bytes: u64,

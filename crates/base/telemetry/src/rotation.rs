@@ -11,7 +11,7 @@ use crate::LogFile;
 /// Pause after a failed open or rotation.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Takes whole lines. Nothing here fails: what cannot be written is counted.
+/// Writes whole lines. It never fails: lines that cannot be written are counted.
 #[derive(Debug)]
 pub struct RotatingFile {
     config: LogFile,
@@ -33,7 +33,7 @@ struct Open {
 }
 
 impl RotatingFile {
-    /// Opens the file, and makes its folder. A file that cannot be opened is tried again with later lines.
+    /// Opens the file, and makes its directory. A file that cannot be opened is tried again with later lines.
     pub fn new(config: LogFile) -> Self {
         let (reason, file) = (String::new(), None);
         let mut new = Self { config, file, retry_at: None, lost: 0, reason, lost_ever: 0, torn: false };
@@ -41,7 +41,7 @@ impl RotatingFile {
         new
     }
 
-    /// Opens the path again, for example after somebody renamed the file. The old one stays in use when that fails.
+    /// Reopens the path, for example after the file was renamed. If that fails, the old file stays in use.
     pub fn reopen(&mut self) {
         match open(&self.config.path) {
             Ok(file) => {
@@ -52,14 +52,14 @@ impl RotatingFile {
         }
     }
 
-    /// Lines that were ever lost.
+    /// Returns the total number of lost lines.
     pub fn lost_lines(&self) -> u64 {
         self.lost_ever
     }
 
     /// Appends a line, which ends in a line feed. Returns whether it was written.
     ///
-    /// `notice` makes the line that tells of a gap.
+    /// `notice` formats the line that reports lost lines.
     pub fn write_line(&mut self, line: &[u8], notice: impl FnOnce(u64, &str) -> String) -> bool {
         self.make_room(line.len());
         let mut text = Vec::new();
@@ -101,7 +101,7 @@ impl RotatingFile {
             Ok(file) => {
                 (self.file, self.retry_at, self.torn) = (Some(file), None, false);
             }
-            // The current file goes on growing meanwhile: better than no log.
+            // The current file keeps growing meanwhile, which is better than losing lines.
             Err(err) => {
                 self.reason = err.to_string();
                 self.retry_at = Some(Instant::now() + RETRY_DELAY);
@@ -136,7 +136,7 @@ fn open(path: &Path) -> io::Result<Open> {
     Ok(Open { file, bytes })
 }
 
-/// Moves every file one number up; what comes after the last number goes.
+/// Increments the number of every file and drops the oldest.
 fn rotate(config: &LogFile) -> io::Result<()> {
     let numbered = |number: u32| {
         if number == 0 {
@@ -146,7 +146,7 @@ fn rotate(config: &LogFile) -> io::Result<()> {
         name.push(format!(".{number}"));
         PathBuf::from(name)
     };
-    // Moved already by a rotation whose new file could not be made: moving again would only cost the oldest.
+    // An earlier rotation moved the file but could not create a new one. Rotating again would only lose the oldest.
     if !config.path.try_exists()? {
         return Ok(());
     }
@@ -218,7 +218,7 @@ mod tests {
     fn lines_are_counted_while_the_disk_is_full_and_the_gap_is_told_afterwards() {
         let folder = tempfile::tempdir().unwrap();
         let (link, path) = (folder.path().join("link.log"), folder.path().join("real.log"));
-        // The kernel's always full disk.
+        // Writes to `/dev/full` always fail with ENOSPC.
         std::os::unix::fs::symlink("/dev/full", &link).unwrap();
         let mut log = RotatingFile::new(LogFile::new(&link));
         assert!(!log.write_line(b"one\n", notice));

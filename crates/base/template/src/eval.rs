@@ -1,4 +1,4 @@
-//! Writing a template.
+//! Evaluates a template.
 
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ pub(crate) fn render(nodes: &[Node], data: &Value, scope: &Scope) -> Result<Stri
 
 struct Run<'a> {
     scope: &'a Scope,
-    /// The innermost last; a block takes its own away.
+    /// A stack, innermost last. Each block pops its own variables.
     variables: Vec<(String, Value)>,
     out: String,
     steps: usize,
@@ -104,7 +104,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The pipeline's value, which its variable gets too.
+    /// Evaluates a pipeline and assigns the value to its variable, if it has one.
     fn assigned(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<Value, TemplateError> {
         let value = self.value(pipeline, dot)?;
         match pipeline.variables.as_slice() {
@@ -199,7 +199,7 @@ impl Run<'_> {
         }
     }
 
-    /// Counts what is done, so that ranges in ranges end.
+    /// Counts steps to bound nested ranges.
     fn step(&mut self) -> Result<(), TemplateError> {
         self.steps += 1;
         if self.steps > MAX_STEPS { Err(TemplateError::Steps) } else { Ok(()) }
@@ -218,7 +218,7 @@ fn refused(name: &str, reason: String) -> TemplateError {
     TemplateError::Call { name: name.to_owned(), reason }
 }
 
-/// Element of a map or list; nothing where there is none, as in a Go map.
+/// Returns an element of a map or list, or null if it is missing, as a Go map does.
 fn index(value: Value, key: &Value) -> Value {
     match (value, key) {
         (Value::Object(mut fields), key) => fields.remove(&text(key)).unwrap_or_default(),
@@ -230,7 +230,7 @@ fn index(value: Value, key: &Value) -> Value {
     }
 }
 
-/// Go's names are those of the JSON, written together and with capitals: `.HostNetwork` is `host_network`.
+/// Normalizes a name, so that Go's `.HostNetwork` matches the JSON key `host_network`.
 fn letters(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }

@@ -5,11 +5,11 @@ use crate::TemplateError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Segment {
     Text(String),
-    /// What stands between the braces.
+    /// The text between the braces.
     Action(String),
 }
 
-/// Splits a template, with `{{-` and `-}}` carried out and comments left out.
+/// Splits a template, applies `{{-` and `-}}`, and drops comments.
 pub(crate) fn segments(template: &str) -> Result<Vec<Segment>, TemplateError> {
     let (mut segments, mut rest, mut trims) = (Vec::new(), template, false);
     loop {
@@ -32,12 +32,12 @@ pub(crate) fn segments(template: &str) -> Result<Vec<Segment>, TemplateError> {
     }
 }
 
-/// What follows a `- ` that trims the text before.
+/// Strips a leading `- ` trim marker. Returns `None` without one.
 fn trim_mark(action: &str) -> Option<&str> {
     action.strip_prefix('-').filter(|action| action.starts_with(char::is_whitespace))
 }
 
-/// Where the `}}` is that ends the action: not in a comment, not in quotes.
+/// Returns the offset of the `}}` that closes the action, skipping comments and quotes.
 fn action_end(text: &str) -> Option<usize> {
     let begin = text.trim_start();
     if begin.starts_with("/*") {
@@ -57,7 +57,7 @@ fn action_end(text: &str) -> Option<usize> {
     None
 }
 
-/// Length of the quoted text at the begin, quotes included.
+/// Returns the length of the leading quoted string, including its quotes.
 fn quoted_len(text: &str) -> Option<usize> {
     let quote = text.chars().next()?;
     let mut escaped = false;
@@ -78,7 +78,7 @@ pub(crate) enum Token {
     Variable(String),
     /// `.`
     Dot,
-    /// `.Name`; attached when nothing stands between it and what comes before.
+    /// `.Name`; `attached` if no whitespace precedes it.
     Field {
         name: String,
         attached: bool,

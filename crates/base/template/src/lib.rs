@@ -1,10 +1,10 @@
 //! Go's text templates, as far as configuration of existing clusters uses them: prefixes of syslog drains, formats of
 //! `ps`, the bootstrap manifest.
 //!
-//! Understood are text, comments and `{{- … -}}`; fields, variables, literals, parentheses and pipelines; `if`, `else`,
+//! It supports text, comments and `{{- … -}}`; fields, variables, literals, parentheses and pipelines; `if`, `else`,
 //! `range`, `with`; the functions `and`, `eq`, `index`, `len`, `ne`, `not`, `or`, `print`, and those a caller adds. The
-//! data is JSON; fields have Go's names (`.Job.HostID`) and are found by their letters and digits alone, whatever the
-//! case (`host_id`). Language: <https://pkg.go.dev/text/template>.
+//! data is JSON. Go's field names (`.Job.HostID`) match keys (`host_id`) by letters and digits alone, ignoring case.
+//! Language: <https://pkg.go.dev/text/template>.
 //!
 //! **Invariant:** no template and no data makes this panic, loop for ever or nest deeper than [`MAX_DEPTH`].
 
@@ -23,13 +23,13 @@ use serde_json::Value;
 /// How deep blocks and parentheses nest.
 pub const MAX_DEPTH: usize = 64;
 
-/// Longest text that a template makes, in bytes: nested ranges multiply.
+/// Limits the output in bytes, because nested ranges multiply it.
 pub const MAX_OUTPUT: usize = 16 << 20;
 
-/// Actions and rounds of ranges that one rendering may take.
+/// Limits the actions and range iterations of one rendering.
 pub const MAX_STEPS: usize = 1_000_000;
 
-/// Why a text is no template, or says nothing about its data.
+/// Why a template cannot be parsed or rendered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     #[error("unclosed action in template {0:?}")]
@@ -58,23 +58,23 @@ pub enum TemplateError {
     Call { name: String, reason: String },
 }
 
-/// A function of the caller's: arguments to a value, or why not.
+/// A custom template function.
 pub type Function = Box<dyn Fn(&[Value]) -> Result<Value, String> + Send + Sync>;
 
-/// What templates may use beside their data.
+/// Custom functions and the policy for missing fields.
 #[derive(Default)]
 pub struct Scope {
     functions: BTreeMap<&'static str, Function>,
     missing: Missing,
 }
 
-/// What a field that the data does not have is.
+/// How missing fields are treated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Missing {
-    /// Nothing: empty text, false.
+    /// They render as empty text and count as false.
     #[default]
     Empty,
-    /// An error, but for fields of these names, written in small letters.
+    /// They are errors, except for these lower-case names.
     Error { optional: &'static [&'static str] },
 }
 
@@ -84,7 +84,7 @@ impl Scope {
         Self::default()
     }
 
-    /// Adds a function; it goes before a built-in one of the name.
+    /// Adds a function. It overrides a built-in one with the same name.
     #[must_use]
     pub fn function<F>(mut self, name: &'static str, function: F) -> Self
     where
@@ -94,7 +94,7 @@ impl Scope {
         self
     }
 
-    /// Says what missing fields are.
+    /// Sets how missing fields are treated.
     #[must_use]
     pub fn missing(mut self, missing: Missing) -> Self {
         self.missing = missing;
@@ -110,16 +110,17 @@ pub struct Template {
 
 impl Template {
     /// # Errors
-    /// The text is no template of the language above, or has a function that is neither built in nor in `scope`.
+    /// Fails if the syntax is invalid, or a function is neither built in nor in `scope`.
     pub fn parse(text: &str, scope: &Scope) -> Result<Self, TemplateError> {
         let known = |name: &str| eval::BUILT_IN.contains(&name) || scope.functions.contains_key(name);
         parse::parse(text, &known).map(|nodes| Self { nodes })
     }
 
-    /// Writes the template with `data` as its dot. The scope has the functions that it was parsed with.
+    /// Renders the template with `data` as its dot. `scope` must have the functions that it was parsed with.
     ///
     /// # Errors
-    /// A variable is not set, a function refuses its arguments, a field is missing and may not be, or it takes too much.
+    /// Fails if a variable is unset, a function rejects its arguments, a required field is missing, or a limit is
+    /// exceeded.
     pub fn render(&self, data: &Value, scope: &Scope) -> Result<String, TemplateError> {
         eval::render(&self.nodes, data, scope)
     }

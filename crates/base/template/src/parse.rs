@@ -47,11 +47,11 @@ pub(crate) enum Base {
     Group(Box<Pipeline>),
 }
 
-/// What ended a list of nodes.
+/// The terminator of a list of nodes.
 enum Closing {
     Template,
     End,
-    /// With what stands behind `else`.
+    /// Holds the text after `else`.
     Else(String),
 }
 
@@ -168,7 +168,7 @@ impl<'a> Parser<'a> {
         Ok(Pipeline { variables, declares, commands })
     }
 
-    /// `$x :=`, `$x =` or `$key, $element :=`, if the pipeline begins so.
+    /// Parses a leading `$x :=`, `$x =` or `$key, $element :=`.
     fn variables(&mut self) -> Result<(Vec<String>, bool), TemplateError> {
         let mut ahead = self.tokens.clone();
         let mut variables = Vec::new();

@@ -1,5 +1,5 @@
-//! Small text files that people write, in the encodings that their editors save: UTF-8 with or without a byte order mark,
-//! UTF-16 (PowerShell's `>`, Notepad's "Unicode"), and lines that end in CRLF.
+//! Small text files that people write, in the encodings that their editors save: UTF-8 with or without a byte order
+//! mark, UTF-16 (PowerShell's `>`, Notepad's "Unicode"), and lines that end in CRLF.
 //!
 //! **Invariant:** UTF-8 without a mark and with LF at the ends of lines stays as it is, to the byte.
 
@@ -12,15 +12,16 @@ pub struct NotText;
 
 /// Returns the text of a file, without byte order mark and with LF at the ends of lines.
 ///
-/// Bytes that are neither UTF-8 nor UTF-16 are read as Latin-1, which older editors use for comments in German or French.
+/// Bytes that are neither UTF-8 nor UTF-16 are read as Latin-1, which older editors use for comments in German or
+/// French.
 ///
 /// # Errors
-/// When there are zero bytes in it: no text that people write has them.
+/// Fails if the file has NUL characters or invalid UTF-16.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        // Without a mark, the first character tells: it is an ASCII one in all files that a platform reads.
+        // Without a mark, the first character reveals UTF-16: it is ASCII in all files that the platform reads.
         [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes)?,
         [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes)?,
         _ => match std::str::from_utf8(bytes) {

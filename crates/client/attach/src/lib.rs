@@ -1,4 +1,5 @@
-//! Joins a person's terminal, or pipes, with a job: its input, output, signals and exit status are those of a program here.
+//! Attaches a terminal or pipes to a job, so that its input, output, signals and exit status behave like those of a
+//! local process.
 //!
 //! ```text
 //!  thread ──input──►  ┌──────┐ ──► job, over connections that may break
@@ -6,7 +7,7 @@
 //!  signals ────────►  └──────┘
 //! ```
 //!
-//! **Invariant:** no slow side stops a signal.
+//! **Invariant:** slow input or output never delays a signal.
 
 #![forbid(unsafe_code)]
 
@@ -27,7 +28,7 @@ pub use terminal::{Happening, Happenings, Raw, Size, is_interactive, size};
 
 /// Bytes read at once.
 const CHUNK: usize = 64 * 1024;
-/// Chunks on their way between a thread and the connection.
+/// Capacity of the channels between the I/O threads and the connection.
 const CHUNKS: usize = 8;
 
 /// Ctrl-C as a key.
@@ -43,30 +44,30 @@ pub type Source = Box<dyn io::Read + Send>;
 /// Where a job's output goes.
 pub type Sink = Box<dyn Write + Send>;
 
-/// Here, whatever happens to a job's connection.
+/// The local end of an attached job. It outlives reconnects.
 pub struct Side {
     pub input: Source,
     pub output: Sink,
-    /// Somebody types and reads: the job has the terminal.
+    /// Whether the job controls the terminal.
     pub interactive: bool,
-    /// Since before the job began: no signal is lost.
+    /// Registered before the job starts, so that no signal is lost.
     pub happenings: Happenings,
-    /// Between a signal that is passed on and SIGKILL.
+    /// Delay between a forwarded signal and SIGKILL.
     pub kill_after: Duration,
-    /// Says something besides the job's output.
+    /// Prints a message that is not part of the job's output.
     pub say: fn(&str),
 }
 
-/// Why nobody knows how a job ended.
+/// Why an attachment ended without the job's exit status.
 #[derive(Debug, thiserror::Error)]
 pub enum Parted {
-    /// The person has given up a job that was away.
+    /// The user interrupted while the job was starting or unreachable.
     #[error("the job was given up")]
     GivenUp(Happening),
-    /// Whoever reads the output has seen enough.
+    /// The reader of the output closed the pipe.
     #[error("nobody reads the job's output")]
     Unread,
-    /// The job's host's words.
+    /// An error reported by the job's host.
     #[error("{0}")]
     Host(String),
     #[error("the connection to the job broke: {0}")]
@@ -77,7 +78,7 @@ pub enum Parted {
     Terminal(#[source] io::Error),
 }
 
-/// Waits for a job to begin. Whoever interrupts that waits no longer; what has begun of the job is the cluster's to stop.
+/// Waits until a job has started or the user interrupts. After an interrupt, the cluster has to stop the job.
 pub async fn begin<T>(job: impl Future<Output = T>) -> Result<(T, Happenings), Parted> {
     let mut happenings = Happenings::watch().map_err(Parted::Terminal)?;
     tokio::select! {
@@ -87,7 +88,7 @@ pub async fn begin<T>(job: impl Future<Output = T>) -> Result<(T, Happenings), P
 }
 
 impl Parted {
-    /// Exit status of a program to which this has happened, where nothing more is to be said.
+    /// Returns the conventional exit status for errors that need no message.
     pub fn status(&self) -> Option<u8> {
         match self {
             Self::GivenUp(Happening::Terminate) => Some(143),
@@ -100,13 +101,13 @@ impl Parted {
 
 /// Output of a job.
 struct Chunk {
-    /// How many frames there were up to it.
+    /// Number of frames received, including this one.
     number: u64,
     stream: u8,
     payload: Vec<u8>,
 }
 
-/// Until the job ends; returns its exit status as that of a program.
+/// Relays I/O and signals until the job exits, and returns its exit status.
 pub async fn join<S>(mut job: Attachment<S>, side: Side) -> Result<u8, Parted>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -116,13 +117,13 @@ where
     let mut input = read(input, say);
     let Writer { chunks, mut written, ended } = Writer::start(output);
     let notice = |text: &str| match (io::stderr().is_terminal(), interactive) {
-        // Only people want to know.
+        // Scripts get no notices.
         (false, _) => {}
         (true, false) => say(text),
-        // The job has the terminal, and the cursor is anywhere.
+        // The job controls the terminal, so the cursor may be in any column.
         (true, true) => say(&format!("\r\n{text}\r")),
     };
-    // As much as the job's host sends before something of it is written.
+    // Bounded, because the host limits how much unacknowledged output it sends.
     let mut waiting = VecDeque::new();
     let mut kill_at: Option<Instant> = None;
     let mut is_away = false;
@@ -139,7 +140,7 @@ where
                 Happening::Resized => {}
                 happening if is_away => break Err(Parted::GivenUp(happening)),
                 happening => {
-                    // The first is the job's to answer; it has some time for it.
+                    // The first signal starts the job's grace period.
                     kill_at.get_or_insert_with(|| Instant::now() + kill_after);
                     job.send(&Frame::Signal(if happening == Happening::Interrupt { SIGINT } else { SIGTERM }));
                 }
@@ -156,7 +157,6 @@ where
             }
             room = chunks.reserve(), if !waiting.is_empty() => match (room, waiting.pop_front()) {
                 (Ok(room), Some(chunk)) => room.send(chunk),
-                // Whoever reads the output has seen enough.
                 _ => break Err(Parted::Unread),
             },
             Ok(()) = written.changed() => job.finish(*written.borrow_and_update()),
@@ -183,7 +183,7 @@ where
         }
     };
     job.leave().await;
-    // What came before the end belongs before it.
+    // Write the remaining output before returning.
     for chunk in waiting {
         if chunks.send(chunk).await.is_err() {
             break;
@@ -206,7 +206,7 @@ where
     job.send(&Frame::Signal(SIGWINCH));
 }
 
-/// Reads in a thread of its own, for reading cannot be given up. The end is an empty chunk.
+/// Reads in a separate thread, because a blocking read cannot be cancelled. An empty chunk marks EOF.
 fn read(mut source: Source, say: fn(&str)) -> mpsc::Receiver<Vec<u8>> {
     let (chunks, receiver) = mpsc::channel(CHUNKS);
     std::thread::spawn(move || {
@@ -228,7 +228,7 @@ fn read(mut source: Source, say: fn(&str)) -> mpsc::Receiver<Vec<u8>> {
     receiver
 }
 
-/// Writes in a thread of its own: a reader that is slow must not keep input and signals from the job.
+/// Writes in a separate thread, so that a slow consumer cannot delay input and signals.
 struct Writer {
     chunks: mpsc::Sender<Chunk>,
     /// Number of the last chunk that was written.

@@ -1,4 +1,4 @@
-//! The person's terminal, while a job in the cluster has it.
+//! The local terminal: size, raw mode and signals.
 
 use std::io::{self, IsTerminal as _};
 
@@ -9,7 +9,7 @@ pub struct Size {
     pub width: u16,
 }
 
-/// Whether somebody types and reads here.
+/// Whether stdin and stdout are both terminals.
 pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal()
 }
@@ -21,7 +21,7 @@ pub fn size() -> Size {
     }
 }
 
-/// Passes every key on as it is, until it is dropped.
+/// Keeps the terminal in raw mode until it is dropped.
 #[derive(Debug)]
 pub struct Raw(());
 
@@ -37,7 +37,7 @@ impl Drop for Raw {
     }
 }
 
-/// What happens to the program from outside.
+/// A signal or a change of the window size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Happening {
     Interrupt,
@@ -46,7 +46,7 @@ pub enum Happening {
 }
 
 impl Happenings {
-    /// Waits until somebody wants the program's end.
+    /// Waits for an interrupt or termination signal.
     pub async fn end(&mut self) -> Happening {
         loop {
             let happening = self.next().await;
@@ -57,7 +57,7 @@ impl Happenings {
     }
 }
 
-/// Waits for signals, as far as the system has them.
+/// Listens for the signals that the operating system supports.
 #[cfg(unix)]
 pub struct Happenings {
     interrupt: tokio::signal::unix::Signal,
@@ -76,7 +76,7 @@ impl Happenings {
         })
     }
 
-    /// The next one. Cancel safe.
+    /// Waits for the next event. Cancel safe.
     pub async fn next(&mut self) -> Happening {
         tokio::select! {
             Some(()) = self.interrupt.recv() => Happening::Interrupt,
@@ -98,7 +98,7 @@ impl Happenings {
         Ok(Self { size: size() })
     }
 
-    /// The next one. Cancel safe. Nobody tells of a new size, so it is looked at.
+    /// Waits for the next event. Cancel safe. Polls the window size, because no signal reports a change.
     pub async fn next(&mut self) -> Happening {
         loop {
             tokio::select! {

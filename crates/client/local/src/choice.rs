@@ -1,27 +1,27 @@
-//! Which cluster and which app a command is about.
+//! Selects the cluster and the app that a command applies to.
 
 use crate::{Cluster, Config, Git, Remote};
 
-/// What the person said.
+/// The app and cluster named by options and environment variables.
 #[derive(Clone, Debug, Default)]
 pub struct Wish {
-    /// By option: a name, an id, or a git remote.
+    /// From `-a`: a name, an id, or a git remote.
     pub app: Option<String>,
-    /// By environment: a name or an id.
+    /// From `FLYNN_APP`: a name or an id.
     pub app_variable: Option<String>,
-    /// By option or environment.
+    /// From `-c` or `FLYNN_CLUSTER`.
     pub cluster: Option<String>,
 }
 
-/// What a command is about.
+/// The cluster and app that a command applies to.
 #[derive(Clone, Debug)]
 pub struct Choice {
     pub cluster: Cluster,
-    /// For commands that need none, it does not matter why there is none.
+    /// Commands that need no app ignore the error.
     pub app: Result<String, NoApp>,
 }
 
-/// Why there is no cluster to speak to.
+/// Why no cluster could be selected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoCluster {
     #[error("no clusters configured")]
@@ -30,7 +30,7 @@ pub enum NoCluster {
     Unknown(String),
 }
 
-/// Why it is not known which app is meant.
+/// Why no app could be selected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoApp {
     #[error("no app found, run from a repo with a flynn remote or specify one with -a")]
@@ -48,10 +48,10 @@ pub enum NoApp {
     ForeignRemote(String),
 }
 
-/// Finds cluster and app. A remote of a cluster wins over the default cluster.
+/// Selects cluster and app. The cluster of a git remote takes precedence over the default cluster.
 ///
 /// # Errors
-/// When there is no cluster of the wanted name, or none at all.
+/// Fails if the named cluster is unknown or no cluster is configured.
 pub fn choose(config: &Config, wish: &Wish, git: &Git) -> Result<Choice, NoCluster> {
     let wanted = wish.cluster.as_deref();
     let candidates = match wanted {
@@ -107,9 +107,9 @@ fn find_app<'a>(clusters: &[&'a Cluster], wish: &Wish, git: &Git) -> Result<Clus
     }
 }
 
-/// The app that a URL of git stands for, `<cluster's GitURL>/<app>.git`.
+/// Returns the cluster and app of a git URL, `<cluster's GitURL>/<app>.git`.
 fn app_of<'a>(clusters: &[&'a Cluster], url: &str) -> Option<(&'a Cluster, String)> {
-    // Without a GitURL, any path would be one of its apps.
+    // An empty GitURL would match every absolute path.
     clusters.iter().filter(|cluster| !cluster.git_url.is_empty()).find_map(|cluster| {
         let app = url.strip_prefix(&cluster.git_url)?.strip_prefix('/')?.strip_suffix(".git")?;
         Some((*cluster, app.to_owned()))
@@ -133,7 +133,7 @@ mod tests {
         config
     }
 
-    /// Cluster and app in a repository with these remotes.
+    /// Returns the cluster and app selected in a repository with these remotes.
     fn chosen(wish: &Wish, remotes: &[(&str, &str)], preferred: &str) -> (String, String) {
         let folder = tempfile::tempdir().unwrap();
         let git = Git::in_folder(folder.path());

@@ -1,14 +1,14 @@
-//! The clusters that a person uses.
+//! The content of `~/.flynnrc`.
 
 use toml::{Table, Value};
 
 use crate::Conflict;
 
-/// A cluster, and how it is reached.
+/// The URLs and credentials of a cluster.
 #[derive(Clone, Default, PartialEq)]
 pub struct Cluster {
     pub name: String,
-    /// Who issues tokens; then there is no key.
+    /// The OAuth issuer. If set, tokens are used instead of the key.
     pub oauth_url: String,
     pub dashboard_url: String,
     pub key: String,
@@ -18,11 +18,11 @@ pub struct Cluster {
     pub git_url: String,
     pub image_url: String,
     pub docker_push_url: String,
-    /// What another version wrote.
+    /// Keys written by other versions of the client.
     pub unknown: Table,
 }
 
-/// Without the key.
+/// Omits the key and the unknown fields, which may hold secrets too.
 impl std::fmt::Debug for Cluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut cluster = f.debug_struct("Cluster");
@@ -30,7 +30,7 @@ impl std::fmt::Debug for Cluster {
     }
 }
 
-/// Name, whether it is written when it is empty, and where it is.
+/// The TOML key, whether an empty value is written, the getter and the setter.
 type Field = (&'static str, bool, fn(&mut Cluster) -> &mut String);
 
 /// In the order of existing files.
@@ -46,17 +46,17 @@ const FIELDS: [Field; 9] = [
     ("DockerPushURL", false, |cluster| &mut cluster.docker_push_url),
 ];
 
-/// All clusters, and which one commands are for unless they say it.
+/// All clusters and the name of the default one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Config {
     pub default: String,
     pub clusters: Vec<Cluster>,
-    /// What another version wrote.
+    /// Keys written by other versions of the client.
     pub unknown: Table,
 }
 
 impl Config {
-    /// Takes the text of a file apart. Names of keys may be in any case.
+    /// Parses the file's text. Keys are case-insensitive.
     pub(crate) fn parse(text: &str) -> Result<Self, toml::de::Error> {
         let mut config = Self::default();
         for (key, value) in text.parse::<Table>()? {
@@ -69,13 +69,13 @@ impl Config {
         Ok(config)
     }
 
-    /// The text of a file, laid out as existing clients do it; empty without clusters.
+    /// Returns the file's text in the layout of existing clients; empty if there are no clusters.
     pub(crate) fn text(&self) -> String {
         if self.clusters.is_empty() {
             return String::new();
         }
         let mut text = format!("default = {}\n", Value::from(self.default.as_str()));
-        // Tables of others would take what follows for theirs, so they come last.
+        // Unknown tables come last, because keys after a table header belong to that table.
         let (tables, plain): (Vec<_>, Vec<_>) = self.unknown.iter().partition(|(_, value)| has_tables(value));
         plain.iter().for_each(|(key, value)| text += &line("", key, value));
         for cluster in &self.clusters {
@@ -96,15 +96,15 @@ impl Config {
         text + "\n"
     }
 
-    /// The cluster of this name.
+    /// Returns the cluster with this name.
     pub fn find(&self, name: &str) -> Option<&Cluster> {
         self.clusters.iter().find(|cluster| cluster.name == name)
     }
 
-    /// Adds a cluster at the end. With `replace`, one that is there by the same name or address goes.
+    /// Appends a cluster. With `replace`, it replaces a cluster with the same name or URL.
     ///
     /// # Errors
-    /// When it is there, or takes the place of several different ones.
+    /// Fails if it conflicts with a cluster and `replace` is off, or with more than one.
     pub fn add(&mut self, cluster: Cluster, replace: bool) -> Result<(), Conflict> {
         let conflicts = self.clusters.iter().enumerate();
         let mut conflicts = conflicts.filter_map(|(at, known)| Some((at, Conflict::between(known, &cluster)?)));
@@ -121,7 +121,7 @@ impl Config {
         Ok(())
     }
 
-    /// Takes a cluster out; if it was the default one, the first that remains is it now.
+    /// Removes a cluster. If it was the default, the first remaining one becomes the default.
     pub fn remove(&mut self, name: &str) -> Option<Cluster> {
         let at = self.clusters.iter().position(|cluster| cluster.name == name)?;
         let removed = self.clusters.remove(at);

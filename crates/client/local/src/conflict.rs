@@ -1,4 +1,4 @@
-//! Clusters that cannot stand beside each other.
+//! Detects clusters with the same name or URL.
 
 use crate::Cluster;
 
@@ -8,7 +8,7 @@ use crate::Cluster;
 pub enum Conflict {
     Name(String),
     Url(String),
-    /// By name and address it would take the place of more than one.
+    /// Its name and URLs match more than one existing cluster.
     Several,
 }
 
@@ -26,7 +26,7 @@ impl Conflict {
         same.map(|(url, _)| Self::Url(url.clone()))
     }
 
-    /// The sentences that scripts know.
+    /// Scripts compare these messages.
     fn text(&self) -> String {
         match self {
             Self::Name(name) => format!("Cluster {name:?} already exists in ~/.flynnrc"),

@@ -19,10 +19,10 @@ pub enum FileError {
 }
 
 impl Config {
-    /// Reads the file; one that is not there has no clusters.
+    /// Reads the file. A missing file yields an empty configuration.
     ///
     /// # Errors
-    /// When it cannot be read, or is no TOML.
+    /// Fails if the file is unreadable or not valid TOML.
     pub fn read(path: &Path) -> Result<Self, FileError> {
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
@@ -32,12 +32,12 @@ impl Config {
         Self::parse(&text).map_err(|source| FileError::Parse { path: path.to_owned(), source })
     }
 
-    /// Puts a new file in the place of the old one, for nobody else to read.
+    /// Replaces the file atomically. Only its owner can read the new one.
     ///
     /// # Errors
-    /// When it cannot be written; then the old one is as it was.
+    /// Fails if the file cannot be written. It is never left half written.
     pub fn write(&self, path: &Path) -> Result<(), FileError> {
-        // A link, as people have it who keep such files elsewhere, stays one.
+        // Write through a symlink instead of replacing it: some users keep their dotfiles elsewhere.
         let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let replaced = std::fs::create_dir_all(folder)

@@ -1,42 +1,41 @@
-//! What `git` knows.
+//! Reads and changes git's configuration, remotes and credentials.
 
 use std::ffi::OsStr;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// `git` in a folder.
+/// Runs `git` in a directory.
 #[derive(Clone, Debug, Default)]
 pub struct Git {
     folder: Option<PathBuf>,
 }
 
-/// A remote and where it is pushed to.
+/// A remote and its push URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
     pub name: String,
     pub url: String,
 }
 
-/// Why `git` did not do something.
+/// Why a git command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GitError {
     #[error("git cannot be run: {0}")]
     Run(#[source] io::Error),
-    /// As existing clients say it.
+    /// The message matches existing clients.
     #[error("error \"exit status {status}\" running {command:?}: {output:?}")]
     Failed { command: String, status: i32, output: String },
 }
 
 impl GitError {
-    /// Whether there is no `git`.
+    /// Whether `git` is not installed.
     pub fn is_missing(&self) -> bool {
         matches!(self, Self::Run(err) if err.kind() == io::ErrorKind::NotFound)
     }
 }
 
 impl Git {
-    /// In the current folder.
     pub fn here() -> Self {
         Self::default()
     }
@@ -45,10 +44,10 @@ impl Git {
         Self { folder: Some(folder.into()) }
     }
 
-    /// Runs a command; returns what it printed.
+    /// Runs a git command and returns its stdout.
     ///
     /// # Errors
-    /// When there is no `git`, or it fails.
+    /// Fails if `git` cannot be started or exits with an error.
     pub fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Result<String, GitError> {
         let mut command = Command::new("git");
         command.args(arguments).stdin(Stdio::null());
@@ -68,14 +67,14 @@ impl Git {
         })
     }
 
-    /// A value of the configuration, if it is set and not empty.
+    /// Returns a configuration value, if it is set and not empty.
     pub fn config(&self, key: &str) -> Option<String> {
         let value = self.run(["config", "--get", key]).ok()?;
         Some(value.trim_end_matches(['\r', '\n']).to_owned()).filter(|value| !value.is_empty())
     }
 
-    /// Has all that keep passwords for git forget those of a server: an old key would be tried first. Whatever goes wrong
-    /// with that shows at the next push.
+    /// Erases a server's password from all credential helpers, because git would try an old key first. Errors are
+    /// ignored: they show at the next push.
     pub fn forget_credentials(&self, url: &str) {
         let Some((protocol, host)) = url.split_once("://") else { return };
         let mut command = Command::new("git");
@@ -88,7 +87,7 @@ impl Git {
         let _ = child.wait();
     }
 
-    /// Remotes that can be pushed to; `None` outside a repository.
+    /// Returns the push remotes, or `None` outside a repository.
     pub fn remotes(&self) -> Option<Vec<Remote>> {
         let listed = self.run(["remote", "-v"]).ok()?;
         let remote = |line: &str| {
@@ -98,9 +97,9 @@ impl Git {
         Some(listed.lines().filter_map(remote).collect())
     }
 
-    /// Puts a remote in the place of one of this name, if there is one. Without a repository, nothing happens.
+    /// Adds or replaces a remote. Does nothing outside a repository.
     pub fn set_remote(&self, name: &str, url: &str) {
-        // Most often there is none to remove; whoever has no repository wants no remote.
+        // Errors are expected: usually the remote does not exist yet, and there may be no repository.
         let _ = self.run(["remote", "remove", name]);
         let _ = self.run(["remote", "add", "--", name, url]);
     }

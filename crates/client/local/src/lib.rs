@@ -1,10 +1,9 @@
-//! What a person's machine knows about clusters and apps.
+//! Local configuration of clusters and apps.
 //!
-//! [`Config`] is the file with the clusters, `~/.flynnrc`; [`Git`] runs `git`; [`choose`] says which cluster and which app
-//! a command is about.
+//! [`Config`] is `~/.flynnrc`, [`Git`] runs `git`, and [`select`] finds the cluster and app that a command applies to.
 //!
-//! **Invariant:** the file has keys in it: it is readable by its owner only, and is replaced whole or not at all.
-//! **Invariant:** keys that this version does not know survive.
+//! **Invariant:** the file holds secrets: only its owner can read it, and it is replaced atomically.
+//! **Invariant:** TOML keys that this version does not know are preserved.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Where a browser brings the code to.
+//! The loopback server that receives the authorization code from the browser.
 
 use std::io;
 use std::time::Duration;
@@ -9,11 +9,10 @@ use url::Url;
 
 use crate::OauthError;
 
-/// Issuers know this address.
+/// Issuers have this address registered as the redirect URI.
 const ADDRESS: &str = "127.0.0.1:8085";
-/// Longest head of a request in bytes.
 const MAX_HEAD: usize = 16 * 1024;
-/// Longest time for a browser to send one.
+/// How long a browser may take to send its request headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits for a browser on this machine.
@@ -21,19 +20,19 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Callback(TcpListener);
 
 impl Callback {
-    /// Where the browser is sent to.
+    /// The redirect URI.
     pub const URL: &str = "http://127.0.0.1:8085/";
 
     /// # Errors
-    /// When somebody else listens there.
+    /// Fails if the port is in use.
     pub async fn listen() -> io::Result<Self> {
         TcpListener::bind(ADDRESS).await.map(Self)
     }
 
-    /// The code of the login with this state.
+    /// Waits for the authorization code of the login with this `state`.
     ///
     /// # Errors
-    /// When the person has declined, or the issuer has.
+    /// Fails if the user or the issuer denies the login.
     pub async fn code(self, state: &str) -> Result<String, OauthError> {
         loop {
             let Ok((mut browser, _)) = self.0.accept().await else { continue };
@@ -68,12 +67,12 @@ async fn head(browser: &mut TcpStream) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&head).into_owned())
 }
 
-/// What a request brings; `None` if it is about something else.
+/// Returns the code or error in a request, or `None` if the request does not belong to this login.
 fn code(head: &str, state: &str) -> Option<Result<String, OauthError>> {
     let target = head.strip_prefix("GET ")?.split(' ').next()?;
     let url = Url::parse(Callback::URL).ok()?.join(target).ok()?;
     let value = |name: &str| url.query_pairs().find(|(key, _)| key == name).map(|(_, value)| value.into_owned());
-    // Any page can have a browser ask here.
+    // Prevents request forgery: any web page can make the browser send a request here.
     if value("state").as_deref() != Some(state) {
         return None;
     }

@@ -1,14 +1,13 @@
-//! Who issues tokens.
+//! The URL of an OAuth authorization server.
 
 use url::Url;
 
 use crate::OauthError;
 
-/// What this program is called where nobody says it.
 const CLIENT: &str = "flynn-cli";
 const PARAMETER: &str = "client_id";
 
-/// An issuer of tokens, and what this program is called there. Its text is what configuration files have as `OAuthURL`.
+/// A token issuer and this program's client id there. `Display` yields the `OAuthURL` of the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issuer {
     /// Without a query.
@@ -20,7 +19,7 @@ impl Issuer {
     /// Reads `https://<host>[/<path>][?client_id=<id>]`.
     ///
     /// # Errors
-    /// When it is no such address.
+    /// Fails if the text is not an HTTPS URL.
     pub fn parse(text: &str) -> Result<Self, OauthError> {
         let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" && url.has_host());
         let mut url = url.ok_or_else(|| OauthError::Address(text.to_owned()))?;
@@ -35,13 +34,13 @@ impl Issuer {
         &self.client
     }
 
-    /// Name and port.
+    /// Returns the host name, with the port if it is not the default.
     pub(crate) fn host(&self) -> String {
         let host = self.url.host_str().unwrap_or_default();
         self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
     }
 
-    /// Where it says what it has (RFC 8414 section 3).
+    /// Returns the URL of the server's metadata (RFC 8414 section 3).
     pub(crate) fn metadata(&self) -> String {
         let path = self.url.path().trim_end_matches('/');
         format!("https://{}/.well-known/oauth-authorization-server{path}", self.host())

@@ -1,12 +1,11 @@
-//! Logins at clusters that want to know who somebody is, instead of a key (OAuth 2, RFC 6749, with
-//! PKCE, RFC 7636).
+//! Login for clusters that use tokens instead of a key (OAuth 2, RFC 6749, with PKCE, RFC 7636).
 //!
-//! [`Session`] is what a person has at an [`Issuer`] of tokens: a refresh token for long, and access tokens for an hour, each
-//! for one cluster. [`Session::begin`] gives the address where the person logs in, [`Login::finish`] takes the code that comes
-//! of it, by the person or by a browser that [`Callback`] waits for.
+//! A [`Session`] holds the user's tokens from one [`Issuer`]: a long-lived refresh token, and a short-lived access
+//! token per cluster. [`Session::start_login`] returns the URL where the user logs in. [`Login::finish`] takes the
+//! resulting code, which the user types or [`Callback`] receives from the browser.
 //!
 //! **Invariant:** no token is sent to a server without TLS.
-//! **Invariant:** the file of tokens is readable by its owner only, and is replaced whole.
+//! **Invariant:** only its owner can read the token file, and it is replaced atomically.
 
 #![forbid(unsafe_code)]
 
@@ -31,7 +30,7 @@ pub enum OauthError {
     Address(String),
     #[error(transparent)]
     Request(#[from] ClientError),
-    /// By its code, and with what else it says.
+    /// Holds the OAuth error code and its description.
     #[error("the login is refused: {0}")]
     Refused(String),
     #[error("you are not logged in at {0}")]

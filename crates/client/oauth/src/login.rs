@@ -1,4 +1,4 @@
-//! A login that is under way.
+//! The authorization code flow.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -7,20 +7,20 @@ use url::Url;
 
 use crate::{OauthError, Session};
 
-/// Where people read the code themselves.
+/// The redirect URI that makes the issuer show the code to the user.
 const BY_HAND: &str = "urn:ietf:wg:oauth:2.0:oob";
 
-/// Between the address where a person logs in, and the code that comes of it.
+/// A login that waits for its authorization code.
 pub struct Login<'a> {
     session: &'a Session,
-    /// Where the person logs in.
+    /// Where the user logs in.
     pub url: String,
     token_endpoint: String,
     redirect: String,
     audience: String,
     verifier: String,
     nonce: String,
-    /// Comes back with the code, if a browser brings it.
+    /// The browser's redirect must carry this value. Empty for an out-of-band login.
     pub state: String,
 }
 
@@ -29,11 +29,11 @@ fn random() -> String {
 }
 
 impl Session {
-    /// Begins a login for the cluster whose API is at `audience`, or for none yet. The code comes to the address `redirect`,
-    /// or else the person has to type it.
+    /// Starts a login for the cluster whose API is at `audience`, which may be empty. The issuer sends the code to
+    /// `redirect`; without one, the user has to type it.
     ///
     /// # Errors
-    /// When the issuer does not say where people log in.
+    /// Fails if the issuer's metadata cannot be fetched or has no HTTPS authorization endpoint.
     pub async fn begin(&self, redirect: Option<&str>, audience: &str) -> Result<Login<'_>, OauthError> {
         let endpoints = self.endpoints().await?;
         let mut url = Url::parse(self.checked(&endpoints.authorization_endpoint)?)
@@ -67,10 +67,10 @@ impl Session {
 }
 
 impl Login<'_> {
-    /// Changes the code for tokens, and keeps them.
+    /// Exchanges the code for tokens and stores them.
     ///
     /// # Errors
-    /// When the issuer does not take the code, or answers somebody else's login.
+    /// Fails if the issuer rejects the code, or its response has the nonce of another login.
     pub async fn finish(self, code: &str) -> Result<(), OauthError> {
         let fields = [
             ("grant_type", "authorization_code"),

@@ -1,4 +1,4 @@
-//! What a person has at an issuer.
+//! Requests, refreshes and stores tokens.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,9 @@ use url::form_urlencoded::Serializer;
 use crate::tokens::{Locked, Tokens};
 use crate::{AccessToken, Issuer, OauthError};
 
-/// Longest answer of an issuer in bytes.
 const MAX_ANSWER: usize = 1 << 20;
 
-/// Where an issuer does what (RFC 8414).
+/// The issuer's metadata (RFC 8414).
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Endpoints {
@@ -25,11 +24,11 @@ pub(crate) struct Endpoints {
     audiences_endpoint: String,
 }
 
-/// A cluster that a person may use.
+/// A cluster that the user may access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Audience {
-    /// Of its API.
+    /// The URL of its API.
     #[serde(alias = "URL", alias = "Url")]
     pub url: String,
     #[serde(alias = "Name")]
@@ -39,7 +38,6 @@ pub struct Audience {
     pub kind: String,
 }
 
-/// What a token endpoint answers.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Issued {
@@ -52,7 +50,7 @@ pub(crate) struct Issued {
     pub(crate) nonce: String,
 }
 
-/// A person at an issuer.
+/// The user's session with one issuer.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(crate) issuer: Issuer,
@@ -61,7 +59,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// With tokens below `folder`, which is the one of this program.
+    /// Stores tokens below `directory`, the client's data directory.
     pub fn new(issuer: Issuer, folder: &Path) -> Self {
         let no_name: &[char] = if cfg!(windows) { &['/', '\\', ':'] } else { &['/'] };
         let plain = |text: &str| text.replace(no_name, "_");
@@ -70,10 +68,10 @@ impl Session {
         Self { issuer, path, http }
     }
 
-    /// A token for the cluster whose API is at `audience`: the one that is there, or a new one.
+    /// Returns an access token for the cluster whose API is at `audience`. Refreshes it if the stored one has expired.
     ///
     /// # Errors
-    /// When the person has to log in, or the issuer does not answer.
+    /// Fails if the user has to log in, or the issuer is unreachable.
     pub async fn access(&self, audience: &str) -> Result<AccessToken, OauthError> {
         let file = self.file(Locked::open)?;
         let mut tokens = self.file(|_| file.read())?;
@@ -92,10 +90,10 @@ impl Session {
         Ok(token)
     }
 
-    /// The clusters that the person may use.
+    /// Returns the clusters that the user may access.
     ///
     /// # Errors
-    /// When the person has to log in, or the issuer does not tell.
+    /// Fails if the user has to log in, or the issuer does not list clusters.
     pub async fn audiences(&self) -> Result<Vec<Audience>, OauthError> {
         #[derive(Deserialize)]
         struct Answer {
@@ -115,17 +113,16 @@ impl Session {
         Ok(self.http.get_json(&self.issuer.metadata()).await?)
     }
 
-    /// Keeps what a login gave.
+    /// Stores the tokens of a new login.
     pub(crate) fn keep(&self, issued: Issued, audience: &str) -> Result<(), OauthError> {
         let file = self.file(Locked::open)?;
         let mut tokens = self.file(|_| file.read())?;
-        // Whoever logged in last is who uses this machine.
+        // The latest login wins: the old tokens may belong to another user.
         tokens = Tokens { access_tokens: Default::default(), refresh_token_issue_time: None, ..tokens };
         take(&mut tokens, issued, audience)?;
         self.file(|_| file.write(&tokens))
     }
 
-    /// Asks for tokens.
     pub(crate) async fn ask(&self, endpoint: &str, fields: &[(&str, &str)]) -> Result<Issued, OauthError> {
         let body =
             Serializer::new(String::new()).append_pair("client_id", self.issuer.client()).extend_pairs(fields).finish();
@@ -167,7 +164,7 @@ impl Session {
     }
 }
 
-/// Those that are clusters.
+/// Deserializes the audiences that are Flynn clusters.
 fn audiences<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Audience>, D::Error> {
     let mut audiences = Vec::<Audience>::deserialize(deserializer)?;
     audiences.retain(|audience| audience.kind == "flynn_controller");

@@ -1,4 +1,4 @@
-//! Tokens on disk, as existing clients keep them.
+//! The token file, in the format of existing clients.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,10 +9,10 @@ use chrono::{DateTime, TimeDelta, Utc};
 use flynn_durable::AtomicFile;
 use serde::{Deserialize, Serialize};
 
-/// An access token that ends so soon is not used any more: a request takes time, and clocks differ.
+/// A token that expires within this margin is not used, because requests take time and clocks differ.
 const MARGIN: TimeDelta = TimeDelta::seconds(30);
 
-/// What a cluster takes instead of its key.
+/// A bearer token that a cluster accepts instead of its key.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AccessToken {
@@ -21,7 +21,6 @@ pub struct AccessToken {
     pub token_type: String,
 }
 
-/// Without the token.
 impl std::fmt::Debug for AccessToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AccessToken").field("expiry", &self.expiry).finish_non_exhaustive()
@@ -39,14 +38,14 @@ impl AccessToken {
     }
 }
 
-/// All that a person has of one issuer.
+/// All tokens from one issuer.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Tokens {
     pub(crate) refresh_token: String,
     pub(crate) refresh_token_expiry: Option<DateTime<Utc>>,
     pub(crate) refresh_token_issue_time: Option<DateTime<Utc>>,
-    /// By the address of the cluster's API.
+    /// Keyed by the URL of the cluster's API.
     pub(crate) access_tokens: BTreeMap<String, AccessToken>,
 }
 
@@ -55,12 +54,12 @@ impl Tokens {
         self.access_tokens.get(audience).filter(|token| token.is_good(now))
     }
 
-    /// Whether access tokens can be had without a person.
+    /// Whether new access tokens can be requested without a login.
     pub(crate) fn can_refresh(&self, now: DateTime<Utc>) -> bool {
         !self.refresh_token.is_empty() && self.refresh_token_expiry.is_none_or(|expiry| now < expiry)
     }
 
-    /// Takes over a refresh token unless the one that is there was issued later.
+    /// Stores a refresh token unless the current one was issued later.
     pub(crate) fn renew(&mut self, token: String, issued: Option<DateTime<Utc>>, expiry: Option<DateTime<Utc>>) {
         let is_older = issued.is_some() && issued < self.refresh_token_issue_time;
         if !token.is_empty() && !is_older {
@@ -69,14 +68,14 @@ impl Tokens {
     }
 }
 
-/// The file of an issuer's tokens, while no other process uses it.
+/// An issuer's token file, locked against other processes.
 pub(crate) struct Locked {
     path: PathBuf,
     _lock: File,
 }
 
 impl Locked {
-    /// Waits for whoever has it: two who renew a token at once would each make the other's worthless.
+    /// Waits for the lock. Two concurrent refreshes would invalidate each other's tokens.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(path.parent().unwrap_or(path))?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.with_extension("lock"))?;
@@ -84,7 +83,7 @@ impl Locked {
         Ok(Self { path: path.to_owned(), _lock: lock })
     }
 
-    /// No tokens without a file, nor with one that cannot be understood: a new login makes a new one.
+    /// Returns no tokens if the file is missing or corrupt: the next login rewrites it.
     pub(crate) fn read(&self) -> io::Result<Tokens> {
         match std::fs::read(&self.path) {
             Ok(text) => Ok(serde_json::from_slice(&text).unwrap_or_default()),

@@ -1,8 +1,8 @@
-//! What a command line says.
+//! A parsed command line.
 
-/// The words and options of a command line, by the names that the usage text has for them.
+/// The positional arguments and options of a command line, by their names in the usage text.
 ///
-/// Asking for a name that the text does not have is a mistake of the program; debug builds end by it.
+/// Looking up a name that is not in the usage text is a bug, and panics in debug builds.
 #[derive(Clone, Debug, Default)]
 pub struct Arguments {
     known: Vec<String>,
@@ -23,7 +23,7 @@ impl Arguments {
         debug_assert!(self.known.iter().any(|known| known == name), "no usage line has {name}");
     }
 
-    /// Whether this literal word or option is there.
+    /// Whether this literal word or option is present.
     pub fn has(&self, name: &str) -> bool {
         self.check(name);
         self.words.iter().any(|(word, _)| word == name) || self.options.iter().any(|(option, _)| option == name)
@@ -42,7 +42,7 @@ impl Arguments {
         self.words.iter().filter(|(word, _)| word == name).map(|(_, value)| value.as_str()).collect()
     }
 
-    /// The literal words, in their order: which of a command's usages this is.
+    /// Returns the literal words in order. They identify the subcommand.
     pub fn command(&self) -> Vec<&str> {
         let literal = |(name, _): &&(String, String)| !name.starts_with('<') && name != "--";
         self.words.iter().filter(literal).map(|(name, _)| name.as_str()).collect()

@@ -1,14 +1,15 @@
-//! Command lines, read by the usage text that people see: what the text says is what is accepted.
+//! A docopt-style parser: the help text defines which command lines are accepted.
 //!
-//! A text begins with usage lines up to an empty line, each with literal words, `<values>`, `[optional]` parts and
-//! repetitions (`...`). Every line further down that begins with `-` describes an option: its short and long name, and
-//! the name of its value if it takes one. [`Usage::of`] takes such a text apart, [`Usage::read`] applies it.
+//! A text starts with usage lines up to an empty line, each with literal words, `<values>`, `[optional]` parts and
+//! repetitions (`...`). Every later line that starts with `-` describes an option: its short and long name, and the
+//! name of its value if it takes one. [`Usage::of`] parses such a text, and [`Usage::read`] applies it to a command
+//! line.
 //!
-//! The rules are those of existing clients: unique beginnings of long options will do, short ones
-//! can be joined, options stand anywhere or, with [`Order::OptionsFirst`], only before the first word; `--` ends them and
-//! is a word itself, so that it is taken only where the usage has `[--]`.
+//! The rules match existing clients. Long options can be shortened to a unique prefix, and short ones can be combined.
+//! Options appear anywhere or, with [`Order::OptionsFirst`], only before the first word. `--` ends the options and
+//! counts as a word itself, so only `[--]` in the usage skips it.
 //!
-//! **Invariant:** nothing here reads or prints anything.
+//! **Invariant:** this module does no I/O.
 
 #![forbid(unsafe_code)]
 
@@ -18,18 +19,18 @@ mod text;
 pub use arguments::Arguments;
 use text::{Line, Word};
 
-/// Where options may stand.
+/// Where options may appear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     Anywhere,
-    /// From the first word on, everything is a word.
+    /// Everything after the first positional argument is positional too.
     OptionsFirst,
 }
 
-/// Why a command line is not taken.
+/// Why a command line yields no [`Arguments`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejected {
-    /// No mistake: it asks for help.
+    /// Not an error: the user requested help.
     #[error("help is asked for")]
     Help,
     #[error("{0}")]
@@ -38,18 +39,18 @@ pub enum Rejected {
     NoFit,
 }
 
-/// An option that a command knows.
+/// An option that a command accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OptionSpec {
     short: Option<char>,
     /// Without dashes.
     long: Option<String>,
-    /// What its value is called: `<name>`. `None` if it takes none.
+    /// The placeholder of its value, such as `<name>`; `None` for a flag.
     value: Option<String>,
 }
 
 impl OptionSpec {
-    /// What it is called in [`Arguments`] and in messages: its long name if it has one.
+    /// Returns the name used in [`Arguments`] and in messages: the long name if there is one.
     fn name(&self) -> String {
         match (&self.long, self.short) {
             (Some(long), _) => format!("--{long}"),
@@ -59,7 +60,7 @@ impl OptionSpec {
     }
 }
 
-/// What a command accepts.
+/// The grammar of a command.
 #[derive(Clone, Debug)]
 pub struct Usage {
     options: Vec<OptionSpec>,
@@ -67,7 +68,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Takes the usage text of a command apart; that of the program itself has no command.
+    /// Parses the usage text of a command. `command` is empty for the program's own text.
     ///
     /// # Panics
     /// When a usage line names another command, or an option that is not described: texts are constants of a program.
@@ -77,15 +78,15 @@ impl Usage {
         Self { options, lines }
     }
 
-    /// The usage lines of a text, as they stand there.
+    /// Returns the usage lines of a text verbatim.
     pub fn lines_of(text: &str) -> &str {
         text.split("\n\n").next().unwrap_or_default().trim_end()
     }
 
-    /// Reads the words behind a command's name.
+    /// Parses the words after the command's name.
     ///
     /// # Errors
-    /// When they ask for help, or do not fit.
+    /// Fails if they request help or match no usage line.
     pub fn read(&self, words: &[String], order: Order) -> Result<Arguments, Rejected> {
         let (options, words) = self.split(words, order)?;
         for line in &self.lines {
@@ -107,7 +108,7 @@ impl Usage {
         self.options.iter().map(OptionSpec::name)
     }
 
-    /// What may stand behind these words, for completion: literal words and `<values>`.
+    /// Returns the literal words and `<values>` that may follow these words, for completion.
     pub fn next(&self, words: &[String]) -> Vec<&str> {
         let Ok((_, words)) = self.split(words, Order::Anywhere) else { return Vec::new() };
         let mut next: Vec<&str> = self.lines.iter().flat_map(|line| behind(&line.words, &words)).collect();
@@ -116,25 +117,25 @@ impl Usage {
         next
     }
 
-    /// What the value is called that must follow these words, because the last one is an option that takes one.
+    /// Returns the placeholder of the value that must follow, if the last word is an option that takes one.
     pub fn value(&self, words: &[String]) -> Option<&str> {
         let (last, before) = words.split_last()?;
         let is_option = |known: &&OptionSpec| {
             known.long.as_ref().is_some_and(|long| *last == format!("--{long}"))
                 || known.short.is_some_and(|short| *last == format!("-{short}"))
         };
-        // Unless it is itself the value of the one before.
+        // The last word may itself be the value of the previous option.
         let value = self.options.iter().find(is_option)?.value.as_deref();
         value.filter(|_| self.value(before).is_none())
     }
 
-    /// All that can be asked for.
+    /// Returns all names that can be looked up in [`Arguments`].
     fn names(&self) -> Vec<String> {
         let words = self.lines.iter().flat_map(|line| &line.words).map(|word| word.name.clone());
         words.chain(self.options.iter().map(OptionSpec::name)).collect()
     }
 
-    /// Options, by their place in the list, and words.
+    /// Splits a command line into options, as indexes into `self.options`, and positional arguments.
     #[expect(clippy::type_complexity, reason = "both parts are taken apart at once by the only caller")]
     fn split(&self, words: &[String], order: Order) -> Result<(Vec<(usize, Option<String>)>, Vec<String>), Rejected> {
         let (mut options, mut positional) = (Vec::new(), Vec::new());
@@ -188,7 +189,7 @@ impl Usage {
         Ok((options, positional))
     }
 
-    /// The option of this name, or the only one that begins so.
+    /// Returns the index of the option with this name or unique prefix.
     fn long(&self, name: &str) -> Result<usize, Rejected> {
         let long = |known: &OptionSpec, fits: &dyn Fn(&str) -> bool| known.long.as_deref().is_some_and(fits);
         let those = |fits: &dyn Fn(&str) -> bool| -> Vec<usize> {
@@ -218,7 +219,7 @@ fn value_of(name: String, next: Option<&String>) -> Result<String, Rejected> {
     }
 }
 
-/// Whether the words are those of a line. What may be repeated takes as much as leaves enough for the rest.
+/// Whether the words match a usage line. Repetitions are greedy and backtrack.
 fn fit(wanted: &[Word], words: &[String], found: &mut Vec<(String, String)>) -> bool {
     let Some((word, rest)) = wanted.split_first() else { return words.is_empty() };
     let takes = words.iter().take_while(|given| word.takes(given)).count();
@@ -235,7 +236,7 @@ fn fit(wanted: &[Word], words: &[String], found: &mut Vec<(String, String)>) -> 
     false
 }
 
-/// What of a line may follow words that fit its beginning.
+/// Returns the elements of a usage line that may follow `words`.
 fn behind<'a>(wanted: &'a [Word], words: &[String]) -> Vec<&'a str> {
     let Some((word, rest)) = wanted.split_first() else { return Vec::new() };
     let mut next = if words.is_empty() { vec![word.name.as_str()] } else { Vec::new() };

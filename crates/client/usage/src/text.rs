@@ -1,4 +1,4 @@
-//! Usage texts, taken apart.
+//! Parses usage texts.
 
 use crate::OptionSpec;
 
@@ -6,15 +6,15 @@ use crate::OptionSpec;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Line {
     pub(crate) words: Vec<Word>,
-    /// Places in the list of options.
+    /// Indexes into the list of options.
     pub(crate) options: Vec<usize>,
-    /// Those without which the line does not fit.
+    /// Indexes of the mandatory options.
     pub(crate) required: Vec<usize>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Word {
-    /// With its brackets, if it stands for something.
+    /// A literal word, or a placeholder with its angle brackets.
     pub(crate) name: String,
     pub(crate) optional: bool,
     pub(crate) repeated: bool,
@@ -26,7 +26,8 @@ impl Word {
     }
 }
 
-/// The usage lines without program and command. What does not begin with the program's name goes on with the line before.
+/// Returns the usage lines without program and command. A line that does not start with the program's name continues
+/// the previous one.
 pub(crate) fn usage(command: &str, text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for line in text.lines().take_while(|line| !line.trim().is_empty()) {
@@ -43,7 +44,7 @@ pub(crate) fn usage(command: &str, text: &str) -> Vec<String> {
     lines
 }
 
-/// The described options: names up to two spaces, then what they are for.
+/// Parses the option descriptions. Two spaces separate an option's names from its explanation.
 pub(crate) fn options(text: &str) -> Vec<OptionSpec> {
     let described = text.lines().map(str::trim).filter(|line| line.starts_with('-'));
     let option = |line: &str| {
@@ -60,11 +61,11 @@ pub(crate) fn options(text: &str) -> Vec<OptionSpec> {
         }
         known
     };
-    // Help can be asked for everywhere.
+    // `--help` is accepted everywhere and handled separately.
     described.map(option).filter(|known| known.long.as_deref() != Some("help")).collect()
 }
 
-/// What a usage line says.
+/// Parses one usage line.
 pub(crate) fn line(text: &str, options: &[OptionSpec]) -> Line {
     let spaced = text.replace('[', " [ ").replace(']', " ] ").replace("...", " ... ");
     let (mut line, mut depth) = (Line::default(), 0);

@@ -34,7 +34,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 fn cluster(arguments: &Arguments) -> Cluster {
     let value = |name: &str| arguments.value(name).unwrap_or_default();
     let domain = value("<domain>");
-    // People copy the controller's address, too.
+    // Users also paste the controller's URL.
     let domain = domain.strip_prefix("https://controller.").unwrap_or(domain).trim_end_matches('/');
     let url = |name: &str, part: &str| match arguments.value(name) {
         Some(url) => url.trim_end_matches('/').to_owned(),

@@ -42,7 +42,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     Ok(())
 }
 
-/// The platform's apps that a restore has to know before there is a database.
+/// Returns the system apps that a restore needs before the database is up.
 async fn apps(controller: &Client) -> Result<BTreeMap<&'static str, ExpandedFormation>, Failure> {
     let mut apps = BTreeMap::new();
     for (at, name) in backup::DESCRIBED.into_iter().enumerate() {

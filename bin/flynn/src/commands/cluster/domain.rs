@@ -11,9 +11,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::{deploy, output, prompt};
 
-/// Longest wait for the new domain.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(120);
-/// Between looks at it.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -49,7 +47,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     if let Some(known) = config.clusters.iter_mut().find(|known| known.name == cluster.name) {
         known.clone_from(&changed);
     }
-    // First of all: without it, this machine would know the cluster no more.
+    // Save first: the client cannot reach the cluster with the old URLs any more.
     context.save(&config)?;
     if !cluster.git_url.is_empty() {
         git::forget(context, &cluster);
@@ -58,7 +56,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     output::print_line("Updated local CLI configuration")
 }
 
-/// The migration once it is finished. Tries that fail are repeated by the cluster.
+/// Waits until the migration has finished. The cluster retries failed attempts.
 async fn end(controller: &Client, mut after: i64, id: &str) -> Result<DomainMigration, Failure> {
     loop {
         for event in controller.events_since("object_types=domain_migration", after).await? {

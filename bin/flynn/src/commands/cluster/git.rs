@@ -1,4 +1,4 @@
-//! What git must know to push to a cluster.
+//! Configures git for pushing to a cluster.
 
 use std::path::PathBuf;
 
@@ -7,12 +7,13 @@ use flynn_local::Cluster;
 use crate::context::Context;
 use crate::failure::Failure;
 
-/// Where the authority of a cluster's certificates is kept for git.
+/// Returns where the cluster's CA certificate is stored for git.
 fn authority_path(name: &str) -> PathBuf {
     Context::folder().join("ca-certs").join(format!("{name}.pem"))
 }
 
-/// Has git trust the cluster, and ask this program for the key. An authority that is not told is one that the system trusts.
+/// Makes git trust the cluster and use this program as its credential helper. With an empty `ca_cert`, git relies on
+/// the system's certificate authorities.
 pub(in crate::commands) fn set_up(context: &Context, cluster: &Cluster, authority: &str) -> Result<(), Failure> {
     let path = authority_path(&cluster.name);
     let has_own = !authority.trim().is_empty();
@@ -42,12 +43,12 @@ pub(in crate::commands) fn set_up(context: &Context, cluster: &Cluster, authorit
     set(format!("credential.{url}.helper"), &helper()?)
 }
 
-/// How git calls this program.
+/// Returns the credential helper command.
 fn helper() -> Result<String, Failure> {
     let program = std::env::current_exe().map_err(|err| Failure::new(format!("find this program: {err}")))?;
     let program = program.to_string_lossy().replace('\\', "/");
     let plain = program.chars().all(|c| c.is_alphanumeric() || "/._-+:".contains(c));
-    // Anything else is for the shell that git starts.
+    // Other paths must be quoted for the shell that git starts.
     Ok(if plain {
         format!("{program} git-credentials")
     } else {
@@ -55,7 +56,7 @@ fn helper() -> Result<String, Failure> {
     })
 }
 
-/// Takes back what [`set_up`] set. What is not there needs no taking back.
+/// Undoes [`set_up`]. Missing settings are ignored.
 pub(super) fn forget(context: &Context, cluster: &Cluster) {
     if cluster.git_url.is_empty() {
         return;

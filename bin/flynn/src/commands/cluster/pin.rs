@@ -31,7 +31,7 @@ pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
     }
     output::say(&said);
     if !clear && !changed.git_url.is_empty() {
-        // With the certificate its authority may have changed, by which git checks it.
+        // Git verifies the certificate by its CA, which may have changed too.
         let authority = context::controller(&changed).await?.ca_cert().await?;
         git::forget(context, &changed);
         git::set_up(context, &changed, &authority)?;
@@ -39,7 +39,7 @@ pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The pin of the certificate that the cluster has now; says what is in it, for people to check.
+/// Returns the pin of the cluster's current certificate, and prints its details for the user to check.
 async fn current(url: &str) -> Result<String, Failure> {
     let limit = Limits::wanted()?.answer;
     let certificate = tokio::time::timeout(limit, flynn_http_client::certificate_of(url)).await;

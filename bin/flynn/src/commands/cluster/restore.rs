@@ -1,4 +1,4 @@
-//! `flynn cluster restore`: checks a backup, shows what would become of whose apps, and has a job of the cluster do it.
+//! `flynn cluster restore`: verifies a backup, shows the plan, and runs the restore in a one-off job.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -44,7 +44,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         line: Vec::new(),
         answers: Some(answers),
         agreed: arguments.has("--yes"),
-        // The backup itself may have come by the standard input: then nobody is there to be asked.
+        // The user cannot be prompted if the backup was read from stdin.
         can_ask: path.is_some(),
         outcome: Arc::clone(&outcome),
     };
@@ -71,7 +71,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
 }
 
-/// How far it came.
+/// How far the restore got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Unasked,
@@ -125,7 +125,7 @@ impl Backup {
         self.controller.get("DEFAULT_ROUTE_DOMAIN").map_or("", String::as_str)
     }
 
-    /// Says that the file is good, and what else can be done with it.
+    /// Reports that the backup is complete and how to bootstrap a cluster from it.
     fn tell(&self, path: Option<&str>) -> Result<(), Failure> {
         output::say(&format!("This is a complete backup of the cluster {}.", self.domain()));
         let path = path.unwrap_or("FILE");
@@ -140,7 +140,7 @@ impl Backup {
 
     async fn order(&self, controller: &Client) -> Result<Order, Failure> {
         let database = self.controller.get("PGDATABASE").ok_or_else(|| missing("the controller's database"))?;
-        // Whoever is logged in has no key of their own.
+        // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
         let own = controller.current_release("controller").await?;
         let key = own.env.get("AUTH_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default();
         Ok(Order {
@@ -152,7 +152,7 @@ impl Backup {
     }
 }
 
-/// What the job prints, line by line: first its plan. The answer to that goes to its input.
+/// Parses the job's output line by line. The first line is the plan; the user's confirmation goes to the job's input.
 struct RestoreOutput {
     line: Vec<u8>,
     answers: Option<mpsc::Sender<bool>>,
@@ -210,7 +210,7 @@ impl RestoreOutput {
     }
 }
 
-/// The answer as a part of the job's input.
+/// The last part of the job's input. Reading blocks until the user has confirmed or declined.
 struct Answer {
     answer: mpsc::Receiver<bool>,
     rest: Vec<u8>,
@@ -228,7 +228,7 @@ impl Read for Answer {
     }
 }
 
-/// What will become of each app.
+/// Describes what the restore will do to each app.
 fn shown(plan: &Plan) -> String {
     let mut text = String::new();
     for app in &plan.apps {

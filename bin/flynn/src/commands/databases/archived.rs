@@ -10,16 +10,16 @@ use super::{Database, postgres};
 use crate::attach::{self, Sink, Source};
 use crate::failure::Failure;
 
-/// A kind of database that archives have.
+/// A kind of database that archives can contain.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::commands) struct ArchivedDatabase {
     /// Name of the dump in the archive.
     pub(in crate::commands) member: &'static str,
-    /// Who makes such a database.
+    /// The resource provider that provisions it.
     pub(in crate::commands) provider: &'static str,
-    /// Of the app's environment: the app that runs the database.
+    /// The environment variable that names the app that runs the database.
     variable: &'static str,
-    /// Address and name of the database, and who may use it.
+    /// The environment variables with the database's address, name and credentials.
     passed: [&'static str; 4],
 }
 
@@ -49,7 +49,7 @@ impl ArchivedDatabase {
         Database::of(controller.clone(), app, env.clone(), self.variable, self.provider, &self.passed).await
     }
 
-    /// Copies the database that an app has by its environment.
+    /// Dumps the database that `env` points to.
     pub(in crate::commands) async fn dump(
         &self,
         controller: &Client,
@@ -74,7 +74,7 @@ impl ArchivedDatabase {
         dumped.map_err(|failure| self.failed("creating", "dump", failure))
     }
 
-    /// Fills a new database.
+    /// Restores a dump into a new database.
     pub(in crate::commands) async fn restore(
         &self,
         controller: &Client,

@@ -1,4 +1,4 @@
-//! Dumps on their way to and from people's files.
+//! Streams dumps to and from local files.
 
 use std::fs::File;
 use std::io;

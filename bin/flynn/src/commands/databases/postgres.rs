@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 
-/// What PostgreSQL's tools have to know.
+/// Environment variables that PostgreSQL's tools need.
 pub(super) const PASSED: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,8 @@ enum Format {
 }
 
 impl Format {
-    /// What is asked for, else what the file's name says. Scripts pass standard output to `pg_restore`.
+    /// Returns the requested format, or infers it from the file name. The default is custom, because scripts pipe
+    /// stdout to `pg_restore`.
     fn choose(asked: Option<&str>, file: Option<&str>) -> Result<Self, Failure> {
         let extension = file.and_then(|file| Path::new(file).extension());
         match asked {
@@ -86,8 +87,8 @@ fn not_empty(mut input: Source) -> Result<Source, Failure> {
     Ok(Box::new(io::Cursor::new(first).chain(input)))
 }
 
-/// A shell's command that fills a new database with a dump that comes on standard input. What the server's owner has made
-/// there already, nobody else can make or comment on; all other errors count.
+/// Returns a shell command that restores a dump from stdin into a new database. It skips existing objects that only the
+/// server's owner may create or comment on; all other errors are fatal.
 pub(super) fn filling(jobs: u16) -> String {
     let made = "(COMMENT - (EXTENSION|SCHEMA)|SCHEMA - public|EXTENSION - plpgsql)( |$)";
     format!(

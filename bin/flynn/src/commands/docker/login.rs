@@ -1,5 +1,5 @@
-//! Logins with which builds of an app fetch its base images. They are in the environment of builds alone: jobs of the app do
-//! not have it.
+//! Registry credentials for pulling an app's base images. Only builds have them in their environment; the app's jobs do
+//! not.
 
 use flynn_oci::{AUTH_CONFIG, InvalidReference, Login, Logins, Reference};
 
@@ -7,10 +7,10 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::{deploy, output, prompt};
 
-/// Type of the jobs that build apps: no release has it.
+/// The process type of build jobs. Releases do not declare it by default.
 const BUILDER: &str = "slugbuilder";
 
-/// Without a user, the app's builds have no login for the registry any more.
+/// Sets the credentials for a registry, or removes them if `user` is `None`.
 pub(super) async fn set(context: &Context, registry: &str, user: Option<&str>) -> Result<(), Failure> {
     let (app, controller) = (context.app()?, context.controller().await?);
     let wrong = |err: InvalidReference| Failure::new(err.to_string()).hint("a registry is named like `ghcr.io`");

@@ -21,9 +21,9 @@ use crate::failure::Failure;
 use crate::output;
 use crate::progress::Progress;
 
-/// Layers on their way at the same time: one is sent while the cluster packs another.
+/// One layer is uploaded while the cluster converts another.
 const LAYERS: usize = 2;
-/// How often a layer is sent when connections break.
+/// Upload attempts per layer.
 const ATTEMPTS: usize = 3;
 
 pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
@@ -51,14 +51,14 @@ pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The variables of the image that a release runs.
+/// Returns the environment variables of a release's image.
 async fn variables(controller: &Controller, release: &Release) -> Result<BTreeMap<String, String>, Failure> {
     let [id] = &release.artifact_ids[..] else { return Ok(BTreeMap::new()) };
     let manifest = controller.artifact(id).await?.and_then(|artifact| artifact.manifest);
     Ok(manifest.and_then(|it| it.entrypoint(DEFAULT_ENTRYPOINT).map(|it| it.env.clone())).unwrap_or_default())
 }
 
-/// Sends a layer that the cluster lacks.
+/// Uploads a layer unless the cluster has it.
 async fn send(
     images: &Client,
     image: &Image,

@@ -7,19 +7,19 @@ use flynn_types::controller::{ProcessPort, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
 use flynn_types::image::ImageEntrypoint;
 
-/// The process type that runs what the image says.
+/// The process type that runs the image's command.
 const PROCESS: &str = "app";
-/// Where images listen that do not say it.
+/// The port for images that expose none.
 const PORT: u16 = 8080;
-/// Of several ports, these are the ones for people.
+/// Preferred when an image exposes several ports.
 const WEB_PORTS: [u16; 2] = [80, 8080];
-/// Begin of commands that only images of `git push` have.
+/// The entrypoint of images built by `git push`.
 const SLUG: &str = "/runner/init";
-/// Beginnings of what `git push` notes of its builds.
+/// Prefixes of the metadata keys that `git push` sets.
 const GIT_META: [&str; 2] = [release_meta::GIT, "slugrunner."];
 
-/// How jobs of the image are started. Control characters are escaped in variables: in canonical JSON they are raw, which
-/// not every reader takes. Jobs get the release's variables, which are as they were.
+/// Returns the image's entrypoint. Control characters in environment variables are escaped, because canonical JSON
+/// leaves them raw and some parsers reject that. Jobs get the unescaped values from the release.
 pub(super) fn entrypoint(settings: &Settings) -> ImageEntrypoint {
     let mut entrypoint = settings.entrypoint();
     entrypoint.env.values_mut().for_each(|value| *value = escaped(value));
@@ -30,8 +30,8 @@ fn escaped(value: &str) -> String {
     value.replace('\t', "\\t").replace('\n', "\\n").replace('\r', "\\r")
 }
 
-/// The next release. `before` has the variables of the image that `previous` runs: those that are still the same, nobody
-/// has set, and they go with that image.
+/// Returns the next release. `before` is the environment of the image that `previous` runs. Variables that still have
+/// those values were not set by the user, so they are dropped with that image.
 pub(super) fn next(
     previous: Release,
     before: &BTreeMap<String, String>,
@@ -57,7 +57,7 @@ pub(super) fn next(
 
 fn port(exposed: &[u16], service: &str) -> ProcessPort {
     let web = WEB_PORTS.iter().find(|port| exposed.contains(port)).or(exposed.first()).copied();
-    // Where an image only may listen, nobody waits for it.
+    // An image that exposes no port may never listen, so it gets no health check.
     let check = web.map(|_| HealthCheck { kind: "tcp".into(), ..HealthCheck::default() });
     let service = Service { name: service.to_owned(), create: true, check };
     ProcessPort { port: web.unwrap_or(PORT), proto: "tcp".into(), service: Some(service) }

@@ -9,18 +9,18 @@ use crate::context::variable;
 use crate::failure::Failure;
 use crate::output;
 
-/// What hosts run.
+/// The architecture of the cluster's hosts.
 const ARCHITECTURE: &str = "amd64";
-/// Programs that have images, and take the same words.
+/// Container engines with compatible command lines.
 const ENGINES: [&str; 2] = ["docker", "podman"];
 
-/// An image, and what belongs to it as long as it is read.
+/// An image and the temporary file that it may be read from.
 pub(super) struct OpenedImage {
     pub(super) image: Image,
     _saved: Option<tempfile::TempPath>,
 }
 
-/// Looks for an image: an archive of this name, what a local engine has, what a registry has.
+/// Looks for an image in this order: an archive, a local engine, a registry.
 pub(super) async fn find(name: &str) -> Result<OpenedImage, Failure> {
     if is_archive(Path::new(name)) {
         return Ok(OpenedImage { image: Image::from_archive(Path::new(name), ARCHITECTURE)?, _saved: None });
@@ -48,7 +48,7 @@ pub(super) async fn find(name: &str) -> Result<OpenedImage, Failure> {
     Ok(OpenedImage { image, _saved: None })
 }
 
-/// Names of images are no files but by chance; folders are archives only when they look like it.
+/// Any existing file counts as an archive; a directory only if it has a manifest.
 fn is_archive(path: &Path) -> bool {
     path.is_file() || ["index.json", "manifest.json"].iter().any(|file| path.join(file).is_file())
 }
@@ -71,7 +71,7 @@ fn save(engine: &str, name: &str) -> Result<tempfile::TempPath, Failure> {
     Err(Failure::new(format!("{engine} save: {}", String::from_utf8_lossy(&saved.stderr).trim())))
 }
 
-/// Where `docker login` and `podman login` keep what they were told.
+/// Returns the files in which `docker login` and `podman login` store credentials.
 fn login_files() -> Vec<PathBuf> {
     let folder = |name: &str| variable(name).map(PathBuf::from);
     let home = folder(if cfg!(windows) { "USERPROFILE" } else { "HOME" });

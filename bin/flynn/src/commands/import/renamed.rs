@@ -1,11 +1,11 @@
-//! What is named after its app, under the name of another.
+//! Renames services when an app is imported under another name.
 
 use flynn_types::controller::{Release, release_meta};
 
-/// First word of jobs in images that `git push` made.
+/// The entrypoint of images built by `git push`.
 const RUNNER: &str = "/runner/init";
 
-/// A service's name; those that do not begin with the old app's stay.
+/// Replaces the old app's name at the start of a service name. Other names are unchanged.
 pub(super) fn service(service: &str, old: &str, new: &str) -> String {
     match service.strip_prefix(old) {
         Some(rest) if !old.is_empty() => format!("{new}{rest}"),
@@ -13,7 +13,7 @@ pub(super) fn service(service: &str, old: &str, new: &str) -> String {
     }
 }
 
-/// The services of a release. Commands as older versions wrote them get what their image needs.
+/// Renames the services of a release, and converts the deprecated `cmd` of slugs into `args`.
 pub(super) fn release(release: &mut Release, old: &str, new: &str) {
     let by_git = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
     for process in release.processes.values_mut() {

@@ -1,4 +1,4 @@
-//! The image that apps run in which came by `git push`.
+//! Finds the slug runner image for apps built by `git push`.
 
 use flynn_archive::runner::{RECEIVER, STACK, choose};
 use flynn_controller_client::Client;
@@ -7,7 +7,7 @@ use flynn_types::controller::Release;
 use crate::failure::Failure;
 use crate::output;
 
-/// Id of the cluster's image for a release.
+/// Returns the id of the cluster's runner image for a release.
 pub(super) async fn find(controller: &Client, release: &Release) -> Result<String, Failure> {
     let receiver = controller.app_release(RECEIVER).await?;
     let receiver =

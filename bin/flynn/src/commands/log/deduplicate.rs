@@ -1,35 +1,35 @@
-//! Which lines of a log were shown, so that a lost connection repeats and loses none.
+//! Tracks printed log lines, so that a reconnect neither repeats nor skips any.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use chrono::{DateTime, Utc};
 
-/// More lines than a cluster keeps are never told again.
+/// Larger than the cluster's log buffer, so older lines are never replayed.
 const REMEMBERED: usize = 20_000;
 
-/// What was shown. Pure.
+/// Hashes of the printed lines. Pure.
 #[derive(Debug, Default)]
 pub(super) struct Deduplicator {
     lines: VecDeque<u64>,
-    /// Those that may still come again, with how often.
+    /// Printed lines that the replay may still repeat, with their counts.
     expected: HashMap<u64, usize>,
-    /// Older lines were not wanted.
+    /// A replay skips lines up to this time.
     begin: Option<DateTime<Utc>>,
-    /// Time of the newest line that is known.
+    /// Time of the newest line.
     last: Option<DateTime<Utc>>,
     comes_again: bool,
-    /// No line has come since the log began again.
+    /// No line has arrived since the replay started.
     begins: bool,
 }
 
 impl Deduplicator {
-    /// Lines up to this time were there before anybody looked.
+    /// Marks lines up to this time as older than the command.
     pub(super) fn begin_after(&mut self, time: Option<DateTime<Utc>>) {
         (self.begin, self.last) = (time, time);
     }
 
-    /// The log is told once more from its beginning.
+    /// Prepares for the cluster to send its whole buffer again.
     pub(super) fn again(&mut self) {
         (self.comes_again, self.begins) = (true, true);
         self.expected.clear();
@@ -38,13 +38,13 @@ impl Deduplicator {
         }
     }
 
-    /// Whether the log, told once more, begins behind all that is known: what was between is not kept any more. To be asked
-    /// before [`is_new`](Self::is_new).
+    /// Whether the replay starts after the newest line so far, which means that lines were dropped. Call it before
+    /// [`is_new`](Self::is_new).
     pub(super) fn is_behind_gap(&mut self, time: Option<DateTime<Utc>>) -> bool {
         std::mem::take(&mut self.begins) && self.last.is_some() && time > self.last
     }
 
-    /// Whether a line, by its time and what else makes it up, is to be shown. It counts as shown then.
+    /// Whether a line, identified by its time and `parts`, has to be printed. Records it as printed.
     pub(super) fn is_new(&mut self, time: Option<DateTime<Utc>>, parts: &[&str]) -> bool {
         let mut hasher = DefaultHasher::new();
         (time, parts).hash(&mut hasher);
@@ -82,7 +82,7 @@ mod tests {
         let shown = |seen: &mut Deduplicator, lines: &[(i64, &str)]| -> String {
             lines.iter().filter(|(time, text)| seen.is_new(at(*time), &[text])).map(|(_, text)| *text).collect()
         };
-        // The last one of before, then two equal ones at one moment.
+        // The last old line, then two identical lines with the same time.
         assert_eq!(shown(&mut seen, &[(2, "b"), (3, "c"), (3, "c")]), "bcc");
         seen.again();
         let all = [(1, "a"), (2, "b"), (3, "c"), (3, "c"), (3, "l"), (3, "c"), (4, "d")];

@@ -1,18 +1,18 @@
-//! A release and what a file changes of it. Pure.
+//! Merges the changes from a JSON file into a release. Pure.
 
 use flynn_types::controller::Release;
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 
-/// Parts of a process type in which names are changed one by one. All else is taken as a whole.
+/// Fields of a process type that are merged key by key. All others are replaced.
 const BY_NAME: [&str; 2] = ["env", "resources"];
 
-/// The release with the changes; with `clean`, only its image remains.
+/// Returns the release with the changes applied. With `clean`, only its image is retained.
 pub(super) fn merged(base: Release, changes: &Value, clean: bool) -> Result<Release, Failure> {
     let wrong = |reason: String| Failure::new(format!("the file is no release: {reason}"));
     let Value::Object(changes) = changes else { return Err(wrong("it must be an object".into())) };
-    // Read by itself first, so that a mistake is not blamed on the release.
+    // Parse the file alone first, so that its errors are not attributed to the release.
     let alone: Release =
         serde_json::from_value(Value::Object(changes.clone())).map_err(|err| wrong(err.to_string()))?;
     if clean {
@@ -42,7 +42,7 @@ fn take_over(into: &mut Map<String, Value>, part: &str, changes: Option<&Value>)
     }
 }
 
-/// The object of this name, made if there is none.
+/// Returns the object with this name, creating it if necessary.
 fn object<'a>(parent: &'a mut Map<String, Value>, name: &str) -> &'a mut Map<String, Value> {
     let value = parent.entry(name).or_insert_with(|| Value::Object(Map::new()));
     if !value.is_object() {

@@ -1,4 +1,4 @@
-//! Certificates that people bring.
+//! Reads the certificate and key that the user supplies.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use flynn_usage::Arguments;
 
 use crate::failure::Failure;
 
-/// Certificate and key, both PEM; `None` when there shall be none.
+/// Returns certificate and key in PEM, or `None` if the command line names neither.
 pub(super) fn read(arguments: &Arguments) -> Result<Option<(String, String)>, Failure> {
     let certificate = arguments.value("--tls-cert").or_else(|| arguments.value("--certificate"));
     let key = arguments.value("--tls-key").or_else(|| arguments.value("--key"));
@@ -37,7 +37,7 @@ pub(super) fn read(arguments: &Arguments) -> Result<Option<(String, String)>, Fa
     Ok(Some((part(certificate, "CERTIFICATE", "TLS cert")?, part(key, "PRIVATE KEY", "TLS key")?)))
 }
 
-/// All blocks whose type ends so, in their order: keys have types such as `EC PRIVATE KEY`, too.
+/// Returns all PEM blocks whose label ends in `kind`, so that `PRIVATE KEY` also matches `EC PRIVATE KEY`.
 fn blocks(text: &str, kind: &str) -> String {
     let mut found = String::new();
     let mut inside = false;

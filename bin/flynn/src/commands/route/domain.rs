@@ -1,9 +1,9 @@
-//! Domains as people write them and as the cluster has them: `bücher.example` and `xn--bcher-kva.example`.
+//! Converts domains between Unicode and Punycode: `bücher.example` and `xn--bcher-kva.example`.
 
 use flynn_types::router::{Route, RouteKind};
 use url::Host;
 
-/// Returns the form for people.
+/// Returns the Unicode form.
 pub(super) fn readable(domain: &str) -> String {
     if !domain.contains("xn--") {
         return domain.to_owned();

@@ -1,4 +1,4 @@
-//! The client's end of a job's streams, over connections that break and are opened again.
+//! The client side of the attach protocol, with reconnects.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,22 +17,22 @@ use crate::Backoff;
 
 /// Bytes that are read at once.
 const CHUNK: usize = 64 << 10;
-/// How long a connection may be away before people are told.
+/// How long the connection may be down before [`Attached::Away`] is reported.
 const DISCONNECT_NOTICE_DELAY: Duration = Duration::from_secs(2);
-/// Frames that wait for the caller before a connection that cannot be opened again is left to wait.
+/// A connection that cannot resume stops reading when the caller has this many unfinished frames.
 const UNFINISHED: u64 = 64;
-/// Longest time for the last words.
+/// How long a clean detach may take.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What happens at an [`Attachment`].
+/// An event of an [`Attachment`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attached {
     Frame(Frame),
-    /// There is room for data, where there was none.
+    /// The send window has room again.
     Room,
-    /// The connection has been lost for a while. It is being opened again.
+    /// The connection has been down for a while. Reconnecting continues.
     Away,
-    /// It is there again, after [`Attached::Away`].
+    /// The connection is restored after [`Attached::Away`].
     Back,
 }
 
@@ -45,28 +45,28 @@ pub enum Detached {
     Broken(#[source] io::Error),
     #[error(transparent)]
     Unsound(#[from] Unsound),
-    /// The job is gone, or could not be reached for too long.
+    /// The job no longer exists, or was unreachable for too long.
     #[error("{0}")]
     Gone(#[source] ClientError),
 }
 
 type Opening<S> = Pin<Box<dyn Future<Output = Result<S, ClientError>> + Send>>;
 
-/// A job's streams, signals and exit status, each frame once and in its turn.
+/// A job's streams, signals and exit status. Each frame is delivered once and in order.
 ///
-/// All goes on only while [`Attachment::next`] is being waited for.
+/// It makes progress only while [`Attachment::next`] is polled.
 pub struct Attachment<S> {
     link: Link,
     line: Line<S>,
-    /// Another connection to the same job; `None` for servers that know only one.
+    /// Reconnects to the same job; `None` if the server cannot resume.
     open: Option<Box<dyn Fn() -> Opening<S> + Send>>,
     backoff: Backoff,
-    /// Since when there is no connection over which the job has spoken.
+    /// When the last working connection was lost.
     lost_since: Option<Instant>,
     is_away: bool,
-    /// There was no room for data when last looked.
+    /// The send window was full at the last check.
     is_full: bool,
-    /// The last frame has come.
+    /// The final frame has arrived.
     has_ended: bool,
     buffer: Vec<u8>,
 }
@@ -77,14 +77,14 @@ enum Line<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
-    /// Over a connection that speaks `flynn-attach/1`. `open` gives another one.
+    /// Attaches over a `flynn-attach/1` connection. `open` reconnects.
     pub fn lasting(connection: S, open: impl Fn() -> Opening<S> + Send + 'static) -> Self {
         let mut link = Link::default();
         link.connect();
         Self::new(link, connection, Some(Box::new(open)))
     }
 
-    /// Over a connection that speaks `flynn-attach/0`: when it ends, all does.
+    /// Attaches over a `flynn-attach/0` connection, which cannot resume.
     pub fn plain(connection: S) -> Self {
         Self::new(Link::plain(), connection, None)
     }
@@ -108,7 +108,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
         self.link.send(frame);
     }
 
-    /// Sends a piece of input; an empty one ends it. Wait for [`Attachment::has_room`] before.
+    /// Sends a chunk of input; an empty one means EOF. Check [`Attachment::has_room`] first.
     pub fn send_data(&mut self, stream: u8, payload: &[u8]) {
         self.link.send_data(stream, payload);
     }
@@ -118,20 +118,20 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
         self.link.has_room()
     }
 
-    /// How many frames have come.
+    /// Returns the number of frames received.
     pub fn received(&self) -> u64 {
         self.link.received()
     }
 
-    /// Nothing is left to do with the first this many frames. Without it the job is slowed down, and then waits.
+    /// Acknowledges the first `frames` frames. Without acknowledgements, the job's output eventually blocks.
     pub fn finish(&mut self, frames: u64) {
         self.link.finish(frames);
     }
 
-    /// The next thing that happens. Cancel safe.
+    /// Waits for the next event. Cancel safe.
     ///
     /// # Errors
-    /// When the job cannot be reached any more. Nothing comes after that.
+    /// Fails if the job is permanently unreachable. No events follow.
     pub async fn next(&mut self) -> Result<Attached, Detached> {
         loop {
             match self.link.arrival() {
@@ -179,7 +179,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
         }
     }
 
-    /// Goes on with another connection, if that can help.
+    /// Starts reconnecting, or returns `reason` if that cannot help.
     fn lose(&mut self, reason: Detached) -> Result<(), Detached> {
         let since = *self.lost_since.get_or_insert_with(Instant::now);
         let passes = match &reason {
@@ -199,7 +199,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
         Ok(())
     }
 
-    /// Tells the job's host that nothing more is needed, if it can be told soon: it does not wait for us then.
+    /// Notifies the host of the detach, so that it does not wait for a reconnect. Best effort, with a short timeout.
     pub async fn leave(self) {
         let hears_more = self.open.is_some() && !self.has_ended;
         let Self { mut link, line: Line::Open(mut connection), mut buffer, .. } = self else { return };
@@ -207,7 +207,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
         let parting = async {
             poll_fn(|cx| write(&mut connection, &mut link, cx)).await?;
             connection.shutdown().await?;
-            // A connection that is closed while something comes may take along what was said last.
+            // Closing with unread data sends a reset, which may discard our last frames.
             while hears_more && connection.read(&mut buffer).await? > 0 {}
             io::Result::Ok(())
         };
@@ -217,8 +217,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
     }
 }
 
-/// Writes what there is to say, and gives how many bytes have come meanwhile, 0 at the end; or `None` when writing has made
-/// room for data.
+/// Writes pending output and reads. Returns the number of bytes read, 0 at EOF, or `None` if writing made room in the
+/// send window.
 fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut S,
     link: &mut Link,
@@ -227,7 +227,7 @@ fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<Option<usize>>> {
     let was_full = !link.has_room();
-    // One that takes nothing more may still have something to say: reading ends it.
+    // Ignore write errors: the peer's last frames may still be readable, and reading detects the close.
     let _ = write(connection, link, cx);
     if was_full && link.has_room() {
         return Poll::Ready(Ok(None));
@@ -240,7 +240,7 @@ fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     Poll::Ready(Ok(Some(read.filled().len())))
 }
 
-/// Writes all there is to say.
+/// Writes all pending output.
 fn write<S: AsyncWrite + Unpin>(connection: &mut S, link: &mut Link, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
     while link.has_output() {
         match ready!(Pin::new(&mut *connection).poll_write(cx, link.output()))? {

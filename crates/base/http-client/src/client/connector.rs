@@ -22,7 +22,6 @@ use super::dial;
 use super::names::Names;
 use super::trust::{Refused, Trust};
 
-/// Longest TLS handshake.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -31,7 +30,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) struct Connector {
     names: Names,
     trust: Trust,
-    /// Made when it is first needed: few clients ever do.
+    /// Built lazily, because few clients use TLS.
     tls: Arc<OnceLock<Arc<ClientConfig>>>,
 }
 

@@ -1,4 +1,4 @@
-//! One connection to whichever of a name's addresses takes it first (RFC 8305, "happy eyeballs").
+//! Races connections to a name's addresses (RFC 8305, "happy eyeballs").
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,17 +10,17 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long each address has to take a connection.
+/// The connect timeout per address.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The next address is tried when the last one has not answered for this long, or has failed.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Addresses that are tried, so that all together take at most 5.75 s.
+/// Limits the total time to 5.75 s.
 const MAX_ADDRESSES: usize = 16;
 
 /// Connects to one of the addresses.
 ///
 /// # Errors
-/// That of the first address that failed, when none takes the connection.
+/// Fails if no address accepts the connection, with the first error.
 pub(super) async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut waiting = in_turn(addresses).into_iter().take(MAX_ADDRESSES).peekable();
     let (mut attempts, mut next, mut first_error) = (FuturesUnordered::new(), Instant::now(), None);
@@ -43,7 +43,7 @@ pub(super) async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream>
     }
 }
 
-/// Addresses of both families by turns, the first one's family first; else in the order in which they were given.
+/// Interleaves IPv4 and IPv6 addresses, starting with the family of the first. Each family keeps its order.
 fn in_turn(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let first_is_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) =
@@ -63,7 +63,7 @@ async fn attempt(address: SocketAddr) -> io::Result<TcpStream> {
         Err(io::Error::new(io::ErrorKind::TimedOut, format!("{address} takes no connection within {seconds} s")))
     })?;
     let _ = stream.set_nodelay(true); // only slower without
-    // A peer that lost its power is noticed after 4 + 3 × 2 s, on streams as well: about when its services are given up.
+    // Detects a dead peer after 4 + 3 × 2 s, also on streams. Its service registrations expire at about the same time.
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(4)).with_interval(Duration::from_secs(2));
     SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(3))?;
     Ok(stream)

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy;
 use tokio::time::error::Elapsed;
 
-/// Why a request gave no result.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error("invalid URL {0:?}")]
@@ -20,7 +20,7 @@ pub enum ClientError {
     Connect { url: String, reason: String },
     #[error("no answer from {url} within {} s", after.as_secs())]
     Timeout { url: String, after: Duration },
-    /// The server's own words.
+    /// An error response from the server.
     #[error("{error}")]
     Status { status: u16, error: ApiError },
     #[error("unexpected answer from {url}: {reason}")]
@@ -30,7 +30,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether the same request may succeed later without anybody's help.
+    /// Whether the same request may succeed later without intervention.
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Connect { .. } | Self::Timeout { .. } | Self::Broken { .. } => true,
@@ -39,9 +39,8 @@ impl ClientError {
         }
     }
 
-    /// Whether the same request does no harm when it is sent again at once, and may succeed: the server did nothing yet and
-    /// asks to come again, or the answer to a mere question broke off. After any other request the server may have done what
-    /// was asked.
+    /// Whether an immediate retry is safe and may succeed: the server did nothing and requests a retry, or the response
+    /// to a read-only request was cut off. In all other cases the request may have taken effect.
     pub(super) fn may_be_repeated(&self, method: &Method) -> bool {
         match self {
             Self::Status { status, error } => {
@@ -52,7 +51,7 @@ impl ClientError {
         }
     }
 
-    /// Status of the answer, if there was one.
+    /// Status of the response, if there was one.
     pub fn status(&self) -> Option<u16> {
         match self {
             Self::Status { status, .. } => Some(*status),
@@ -65,7 +64,7 @@ impl ClientError {
     }
 }
 
-/// What happened: the innermost cause.
+/// Returns the message of the innermost cause.
 pub(super) fn reason(err: &(dyn Error + 'static)) -> String {
     match err.source() {
         Some(source) => reason(source),
@@ -79,7 +78,7 @@ pub(super) fn connect_error(url: &str, err: &legacy::Error) -> ClientError {
     if err.is_connect() { ClientError::Connect { url, reason } } else { ClientError::Broken { url, reason } }
 }
 
-/// 200 and 206 are successes; everything else becomes an error with what the server said.
+/// Returns a 2xx response unchanged, and converts any other into an error with the server's message.
 pub(super) async fn success(response: Response<Incoming>, url: &str) -> Result<Response<Incoming>, ClientError> {
     let status = response.status();
     if status.is_success() {
@@ -90,7 +89,7 @@ pub(super) async fn success(response: Response<Incoming>, url: &str) -> Result<R
         let text = String::from_utf8_lossy(&body);
         let text = if text.trim().is_empty() { format!("{url} answered {status}") } else { text.trim().to_owned() };
         let code = if status == StatusCode::NOT_FOUND { ErrorCode::NotFound } else { ErrorCode::Unknown };
-        // Whatever stands before the server, or a server that is about to end: it may be another one's turn soon.
+        // Such a response comes from a proxy or a server that is shutting down, so a retry may reach another instance.
         let passes = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
         ApiError { retry: passes, ..ApiError::new(code, text) }
     });

@@ -12,10 +12,10 @@ use super::streams::{RawEvents, decode};
 use super::{Client, ClientError};
 use crate::Backoff;
 
-/// What a followed stream gives.
+/// An event of a followed stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Followed<T> {
-    /// The stream is open, at first or again. Where the server keeps no history, now is the time to list.
+    /// The stream was opened or reopened. If the server keeps no history, the caller should list the current state now.
     Opened,
     Item(T),
 }
@@ -64,7 +64,7 @@ impl<T: DeserializeOwned> Follow<T> {
     /// The next item. Cancel safe.
     ///
     /// # Errors
-    /// Only those that do not pass by themselves, such as 404 or an item that means nothing. The next call tries again.
+    /// Fails if the error is permanent, such as 404 or an invalid item. The next call tries again.
     pub async fn next(&mut self) -> Result<Followed<T>, ClientError> {
         loop {
             let err = match &mut self.state {

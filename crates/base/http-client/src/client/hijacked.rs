@@ -1,4 +1,4 @@
-//! Connections that were taken over.
+//! Upgraded connections.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -9,11 +9,11 @@ use http::header::UPGRADE;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A connection that was taken over after a 101 answer.
+/// The raw connection after a 101 response.
 pub struct Hijacked {
     stream: TokioIo<hyper::upgrade::Upgraded>,
     answer: HeaderMap,
-    /// Read already, and given back.
+    /// Bytes that were read and pushed back.
     returned: BytesMut,
 }
 
@@ -27,12 +27,12 @@ impl Hijacked {
         self.answer.get(UPGRADE).is_some_and(|chosen| chosen == protocol)
     }
 
-    /// A header of the server's answer.
+    /// A header of the server's response.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.answer.get(name)?.to_str().ok()
     }
 
-    /// Gives back what was read for somebody else: it is read again, before all that follows.
+    /// Pushes bytes back, so that the next reads return them first.
     #[must_use]
     pub fn with_returned(mut self, bytes: BytesMut) -> Self {
         self.returned = bytes;

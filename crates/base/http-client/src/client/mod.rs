@@ -40,14 +40,13 @@ pub use names::Addresses;
 pub use streams::Download;
 pub use trust::{AnyCertificate, certificate_of};
 
-/// Longest wait for an answer's headers where the caller sets none.
+/// The default timeout for response headers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest silence within a download.
+/// The default idle timeout of downloads and uploads.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Between requests that a server refuses for now.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const REDIRECTS: u32 = 10;
-/// Longest JSON answer in bytes.
+/// Limits responses that are read into memory.
 const MAX_ANSWER: usize = 256 << 20;
 
 /// A client of one server. Cheap to clone; clones share the connections.
@@ -76,7 +75,7 @@ pub fn path_segment(text: &str) -> String {
             }
         }
     }
-    // Alone, these would be taken for steps in the path.
+    // Unescaped, these would be relative path segments.
     if matches!(text, "." | "..") { out.replace('.', "%2E") } else { out }
 }
 
@@ -92,12 +91,12 @@ impl Client {
         Self::with_connector(base, Connector::new(Names::default(), Trust::Roots(roots.into_iter().collect())))
     }
 
-    /// Like [`Client::new`], trusting the server whose certificate has this SHA-256, whatever the certificate says.
+    /// Like [`Client::new`], trusting only the certificate with this SHA-256, regardless of its names and issuer.
     pub fn with_pin(base: &str, pin: [u8; 32]) -> Self {
         Self::with_connector(base, Connector::new(Names::default(), Trust::Pin(pin)))
     }
 
-    /// Like [`Client::new`], with a way of its own to the addresses of names; where that gives `None`, the system's.
+    /// Like [`Client::new`], with a custom resolver. The system's resolver is used if `lookup` returns `None`.
     pub fn with_lookup(base: &str, lookup: impl Fn(&str) -> Option<Addresses> + Send + Sync + 'static) -> Self {
         Self::with_connector(base, Connector::new(Names::with(lookup), Trust::System))
     }
@@ -119,8 +118,8 @@ impl Client {
         }
     }
 
-    /// Sends the key as the password of HTTP Basic, but only to the server at `base`: not where it redirects to, nor where
-    /// an absolute URL leads.
+    /// Sends the key as the password of HTTP Basic, but only to the server at `base`: not where it redirects to, nor
+    /// where an absolute URL leads.
     #[must_use]
     pub fn with_basic_auth(mut self, key: &str) -> Self {
         let encoded = base64::prelude::BASE64_STANDARD.encode(format!(":{key}"));
@@ -152,28 +151,29 @@ impl Client {
         self
     }
 
-    /// Longest wait for an answer's headers, and for the body of one that is read whole.
+    /// Sets the timeout for response headers, and for bodies that are read into memory.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Longest silence within a download; 120 s unless told.
+    /// Sets the idle timeout of downloads and uploads. The default is 120 s.
     #[must_use]
     pub fn with_stall_limit(mut self, limit: Duration) -> Self {
         self.stall_limit = limit;
         self
     }
 
-    /// Goes on connecting for this long when nothing listens, for example while a daemon starts (30 s, every 500 ms). Counts towards the timeout.
+    /// Retries connecting for this long, with back-off, for example while a daemon starts. Counts towards the timeout.
     #[must_use]
     pub fn with_connect_patience(mut self, patience: Duration) -> Self {
         self.connect_patience = patience;
         self
     }
 
-    /// Repeats requests for this long while the server says that the same one may succeed later (10 s, every 100 ms), and questions whose answer breaks off.
+    /// Retries every 100 ms for this long after retryable error responses, and after truncated responses to read-only
+    /// requests.
     #[must_use]
     pub fn with_retry_patience(mut self, patience: Duration) -> Self {
         self.retry_patience = patience;
@@ -184,12 +184,12 @@ impl Client {
         &self.base
     }
 
-    /// GET, the answer as JSON.
+    /// Sends a GET and parses the response as JSON.
     pub async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         self.exchange(Method::GET, path, None).await
     }
 
-    /// GET, the answer as text; what is no UTF-8 is replaced.
+    /// Sends a GET and returns the response as text. Invalid UTF-8 is replaced.
     pub async fn get_text(&self, path: &str) -> Result<String, ClientError> {
         let (_, bytes) = self.collect(Method::GET, path, None).await?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
@@ -222,11 +222,11 @@ impl Client {
         self.collect(method, path, None).await.map(drop)
     }
 
-    /// Sends a request to its own URI with its own headers, and reads the answer whole, whatever its status: for
-    /// protocols of others. Redirects are not followed.
+    /// Sends a request unchanged and returns the whole response with any status, for third-party protocols. Redirects
+    /// are not followed.
     ///
     /// # Errors
-    /// When there is no answer in time, or one of more than `max_answer` bytes.
+    /// Fails if no response arrives in time, or it exceeds `max_bytes`.
     pub async fn send_as_is(&self, request: Request<Bytes>, max_answer: usize) -> Result<Response<Bytes>, ClientError> {
         let url = request.uri().to_string();
         let work = async {
@@ -260,7 +260,7 @@ impl Client {
         self.patiently(&method, || self.collect_once(method.clone(), path, body.clone())).await
     }
 
-    /// Repeats a request while that does no harm and may help, as long as that is wanted.
+    /// Retries a request while that is safe, until the retry period is over.
     async fn patiently<T, F>(&self, method: &Method, mut request: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
@@ -298,12 +298,12 @@ impl Client {
         if absolute { path.to_owned() } else { format!("{}{path}", self.base) }
     }
 
-    /// Whether a URL is of the server that this is a client of: others must not learn its key.
+    /// Whether a URL belongs to this client's server. The key must not be sent to others.
     fn is_below_base(&self, url: &str) -> bool {
         url.strip_prefix(&self.base).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
     }
 
-    /// Sends a request and follows redirects. Those of GET may be of any kind, others must keep method and body.
+    /// Sends a request and follows redirects: all kinds for GET, only 307 and 308 for other methods.
     async fn request(
         &self,
         method: Method,

@@ -1,17 +1,17 @@
-//! From names to addresses.
+//! Resolves host names.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Addresses of a name, to be tried in this order. A port counts where the URL has none.
+/// The addresses of a name, in the order to try. Their ports apply if the URL has no port.
 pub type Addresses = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 type Lookup = Arc<dyn Fn(&str) -> Option<Addresses> + Send + Sync>;
 
-/// Addresses of a name below `localhost`, which never leaves the machine (RFC 6761 section 6.3): those in its file of hosts,
-/// or the machine itself. Not every system does so; browsers and curl do. `None` for other names.
+/// Resolves a name below `localhost` without DNS (RFC 6761 section 6.3), from `/etc/hosts` or else to loopback.
+/// Browsers and curl do this, but not every system resolver does. Returns `None` for other names.
 fn local(name: &str) -> Option<Vec<SocketAddr>> {
     if !name.ends_with(".localhost") {
         return None;
@@ -29,7 +29,7 @@ fn local(name: &str) -> Option<Vec<SocketAddr>> {
     Some(found.into_iter().map(|address| (address, 0).into()).collect())
 }
 
-/// The system's way, unless another one knows the name.
+/// An optional custom lookup that falls back to the system's resolver.
 #[derive(Clone, Default)]
 pub(super) struct Names {
     lookup: Option<Lookup>,
@@ -40,7 +40,7 @@ impl Names {
         Self { lookup: Some(Arc::new(lookup)) }
     }
 
-    /// Where the servers of a URL's host listen. The port of the URL counts before one that the lookup tells.
+    /// Returns the addresses of a URL's host. The URL's port takes precedence over ports from the lookup.
     pub(super) async fn addresses(&self, host: &str, port: Option<u16>, is_https: bool) -> io::Result<Vec<SocketAddr>> {
         let usual = if is_https { 443 } else { 80 };
         let mut found = match host.parse::<IpAddr>() {

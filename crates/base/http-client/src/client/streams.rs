@@ -1,4 +1,4 @@
-//! Answers that go on: event streams, downloads, upgraded connections.
+//! Streaming responses: events, downloads and upgraded connections.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::{Client, ClientError, Hijacked};
 use crate::Item;
 use crate::parser::{EventParser, RawEvent};
 
-/// Silence after which an event stream counts as broken: servers send something every 30 s.
+/// An event stream counts as broken after this idle time. Servers send a keep-alive every 30 s.
 const EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 pub(super) type RawEvents = Pin<Box<dyn Stream<Item = Result<RawEvent, ClientError>> + Send>>;
@@ -27,7 +27,7 @@ pub(super) type RawEvents = Pin<Box<dyn Stream<Item = Result<RawEvent, ClientErr
 /// An open download.
 pub struct Download {
     pub status: u16,
-    /// In bytes, when the server says it.
+    /// The `Content-Length`, if the response has one.
     pub length: Option<u64>,
     pub bytes: Pin<Box<dyn Stream<Item = Result<Bytes, ClientError>> + Send>>,
 }
@@ -56,7 +56,7 @@ impl Client {
         }))
     }
 
-    /// Asks for something by POST whose answer is an event stream, such as the output of what was begun.
+    /// Sends a POST whose response is an event stream, such as the output of a build.
     pub async fn post_events<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -86,7 +86,7 @@ impl Client {
         Ok(Box::pin(parse(body(response, url, EVENT_IDLE_TIMEOUT), url.to_owned())))
     }
 
-    /// Opens a download: its length, if the server says it, and its bytes.
+    /// Starts a download.
     pub async fn open(&self, path: &str, headers: &HeaderMap) -> Result<Download, ClientError> {
         self.download(self.url(path), headers, None).await
     }
@@ -113,7 +113,8 @@ impl Client {
         Ok(Download { status, length, bytes: body(response, &url, self.stall_limit) })
     }
 
-    /// Posts JSON and takes the connection over after a 101 answer. `protocol` may be several, of which the server chooses.
+    /// Posts JSON and returns the raw connection after a 101 response. `protocol` may list several for the server to
+    /// choose from.
     pub async fn upgrade<B: Serialize + ?Sized>(
         &self,
         path: &str,
@@ -143,7 +144,7 @@ impl Client {
     }
 }
 
-/// The bytes of a body; silence for longer than `limit` is an error.
+/// Streams a body. Fails if it is idle for longer than `limit`.
 fn body(
     response: Response<Incoming>,
     url: &str,

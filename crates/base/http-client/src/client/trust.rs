@@ -13,14 +13,14 @@ use tokio_rustls::TlsConnector;
 use super::ClientError;
 use super::names::Names;
 
-/// What makes a server the right one.
+/// How a server's certificate is verified.
 #[derive(Clone, Debug)]
 pub(super) enum Trust {
-    /// A certificate for its name by one of the system's authorities.
+    /// By name, against the system's certificate authorities.
     System,
-    /// By one of these.
+    /// By name, against these certificate authorities.
     Roots(Arc<[CertificateDer<'static>]>),
-    /// A certificate with this SHA-256, whatever it says.
+    /// By its SHA-256 alone.
     Pin([u8; 32]),
 }
 
@@ -50,7 +50,7 @@ impl Trust {
         Ok(Arc::new(config.with_root_certificates(store).with_no_client_auth()))
     }
 
-    /// After the handshake, before anything is sent: whether the server has the pinned certificate.
+    /// Verifies the pin. Call it after the handshake and before sending anything.
     pub(super) fn check(&self, connection: &ClientConnection) -> Result<(), Refused> {
         let Self::Pin(pin) = self else { return Ok(()) };
         let leaf = connection.peer_certificates().and_then(|chain| chain.first());
@@ -58,10 +58,10 @@ impl Trust {
     }
 }
 
-/// Why a server is not spoken to. Trying again changes nothing.
+/// Why a server was rejected during TLS setup. Retrying does not help.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refused {
-    /// The sentence of existing clients.
+    /// The message matches existing clients.
     #[error("pinned: the peer leaf certificate did not match the provided pin")]
     Pin,
     #[error("{0}")]
@@ -69,7 +69,7 @@ pub(super) enum Refused {
 }
 
 impl Refused {
-    /// What is wrong with the server, or what happened to the connection.
+    /// Separates TLS errors from I/O errors of the connection.
     pub(super) fn of_handshake(err: io::Error) -> Box<dyn std::error::Error + Send + Sync> {
         match err.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
             Some(inner) => Box::new(Self::Tls(inner.clone())),
@@ -77,16 +77,16 @@ impl Refused {
         }
     }
 
-    /// Whether an error comes from this.
+    /// Whether the error or one of its sources has this type.
     pub(super) fn is_in(err: &(dyn std::error::Error + 'static)) -> bool {
         std::iter::successors(Some(err), |err| err.source()).any(|err| err.is::<Self>())
     }
 }
 
-/// The certificate that the server of a URL has now, in DER, whoever made it. For people who decide whether to trust it.
+/// Returns a server's certificate in DER without verifying it, so that the user can decide whether to trust it.
 ///
 /// # Errors
-/// When there is no server that speaks TLS.
+/// Fails if the connection or the TLS handshake fails.
 pub async fn certificate_of(url: &str) -> Result<Vec<u8>, ClientError> {
     let invalid = || ClientError::Url(url.to_owned());
     let parsed = url::Url::parse(url).map_err(|_| invalid())?;
@@ -108,13 +108,13 @@ pub async fn certificate_of(url: &str) -> Result<Vec<u8>, ClientError> {
     leaf.map(|leaf| leaf.to_vec()).ok_or_else(|| failed("the server has no certificate".to_owned()))
 }
 
-/// Takes any certificate, but only from who has its key: where a pin is compared afterwards, or where somebody said that
-/// it does not matter.
+/// Accepts any certificate whose key the server holds. Use it if a pin is checked afterwards, or the user has disabled
+/// verification.
 #[derive(Debug)]
 pub struct AnyCertificate(WebPkiSupportedAlgorithms);
 
 impl AnyCertificate {
-    /// One that knows the signatures that `provider` can check.
+    /// Uses the signature algorithms of `provider`.
     #[must_use]
     pub fn of(provider: &CryptoProvider) -> Self {
         Self(provider.signature_verification_algorithms)

@@ -1,4 +1,4 @@
-//! Requests whose bodies are sent as they come.
+//! Requests with streamed bodies.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::error::{connect_error, read, success};
 use super::{Client, ClientError, MAX_ANSWER};
 
-/// What a request sends: bytes that can be sent again, or a stream.
+/// A buffered body, which can be resent, or a stream.
 pub(super) type Sent = Either<Full<Bytes>, UnsyncBoxBody<Bytes, io::Error>>;
 
 pub(super) fn whole(bytes: Bytes) -> Sent {
@@ -24,8 +24,8 @@ pub(super) fn whole(bytes: Bytes) -> Sent {
 }
 
 impl Client {
-    /// Sends a body as it comes, however long that takes, and reads the answer whole. When the stream gives an error, the
-    /// request breaks off, and the server knows that the body is not complete.
+    /// Streams a body without an overall timeout and returns the whole response. An error in the stream aborts the
+    /// request, so the server sees that the body is incomplete.
     ///
     /// The body can be read only once: nothing is tried again, and redirects are errors.
     pub async fn upload(
@@ -59,7 +59,7 @@ impl Client {
         }
     }
 
-    /// Like [`Client::upload`], with an answer in JSON.
+    /// Like [`Client::upload`], with a response in JSON.
     pub async fn upload_for_json<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -71,7 +71,7 @@ impl Client {
             .map_err(|err| ClientError::Decode { url: self.url(path), reason: err.to_string() })
     }
 
-    /// HEAD: what a GET would say about itself.
+    /// Sends a HEAD request and returns the response headers.
     pub async fn head(&self, path: &str) -> Result<HeaderMap, ClientError> {
         let url = self.url(path);
         let head = || async {

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::*;
 
-/// A server that takes no connection yet: there is no place in its queue.
+/// A server whose accept queue is full.
 struct Busy {
     listener: TcpListener,
     address: SocketAddr,
@@ -35,7 +35,7 @@ async fn each_of_eight_addresses_has_time_to_answer() {
     let servers = futures_util::future::join_all(servers).await;
     let client = client(servers.iter().map(|server| server.address).collect());
     let asking = tokio::spawn(async move { client.get_json::<u8>("/").await });
-    // As if the way there was long: the kernel tries again after a second.
+    // Simulates a slow network: the kernel retransmits the SYN after a second.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let router = Router::new().route("/", get(|| async { axum::Json(1) }));
     for server in servers {
@@ -60,7 +60,7 @@ async fn addresses_that_do_not_answer_hold_up_nobody() {
     ] {
         let begin = std::time::Instant::now();
         assert_eq!(client(addresses.clone()).get_json::<u8>("/").await.unwrap(), answer, "{addresses:?}");
-        // Less than one that does not answer is given.
+        // Less than the connect timeout of one address.
         assert!(begin.elapsed() < Duration::from_secs(2), "{addresses:?} took {:?}", begin.elapsed());
     }
     let nobody = client(vec![refusing, refusing]).get_json::<u8>("/").await.unwrap_err();

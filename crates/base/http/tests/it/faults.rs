@@ -5,7 +5,7 @@ use http::HeaderMap;
 
 use super::*;
 
-/// A server that sends fixed bytes to everybody, and then hangs or closes.
+/// A server that sends fixed bytes on every connection, and then hangs or closes.
 async fn fixed(bytes: &'static [u8], closes: bool) -> (Client, tokio::task::JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = Client::new(&format!("http://{}", listener.local_addr().unwrap()));
@@ -97,7 +97,7 @@ async fn a_reader_that_stops_is_cut_off_and_others_do_not_notice() {
     assert_eq!(&begin, b"HTTP/1.1 200");
     assert_eq!(server.client.get_json::<u8>("/ok").await.unwrap(), 1);
     assert!(!gone.is_cancelled());
-    // The server lets go of the stream although this side keeps the connection open.
+    // The server drops the stream although the client keeps the connection open.
     let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(10), gone.cancelled()).await;
     assert!(ended.is_ok(), "the stream is still alive");
     drop(stream);
@@ -175,7 +175,7 @@ async fn a_refusal_arrives_although_the_body_was_not_wanted() {
 async fn a_connection_that_was_just_made_gets_its_first_answer_though_the_server_ends() {
     let server = start(Router::new().route("/", get(|| async { "hello" }))).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
-    // Accepted in order: when this answer is there, the server has the other connection too.
+    // Accepted in order: when this response is there, the server has the other connection too.
     assert!(raw(&server, b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.ends_with("hello"));
     server.shutdown.cancel();
     tokio::task::yield_now().await;

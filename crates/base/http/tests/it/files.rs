@@ -1,4 +1,4 @@
-//! Answers with parts of files, byte by byte.
+//! Responses with parts of files.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,7 +17,7 @@ use super::*;
 
 const SIZE: usize = 3_000_000;
 
-/// Different everywhere.
+/// Returns pseudo-random bytes, so that a wrong offset shows.
 fn noise() -> Vec<u8> {
     (0..SIZE as u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect()
 }
@@ -95,6 +95,6 @@ async fn of_a_file_that_is_shorter_than_told_nothing_else_is_sent() {
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer).await; // may be reset at the end
     let body = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
-    // Up to the last byte of the file, which is not there.
+    // The body ends before the first part that lies beyond the end of the file.
     assert!(answer[body..] == expected[..700_013], "{} bytes", answer.len() - body);
 }

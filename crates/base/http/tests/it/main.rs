@@ -62,7 +62,7 @@ async fn upgrade(mut request: Request) -> Response {
     (http::StatusCode::SWITCHING_PROTOCOLS, [("connection", "upgrade"), ("upgrade", "test/0")]).into_response()
 }
 
-/// Sends bytes as they are and reads the answer to its end.
+/// Sends bytes as they are and reads the response to its end.
 async fn raw(server: &Server, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(request).await.unwrap();
@@ -151,7 +151,7 @@ async fn events_arrive_one_by_one_and_a_slow_reader_holds_back_the_writer() {
     let writer = tokio::spawn(async move {
         let piece = "x".repeat(1 << 20);
         let mut sent = 0_u32;
-        // Nobody reads now: sooner or later a send has to wait.
+        // The client is not reading, so a send must block eventually.
         while tokio::time::timeout(Duration::from_millis(300), sender.send(Ok(piece.clone()))).await.is_ok() {
             sent += 1;
             assert!(sent < 200, "nothing holds the writer back");

@@ -20,7 +20,7 @@ async fn shutdown_ends_event_streams_at_once_and_without_an_error() {
 
 #[tokio::test]
 async fn a_followed_stream_resumes_after_the_last_event_it_saw() {
-    /// Gives three events after the one asked for, then ends.
+    /// Sends the three events after `Last-Event-ID`, then closes.
     async fn three(State(seen): State<mpsc::Sender<Option<String>>>, headers: HeaderMap) -> Response {
         let last = headers.get("last-event-id").map(|id| id.to_str().unwrap().to_owned());
         let from = last.as_ref().map_or(0, |id| id.parse::<u32>().unwrap() + 1);
@@ -33,7 +33,7 @@ async fn a_followed_stream_resumes_after_the_last_event_it_saw() {
     let mut follow = server.client.follow::<u32>("/");
     let (mut items, mut opened) = (Vec::new(), 0);
     while items.len() < 8 {
-        // Asked impatiently: a call that is given up loses nothing.
+        // The short timeout cancels calls, which must lose nothing.
         match tokio::time::timeout(Duration::from_millis(1), follow.next()).await {
             Ok(Ok(Followed::Opened)) => opened += 1,
             Ok(Ok(Followed::Item(item))) => items.push(item),

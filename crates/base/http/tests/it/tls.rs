@@ -27,7 +27,7 @@ async fn servers_are_trusted_by_their_certificates_alone() {
             let (stream, _) = listener.accept().await.unwrap();
             let Ok(mut stream) = acceptor.accept(stream).await else { continue };
             let mut request = [0; 1024];
-            // Who does not like the certificate asks nothing.
+            // A client that rejects the certificate sends no request.
             if !stream.read(&mut request).await.is_ok_and(|length| length > 0) {
                 continue;
             }
@@ -42,7 +42,7 @@ async fn servers_are_trusted_by_their_certificates_alone() {
     assert_eq!(ask("localhost", true).await.unwrap(), 7);
     assert!(matches!(ask("localhost", false).await, Err(ClientError::Connect { .. })), "an unknown authority");
     assert!(matches!(ask("127.0.0.1", true).await, Err(ClientError::Connect { .. })), "another name");
-    // A pin says all: neither name nor authority count, and another certificate is refused without a second try.
+    // With a pin, name and issuer are ignored, and a different certificate is rejected without a retry.
     let pin = <[u8; 32]>::from(Sha256::digest(&certificate));
     let pinned = async |pin: [u8; 32]| {
         let client = Client::with_pin(&format!("https://any.localhost:{port}"), pin);

@@ -1,10 +1,10 @@
-//! Images made by hand.
+//! A minimal image for tests.
 
 use flynn_oci::{Digest, Image};
 use futures_util::TryStreamExt as _;
 use serde_json::{Value, json};
 
-/// An image with two layers, whose contents are no tars: nobody looks into them here.
+/// An image with two layers. They are not tar files, because these tests never unpack them.
 pub(crate) struct TestImage {
     pub(crate) config: Vec<u8>,
     pub(crate) layers: [Vec<u8>; 2],

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::made::TestImage;
 
-/// The registry that everybody runs (Debian's `docker-registry`; `script/setup` installs it), for one user.
+/// The reference registry (Debian's `docker-registry`; `script/setup` installs it), with one user.
 struct Registry {
     address: String,
     client: Client,
