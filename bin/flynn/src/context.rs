@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use flynn_controller_client::{Client, ClientError};
-use flynn_local::{Choice, Cluster, Config, Git, Wish, choose};
-use flynn_oauth::{AccessToken, Issuer, Session};
 
 use crate::failure::Failure;
+use crate::local::{Choice, Cluster, Config, Git, Wish, choose};
+use crate::oauth::{AccessToken, Issuer, Session};
 use crate::output;
 
 /// Overrides [`Timeouts::DEFAULT`], in seconds.

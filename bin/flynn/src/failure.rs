@@ -3,6 +3,9 @@
 use flynn_controller_client::ClientError;
 use flynn_types::error::{ErrorCode, with_causes};
 
+use crate::local::{Conflict, FileError, GitError, NoApp, NoCluster};
+use crate::oauth::OauthError;
+
 /// Why a command failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -52,8 +55,8 @@ impl From<ClientError> for Failure {
     }
 }
 
-impl From<flynn_oauth::OauthError> for Failure {
-    fn from(error: flynn_oauth::OauthError) -> Self {
+impl From<OauthError> for Failure {
+    fn from(error: OauthError) -> Self {
         let text = with_causes(&error);
         // Not a hint, because existing clients print it for scripts too.
         Self::new(if error.wants_login() {
@@ -81,25 +84,25 @@ macro_rules! said {
 }
 said!(
     flynn_archive::ArchiveError,
-    flynn_local::FileError,
-    flynn_local::GitError,
-    flynn_local::Conflict,
+    FileError,
+    GitError,
+    Conflict,
     flynn_types::resource::InvalidResource,
     std::io::Error
 );
 
-impl From<flynn_local::NoCluster> for Failure {
-    fn from(error: flynn_local::NoCluster) -> Self {
+impl From<NoCluster> for Failure {
+    fn from(error: NoCluster) -> Self {
         let hint = match error {
-            flynn_local::NoCluster::None => "`flynn-host bootstrap` ends with the line that adds its cluster here",
-            flynn_local::NoCluster::Unknown(_) => "`flynn cluster` lists those that are known here",
+            NoCluster::None => "`flynn-host bootstrap` ends with the line that adds its cluster here",
+            NoCluster::Unknown(_) => "`flynn cluster` lists those that are known here",
         };
         Self::new(error.to_string()).hint(hint)
     }
 }
 
-impl From<flynn_local::NoApp> for Failure {
-    fn from(error: flynn_local::NoApp) -> Self {
+impl From<NoApp> for Failure {
+    fn from(error: NoApp) -> Self {
         Self::new(error.to_string()).hint("`flynn apps` lists all apps; `flynn -a NAME …` is for one of them")
     }
 }

@@ -14,21 +14,23 @@ mod context;
 mod deploy;
 mod failure;
 mod interrupt;
+mod local;
 mod mistake;
+mod oauth;
 mod output;
 mod progress;
 mod prompt;
 mod suggest;
 mod table;
 mod target;
+mod usage;
 
 use std::process::ExitCode;
-
-use flynn_usage::{Arguments, Order, Rejected, Usage};
 
 use commands::{Command, help};
 use context::Context;
 use failure::Failure;
+use usage::{Arguments, Order, Rejected, Usage};
 
 /// `dev` unless a release build set it; then `v<yyyymmdd>.<n>[-<commit>]`.
 pub(crate) const VERSION: &str = match option_env!("FLYNN_VERSION") {

@@ -1,8 +1,7 @@
 //! Hints for command lines that match no usage line. Scripts get only the usage.
 
-use flynn_usage::Usage;
-
 use crate::suggest::closest;
+use crate::usage::Usage;
 
 /// Returns a hint if the mistake can be identified. `command` is the full name, such as `flynn route`.
 pub(crate) fn explain(usage: &Usage, command: &str, words: &[String]) -> Option<String> {

@@ -1,11 +1,10 @@
 //! `flynn apps`
 
-use flynn_usage::Arguments;
-
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn apps [--json]
 

@@ -3,7 +3,6 @@
 use chrono::Utc;
 use flynn_types::build::PastBuild;
 use flynn_types::time::age;
-use flynn_usage::Arguments;
 use futures_util::StreamExt as _;
 
 use crate::context::{self, Context};
@@ -11,6 +10,7 @@ use crate::failure::Failure;
 use crate::output;
 use crate::output::Tone;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn build [--json]
        flynn build log [<id>]

@@ -8,13 +8,13 @@ mod log_sink;
 mod pin;
 mod restore;
 
-use flynn_usage::Arguments;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster add [-f] [-d] [--git-url <giturl>] [--no-git] [--image-url <url>]

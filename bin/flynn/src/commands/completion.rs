@@ -1,12 +1,11 @@
 //! `flynn completion`
 
-use flynn_usage::{Arguments, Usage};
-
 use super::help::summary;
 use super::{ALL, Command, ps};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
+use crate::usage::{Arguments, Usage};
 
 pub(super) const HELP: &str = "usage: flynn completion bash
        flynn completion zsh

@@ -1,12 +1,12 @@
 //! `flynn create`
 
 use flynn_types::controller::App;
-use flynn_usage::Arguments;
 
 use super::remote;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn create [-r <remote>] [-y] [<name>]
 

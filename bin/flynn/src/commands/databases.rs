@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{NewJob, Release};
-use flynn_usage::Arguments;
 
 use crate::attach;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 
 pub(super) use archived::KEPT;
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use flynn_http_client::Followed;
 use flynn_types::controller::AppDeletionEvent;
-use flynn_usage::Arguments;
 
 use super::remote;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 use crate::{deploy, output, prompt};
 
 pub(super) const HELP: &str = "usage: flynn delete [-y] [-r <remote>]

@@ -3,13 +3,13 @@
 use chrono::Utc;
 use flynn_types::controller::{Deployment, DeploymentStatus, app_meta};
 use flynn_types::time::{GoTime, age};
-use flynn_usage::Arguments;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::Tone;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 use crate::{deploy, output};
 
 pub(super) const HELP: &str = "usage: flynn deployment [--json]

@@ -8,12 +8,11 @@ mod source;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use flynn_local::Cluster;
-use flynn_usage::Arguments;
-
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::local::Cluster;
 use crate::output;
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn docker push <image>
        flynn docker set-login <registry> <user>

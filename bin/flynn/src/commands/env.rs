@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use flynn_types::controller::{ProcessType, Release};
-use flynn_usage::Arguments;
 
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 use crate::{deploy, output};
 
 pub(super) const HELP: &str = "usage: flynn env [-t <proc>] [--json]

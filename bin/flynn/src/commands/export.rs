@@ -6,7 +6,6 @@ use std::io::Write;
 use flynn_archive::{Archive, Writer};
 use flynn_controller_client::Client;
 use flynn_types::controller::{App, Release};
-use flynn_usage::Arguments;
 
 use super::databases::KEPT;
 use crate::blobs::{self, Blobs};
@@ -15,6 +14,7 @@ use crate::deploy;
 use crate::failure::Failure;
 use crate::progress::Counted;
 use crate::target::Target;
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn export [-f <file>] [-q]
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::BufRead as _;
 
-use flynn_usage::Arguments;
-
 use crate::context::{self, Context};
 use crate::failure::Failure;
 use crate::output;
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn git-credentials <operation>
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use flynn_usage::{Arguments, Usage};
-
 use super::{ALL, Command, find};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
+use crate::usage::{Arguments, Usage};
 
 /// The usage text of the global options.
 pub(crate) const PROGRAM: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]

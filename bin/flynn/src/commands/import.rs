@@ -12,13 +12,13 @@ use flynn_types::controller::{App, Formation, Release, ResourceReq, release_meta
 use flynn_types::error::ErrorCode;
 use flynn_types::image::Artifact;
 use flynn_types::router::{Certificate, Route};
-use flynn_usage::Arguments;
 
 use super::databases::KEPT;
 use crate::blobs::{self, Blobs};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::Counted;
+use crate::usage::Arguments;
 use crate::{interrupt, output};
 
 pub(super) const HELP: &str = "usage: flynn import [-f <file>] [-n <name>] [-q] [-r] [-j <jobs>]

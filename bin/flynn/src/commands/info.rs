@@ -2,7 +2,6 @@
 
 use flynn_types::controller::release_meta;
 use flynn_types::router::{Route, RouteKind};
-use flynn_usage::Arguments;
 use serde_json::json;
 
 use super::remote;
@@ -10,6 +9,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn info [--json]
 

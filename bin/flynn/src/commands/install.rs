@@ -1,10 +1,9 @@
 //! `flynn install`, which is deprecated
 
-use flynn_usage::Arguments;
-
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn install [<argument>...]
 

@@ -1,10 +1,9 @@
 //! `flynn kill`
 
-use flynn_usage::Arguments;
-
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn kill <job>...
 

@@ -2,11 +2,11 @@
 
 use flynn_types::controller::Release;
 use flynn_types::resource::{InvalidResource, Resource, ResourceType, Resources, format_value, parse_value};
-use flynn_usage::Arguments;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 use crate::{deploy, output};
 
 pub(super) const HELP: &str = "usage: flynn limit [-t <proc>] [--json]

@@ -8,7 +8,6 @@ use std::time::Duration;
 use chrono::{DateTime, Local, Utc};
 use flynn_controller_client::Client;
 use flynn_http_client::Backoff;
-use flynn_usage::Arguments;
 use futures_util::StreamExt as _;
 use serde::Deserialize;
 use url::form_urlencoded::Serializer;
@@ -17,6 +16,7 @@ use super::ps;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{self, Tone};
+use crate::usage::Arguments;
 use deduplicate::Deduplicator;
 
 pub(super) const HELP: &str = "usage: flynn log [-f] [-j <id>] [-n <lines>] [-r] [-s] [-t <type>] [-i]

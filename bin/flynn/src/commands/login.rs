@@ -2,13 +2,12 @@
 
 use std::io::BufRead as _;
 
-use flynn_local::{Cluster, Config, NoCluster};
-use flynn_oauth::{Audience, Callback, Issuer, Login, Session};
-use flynn_usage::Arguments;
-
 use super::cluster::git;
 use crate::context::{self, Context};
 use crate::failure::Failure;
+use crate::local::{Cluster, Config, NoCluster};
+use crate::oauth::{Audience, Callback, Issuer, Login, Session};
+use crate::usage::Arguments;
 use crate::{browser, output};
 
 pub(super) const HELP: &str = "usage: flynn login [-p] [-n <cluster-name>] [-c <controller-url>] [--oob-code] [-f]

@@ -1,11 +1,11 @@
 //! `flynn meta`
 
-use flynn_usage::Arguments;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 use crate::{deploy, output};
 
 pub(super) const HELP: &str = "usage: flynn meta [--json]

@@ -36,10 +36,9 @@ mod volume;
 
 use std::pin::Pin;
 
-use flynn_usage::{Arguments, Order};
-
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::{Arguments, Order};
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
@@ -143,9 +142,8 @@ pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use flynn_usage::{Rejected, Usage};
-
     use super::*;
+    use crate::usage::{Rejected, Usage};
 
     /// Whether the program accepts these words. With `mentioned`, trailing arguments may be missing.
     fn takes(words: &[String], mentioned: bool) -> bool {

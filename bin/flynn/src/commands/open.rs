@@ -3,11 +3,11 @@
 use std::io::IsTerminal as _;
 
 use flynn_types::router::RouteKind;
-use flynn_usage::Arguments;
 
 use super::info;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 use crate::{browser, output};
 
 pub(super) const HELP: &str = "usage: flynn open [--print]

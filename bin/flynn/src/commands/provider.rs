@@ -1,12 +1,12 @@
 //! `flynn provider`
 
 use flynn_types::controller::Provider;
-use flynn_usage::Arguments;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn provider [--json]
        flynn provider add <name> <url>

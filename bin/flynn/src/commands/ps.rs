@@ -3,12 +3,12 @@
 use chrono::Utc;
 use flynn_types::controller::{Job, JobState};
 use flynn_types::time::age;
-use flynn_usage::Arguments;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{self, Tone};
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn ps [-a] [-c] [-q] [-t <type>] [--json]
 

@@ -8,12 +8,12 @@ use flynn_http_client::Followed;
 use flynn_types::controller::{Release, ReleaseDeletionEvent};
 use flynn_types::image::Artifact;
 use flynn_types::time::{GoTime, age};
-use flynn_usage::Arguments;
 use serde::de::DeserializeOwned;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 use crate::{deploy, output, prompt};
 
 pub(super) const HELP: &str = "usage: flynn release [-q] [--json]

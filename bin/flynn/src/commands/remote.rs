@@ -1,10 +1,9 @@
 //! `flynn remote`
 
-use flynn_local::Cluster;
-use flynn_usage::Arguments;
-
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::local::Cluster;
+use crate::usage::Arguments;
 use crate::{deploy, output, prompt};
 
 pub(super) const HELP: &str = "usage: flynn remote add [<remote>] [-y]

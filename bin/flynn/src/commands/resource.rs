@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{Resource, ResourceReq};
-use flynn_usage::Arguments;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 use crate::{deploy, output};
 
 pub(super) const HELP: &str = "usage: flynn resource [--json]

@@ -7,13 +7,13 @@ use std::io::IsTerminal as _;
 
 use flynn_controller_client::Client;
 use flynn_types::router::{Route, RouteKind};
-use flynn_usage::Arguments;
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn route [--json]
        flynn route add http [-s <service>] [-p <port>] [-c <tls-cert>] [-k <tls-key>]

@@ -2,11 +2,11 @@
 
 use flynn_types::controller::NewJob;
 use flynn_types::resource::{Resource, Resources};
-use flynn_usage::Arguments;
 
 use super::limit;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 use crate::{attach, output};
 
 pub(super) const HELP: &str = "usage: flynn run [-d] [-r <release>] [-e <entrypoint>] [-l] [--limits <limits>]

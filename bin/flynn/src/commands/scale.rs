@@ -10,11 +10,11 @@ use flynn_http_client::{Follow, Followed};
 use flynn_types::controller::{
     Event, EventType, Formation, Job, Processes, Release, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
 };
-use flynn_usage::Arguments;
 
 use super::ps;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 use crate::{deploy, output};
 
 pub(super) const HELP: &str = "usage: flynn scale [-n] [-r <id>] [-a] [--json] [--timeout <seconds>] [<type>=<spec>...]

@@ -1,9 +1,8 @@
 //! `flynn update`
 
-use flynn_usage::Arguments;
-
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn update
 

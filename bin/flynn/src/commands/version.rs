@@ -1,9 +1,8 @@
 //! `flynn version`
 
-use flynn_usage::Arguments;
-
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 use crate::{VERSION, output};
 
 pub(super) const HELP: &str = "usage: flynn version

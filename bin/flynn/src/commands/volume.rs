@@ -3,13 +3,13 @@
 use chrono::Utc;
 use flynn_types::controller::Volume;
 use flynn_types::time::{GoTime, age};
-use flynn_usage::Arguments;
 
 use super::release::go_time;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn volume [--json]
        flynn volume show [--json] <id>

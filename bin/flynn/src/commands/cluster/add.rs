@@ -1,12 +1,11 @@
 //! `flynn cluster add`
 
-use flynn_local::Cluster;
-use flynn_usage::Arguments;
-
 use super::git;
 use crate::context::{self, Context};
 use crate::failure::Failure;
+use crate::local::Cluster;
 use crate::output;
+use crate::usage::Arguments;
 
 /// Nothing is saved unless all steps succeed.
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {

@@ -9,12 +9,12 @@ use flynn_archive::backup::{self, DUMPS, Dump};
 use flynn_archive::{Archive, Writer};
 use flynn_controller_client::Client;
 use flynn_types::controller::ExpandedFormation;
-use flynn_usage::Arguments;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::Counted;
 use crate::target::Target;
+use crate::usage::Arguments;
 use crate::{attach, output};
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use flynn_controller_client::Client;
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent};
-use flynn_usage::Arguments;
 
 use super::git;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::usage::Arguments;
 use crate::{deploy, output, prompt};
 
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(120);

@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use flynn_local::Cluster;
-
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::local::Cluster;
 
 /// Returns where the cluster's CA certificate is stored for git.
 fn authority_path(name: &str) -> PathBuf {

@@ -2,12 +2,12 @@
 
 use flynn_types::controller::Sink;
 use flynn_types::host::SyslogConfig;
-use flynn_usage::Arguments;
 
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
 use crate::table::{Cell, Table};
+use crate::usage::Arguments;
 
 const FORMATS: [&str; 3] = ["rfc6587", "newline", "prefixed_newline"];
 

@@ -11,13 +11,13 @@ use flynn_archive::backup::{self, DUMPS};
 use flynn_archive::restore::{AGREED, FINISHED, Fate, Order, Plan};
 use flynn_controller_client::Client;
 use flynn_types::controller::{ExpandedFormation, NewJob, Release};
-use flynn_usage::Arguments;
 use parking_lot::Mutex;
 
 use crate::attach::{self, Source};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::progress::Counted;
+use crate::usage::Arguments;
 use crate::{output, prompt};
 
 /// The app whose image has both a PostgreSQL server and the program that restores.

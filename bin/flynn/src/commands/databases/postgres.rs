@@ -5,13 +5,13 @@ use std::path::Path;
 
 use flynn_archive::postgres::{DUMP_SQL, RESTORE, environment};
 use flynn_types::controller::NewJob;
-use flynn_usage::Arguments;
 
 use super::{Database, files, with};
 use crate::attach::Source;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output;
+use crate::usage::Arguments;
 
 /// Environment variables that PostgreSQL's tools need.
 pub(super) const PASSED: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];

@@ -2,9 +2,8 @@
 
 use std::io;
 
-use flynn_usage::Arguments;
-
 use crate::failure::Failure;
+use crate::usage::Arguments;
 
 /// Returns certificate and key in PEM, or `None` if the command line names neither.
 pub(super) fn read(arguments: &Arguments) -> Result<Option<(String, String)>, Failure> {

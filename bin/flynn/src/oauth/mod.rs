@@ -7,8 +7,6 @@
 //! **Invariant:** no token is sent to a server without TLS.
 //! **Invariant:** only its owner can read the token file, and it is replaced atomically.
 
-#![forbid(unsafe_code)]
-
 mod callback;
 mod issuer;
 mod login;
@@ -17,15 +15,15 @@ mod tokens;
 
 use flynn_http_client::ClientError;
 
-pub use callback::Callback;
-pub use issuer::Issuer;
-pub use login::Login;
-pub use session::{Audience, Session};
-pub use tokens::AccessToken;
+pub(crate) use callback::Callback;
+pub(crate) use issuer::Issuer;
+pub(crate) use login::Login;
+pub(crate) use session::{Audience, Session};
+pub(crate) use tokens::AccessToken;
 
 /// Why there is no token.
 #[derive(Debug, thiserror::Error)]
-pub enum OauthError {
+pub(crate) enum OauthError {
     #[error("{0:?} is not the address of a login: that begins with https://")]
     Address(String),
     #[error(transparent)]
@@ -43,7 +41,7 @@ pub enum OauthError {
 
 impl OauthError {
     /// Whether a new login helps.
-    pub fn wants_login(&self) -> bool {
+    pub(crate) fn wants_login(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::NotLoggedIn(_))
     }
 }

@@ -1,29 +1,29 @@
 //! Selects the cluster and the app that a command applies to.
 
-use crate::{Cluster, Config, Git, Remote};
+use super::{Cluster, Config, Git, Remote};
 
 /// The app and cluster named by options and environment variables.
 #[derive(Clone, Debug, Default)]
-pub struct Wish {
+pub(crate) struct Wish {
     /// From `-a`: a name, an id, or a git remote.
-    pub app: Option<String>,
+    pub(crate) app: Option<String>,
     /// From `FLYNN_APP`: a name or an id.
-    pub app_variable: Option<String>,
+    pub(crate) app_variable: Option<String>,
     /// From `-c` or `FLYNN_CLUSTER`.
-    pub cluster: Option<String>,
+    pub(crate) cluster: Option<String>,
 }
 
 /// The cluster and app that a command applies to.
 #[derive(Clone, Debug)]
-pub struct Choice {
-    pub cluster: Cluster,
+pub(crate) struct Choice {
+    pub(crate) cluster: Cluster,
     /// Commands that need no app ignore the error.
-    pub app: Result<String, NoApp>,
+    pub(crate) app: Result<String, NoApp>,
 }
 
 /// Why no cluster could be selected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoCluster {
+pub(crate) enum NoCluster {
     #[error("no clusters configured")]
     None,
     #[error("unknown cluster {0:?}")]
@@ -32,7 +32,7 @@ pub enum NoCluster {
 
 /// Why no app could be selected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoApp {
+pub(crate) enum NoApp {
     #[error("no app found, run from a repo with a flynn remote or specify one with -a")]
     NoRepository,
     #[error("no apps in git remotes")]
@@ -52,7 +52,7 @@ pub enum NoApp {
 ///
 /// # Errors
 /// Fails if the named cluster is unknown or no cluster is configured.
-pub fn choose(config: &Config, wish: &Wish, git: &Git) -> Result<Choice, NoCluster> {
+pub(crate) fn choose(config: &Config, wish: &Wish, git: &Git) -> Result<Choice, NoCluster> {
     let wanted = wish.cluster.as_deref();
     let candidates = match wanted {
         Some(name) => vec![config.find(name).ok_or_else(|| unknown(config, name))?],

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use url::Url;
 
-use crate::OauthError;
+use super::OauthError;
 
 /// Issuers have this address registered as the redirect URI.
 const ADDRESS: &str = "127.0.0.1:8085";
@@ -17,15 +17,15 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits for a browser on this machine.
 #[derive(Debug)]
-pub struct Callback(TcpListener);
+pub(crate) struct Callback(TcpListener);
 
 impl Callback {
     /// The redirect URI.
-    pub const URL: &str = "http://127.0.0.1:8085/";
+    pub(crate) const URL: &str = "http://127.0.0.1:8085/";
 
     /// # Errors
     /// Fails if the port is in use.
-    pub async fn listen() -> io::Result<Self> {
+    pub(crate) async fn listen() -> io::Result<Self> {
         TcpListener::bind(ADDRESS).await.map(Self)
     }
 
@@ -33,7 +33,7 @@ impl Callback {
     ///
     /// # Errors
     /// Fails if the user or the issuer denies the login.
-    pub async fn code(self, state: &str) -> Result<String, OauthError> {
+    pub(crate) async fn code(self, state: &str) -> Result<String, OauthError> {
         loop {
             let Ok((mut browser, _)) = self.0.accept().await else { continue };
             let Ok(Ok(asked)) = tokio::time::timeout(HEAD_TIMEOUT, head(&mut browser)).await else { continue };

@@ -2,24 +2,24 @@
 
 use toml::{Table, Value};
 
-use crate::Conflict;
+use super::Conflict;
 
 /// The URLs and credentials of a cluster.
 #[derive(Clone, Default, PartialEq)]
-pub struct Cluster {
-    pub name: String,
+pub(crate) struct Cluster {
+    pub(crate) name: String,
     /// The OAuth issuer. If set, tokens are used instead of the key.
-    pub oauth_url: String,
-    pub dashboard_url: String,
-    pub key: String,
+    pub(crate) oauth_url: String,
+    pub(crate) dashboard_url: String,
+    pub(crate) key: String,
     /// Base64 of the SHA-256 of the server's certificate.
-    pub tls_pin: String,
-    pub controller_url: String,
-    pub git_url: String,
-    pub image_url: String,
-    pub docker_push_url: String,
+    pub(crate) tls_pin: String,
+    pub(crate) controller_url: String,
+    pub(crate) git_url: String,
+    pub(crate) image_url: String,
+    pub(crate) docker_push_url: String,
     /// Keys written by other versions of the client.
-    pub unknown: Table,
+    pub(crate) unknown: Table,
 }
 
 /// Omits the key and the unknown fields, which may hold secrets too.
@@ -48,16 +48,16 @@ const FIELDS: [Field; 9] = [
 
 /// All clusters and the name of the default one.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Config {
-    pub default: String,
-    pub clusters: Vec<Cluster>,
+pub(crate) struct Config {
+    pub(crate) default: String,
+    pub(crate) clusters: Vec<Cluster>,
     /// Keys written by other versions of the client.
-    pub unknown: Table,
+    pub(crate) unknown: Table,
 }
 
 impl Config {
     /// Parses the file's text. Keys are case-insensitive.
-    pub(crate) fn parse(text: &str) -> Result<Self, toml::de::Error> {
+    pub(super) fn parse(text: &str) -> Result<Self, toml::de::Error> {
         let mut config = Self::default();
         for (key, value) in text.parse::<Table>()? {
             match (key.to_ascii_lowercase().as_str(), value) {
@@ -70,7 +70,7 @@ impl Config {
     }
 
     /// Returns the file's text in the layout of existing clients; empty if there are no clusters.
-    pub(crate) fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         if self.clusters.is_empty() {
             return String::new();
         }
@@ -97,7 +97,7 @@ impl Config {
     }
 
     /// Returns the cluster with this name.
-    pub fn find(&self, name: &str) -> Option<&Cluster> {
+    pub(crate) fn find(&self, name: &str) -> Option<&Cluster> {
         self.clusters.iter().find(|cluster| cluster.name == name)
     }
 
@@ -105,7 +105,7 @@ impl Config {
     ///
     /// # Errors
     /// Fails if it conflicts with a cluster and `replace` is off, or with more than one.
-    pub fn add(&mut self, cluster: Cluster, replace: bool) -> Result<(), Conflict> {
+    pub(crate) fn add(&mut self, cluster: Cluster, replace: bool) -> Result<(), Conflict> {
         let conflicts = self.clusters.iter().enumerate();
         let mut conflicts = conflicts.filter_map(|(at, known)| Some((at, Conflict::between(known, &cluster)?)));
         if let Some((at, conflict)) = conflicts.next() {
@@ -122,7 +122,7 @@ impl Config {
     }
 
     /// Removes a cluster. If it was the default, the first remaining one becomes the default.
-    pub fn remove(&mut self, name: &str) -> Option<Cluster> {
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Cluster> {
         let at = self.clusters.iter().position(|cluster| cluster.name == name)?;
         let removed = self.clusters.remove(at);
         if self.default == name {

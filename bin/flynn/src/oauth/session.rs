@@ -10,57 +10,57 @@ use http::{Request, StatusCode, header};
 use serde::{Deserialize, Deserializer};
 use url::form_urlencoded::Serializer;
 
-use crate::tokens::{Locked, Tokens};
-use crate::{AccessToken, Issuer, OauthError};
+use super::tokens::{Locked, Tokens};
+use super::{AccessToken, Issuer, OauthError};
 
 const MAX_ANSWER: usize = 1 << 20;
 
 /// The issuer's metadata (RFC 8414).
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Endpoints {
-    pub(crate) authorization_endpoint: String,
-    pub(crate) token_endpoint: String,
+pub(super) struct Endpoints {
+    pub(super) authorization_endpoint: String,
+    pub(super) token_endpoint: String,
     audiences_endpoint: String,
 }
 
 /// A cluster that the user may access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub struct Audience {
+pub(crate) struct Audience {
     /// The URL of its API.
     #[serde(alias = "URL", alias = "Url")]
-    pub url: String,
+    pub(crate) url: String,
     #[serde(alias = "Name")]
-    pub name: String,
+    pub(crate) name: String,
     /// `flynn_controller` for clusters.
     #[serde(rename = "type", alias = "Type")]
-    pub kind: String,
+    pub(crate) kind: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Issued {
+pub(super) struct Issued {
     access_token: String,
     token_type: String,
     expires_in: Option<i64>,
     refresh_token: String,
     refresh_token_issue_time: Option<DateTime<Utc>>,
     refresh_token_expires_in: Option<i64>,
-    pub(crate) nonce: String,
+    pub(super) nonce: String,
 }
 
 /// The user's session with one issuer.
 #[derive(Clone, Debug)]
-pub struct Session {
-    pub(crate) issuer: Issuer,
+pub(crate) struct Session {
+    pub(super) issuer: Issuer,
     path: PathBuf,
     http: Client,
 }
 
 impl Session {
     /// Stores tokens below `directory`, the client's data directory.
-    pub fn new(issuer: Issuer, folder: &Path) -> Self {
+    pub(crate) fn new(issuer: Issuer, folder: &Path) -> Self {
         let no_name: &[char] = if cfg!(windows) { &['/', '\\', ':'] } else { &['/'] };
         let plain = |text: &str| text.replace(no_name, "_");
         let path = folder.join("tokens").join(plain(&issuer.host())).join(format!("{}.json", plain(issuer.client())));
@@ -72,7 +72,7 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the user has to log in, or the issuer is unreachable.
-    pub async fn access(&self, audience: &str) -> Result<AccessToken, OauthError> {
+    pub(crate) async fn access(&self, audience: &str) -> Result<AccessToken, OauthError> {
         let file = self.file(Locked::open)?;
         let mut tokens = self.file(|_| file.read())?;
         if let Some(token) = tokens.access(audience, Utc::now()) {
@@ -94,7 +94,7 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the user has to log in, or the issuer does not list clusters.
-    pub async fn audiences(&self) -> Result<Vec<Audience>, OauthError> {
+    pub(crate) async fn audiences(&self) -> Result<Vec<Audience>, OauthError> {
         #[derive(Deserialize)]
         struct Answer {
             #[serde(alias = "Audiences", deserialize_with = "audiences")]
@@ -109,12 +109,12 @@ impl Session {
         Ok(answer.audiences)
     }
 
-    pub(crate) async fn endpoints(&self) -> Result<Endpoints, OauthError> {
+    pub(super) async fn endpoints(&self) -> Result<Endpoints, OauthError> {
         Ok(self.http.get_json(&self.issuer.metadata()).await?)
     }
 
     /// Stores the tokens of a new login.
-    pub(crate) fn keep(&self, issued: Issued, audience: &str) -> Result<(), OauthError> {
+    pub(super) fn keep(&self, issued: Issued, audience: &str) -> Result<(), OauthError> {
         let file = self.file(Locked::open)?;
         let mut tokens = self.file(|_| file.read())?;
         // The latest login wins: the old tokens may belong to another user.
@@ -123,7 +123,7 @@ impl Session {
         self.file(|_| file.write(&tokens))
     }
 
-    pub(crate) async fn ask(&self, endpoint: &str, fields: &[(&str, &str)]) -> Result<Issued, OauthError> {
+    pub(super) async fn ask(&self, endpoint: &str, fields: &[(&str, &str)]) -> Result<Issued, OauthError> {
         let body =
             Serializer::new(String::new()).append_pair("client_id", self.issuer.client()).extend_pairs(fields).finish();
         let request = Request::post(self.checked(endpoint)?).header(header::ACCEPT, "application/json");
@@ -155,7 +155,7 @@ impl Session {
     }
 
     /// Tokens go to servers with TLS only.
-    pub(crate) fn checked<'a>(&self, url: &'a str) -> Result<&'a str, OauthError> {
+    pub(super) fn checked<'a>(&self, url: &'a str) -> Result<&'a str, OauthError> {
         if url.starts_with("https://") { Ok(url) } else { Err(OauthError::Address(url.to_owned())) }
     }
 

@@ -5,16 +5,14 @@
 //! **Invariant:** the file holds secrets: only its owner can read it, and it is replaced atomically.
 //! **Invariant:** TOML keys that this version does not know are preserved.
 
-#![forbid(unsafe_code)]
-
 mod choice;
 mod config;
 mod conflict;
 mod file;
 mod git;
 
-pub use choice::{Choice, NoApp, NoCluster, Wish, choose};
-pub use config::{Cluster, Config};
-pub use conflict::Conflict;
-pub use file::FileError;
-pub use git::{Git, GitError, Remote};
+pub(crate) use choice::{Choice, NoApp, NoCluster, Wish, choose};
+pub(crate) use config::{Cluster, Config};
+pub(crate) use conflict::Conflict;
+pub(crate) use file::FileError;
+pub(crate) use git::{Git, GitError, Remote};

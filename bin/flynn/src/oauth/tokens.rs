@@ -15,10 +15,10 @@ const MARGIN: TimeDelta = TimeDelta::seconds(30);
 /// A bearer token that a cluster accepts instead of its key.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct AccessToken {
-    pub access_token: String,
-    pub expiry: Option<DateTime<Utc>>,
-    pub token_type: String,
+pub(crate) struct AccessToken {
+    pub(crate) access_token: String,
+    pub(crate) expiry: Option<DateTime<Utc>>,
+    pub(crate) token_type: String,
 }
 
 impl std::fmt::Debug for AccessToken {
@@ -29,7 +29,7 @@ impl std::fmt::Debug for AccessToken {
 
 impl AccessToken {
     /// The value of the `Authorization` header.
-    pub fn authorization(&self) -> String {
+    pub(crate) fn authorization(&self) -> String {
         format!("Bearer {}", self.access_token)
     }
 
@@ -41,26 +41,26 @@ impl AccessToken {
 /// All tokens from one issuer.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Tokens {
-    pub(crate) refresh_token: String,
-    pub(crate) refresh_token_expiry: Option<DateTime<Utc>>,
-    pub(crate) refresh_token_issue_time: Option<DateTime<Utc>>,
+pub(super) struct Tokens {
+    pub(super) refresh_token: String,
+    pub(super) refresh_token_expiry: Option<DateTime<Utc>>,
+    pub(super) refresh_token_issue_time: Option<DateTime<Utc>>,
     /// Keyed by the URL of the cluster's API.
-    pub(crate) access_tokens: BTreeMap<String, AccessToken>,
+    pub(super) access_tokens: BTreeMap<String, AccessToken>,
 }
 
 impl Tokens {
-    pub(crate) fn access(&self, audience: &str, now: DateTime<Utc>) -> Option<&AccessToken> {
+    pub(super) fn access(&self, audience: &str, now: DateTime<Utc>) -> Option<&AccessToken> {
         self.access_tokens.get(audience).filter(|token| token.is_good(now))
     }
 
     /// Whether new access tokens can be requested without a login.
-    pub(crate) fn can_refresh(&self, now: DateTime<Utc>) -> bool {
+    pub(super) fn can_refresh(&self, now: DateTime<Utc>) -> bool {
         !self.refresh_token.is_empty() && self.refresh_token_expiry.is_none_or(|expiry| now < expiry)
     }
 
     /// Stores a refresh token unless the current one was issued later.
-    pub(crate) fn renew(&mut self, token: String, issued: Option<DateTime<Utc>>, expiry: Option<DateTime<Utc>>) {
+    pub(super) fn renew(&mut self, token: String, issued: Option<DateTime<Utc>>, expiry: Option<DateTime<Utc>>) {
         let is_older = issued.is_some() && issued < self.refresh_token_issue_time;
         if !token.is_empty() && !is_older {
             (self.refresh_token, self.refresh_token_issue_time, self.refresh_token_expiry) = (token, issued, expiry);
@@ -69,14 +69,14 @@ impl Tokens {
 }
 
 /// An issuer's token file, locked against other processes.
-pub(crate) struct Locked {
+pub(super) struct Locked {
     path: PathBuf,
     _lock: File,
 }
 
 impl Locked {
     /// Waits for the lock. Two concurrent refreshes would invalidate each other's tokens.
-    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(path.parent().unwrap_or(path))?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.with_extension("lock"))?;
         lock.lock()?;
@@ -84,7 +84,7 @@ impl Locked {
     }
 
     /// Returns no tokens if the file is missing or corrupt: the next login rewrites it.
-    pub(crate) fn read(&self) -> io::Result<Tokens> {
+    pub(super) fn read(&self) -> io::Result<Tokens> {
         match std::fs::read(&self.path) {
             Ok(text) => Ok(serde_json::from_slice(&text).unwrap_or_default()),
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Tokens::default()),
@@ -92,7 +92,7 @@ impl Locked {
         }
     }
 
-    pub(crate) fn write(&self, tokens: &Tokens) -> io::Result<()> {
+    pub(super) fn write(&self, tokens: &Tokens) -> io::Result<()> {
         AtomicFile::new(&self.path).private().concurrent().write(serde_json::to_vec(tokens)?)
     }
 }

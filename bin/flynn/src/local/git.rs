@@ -7,20 +7,20 @@ use std::process::{Command, Stdio};
 
 /// Runs `git` in a directory.
 #[derive(Clone, Debug, Default)]
-pub struct Git {
+pub(crate) struct Git {
     folder: Option<PathBuf>,
 }
 
 /// A remote and its push URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remote {
-    pub name: String,
-    pub url: String,
+pub(crate) struct Remote {
+    pub(crate) name: String,
+    pub(crate) url: String,
 }
 
 /// Why a git command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum GitError {
+pub(crate) enum GitError {
     #[error("git cannot be run: {0}")]
     Run(#[source] io::Error),
     /// The message matches existing clients.
@@ -30,17 +30,18 @@ pub enum GitError {
 
 impl GitError {
     /// Whether `git` is not installed.
-    pub fn is_missing(&self) -> bool {
+    pub(crate) fn is_missing(&self) -> bool {
         matches!(self, Self::Run(err) if err.kind() == io::ErrorKind::NotFound)
     }
 }
 
 impl Git {
-    pub fn here() -> Self {
+    pub(crate) fn here() -> Self {
         Self::default()
     }
 
-    pub fn in_folder(folder: impl Into<PathBuf>) -> Self {
+    #[cfg(test)]
+    pub(super) fn in_folder(folder: impl Into<PathBuf>) -> Self {
         Self { folder: Some(folder.into()) }
     }
 
@@ -48,7 +49,7 @@ impl Git {
     ///
     /// # Errors
     /// Fails if `git` cannot be started or exits with an error.
-    pub fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Result<String, GitError> {
+    pub(crate) fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Result<String, GitError> {
         let mut command = Command::new("git");
         command.args(arguments).stdin(Stdio::null());
         if let Some(folder) = &self.folder {
@@ -68,14 +69,14 @@ impl Git {
     }
 
     /// Returns a configuration value, if it is set and not empty.
-    pub fn config(&self, key: &str) -> Option<String> {
+    pub(crate) fn config(&self, key: &str) -> Option<String> {
         let value = self.run(["config", "--get", key]).ok()?;
         Some(value.trim_end_matches(['\r', '\n']).to_owned()).filter(|value| !value.is_empty())
     }
 
     /// Erases a server's password from all credential helpers, because git would try an old key first. Errors are
     /// ignored: they show at the next push.
-    pub fn forget_credentials(&self, url: &str) {
+    pub(crate) fn forget_credentials(&self, url: &str) {
         let Some((protocol, host)) = url.split_once("://") else { return };
         let mut command = Command::new("git");
         command.args(["credential", "reject"]).env("GIT_TERMINAL_PROMPT", "0");
@@ -88,7 +89,7 @@ impl Git {
     }
 
     /// Returns the push remotes, or `None` outside a repository.
-    pub fn remotes(&self) -> Option<Vec<Remote>> {
+    pub(crate) fn remotes(&self) -> Option<Vec<Remote>> {
         let listed = self.run(["remote", "-v"]).ok()?;
         let remote = |line: &str| {
             let (name, url) = line.strip_suffix(" (push)")?.split_once('\t')?;
@@ -98,7 +99,7 @@ impl Git {
     }
 
     /// Adds or replaces a remote. Does nothing outside a repository.
-    pub fn set_remote(&self, name: &str, url: &str) {
+    pub(crate) fn set_remote(&self, name: &str, url: &str) {
         // Errors are expected: usually the remote does not exist yet, and there may be no repository.
         let _ = self.run(["remote", "remove", name]);
         let _ = self.run(["remote", "add", "--", name, url]);

@@ -4,14 +4,14 @@
 ///
 /// Looking up a name that is not in the usage text is a bug, and panics in debug builds.
 #[derive(Clone, Debug, Default)]
-pub struct Arguments {
+pub(crate) struct Arguments {
     known: Vec<String>,
     words: Vec<(String, String)>,
     options: Vec<(String, Option<String>)>,
 }
 
 impl Arguments {
-    pub(crate) fn new(
+    pub(super) fn new(
         known: Vec<String>,
         words: Vec<(String, String)>,
         options: Vec<(String, Option<String>)>,
@@ -24,26 +24,26 @@ impl Arguments {
     }
 
     /// Whether this literal word or option is present.
-    pub fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.check(name);
         self.words.iter().any(|(word, _)| word == name) || self.options.iter().any(|(option, _)| option == name)
     }
 
     /// The value of `<name>` or `--name`; the first one if there are several.
-    pub fn value(&self, name: &str) -> Option<&str> {
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.check(name);
         let option = self.options.iter().find(|(option, _)| option == name).and_then(|(_, value)| value.as_deref());
         option.or_else(|| self.words.iter().find(|(word, _)| word == name).map(|(_, value)| value.as_str()))
     }
 
     /// All values of a repeated `<name>`.
-    pub fn values(&self, name: &str) -> Vec<&str> {
+    pub(crate) fn values(&self, name: &str) -> Vec<&str> {
         self.check(name);
         self.words.iter().filter(|(word, _)| word == name).map(|(_, value)| value.as_str()).collect()
     }
 
     /// Returns the literal words in order. They identify the subcommand.
-    pub fn command(&self) -> Vec<&str> {
+    pub(crate) fn command(&self) -> Vec<&str> {
         let literal = |(name, _): &&(String, String)| !name.starts_with('<') && name != "--";
         self.words.iter().filter(literal).map(|(name, _)| name.as_str()).collect()
     }

@@ -1,34 +1,34 @@
 //! Parses usage texts.
 
-use crate::OptionSpec;
+use super::OptionSpec;
 
 /// One way to use a command.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Line {
-    pub(crate) words: Vec<Word>,
+pub(super) struct Line {
+    pub(super) words: Vec<Word>,
     /// Indexes into the list of options.
-    pub(crate) options: Vec<usize>,
+    pub(super) options: Vec<usize>,
     /// Indexes of the mandatory options.
-    pub(crate) required: Vec<usize>,
+    pub(super) required: Vec<usize>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Word {
+pub(super) struct Word {
     /// A literal word, or a placeholder with its angle brackets.
-    pub(crate) name: String,
-    pub(crate) optional: bool,
-    pub(crate) repeated: bool,
+    pub(super) name: String,
+    pub(super) optional: bool,
+    pub(super) repeated: bool,
 }
 
 impl Word {
-    pub(crate) fn takes(&self, given: &str) -> bool {
+    pub(super) fn takes(&self, given: &str) -> bool {
         self.name.starts_with('<') || self.name == given
     }
 }
 
 /// Returns the usage lines without program and command. A line that does not start with the program's name continues
 /// the previous one.
-pub(crate) fn usage(command: &str, text: &str) -> Vec<String> {
+pub(super) fn usage(command: &str, text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for line in text.lines().take_while(|line| !line.trim().is_empty()) {
         let line = line.trim_start_matches("usage:").trim();
@@ -45,7 +45,7 @@ pub(crate) fn usage(command: &str, text: &str) -> Vec<String> {
 }
 
 /// Parses the option descriptions. Two spaces separate an option's names from its explanation.
-pub(crate) fn options(text: &str) -> Vec<OptionSpec> {
+pub(super) fn options(text: &str) -> Vec<OptionSpec> {
     let described = text.lines().map(str::trim).filter(|line| line.starts_with('-'));
     let option = |line: &str| {
         let names = line.split("  ").next().unwrap_or_default().replace([',', '='], " ");
@@ -66,7 +66,7 @@ pub(crate) fn options(text: &str) -> Vec<OptionSpec> {
 }
 
 /// Parses one usage line.
-pub(crate) fn line(text: &str, options: &[OptionSpec]) -> Line {
+pub(super) fn line(text: &str, options: &[OptionSpec]) -> Line {
     let spaced = text.replace('[', " [ ").replace(']', " ] ").replace("...", " ... ");
     let (mut line, mut depth) = (Line::default(), 0);
     let mut tokens = spaced.split_whitespace();

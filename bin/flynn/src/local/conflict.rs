@@ -1,11 +1,11 @@
 //! Detects clusters with the same name or URL.
 
-use crate::Cluster;
+use super::Cluster;
 
 /// Why a cluster is not added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.text())]
-pub enum Conflict {
+pub(crate) enum Conflict {
     Name(String),
     Url(String),
     /// Its name and URLs match more than one existing cluster.
@@ -13,7 +13,7 @@ pub enum Conflict {
 }
 
 impl Conflict {
-    pub(crate) fn between(known: &Cluster, new: &Cluster) -> Option<Self> {
+    pub(super) fn between(known: &Cluster, new: &Cluster) -> Option<Self> {
         if known.name == new.name {
             return Some(Self::Name(new.name.clone()));
         }

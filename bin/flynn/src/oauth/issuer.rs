@@ -2,14 +2,14 @@
 
 use url::Url;
 
-use crate::OauthError;
+use super::OauthError;
 
 const CLIENT: &str = "flynn-cli";
 const PARAMETER: &str = "client_id";
 
 /// A token issuer and this program's client id there. `Display` yields the `OAuthURL` of the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Issuer {
+pub(crate) struct Issuer {
     /// Without a query.
     url: Url,
     client: String,
@@ -20,7 +20,7 @@ impl Issuer {
     ///
     /// # Errors
     /// Fails if the text is not an HTTPS URL.
-    pub fn parse(text: &str) -> Result<Self, OauthError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, OauthError> {
         let url = Url::parse(text).ok().filter(|url| url.scheme() == "https" && url.has_host());
         let mut url = url.ok_or_else(|| OauthError::Address(text.to_owned()))?;
         let client = url.query_pairs().find(|(name, value)| name == PARAMETER && !value.is_empty());
@@ -30,18 +30,18 @@ impl Issuer {
         Ok(Self { url, client })
     }
 
-    pub(crate) fn client(&self) -> &str {
+    pub(super) fn client(&self) -> &str {
         &self.client
     }
 
     /// Returns the host name, with the port if it is not the default.
-    pub(crate) fn host(&self) -> String {
+    pub(super) fn host(&self) -> String {
         let host = self.url.host_str().unwrap_or_default();
         self.url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
     }
 
     /// Returns the URL of the server's metadata (RFC 8414 section 3).
-    pub(crate) fn metadata(&self) -> String {
+    pub(super) fn metadata(&self) -> String {
         let path = self.url.path().trim_end_matches('/');
         format!("https://{}/.well-known/oauth-authorization-server{path}", self.host())
     }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use flynn_durable::AtomicFile;
 
-use crate::Config;
+use super::Config;
 
 /// Why the file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum FileError {
+pub(crate) enum FileError {
     #[error("read {}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("{} cannot be understood: {}", path.display(), source.to_string().trim_end())]
@@ -23,7 +23,7 @@ impl Config {
     ///
     /// # Errors
     /// Fails if the file is unreadable or not valid TOML.
-    pub fn read(path: &Path) -> Result<Self, FileError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
@@ -36,7 +36,7 @@ impl Config {
     ///
     /// # Errors
     /// Fails if the file cannot be written. It is never left half written.
-    pub fn write(&self, path: &Path) -> Result<(), FileError> {
+    pub(crate) fn write(&self, path: &Path) -> Result<(), FileError> {
         // Write through a symlink instead of replacing it: some users keep their dotfiles elsewhere.
         let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));

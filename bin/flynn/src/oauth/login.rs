@@ -5,23 +5,23 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use sha2::{Digest as _, Sha256};
 use url::Url;
 
-use crate::{OauthError, Session};
+use super::{OauthError, Session};
 
 /// The redirect URI that makes the issuer show the code to the user.
 const BY_HAND: &str = "urn:ietf:wg:oauth:2.0:oob";
 
 /// A login that waits for its authorization code.
-pub struct Login<'a> {
+pub(crate) struct Login<'a> {
     session: &'a Session,
     /// Where the user logs in.
-    pub url: String,
+    pub(crate) url: String,
     token_endpoint: String,
     redirect: String,
     audience: String,
     verifier: String,
     nonce: String,
     /// The browser's redirect must carry this value. Empty for an out-of-band login.
-    pub state: String,
+    pub(crate) state: String,
 }
 
 fn random() -> String {
@@ -34,7 +34,7 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the issuer's metadata cannot be fetched or has no HTTPS authorization endpoint.
-    pub async fn begin(&self, redirect: Option<&str>, audience: &str) -> Result<Login<'_>, OauthError> {
+    pub(crate) async fn begin(&self, redirect: Option<&str>, audience: &str) -> Result<Login<'_>, OauthError> {
         let endpoints = self.endpoints().await?;
         let mut url = Url::parse(self.checked(&endpoints.authorization_endpoint)?)
             .map_err(|_| OauthError::Address(endpoints.authorization_endpoint.clone()))?;
@@ -71,7 +71,7 @@ impl Login<'_> {
     ///
     /// # Errors
     /// Fails if the issuer rejects the code, or its response has the nonce of another login.
-    pub async fn finish(self, code: &str) -> Result<(), OauthError> {
+    pub(crate) async fn finish(self, code: &str) -> Result<(), OauthError> {
         let fields = [
             ("grant_type", "authorization_code"),
             ("code", code.trim()),

@@ -11,17 +11,15 @@
 //!
 //! **Invariant:** this module does no I/O.
 
-#![forbid(unsafe_code)]
-
 mod arguments;
 mod text;
 
-pub use arguments::Arguments;
+pub(crate) use arguments::Arguments;
 use text::{Line, Word};
 
 /// Where options may appear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub(crate) enum Order {
     Anywhere,
     /// Everything after the first positional argument is positional too.
     OptionsFirst,
@@ -29,7 +27,7 @@ pub enum Order {
 
 /// Why a command line yields no [`Arguments`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rejected {
+pub(crate) enum Rejected {
     /// Not an error: the user requested help.
     #[error("help is asked for")]
     Help,
@@ -62,7 +60,7 @@ impl OptionSpec {
 
 /// The grammar of a command.
 #[derive(Clone, Debug)]
-pub struct Usage {
+pub(crate) struct Usage {
     options: Vec<OptionSpec>,
     lines: Vec<Line>,
 }
@@ -72,14 +70,14 @@ impl Usage {
     ///
     /// # Panics
     /// When a usage line names another command, or an option that is not described: texts are constants of a program.
-    pub fn of(command: &str, text: &str) -> Self {
+    pub(crate) fn of(command: &str, text: &str) -> Self {
         let options = text::options(text);
         let lines = text::usage(command, text).iter().map(|line| text::line(line, &options)).collect();
         Self { options, lines }
     }
 
     /// Returns the usage lines of a text verbatim.
-    pub fn lines_of(text: &str) -> &str {
+    pub(crate) fn lines_of(text: &str) -> &str {
         text.split("\n\n").next().unwrap_or_default().trim_end()
     }
 
@@ -87,7 +85,7 @@ impl Usage {
     ///
     /// # Errors
     /// Fails if they request help or match no usage line.
-    pub fn read(&self, words: &[String], order: Order) -> Result<Arguments, Rejected> {
+    pub(crate) fn read(&self, words: &[String], order: Order) -> Result<Arguments, Rejected> {
         let (options, words) = self.split(words, order)?;
         for line in &self.lines {
             let given = |wanted: &usize| options.iter().any(|(option, _)| option == wanted);
@@ -104,12 +102,12 @@ impl Usage {
     }
 
     /// All options, as they are written on a command line.
-    pub fn options(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn options(&self) -> impl Iterator<Item = String> {
         self.options.iter().map(OptionSpec::name)
     }
 
     /// Returns the literal words and `<values>` that may follow these words, for completion.
-    pub fn next(&self, words: &[String]) -> Vec<&str> {
+    pub(crate) fn next(&self, words: &[String]) -> Vec<&str> {
         let Ok((_, words)) = self.split(words, Order::Anywhere) else { return Vec::new() };
         let mut next: Vec<&str> = self.lines.iter().flat_map(|line| behind(&line.words, &words)).collect();
         next.sort_unstable();
@@ -118,7 +116,7 @@ impl Usage {
     }
 
     /// Returns the placeholder of the value that must follow, if the last word is an option that takes one.
-    pub fn value(&self, words: &[String]) -> Option<&str> {
+    pub(crate) fn value(&self, words: &[String]) -> Option<&str> {
         let (last, before) = words.split_last()?;
         let is_option = |known: &&OptionSpec| {
             known.long.as_ref().is_some_and(|long| *last == format!("--{long}"))
