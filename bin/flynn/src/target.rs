@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
-use tempfile::NamedTempFile;
+use flynn_durable::{AtomicFile, PendingFile};
 
 use crate::failure::Failure;
 use crate::interrupt;
@@ -17,7 +17,7 @@ pub(crate) enum Target {
     /// A device or pipe, which must not be replaced by a file.
     Device(File, String),
     File {
-        partial: NamedTempFile,
+        partial: PendingFile,
         path: PathBuf,
     },
 }
@@ -38,11 +38,10 @@ impl Target {
         if path.metadata().is_ok_and(|found| !found.is_file()) {
             return Ok(Self::Device(File::options().write(true).open(&path)?, name.to_owned()));
         }
-        let file = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?.to_string_lossy().into_owned();
-        let partial =
-            tempfile::Builder::new().prefix(&format!("{file}.")).suffix(".partial").tempfile_in(folder(&path))?;
+        path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
+        let partial = AtomicFile::new(&path).private().visible().start()?;
         // A partial file may hold passwords, so Ctrl-C must not leave it behind.
-        let half = partial.path().to_owned();
+        let half = partial.temporary_path().to_owned();
         interrupt::end_when_interrupted(move || drop(std::fs::remove_file(half)));
         Ok(Self::File { partial, path })
     }
@@ -69,7 +68,7 @@ impl Target {
     /// Reopens the partial file for verification.
     pub(crate) fn written(&self) -> Result<Option<File>, Failure> {
         match self {
-            Self::File { partial, .. } => Ok(Some(partial.reopen()?)),
+            Self::File { partial, .. } => Ok(Some(File::open(partial.temporary_path())?)),
             Self::Stdout | Self::Device(..) => Ok(None),
         }
     }
@@ -82,13 +81,7 @@ impl Target {
         let (kept, name) = match self {
             Self::Stdout => return Ok(()),
             Self::Device(mut file, name) => (file.flush(), name),
-            Self::File { partial, path } => {
-                let synced = partial.as_file().sync_all();
-                (
-                    synced.and_then(|()| partial.persist(&path).map(drop).map_err(|err| err.error)),
-                    path.display().to_string(),
-                )
-            }
+            Self::File { partial, path } => (partial.commit(), path.display().to_string()),
         };
         kept.map_err(|err| Failure::new(format!("{name}: {err}")))
     }

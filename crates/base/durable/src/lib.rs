@@ -17,13 +17,30 @@ pub struct AtomicFile<'a> {
     path: &'a Path,
     #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix has modes"))]
     mode: u32,
-    concurrent: bool,
+    temporary_name: TemporaryName,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum TemporaryName {
+    Fixed,
+    Hidden,
+    Visible,
+}
+
+/// The new content of an [`AtomicFile`] while it is written. Dropping it removes the temporary file.
+#[derive(Debug)]
+#[must_use]
+pub struct PendingFile {
+    file: File,
+    temporary_path: PathBuf,
+    destination: PathBuf,
+    is_renamed: bool,
 }
 
 impl<'a> AtomicFile<'a> {
     /// A file with one writer at a time. The temporary file is `NAME.new`, so the next write removes what a crash left.
     pub fn new(path: &'a Path) -> Self {
-        Self { path, mode: 0o666, concurrent: false }
+        Self { path, mode: 0o666, temporary_name: TemporaryName::Fixed }
     }
 
     /// Lets only the owner read the file, from its first byte on.
@@ -34,7 +51,12 @@ impl<'a> AtomicFile<'a> {
     /// Allows several writers at once; the last one wins. The temporary file is `.NAME.RANDOM`, which a crash leaves
     /// behind.
     pub fn concurrent(self) -> Self {
-        Self { concurrent: true, ..self }
+        Self { temporary_name: TemporaryName::Hidden, ..self }
+    }
+
+    /// Like [`AtomicFile::concurrent`], with the temporary file `NAME.RANDOM.partial`, so that users notice a leftover.
+    pub fn visible(self) -> Self {
+        Self { temporary_name: TemporaryName::Visible, ..self }
     }
 
     /// Replaces the file's content.
@@ -44,22 +66,27 @@ impl<'a> AtomicFile<'a> {
 
     /// Replaces the file by the one that `fill` writes. If `fill` fails, the old file stays.
     pub fn write_with(self, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-        let temporary = self.temporary_path();
-        let renamed = self.create(&temporary).and_then(|mut file| {
-            fill(&mut file)?;
-            file.sync_all()?;
-            fs::rename(&temporary, self.path)
-        });
-        if renamed.is_err() {
-            let _ = fs::remove_file(&temporary); // the first error counts
-        }
-        renamed.and_then(|()| sync_parent(self.path))
+        let mut pending = self.start()?;
+        fill(&mut pending.file)?;
+        pending.commit()
+    }
+
+    /// Creates the temporary file, for content that cannot be written in one call.
+    pub fn start(self) -> io::Result<PendingFile> {
+        let temporary_path = self.temporary_path();
+        let file = self.create(&temporary_path)?;
+        Ok(PendingFile { file, temporary_path, destination: self.path.to_owned(), is_renamed: false })
     }
 
     fn temporary_path(self) -> PathBuf {
-        let mut name = OsString::from(if self.concurrent { "." } else { "" });
+        let (prefix, suffix) = match self.temporary_name {
+            TemporaryName::Fixed => ("", ".new".to_owned()),
+            TemporaryName::Hidden => (".", format!(".{}", uuid::Uuid::new_v4())),
+            TemporaryName::Visible => ("", format!(".{:08x}.partial", uuid::Uuid::new_v4().as_fields().0)),
+        };
+        let mut name = OsString::from(prefix);
         name.push(self.path.file_name().unwrap_or_default());
-        name.push(if self.concurrent { format!(".{}", uuid::Uuid::new_v4()) } else { ".new".to_owned() });
+        name.push(suffix);
         self.path.with_file_name(name)
     }
 
@@ -75,6 +102,33 @@ impl<'a> AtomicFile<'a> {
                 options.open(temporary)
             }
             opened => opened,
+        }
+    }
+}
+
+impl PendingFile {
+    /// Returns the temporary file, which is open for writing only.
+    pub fn as_file(&self) -> &File {
+        &self.file
+    }
+
+    pub fn temporary_path(&self) -> &Path {
+        &self.temporary_path
+    }
+
+    /// Syncs the content and moves it to its destination.
+    pub fn commit(mut self) -> io::Result<()> {
+        self.file.sync_all()?;
+        fs::rename(&self.temporary_path, &self.destination)?;
+        self.is_renamed = true;
+        sync_parent(&self.destination)
+    }
+}
+
+impl Drop for PendingFile {
+    fn drop(&mut self) {
+        if !self.is_renamed {
+            let _ = fs::remove_file(&self.temporary_path); // the caller reports the original error
         }
     }
 }
