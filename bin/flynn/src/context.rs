@@ -162,8 +162,8 @@ async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Clien
     let http = match (token(cluster).await?, pin(&cluster.tls_pin)?) {
         // Tokens go only to servers with a certificate of a trusted authority; the pin is not used.
         (Some(token), _) => flynn_http_client::Client::new(url).with_authorization(&token.authorization()),
-        (None, Some(pin)) => flynn_http_client::Client::with_pin(url, pin).with_basic_auth(&cluster.key),
-        (None, None) => flynn_http_client::Client::new(url).with_basic_auth(&cluster.key),
+        (None, Some(pin)) => flynn_http_client::Client::with_pin(url, pin).with_basic_auth(cluster.key.expose()),
+        (None, None) => flynn_http_client::Client::new(url).with_basic_auth(cluster.key.expose()),
     };
     let limits = Limits::wanted()?;
     let http = http.with_connect_patience(limits.connect).with_retry_patience(limits.retry);

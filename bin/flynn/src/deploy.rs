@@ -3,6 +3,7 @@
 pub(crate) use flynn_controller_client::event_data as data;
 use flynn_controller_client::{Client, DeployError};
 use flynn_types::controller::{DeploymentEvent, Release};
+use flynn_types::id::ReleaseId;
 
 use crate::context::Context;
 use crate::failure::Failure;
@@ -60,16 +61,16 @@ pub(crate) async fn missing(context: &Context) -> Option<String> {
 }
 
 /// Creates a copy of `release`, deploys it, and returns its id.
-pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> Result<String, Failure> {
+pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> Result<ReleaseId, Failure> {
     let new = Release { id: String::new(), created_at: None, ..release };
-    let created = controller.create_release(&new).await?;
-    deploy(controller, app, &created.id).await?;
-    Ok(created.id)
+    let id = ReleaseId::new(controller.create_release(&new).await?.id);
+    deploy(controller, app, &id).await?;
+    Ok(id)
 }
 
 /// Deploys a release and waits, without a timeout, until the deployment finishes.
-pub(crate) async fn deploy(controller: &Client, app: &str, release: &str) -> Result<(), Failure> {
-    controller.deploy_to_the_end(app, release, show).await.map_err(|err| match err {
+pub(crate) async fn deploy(controller: &Client, app: &str, release: &ReleaseId) -> Result<(), Failure> {
+    controller.deploy_to_the_end(app, release.as_str(), show).await.map_err(|err| match err {
         DeployError::Request(err) => err.into(),
         DeployError::Failed(reason) => Failure::new(reason),
     })

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use flynn_controller_client::Client;
 use flynn_types::acme::{AcmeConfig, Bound, ExternalAccount};
 use flynn_types::router::{Route, RouteKind};
+use flynn_types::secret::Secret;
 
 use super::cluster::Cluster;
 use super::{Outcome, print};
@@ -59,7 +60,7 @@ struct Configure {
     eab_kid: Option<String>,
     /// HMAC key of that account [default: the stored key, if the key id is unchanged]
     #[arg(long, value_name = "KEY", requires = "eab_kid")]
-    eab_hmac_key: Option<String>,
+    eab_hmac_key: Option<Secret>,
 }
 
 impl Acme {
@@ -100,7 +101,7 @@ impl Configure {
         };
         let external_account = ExternalAccount {
             eab_kid: Some(self.eab_kid.unwrap_or_default()),
-            eab_hmac_key: self.eab_hmac_key.unwrap_or_default(),
+            eab_hmac_key: self.eab_hmac_key.unwrap_or_default().expose().clone(),
         };
         Ok(Bound { object: config, external_account })
     }

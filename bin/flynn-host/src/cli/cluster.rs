@@ -5,6 +5,7 @@ use flynn_discoverd_client::Client as Discoverd;
 use flynn_host_client::Client as HostClient;
 use flynn_types::discoverd::Instance;
 use flynn_types::host::ActiveJob;
+use flynn_types::secret::Secret;
 use futures_util::future::join_all;
 
 /// Service under which the daemons register.
@@ -22,7 +23,7 @@ pub(super) struct HostEntry {
 
 pub(super) struct Cluster {
     pub(super) discoverd: Discoverd,
-    auth_key: Option<String>,
+    auth_key: Option<Secret>,
 }
 
 impl Cluster {
@@ -31,13 +32,13 @@ impl Cluster {
         let text = std::env::var("DISCOVERD").unwrap_or_default();
         let text = if text.is_empty() || text == "none" { DEFAULT_DISCOVERD } else { &text };
         let discoverd = Discoverd::from_list(text).with_context(|| format!("invalid DISCOVERD {text:?}"))?;
-        let auth_key = std::env::var("FLYNN_HOST_AUTH_KEY").ok().filter(|key| !key.is_empty());
+        let auth_key = std::env::var("FLYNN_HOST_AUTH_KEY").ok().filter(|key| !key.is_empty()).map(Secret::new);
         Ok(Self { discoverd, auth_key })
     }
 
     /// Returns the key of the host API, if one is set.
     pub(super) fn host_key(&self) -> Option<String> {
-        self.auth_key.clone()
+        self.auth_key.as_ref().map(|key| key.expose().clone())
     }
 
     /// All registered hosts, by id.
@@ -46,7 +47,10 @@ impl Cluster {
         let mut hosts = Vec::new();
         for instance in instances {
             let id = instance.meta.get("id").cloned().unwrap_or_default();
-            let client = HostClient::new(&format!("http://{}", instance.addr), self.auth_key.as_deref())?;
+            let client = HostClient::new(
+                &format!("http://{}", instance.addr),
+                self.auth_key.as_ref().map(|key| key.expose().as_str()),
+            )?;
             hosts.push(HostEntry { id, addr: instance.addr.clone(), instance, client });
         }
         hosts.sort_by(|a, b| a.id.cmp(&b.id));

@@ -74,7 +74,7 @@ pub(super) async fn run(setup: Setup, logs: Logs) -> anyhow::Result<()> {
                 }
                 End::Signal => return end(node, setup.options.on_exit).await,
                 End::Replace(order) => {
-                    let (status, key) = (node.host.status(), setup.auth_key.as_deref());
+                    let (status, key) = (node.host.status(), setup.auth_key.as_ref());
                     match Successor::spawn(&order.command, &sockets, &status, key) {
                         Ok(successor) => break Some((order, successor)),
                         Err(reason) => drop(order.outcome.send(Err(reason))), // nothing was given up

@@ -10,8 +10,8 @@ use flynn_discoverd::Discoverd;
 use flynn_dns::{DnsConfig, DnsServer, resolv_conf};
 use flynn_durable::AtomicFile;
 use flynn_host::Host;
-use flynn_http::Backoff;
 use flynn_network::{Lease, Network};
+use flynn_tasks::Backoff;
 use flynn_types::host::{DiscoverdConfig, NetworkConfig};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
@@ -124,7 +124,7 @@ impl BringUp {
                 let current = lease.borrow_and_update().clone();
                 if let Some(current) = current {
                     let path = path.clone();
-                    let written = tokio::task::spawn_blocking(move || write_lease(&path, &current)).await;
+                    let written = flynn_tasks::blocking(move || write_lease(&path, &current)).await;
                     if let Ok(Err(err)) = written {
                         warn!(%err, "the network lease cannot be written down, trying again");
                         tokio::time::sleep(Duration::from_secs(5)).await;

@@ -59,8 +59,8 @@ impl Node {
         let runtime = runtime(setup)?;
         std::fs::create_dir_all(&setup.state_dir)
             .with_context(|| format!("make the state folder {}", setup.state_dir.display()))?;
-        let (state, database) = (setup.options.state.clone(), tokio::task::spawn_blocking);
-        let database = database(move || Database::open(&state)).await?.context("open the node's state")?;
+        let state = setup.options.state.clone();
+        let database = flynn_tasks::blocking(move || Database::open(&state)).await?.context("open the node's state")?;
         let volumes = VolumeConfig {
             provider: setup.provider,
             zfs_pool: setup.options.zpool_name.clone(),
@@ -115,7 +115,7 @@ impl Node {
         }
         upkeep::begin(&client, &logs, &volumes, &stop);
         let monitor = flynn_repair::monitor(
-            flynn_repair::Cluster::new(client.clone(), setup.auth_key.clone()),
+            flynn_repair::Cluster::new(client.clone(), setup.auth_key.as_ref().map(|key| key.expose().clone())),
             discovery::own_instance(setup, setup.options.http_port),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(monitor));
@@ -223,7 +223,7 @@ fn host_config(setup: &Setup) -> HostConfig {
         partitions: setup.partitions.iter().map(|(name, _)| name.clone()).collect(),
         max_job_concurrency: setup.job_concurrency,
         init_log_level: setup.options.init_log_level.clone(),
-        auth_key: setup.auth_key.clone(),
+        auth_key: setup.auth_key.as_ref().map(|key| key.expose().clone()),
         restrict_privileges: !setup.options.privileged_apps,
         cgroup_version: cgroup_version(),
     }

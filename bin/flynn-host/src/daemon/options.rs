@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
+use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 /// Where the configuration file is unless `FLYNN_HOST_CONFIG` names another.
@@ -95,7 +96,7 @@ pub(crate) struct Options {
     pub(crate) cgroup_root: String,
     /// Key that requests to the host API must carry [env: FLYNN_HOST_AUTH_KEY]
     #[arg(long, value_name = "KEY")]
-    pub(crate) auth_key: Option<String>,
+    pub(crate) auth_key: Option<Secret>,
     /// Let jobs of apps share the host's network and processes when they ask for it: such a job can do anything in the
     /// cluster
     #[arg(long)]

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use flynn_handover::{end, pass};
 use flynn_host::Replacer;
 use flynn_types::host::{Command, HostStatus};
+use flynn_types::secret::Secret;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
@@ -57,7 +58,7 @@ impl Successor {
         command: &Command,
         sockets: &Sockets,
         status: &HostStatus,
-        auth_key: Option<&str>,
+        auth_key: Option<&Secret>,
     ) -> Result<Self, String> {
         let (ours, theirs) = UnixStream::pair().map_err(|err| format!("make a socket pair: {err}"))?;
         let passed = sockets.to_pass(OwnedFd::from(theirs)).map_err(|err| format!("duplicate the sockets: {err}"))?;
@@ -67,7 +68,7 @@ impl Successor {
             .env("FLYNN_HTTP_FD", "3")
             .env("FLYNN_CONTROL_FD", "4")
             .env("FLYNN_HOST_STATUS", serde_json::to_string(status).unwrap_or_default())
-            .envs(auth_key.map(|key| ("FLYNN_HOST_AUTH_KEY", key)))
+            .envs(auth_key.map(|key| ("FLYNN_HOST_AUTH_KEY", key.expose())))
             .stdin(std::process::Stdio::null());
         pass(&mut process, passed).map_err(|err| format!("pass the sockets: {err}"))?;
         let child = process.spawn().map_err(|err| format!("start {}: {err}", command.path))?;
@@ -77,7 +78,7 @@ impl Successor {
 
     /// Lets the new daemon start and waits until it serves. Kills it if it fails to.
     pub(super) async fn take_over(mut self) -> Result<u32, String> {
-        let taken = tokio::task::spawn_blocking(move || {
+        let taken = flynn_tasks::blocking(move || {
             let pid = self.child.id();
             match self.handshake() {
                 Ok(()) => {
@@ -113,7 +114,7 @@ impl Successor {
 /// Waits, in the new daemon, until the old one has closed its files.
 pub(super) async fn wait_for_turn(control: &Arc<UnixStream>) -> anyhow::Result<()> {
     let control = Arc::clone(control);
-    tokio::task::spawn_blocking(move || {
+    flynn_tasks::blocking(move || {
         control.set_nonblocking(false)?;
         let mut byte = [0xff];
         (&*control).read_exact(&mut byte)?;

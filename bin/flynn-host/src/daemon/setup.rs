@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail, ensure};
 use flynn_network::Ipv4Net;
 use flynn_types::id::HostId;
+use flynn_types::secret::Secret;
 use flynn_volume::ProviderChoice;
 
 use super::external_ip;
@@ -15,7 +16,7 @@ use super::options::{self, Options, Partition};
 /// Port of discoverd.
 pub(super) const DISCOVERD_PORT: u16 = 1111;
 
-#[derive(Debug)]
+/// Has no `Debug`, because `arguments` may contain the key.
 pub(super) struct Setup {
     pub(super) options: Options,
     /// The command line after `daemon`, for status and replacement.
@@ -34,7 +35,7 @@ pub(super) struct Setup {
     /// Parent of run directories, sockets and mount points. They need not survive a reboot.
     pub(super) run_root: PathBuf,
     pub(super) log_file: PathBuf,
-    pub(super) auth_key: Option<String>,
+    pub(super) auth_key: Option<Secret>,
 }
 
 impl Setup {
@@ -66,13 +67,13 @@ impl Setup {
             options.network.parse().map_err(|err| anyhow::anyhow!("invalid --network {:?}: {err}", options.network))?;
         let state_dir = options.state.parent().map_or_else(|| PathBuf::from("."), PathBuf::from);
         let log_file = options.log_file.clone().unwrap_or_else(|| options.log_dir.join("flynn-host.log"));
-        let key = options.auth_key.clone().or_else(|| std::env::var("FLYNN_HOST_AUTH_KEY").ok());
+        let key = options.auth_key.clone().or_else(|| std::env::var("FLYNN_HOST_AUTH_KEY").ok().map(Secret::new));
         Ok(Self {
             tags: options::tags(&options.tags),
             partitions: options::partitions(&options.partitions)?,
             job_concurrency: options::job_concurrency(&options.max_job_concurrency),
             peers: options::peer_ips(&options.peer_ips)?,
-            auth_key: key.filter(|key| !key.is_empty()),
+            auth_key: key.filter(|key| !key.expose().is_empty()),
             run_root: state_dir.clone(),
             arguments,
             id,

@@ -65,7 +65,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         }
         _ => {
             // The key goes through a pipe, because other users of the machine can see arguments.
-            docker(&["login", "--username=user", "--password-stdin", host(&cluster)?], Some(&cluster.key))?;
+            docker(&["login", "--username=user", "--password-stdin", host(&cluster)?], Some(cluster.key.expose()))?;
             output::say(&format!("Docker is logged in to cluster {:?}.", cluster.name));
             Ok(())
         }

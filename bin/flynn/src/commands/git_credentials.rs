@@ -33,5 +33,5 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         Some(token) => ("Bearer".to_owned(), token.access_token),
         None => ("user".to_owned(), cluster.key.clone()),
     };
-    output::print(&format!("protocol=https\nusername={user}\nhost={host}\npassword={password}\n"))
+    output::print(&format!("protocol=https\nusername={user}\nhost={host}\npassword={}\n", password.expose()))
 }

@@ -6,6 +6,7 @@ use chrono::Utc;
 use flynn_controller_client::Client;
 use flynn_http_client::Followed;
 use flynn_types::controller::{Release, ReleaseDeletionEvent};
+use flynn_types::id::ReleaseId;
 use flynn_types::image::Artifact;
 use flynn_types::time::{GoTime, age};
 use serde::de::DeserializeOwned;
@@ -57,7 +58,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             let base = wanted(&controller, app, id).await?;
             create(&controller, app, merge::merged(base, &changes, arguments.has("--clean"))?).await
         }
-        ["delete"] => delete(&controller, app, id.unwrap_or_default(), arguments.has("--yes")).await,
+        ["delete"] => delete(&controller, app, &ReleaseId::new(id.unwrap_or_default()), arguments.has("--yes")).await,
         ["rollback"] => roll_back(&controller, app, id, arguments.has("--yes")).await,
         _ => list(&controller.releases(app).await?, arguments),
     }
@@ -127,7 +128,8 @@ pub(super) fn go_time(time: Option<GoTime>) -> String {
     }
 }
 
-async fn delete(controller: &Client, app: &str, id: &str, agreed: bool) -> Result<(), Failure> {
+async fn delete(controller: &Client, app: &str, id: &ReleaseId, agreed: bool) -> Result<(), Failure> {
+    let id = id.as_str();
     if !agreed && !prompt::confirm(&format!("Are you sure you want to delete release {id:?}?"))? {
         return Ok(());
     }
@@ -167,7 +169,7 @@ async fn roll_back(controller: &Client, app: &str, id: Option<&str>, agreed: boo
         return Ok(());
     }
     output::say(&format!("Rolling back to release {id} from {current}."));
-    deploy::deploy(controller, app, &id).await?;
+    deploy::deploy(controller, app, &ReleaseId::new(&id)).await?;
     output::say(&format!("Successfully rolled back to release {id}."));
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The content of `~/.flynnrc`.
 
+use flynn_types::secret::Secret;
 use toml::{Table, Value};
 
 use super::Conflict;
@@ -11,7 +12,7 @@ pub(crate) struct Cluster {
     /// The OAuth issuer. If set, tokens are used instead of the key.
     pub(crate) oauth_url: String,
     pub(crate) dashboard_url: String,
-    pub(crate) key: String,
+    pub(crate) key: Secret,
     /// Base64 of the SHA-256 of the server's certificate.
     pub(crate) tls_pin: String,
     pub(crate) controller_url: String,
@@ -31,19 +32,19 @@ impl std::fmt::Debug for Cluster {
 }
 
 /// The TOML key, whether an empty value is written, the getter and the setter.
-type Field = (&'static str, bool, fn(&mut Cluster) -> &mut String);
+type Field = (&'static str, bool, fn(&Cluster) -> &str, fn(&mut Cluster, String));
 
 /// In the order of existing files.
 const FIELDS: [Field; 9] = [
-    ("Name", true, |cluster| &mut cluster.name),
-    ("OAuthURL", false, |cluster| &mut cluster.oauth_url),
-    ("DashboardURL", false, |cluster| &mut cluster.dashboard_url),
-    ("Key", false, |cluster| &mut cluster.key),
-    ("TLSPin", false, |cluster| &mut cluster.tls_pin),
-    ("ControllerURL", true, |cluster| &mut cluster.controller_url),
-    ("GitURL", true, |cluster| &mut cluster.git_url),
-    ("ImageURL", true, |cluster| &mut cluster.image_url),
-    ("DockerPushURL", false, |cluster| &mut cluster.docker_push_url),
+    ("Name", true, |cluster| &cluster.name, |cluster, text| cluster.name = text),
+    ("OAuthURL", false, |cluster| &cluster.oauth_url, |cluster, text| cluster.oauth_url = text),
+    ("DashboardURL", false, |cluster| &cluster.dashboard_url, |cluster, text| cluster.dashboard_url = text),
+    ("Key", false, |cluster| cluster.key.expose(), |cluster, text| cluster.key = text.into()),
+    ("TLSPin", false, |cluster| &cluster.tls_pin, |cluster, text| cluster.tls_pin = text),
+    ("ControllerURL", true, |cluster| &cluster.controller_url, |cluster, text| cluster.controller_url = text),
+    ("GitURL", true, |cluster| &cluster.git_url, |cluster, text| cluster.git_url = text),
+    ("ImageURL", true, |cluster| &cluster.image_url, |cluster, text| cluster.image_url = text),
+    ("DockerPushURL", false, |cluster| &cluster.docker_push_url, |cluster, text| cluster.docker_push_url = text),
 ];
 
 /// All clusters and the name of the default one.
@@ -80,11 +81,10 @@ impl Config {
         plain.iter().for_each(|(key, value)| text += &line("", key, value));
         for cluster in &self.clusters {
             text += "\n[[cluster]]\n";
-            let mut cluster = cluster.clone();
-            for (key, always, field) in FIELDS {
-                let value = field(&mut cluster);
+            for (key, always, get, _) in FIELDS {
+                let value = get(cluster);
                 if always || !value.is_empty() {
-                    text += &line("  ", key, &Value::from(value.as_str()));
+                    text += &line("  ", key, &Value::from(value));
                 }
             }
             cluster.unknown.iter().for_each(|(key, value)| text += &line("  ", key, value));
@@ -137,7 +137,7 @@ fn cluster(value: Value) -> Cluster {
     let mut cluster = Cluster::default();
     for (key, value) in table {
         match (FIELDS.iter().find(|(name, ..)| name.eq_ignore_ascii_case(&key)), value) {
-            (Some((_, _, field)), Value::String(text)) => *field(&mut cluster) = text,
+            (Some((.., set)), Value::String(text)) => set(&mut cluster, text),
             (_, value) => drop(cluster.unknown.insert(key, value)),
         }
     }

@@ -35,7 +35,7 @@ impl Callback {
     /// Fails if the user or the issuer denies the login.
     pub(crate) async fn code(self, state: &str) -> Result<String, OauthError> {
         loop {
-            let Ok((mut browser, _)) = self.0.accept().await else { continue };
+            let (mut browser, _) = flynn_tasks::accept(ADDRESS, || self.0.accept()).await;
             let Ok(Ok(asked)) = tokio::time::timeout(HEAD_TIMEOUT, head(&mut browser)).await else { continue };
             let found = code(&asked, state);
             let text = match &found {

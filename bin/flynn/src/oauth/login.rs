@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use flynn_types::secret::Secret;
 use sha2::{Digest as _, Sha256};
 use url::Url;
 
@@ -18,7 +19,7 @@ pub(crate) struct Login<'a> {
     token_endpoint: String,
     redirect: String,
     audience: String,
-    verifier: String,
+    verifier: Secret,
     nonce: String,
     /// The browser's redirect must carry this value. Empty for an out-of-band login.
     pub(crate) state: String,
@@ -38,10 +39,10 @@ impl Session {
         let endpoints = self.endpoints().await?;
         let mut url = Url::parse(self.checked(&endpoints.authorization_endpoint)?)
             .map_err(|_| OauthError::Address(endpoints.authorization_endpoint.clone()))?;
-        let (verifier, nonce) = (random(), random());
+        let (verifier, nonce) = (Secret::new(random()), random());
         let state = if redirect.is_some() { random() } else { String::new() };
         let redirect = redirect.unwrap_or(BY_HAND);
-        let challenge = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&verifier));
+        let challenge = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(verifier.expose()));
         let fields = [
             ("response_type", "code"),
             ("client_id", self.issuer.client()),
@@ -76,7 +77,7 @@ impl Login<'_> {
             ("grant_type", "authorization_code"),
             ("code", code.trim()),
             ("redirect_uri", &self.redirect),
-            ("code_verifier", &self.verifier),
+            ("code_verifier", self.verifier.expose()),
             ("audience", &self.audience),
         ];
         let fields: Vec<_> = fields.into_iter().filter(|(_, value)| !value.is_empty()).collect();

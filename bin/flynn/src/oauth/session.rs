@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_http_client::Client;
+use flynn_types::secret::Secret;
 use http::{Request, StatusCode, header};
 use serde::{Deserialize, Deserializer};
 use url::form_urlencoded::Serializer;
@@ -41,10 +42,10 @@ pub(crate) struct Audience {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Issued {
-    access_token: String,
+    access_token: Secret,
     token_type: String,
     expires_in: Option<i64>,
-    refresh_token: String,
+    refresh_token: Secret,
     refresh_token_issue_time: Option<DateTime<Utc>>,
     refresh_token_expires_in: Option<i64>,
     pub(super) nonce: String,
@@ -83,7 +84,7 @@ impl Session {
         }
         let endpoint = self.endpoints().await?.token_endpoint;
         let fields =
-            [("grant_type", "refresh_token"), ("refresh_token", &tokens.refresh_token), ("audience", audience)];
+            [("grant_type", "refresh_token"), ("refresh_token", tokens.refresh_token.expose()), ("audience", audience)];
         let issued = self.ask(&endpoint, &fields).await?;
         let token = take(&mut tokens, issued, audience)?;
         self.file(|_| file.write(&tokens))?;
@@ -104,7 +105,7 @@ impl Session {
         let tokens = self.file(|_| tokens.read())?;
         let url = self.endpoints().await?.audiences_endpoint;
         let request = Request::get(self.checked(&url)?).header(header::ACCEPT, "application/json");
-        let request = request.header(header::AUTHORIZATION, format!("RefreshToken {}", tokens.refresh_token));
+        let request = request.header(header::AUTHORIZATION, format!("RefreshToken {}", tokens.refresh_token.expose()));
         let answer: Answer = self.send(request.body(Bytes::new())).await?;
         Ok(answer.audiences)
     }
@@ -184,7 +185,7 @@ fn take(tokens: &mut Tokens, issued: Issued, audience: &str) -> Result<AccessTok
     if audience.is_empty() {
         return Ok(token);
     }
-    if token.access_token.is_empty() {
+    if token.access_token.expose().is_empty() {
         return Err(OauthError::Answer("there is no token in it".to_owned()));
     }
     tokens.access_tokens.insert(audience.to_owned(), token.clone());

@@ -7,42 +7,37 @@ use std::path::{Path, PathBuf};
 
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_durable::AtomicFile;
+use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 /// A token that expires within this margin is not used, because requests take time and clocks differ.
 const MARGIN: TimeDelta = TimeDelta::seconds(30);
 
 /// A bearer token that a cluster accepts instead of its key.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AccessToken {
-    pub(crate) access_token: String,
+    pub(crate) access_token: Secret,
     pub(crate) expiry: Option<DateTime<Utc>>,
     pub(crate) token_type: String,
-}
-
-impl std::fmt::Debug for AccessToken {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AccessToken").field("expiry", &self.expiry).finish_non_exhaustive()
-    }
 }
 
 impl AccessToken {
     /// The value of the `Authorization` header.
     pub(crate) fn authorization(&self) -> String {
-        format!("Bearer {}", self.access_token)
+        format!("Bearer {}", self.access_token.expose())
     }
 
     fn is_good(&self, now: DateTime<Utc>) -> bool {
-        !self.access_token.is_empty() && self.expiry.is_none_or(|expiry| now + MARGIN < expiry)
+        !self.access_token.expose().is_empty() && self.expiry.is_none_or(|expiry| now + MARGIN < expiry)
     }
 }
 
 /// All tokens from one issuer.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Tokens {
-    pub(super) refresh_token: String,
+    pub(super) refresh_token: Secret,
     pub(super) refresh_token_expiry: Option<DateTime<Utc>>,
     pub(super) refresh_token_issue_time: Option<DateTime<Utc>>,
     /// Keyed by the URL of the cluster's API.
@@ -56,13 +51,13 @@ impl Tokens {
 
     /// Whether new access tokens can be requested without a login.
     pub(super) fn can_refresh(&self, now: DateTime<Utc>) -> bool {
-        !self.refresh_token.is_empty() && self.refresh_token_expiry.is_none_or(|expiry| now < expiry)
+        !self.refresh_token.expose().is_empty() && self.refresh_token_expiry.is_none_or(|expiry| now < expiry)
     }
 
     /// Stores a refresh token unless the current one was issued later.
-    pub(super) fn renew(&mut self, token: String, issued: Option<DateTime<Utc>>, expiry: Option<DateTime<Utc>>) {
+    pub(super) fn renew(&mut self, token: Secret, issued: Option<DateTime<Utc>>, expiry: Option<DateTime<Utc>>) {
         let is_older = issued.is_some() && issued < self.refresh_token_issue_time;
-        if !token.is_empty() && !is_older {
+        if !token.expose().is_empty() && !is_older {
             (self.refresh_token, self.refresh_token_issue_time, self.refresh_token_expiry) = (token, issued, expiry);
         }
     }
@@ -112,7 +107,7 @@ mod tests {
             [("a", Some(5), "a"), ("b", Some(4), "a"), ("c", Some(6), "c"), ("", Some(7), "c"), ("d", None, "d")]
         {
             tokens.renew(token.into(), issued.map(at), None);
-            assert_eq!(tokens.refresh_token, kept, "{token}");
+            assert_eq!(tokens.refresh_token.expose(), kept, "{token}");
         }
     }
 
@@ -133,8 +128,8 @@ mod tests {
         let file = Locked::open(&path).unwrap();
         std::fs::write(&path, text).unwrap();
         let tokens = file.read().unwrap();
-        assert_eq!((tokens.refresh_token.as_str(), tokens.access_tokens.len()), ("r", 1));
+        assert_eq!((tokens.refresh_token.expose().as_str(), tokens.access_tokens.len()), ("r", 1));
         file.write(&tokens).unwrap();
-        assert_eq!(file.read().unwrap().access_tokens["https://controller.example.com"].access_token, "t");
+        assert_eq!(file.read().unwrap().access_tokens["https://controller.example.com"].access_token.expose(), "t");
     }
 }

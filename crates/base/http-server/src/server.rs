@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower_service::Service as _;
-use tracing::{Instrument as _, debug, error, info, warn};
+use tracing::{Instrument as _, debug, error, info};
 
 use crate::Failure;
 use crate::send_file::{Output, SendFile};
@@ -63,7 +63,6 @@ impl Default for ServerOptions {
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// How long shutdown waits for the first request of a new connection.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves until `shutdown` is cancelled. Then it closes event streams and lets requests finish within the grace period.
 /// Upgraded connections outlive the server.
@@ -78,17 +77,9 @@ pub async fn serve(
     let cut_off = CancellationToken::new();
     let _cut_off_when_dropped = cut_off.clone().drop_guard();
     loop {
-        let accepted = tokio::select! {
+        let (stream, peer, slot) = tokio::select! {
             () = shutdown.cancelled() => break,
-            accepted = accept(&listener, &slots) => accepted,
-        };
-        let (stream, peer, slot) = match accepted {
-            Ok(accepted) => accepted,
-            Err(err) => {
-                warn!(%err, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                continue;
-            }
+            accepted = flynn_tasks::accept("http", || accept(&listener, &slots)) => accepted,
         };
         let connection = serve_connection(stream, peer, router.clone(), shutdown.clone(), options.clone());
         let cut_off = cut_off.clone();

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use base64::Engine as _;
+use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, Reference};
@@ -14,20 +15,13 @@ use crate::{Error, Reference};
 pub const AUTH_CONFIG: &str = "DOCKER_AUTH_CONFIG";
 
 /// A user of a registry.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Login {
     #[serde(rename = "Username")]
     pub user: String,
     #[serde(rename = "Secret")]
-    pub password: String,
-}
-
-/// Omits the password.
-impl std::fmt::Debug for Login {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
-    }
+    pub password: Secret,
 }
 
 /// The files that engines keep logins in (`docs.docker.com/reference/cli/docker/login`, "Credential stores").
@@ -44,17 +38,11 @@ struct Stored {
     helpers: BTreeMap<String, String>,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Auth {
     /// Base64 of `user:password`.
-    auth: String,
-}
-
-impl std::fmt::Debug for Auth {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Auth")
-    }
+    auth: Secret,
 }
 
 impl Logins {
@@ -101,8 +89,8 @@ impl Logins {
         let is_open = registry.starts_with(OPEN);
         stored.auths.retain(|key, _| registry_of(key) != registry_of(registry) || key.starts_with(OPEN) != is_open);
         stored.auths.extend(login.map(|login| {
-            let auth = base64::prelude::BASE64_STANDARD.encode(format!("{}:{}", login.user, login.password));
-            (registry.to_owned(), Auth { auth })
+            let auth = base64::prelude::BASE64_STANDARD.encode(format!("{}:{}", login.user, login.password.expose()));
+            (registry.to_owned(), Auth { auth: auth.into() })
         }));
         serde_json::to_string(&stored)
     }
@@ -118,9 +106,9 @@ const OPEN: &str = "http://";
 
 impl Auth {
     fn login(&self) -> Option<Login> {
-        let text = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(&self.auth).ok()?).ok()?;
+        let text = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(self.auth.expose()).ok()?).ok()?;
         let (user, password) = text.split_once(':')?;
-        Some(Login { user: user.to_owned(), password: password.trim_end_matches('\0').to_owned() })
+        Some(Login { user: user.to_owned(), password: password.trim_end_matches('\0').into() })
     }
 }
 
@@ -174,7 +162,7 @@ mod tests {
             r#"{"auths":{"https://index.docker.io/v1/":{"auth":"bWU6YTpi"},"ghcr.io":{"auth":"eW91OmM="},"x.io":{}}}"#;
         std::fs::write(&file, text).unwrap();
         let logins = Logins::read([folder.path().join("none"), file]).unwrap();
-        let found = |registry| logins.of(registry).map(|login| (login.user, login.password));
+        let found = |registry| logins.of(registry).map(|login| (login.user, login.password.expose().clone()));
         assert_eq!(found("docker.io"), Some(("me".into(), "a:b".into())));
         assert_eq!(found("ghcr.io"), Some(("you".into(), "c".into())));
         assert_eq!([found("x.io"), found("quay.io")], [None, None]);
@@ -192,7 +180,7 @@ mod tests {
         }
         let found = |text: &str, image: &str| {
             let login = Logins::parse(text).unwrap().of_image(&image.parse().unwrap())?;
-            Some((login.user, login.password))
+            Some((login.user, login.password.expose().clone()))
         };
         let known = |user: &str| Some((user.to_owned(), "a:b".to_owned()));
         assert_eq!(found(&text, "ghcr.io/acme/shop"), known("me"));

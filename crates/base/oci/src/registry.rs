@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use bytes::Bytes;
 use flynn_http_client::{Client, ClientError};
+use flynn_types::secret::Secret;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use parking_lot::Mutex;
@@ -21,13 +22,13 @@ pub(crate) struct Registry {
     login: Option<Login>,
     client: Client,
     /// The current `Authorization` header. Tokens expire within minutes.
-    pass: Mutex<Option<String>>,
+    pass: Mutex<Option<Secret>>,
 }
 
 #[derive(Deserialize)]
 struct Token {
     #[serde(alias = "access_token")]
-    token: String,
+    token: Secret,
 }
 
 impl Registry {
@@ -92,7 +93,7 @@ impl Registry {
     }
 
     fn pass(&self) -> Option<String> {
-        self.pass.lock().clone()
+        self.pass.lock().as_ref().map(|header| header.expose().clone())
     }
 
     fn refused(&self) -> Error {
@@ -107,11 +108,11 @@ impl Registry {
         let pass = match (challenge, self.login.as_ref().map(basic)) {
             (Some(Challenge::Basic), Some(basic)) => basic,
             (Some(Challenge::Bearer { realm, service, scope }), basic) => {
-                format!("Bearer {}", self.token(&realm, service, scope, basic).await?)
+                format!("Bearer {}", self.token(&realm, service, scope, basic).await?.expose())
             }
             _ => return Err(self.refused()),
         };
-        *self.pass.lock() = Some(pass);
+        *self.pass.lock() = Some(pass.into());
         Ok(())
     }
 
@@ -121,7 +122,7 @@ impl Registry {
         service: Option<String>,
         scope: Option<String>,
         basic: Option<String>,
-    ) -> Result<String, Error> {
+    ) -> Result<Secret, Error> {
         let failed = |err| Error::Registry { what: "a token".into(), err };
         let mut url = url::Url::parse(realm).map_err(|_| failed(ClientError::Url(realm.to_owned())))?;
         // Never send the password of a TLS registry in clear text.
@@ -187,7 +188,7 @@ impl Registry {
 }
 
 fn basic(login: &Login) -> String {
-    let pair = format!("{}:{}", login.user, login.password);
+    let pair = format!("{}:{}", login.user, login.password.expose());
     format!("Basic {}", base64::prelude::BASE64_STANDARD.encode(pair))
 }
 

@@ -41,7 +41,7 @@ fn cluster(arguments: &Arguments) -> Cluster {
     };
     let mut cluster = Cluster {
         name: value("<cluster-name>").to_owned(),
-        key: value("<key>").to_owned(),
+        key: value("<key>").into(),
         tls_pin: value("--tls-pin").to_owned(),
         controller_url: format!("https://controller.{domain}"),
         image_url: url("--image-url", "images"),

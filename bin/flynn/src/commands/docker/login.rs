@@ -17,7 +17,7 @@ pub(super) async fn set(context: &Context, registry: &str, user: Option<&str>) -
     format!("{registry}/a").parse::<Reference>().map_err(wrong)?;
     let login = user.map(|user| {
         let password = prompt::secret(&format!("Password or token of {user} at {registry}: "))?;
-        Ok::<_, Failure>(Login { user: user.to_owned(), password })
+        Ok::<_, Failure>(Login { user: user.to_owned(), password: password.into() })
     });
     let login = login.transpose()?;
     let mut release = deploy::base(&controller, app).await?;

@@ -7,6 +7,7 @@ use flynn_controller_client::Client as Controller;
 use flynn_http_client::Client;
 use flynn_oci::{Config, Image, Layer};
 use flynn_types::controller::Release;
+use flynn_types::id::ArtifactId;
 use flynn_types::image::{
     Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs,
 };
@@ -45,7 +46,7 @@ pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let artifact = create(&images, &found.image.config, layers).await?;
     let before = variables(&controller, &previous).await?;
     let name = controller.app(app).await?.map_or_else(|| app.to_owned(), |app| app.name);
-    let next = release::next(previous, &before, settings, artifact.id, &name);
+    let next = release::next(previous, &before, settings, &ArtifactId::new(artifact.id), &name);
     deploy::create(&controller, app, next).await?;
     output::say("Docker image deployed, scale it with 'flynn scale app=N'");
     Ok(())

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use flynn_oci::Settings;
 use flynn_types::controller::{ProcessPort, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
+use flynn_types::id::ArtifactId;
 use flynn_types::image::ImageEntrypoint;
 
 /// The process type that runs the image's command.
@@ -36,10 +37,10 @@ pub(super) fn next(
     previous: Release,
     before: &BTreeMap<String, String>,
     settings: &Settings,
-    artifact: String,
+    artifact: &ArtifactId,
     app: &str,
 ) -> Release {
-    let mut release = Release { artifact_ids: vec![artifact], artifact_id: String::new(), ..previous };
+    let mut release = Release { artifact_ids: vec![artifact.to_string()], artifact_id: String::new(), ..previous };
     release.env.retain(|name, value| before.get(name) != Some(&escaped(value)));
     for (name, value) in settings.variables() {
         release.env.entry(name).or_insert(value);
@@ -77,7 +78,7 @@ mod tests {
     #[test]
     fn the_first_release_runs_what_the_image_says() {
         let image = settings(json!({"Entrypoint": ["a"], "Cmd": ["b"], "Env": ["TAB=1\t2"], "WorkingDir": "/srv"}));
-        let release = next(Release::default(), &BTreeMap::new(), &image, "id".into(), "shop");
+        let release = next(Release::default(), &BTreeMap::new(), &image, &ArtifactId::new("id"), "shop");
         let app = json!({"args": ["a", "b"], "service": "shop-web",
             "ports": [{"port": 8080, "proto": "tcp", "service": {"name": "shop-web", "create": true}}]});
         assert_eq!(serde_json::to_value(&release.processes["app"]).unwrap(), app);
@@ -92,13 +93,13 @@ mod tests {
     fn what_people_have_set_survives_a_push_and_what_the_old_image_said_does_not() {
         let old =
             settings(json!({"Cmd": ["a"], "Env": ["SET=image", "NEW=1\t", "GONE=1"], "ExposedPorts": {"80/tcp": {}}}));
-        let mut release = next(Release::default(), &BTreeMap::new(), &old, "old".into(), "shop");
+        let mut release = next(Release::default(), &BTreeMap::new(), &old, &ArtifactId::new("old"), "shop");
         release.env.insert("SET".into(), "people".into());
         release.processes.get_mut("app").unwrap().omni = true;
         let new = settings(
             json!({"Cmd": ["b"], "Env": ["SET=image", "NEW=2"], "ExposedPorts": {"443/tcp": {}, "81/tcp": {}}}),
         );
-        let release = next(release, &entrypoint(&old).env, &new, "new".into(), "shop");
+        let release = next(release, &entrypoint(&old).env, &new, &ArtifactId::new("new"), "shop");
         let env = [("NEW", "2"), ("SET", "people")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(release.env, env.into());
         let app = &release.processes["app"];
@@ -118,7 +119,8 @@ mod tests {
                 .into(),
             ..Release::default()
         };
-        let release = next(previous, &BTreeMap::new(), &settings(json!({"Cmd": ["a"]})), "id".into(), "shop");
+        let release =
+            next(previous, &BTreeMap::new(), &settings(json!({"Cmd": ["a"]})), &ArtifactId::new("id"), "shop");
         assert_eq!(release.meta.keys().collect::<Vec<_>>(), ["mine"]);
         assert_eq!(release.processes.keys().collect::<Vec<_>>(), ["app", "job"]);
     }

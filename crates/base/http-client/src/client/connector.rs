@@ -63,7 +63,7 @@ impl Service<Uri> for Connector {
                 Some(config) => Arc::clone(config),
                 None => {
                     let trust = trust.clone();
-                    let made = tokio::task::spawn_blocking(move || trust.configuration()).await??;
+                    let made = flynn_tasks::blocking(move || trust.configuration()).await??;
                     Arc::clone(tls.get_or_init(|| made))
                 }
             };
