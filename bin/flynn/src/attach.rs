@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_attach::{Parted, Side};
+use flynn_attach::{AttachError, LocalIo};
 pub(crate) use flynn_attach::{Sink, Source};
 use flynn_controller_client::Client;
 use flynn_http_client::{Attachment, Detached, Hijacked};
@@ -23,8 +23,8 @@ const RUNNER: &str = "/runner/init";
 
 /// Prepends the slug runner to the command if the release was built by `git push`.
 pub(crate) fn prepare(job: &mut NewJob, release: &Release) {
-    let by_git = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
-    if by_git && job.args.first().is_none_or(|first| first != RUNNER) {
+    let is_slug = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
+    if is_slug && job.args.first().is_none_or(|first| first != RUNNER) {
         job.args.insert(0, RUNNER.to_owned());
     }
 }
@@ -34,14 +34,18 @@ pub(crate) async fn run(controller: &Client, app: &str, mut job: NewJob) -> Resu
     let interactive = flynn_attach::is_interactive();
     if interactive {
         let size = flynn_attach::size();
-        (job.tty, job.columns, job.lines) = (true, size.width, size.height);
+        job.tty = true;
+        job.columns = size.width;
+        job.lines = size.height;
         job.env.insert("COLUMNS".into(), size.width.to_string());
         job.env.insert("LINES".into(), size.height.to_string());
         job.env.extend(variable("TERM").map(|term| ("TERM".into(), term)));
     }
-    let (job, happenings) = flynn_attach::begin(controller.join_job(app, &job)).await?;
-    let (input, output) = (Box::new(std::io::stdin()), Box::new(std::io::stdout()));
-    join(job?, Side { input, output, interactive, happenings, kill_after: STOP_GRACE_PERIOD, say: output::say }).await
+    let (job, events) = flynn_attach::wait_until_started(controller.join_job(app, &job)).await?;
+    let input = Box::new(std::io::stdin());
+    let output = Box::new(std::io::stdout());
+    join(job?, LocalIo { input, output, interactive, events, kill_after: STOP_GRACE_PERIOD, message: output::message })
+        .await
 }
 
 /// Runs a helper job with this input and output.
@@ -55,31 +59,32 @@ pub(crate) async fn pipe(
     if let Some(status) = interrupt::status() {
         return Err(Failure::Exit(status));
     }
-    let (job, happenings) = flynn_attach::begin(controller.join_job(app, &job)).await.inspect_err(interrupt::heard)?;
+    let (job, events) =
+        flynn_attach::wait_until_started(controller.join_job(app, &job)).await.inspect_err(interrupt::record)?;
     let kill_after = HELPER_STOP_GRACE_PERIOD;
-    join(job?, Side { input, output, interactive: false, happenings, kill_after, say: output::say }).await
+    join(job?, LocalIo { input, output, interactive: false, events, kill_after, message: output::message }).await
 }
 
-async fn join(job: Attachment<Hijacked>, side: Side) -> Result<(), Failure> {
-    match flynn_attach::join(job, side).await? {
+async fn join(job: Attachment<Hijacked>, local: LocalIo) -> Result<(), Failure> {
+    match flynn_attach::join(job, local).await? {
         0 => Ok(()),
         status => Err(Failure::Exit(status)),
     }
 }
 
-impl From<Parted> for Failure {
-    fn from(parted: Parted) -> Self {
-        if let Some(status) = parted.status() {
+impl From<AttachError> for Failure {
+    fn from(error: AttachError) -> Self {
+        if let Some(status) = error.status() {
             return Self::Exit(status);
         }
-        match parted {
+        match error {
             // The message matches existing clients.
-            Parted::Detached(Detached::Ended) => Self::new("EOF").hint("the connection ended before the job did"),
-            Parted::Detached(Detached::Gone(err)) => {
+            AttachError::Detached(Detached::Ended) => Self::new("EOF").hint("the connection ended before the job did"),
+            AttachError::Detached(Detached::Gone(err)) => {
                 Self::new(format!("the connection to the job was lost, and it cannot be had back: {err}"))
                     .hint("`flynn ps -a` tells whether the job still runs")
             }
-            parted => Self::new(parted.to_string()),
+            error => Self::new(error.to_string()),
         }
     }
 }

@@ -13,17 +13,17 @@ use crate::failure::Failure;
 
 const APP: &str = "blobstore";
 /// Artifact metadata key that marks its layers as stored in the blob store.
-const KEPT: &str = "blobstore";
+const BLOBSTORE_META_KEY: &str = "blobstore";
 /// Name of a layer's hash, which is also its id.
 const HASH: &str = "sha512_256";
 
 /// The blob store of a cluster.
-pub(crate) struct Blobs<'a> {
+pub(crate) struct Blobstore<'a> {
     controller: &'a Client,
     release: Release,
 }
 
-impl<'a> Blobs<'a> {
+impl<'a> Blobstore<'a> {
     pub(crate) async fn of(controller: &'a Client) -> Result<Self, Failure> {
         let release = controller.app_release(APP).await?;
         let release = release.ok_or_else(|| Failure::new("the cluster has no blob store"))?;
@@ -55,14 +55,14 @@ impl<'a> Blobs<'a> {
                 let url = words.last().unwrap_or(&"");
                 Failure::new(format!("{url} cannot be reached in the cluster: curl ended with status {status}"))
             }
-            said @ Failure::Said { .. } => said,
+            other @ Failure::Message { .. } => other,
         })
     }
 }
 
 /// Whether the files of an artifact are in the blob store.
-pub(crate) fn has(artifact: &Artifact) -> bool {
-    artifact.kind == "flynn" && artifact.meta.get(KEPT).is_some_and(|value| value == "true")
+pub(crate) fn is_stored(artifact: &Artifact) -> bool {
+    artifact.kind == "flynn" && artifact.meta.get(BLOBSTORE_META_KEY).is_some_and(|value| value == "true")
 }
 
 /// Returns the layers of an artifact without duplicates.
@@ -70,7 +70,7 @@ pub(crate) fn layers(artifact: &Artifact) -> Vec<&ImageLayer> {
     let all = artifact.manifest.iter().flat_map(|manifest| &manifest.rootfs).flat_map(|rootfs| &rootfs.layers);
     let mut layers: Vec<&ImageLayer> = Vec::new();
     for layer in all {
-        if layers.iter().all(|known| known.id != layer.id) {
+        if layers.iter().all(|other| other.id != layer.id) {
             layers.push(layer);
         }
     }
@@ -83,11 +83,11 @@ pub(crate) fn check(layer: &ImageLayer, contents: &mut impl Read) -> Result<(), 
     let length = io::copy(contents, &mut hash)?;
     let hash: String = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
     let id = &layer.id;
-    if layer.length > 0 && u64::try_from(layer.length).is_ok_and(|wanted| wanted != length) {
+    if layer.length > 0 && u64::try_from(layer.length).is_ok_and(|expected| expected != length) {
         return Err(Failure::new(format!("layer {id} has {length} bytes, and its image says {}", layer.length)));
     }
     match layer.hashes.get(HASH) {
-        Some(wanted) if *wanted != hash => Err(Failure::new(format!("layer {id} is damaged: its hash is {hash}"))),
+        Some(expected) if *expected != hash => Err(Failure::new(format!("layer {id} is damaged: its hash is {hash}"))),
         _ => Ok(()),
     }
 }

@@ -8,14 +8,14 @@ use base64::Engine as _;
 use flynn_controller_client::{Client, ClientError};
 
 use crate::failure::Failure;
-use crate::local::{Choice, Cluster, Config, Git, Wish, choose};
+use crate::local::{Cluster, Config, Git, Selection, Selector, select};
 use crate::oauth::{AccessToken, Issuer, Session};
 use crate::output;
 
 /// Overrides [`Timeouts::DEFAULT`], in seconds.
-const TIMEOUT: &str = "FLYNN_TIMEOUT";
+const TIMEOUT_VARIABLE: &str = "FLYNN_TIMEOUT";
 /// How long a cluster may take to convert a layer of an image.
-const PACKING_TIMEOUT: Duration = Duration::from_secs(1800);
+const LAYER_CONVERSION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// After this delay, an unresponsive cluster is reported to the user.
 const WAITING_NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// Timeout of the probe for that report. It is longer than one connection attempt.
@@ -23,35 +23,35 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeouts for requests to a cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct Timeouts {
     /// How long connecting is retried.
     connect: Duration,
     /// How long retryable errors are retried.
     retry: Duration,
     /// Per response. It is long, because some requests wait for jobs to exit.
-    pub(crate) answer: Duration,
+    pub(crate) response: Duration,
 }
 
-impl Limits {
-    const USUAL: Self =
-        Self { connect: Duration::from_secs(30), retry: Duration::from_secs(10), answer: Duration::from_secs(120) };
+impl Timeouts {
+    const DEFAULT: Self =
+        Self { connect: Duration::from_secs(30), retry: Duration::from_secs(10), response: Duration::from_secs(120) };
 
-    pub(crate) fn wanted() -> Result<Self, Failure> {
-        let Some(text) = variable(TIMEOUT) else { return Ok(Self::USUAL) };
+    pub(crate) fn from_env() -> Result<Self, Failure> {
+        let Some(text) = variable(TIMEOUT_VARIABLE) else { return Ok(Self::DEFAULT) };
         let seconds = text.parse::<u32>().ok().filter(|seconds| *seconds > 0);
         let seconds =
-            seconds.ok_or_else(|| Failure::new(format!("{TIMEOUT} is {text:?}, and no number of seconds")))?;
+            seconds.ok_or_else(|| Failure::new(format!("{TIMEOUT_VARIABLE} is {text:?}, and no number of seconds")))?;
         let limit = Duration::from_secs(seconds.into());
-        Ok(Self { connect: limit, retry: limit.min(Self::USUAL.retry), answer: limit })
+        Ok(Self { connect: limit, retry: limit.min(Self::DEFAULT.retry), response: limit })
     }
 }
 
 /// The state of one invocation.
 #[derive(Debug)]
 pub(crate) struct Context {
-    wish: Wish,
+    selector: Selector,
     pub(crate) git: Git,
-    choice: OnceCell<Choice>,
+    selection: OnceCell<Selection>,
 }
 
 /// Returns an environment variable. An empty one counts as unset.
@@ -69,8 +69,8 @@ impl Context {
     /// Takes the global options `-a` and `-c`.
     pub(crate) fn new(app: Option<String>, cluster: Option<String>) -> Self {
         let cluster = cluster.or_else(|| variable("FLYNN_CLUSTER"));
-        let wish = Wish { app, app_variable: variable("FLYNN_APP"), cluster };
-        Self { wish, git: Git::here(), choice: OnceCell::new() }
+        let selector = Selector { app, app_variable: variable("FLYNN_APP"), cluster };
+        Self { selector, git: Git::in_current_directory(), selection: OnceCell::new() }
     }
 
     fn config_path() -> PathBuf {
@@ -79,7 +79,7 @@ impl Context {
     }
 
     /// Returns the directory for tokens and CA certificates.
-    pub(crate) fn folder() -> PathBuf {
+    pub(crate) fn directory() -> PathBuf {
         home().join(if cfg!(windows) { "flynn" } else { ".flynn" })
     }
 
@@ -91,21 +91,21 @@ impl Context {
         Ok(config.write(&Self::config_path())?)
     }
 
-    fn choice(&self) -> Result<&Choice, Failure> {
-        if let Some(choice) = self.choice.get() {
-            return Ok(choice);
+    fn selection(&self) -> Result<&Selection, Failure> {
+        if let Some(selection) = self.selection.get() {
+            return Ok(selection);
         }
-        let choice = choose(&self.config()?, &self.wish, &self.git)?;
-        Ok(self.choice.get_or_init(|| choice))
+        let selection = select(&self.config()?, &self.selector, &self.git)?;
+        Ok(self.selection.get_or_init(|| selection))
     }
 
     pub(crate) fn cluster(&self) -> Result<&Cluster, Failure> {
-        Ok(&self.choice()?.cluster)
+        Ok(&self.selection()?.cluster)
     }
 
     /// Name or id of the app.
     pub(crate) fn app(&self) -> Result<&str, Failure> {
-        match &self.choice()?.app {
+        match &self.selection()?.app {
             Ok(app) => Ok(app),
             Err(err) => Err(err.clone().into()),
         }
@@ -115,14 +115,14 @@ impl Context {
     pub(crate) async fn controller(&self) -> Result<Client, Failure> {
         let cluster = self.cluster()?;
         let http = client(cluster, &cluster.controller_url).await?;
-        tell_if_silent(&http, Limits::wanted()?);
+        report_if_unresponsive(&http, Timeouts::from_env()?);
         Ok(Client::authorized(http))
     }
 }
 
 /// Returns the user's session with an issuer.
 pub(crate) fn session(issuer: Issuer) -> Session {
-    Session::new(issuer, &Context::folder())
+    Session::new(issuer, &Context::directory())
 }
 
 /// Returns an access token for an OAuth cluster, or `None` for a cluster with a key.
@@ -154,7 +154,7 @@ pub(crate) async fn images(cluster: &Cluster) -> Result<flynn_http_client::Clien
     } else {
         cluster.image_url.clone()
     };
-    Ok(client(cluster, &url).await?.with_stall_limit(PACKING_TIMEOUT))
+    Ok(client(cluster, &url).await?.with_stall_limit(LAYER_CONVERSION_TIMEOUT))
 }
 
 /// Returns a client for one of the cluster's URLs. They share one certificate and accept the same key or token.
@@ -165,9 +165,9 @@ async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Clien
         (None, Some(pin)) => flynn_http_client::Client::with_pin(url, pin).with_basic_auth(cluster.key.expose()),
         (None, None) => flynn_http_client::Client::new(url).with_basic_auth(cluster.key.expose()),
     };
-    let limits = Limits::wanted()?;
-    let http = http.with_connect_patience(limits.connect).with_retry_patience(limits.retry);
-    Ok(http.with_timeout(limits.answer))
+    let timeouts = Timeouts::from_env()?;
+    let http = http.with_connect_patience(timeouts.connect).with_retry_patience(timeouts.retry);
+    Ok(http.with_timeout(timeouts.response))
 }
 
 fn pin(text: &str) -> Result<Option<[u8; 32]>, Failure> {
@@ -183,22 +183,22 @@ fn pin(text: &str) -> Result<Option<[u8; 32]>, Failure> {
 }
 
 /// Probes the cluster in the background and, on a terminal, reports why the command is waiting.
-fn tell_if_silent(http: &flynn_http_client::Client, limits: Limits) {
+fn report_if_unresponsive(http: &flynn_http_client::Client, timeouts: Timeouts) {
     let url = url::Url::parse(http.base()).ok();
     let address = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port_or_known_default()?)));
-    let Some((host, port)) = address.filter(|_| output::is_watched()) else { return };
+    let Some((host, port)) = address.filter(|_| output::stderr_is_terminal()) else { return };
     let http = http.clone().with_connect_patience(Duration::ZERO).with_retry_patience(Duration::ZERO);
-    let asking = Client::authorized(http.with_timeout(PROBE_TIMEOUT));
+    let probe = Client::authorized(http.with_timeout(PROBE_TIMEOUT));
     tokio::spawn(async move {
         tokio::time::sleep(WAITING_NOTICE_DELAY).await;
-        match asking.status().await {
+        match probe.status().await {
             Err(ClientError::Connect { reason, .. }) => {
-                let limit = limits.connect.as_secs();
-                output::say(&format!("{host}:{port} cannot be reached ({reason}); trying for {limit} s"));
+                let limit = timeouts.connect.as_secs();
+                output::message(&format!("{host}:{port} cannot be reached ({reason}); trying for {limit} s"));
             }
             Err(ClientError::Timeout { .. }) => {
-                let limit = limits.answer.as_secs();
-                output::say(&format!("{host}:{port} does not answer; waiting for {limit} s"));
+                let limit = timeouts.response.as_secs();
+                output::message(&format!("{host}:{port} does not answer; waiting for {limit} s"));
             }
             // Either the cluster is up and the command is slow, or the command will report the error.
             _ => {}

@@ -7,19 +7,19 @@ use flynn_types::id::ReleaseId;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{self, Tone};
+use crate::output::{self, Style};
 
 /// The current release of an app as a base for the next one, or an empty one.
 pub(crate) async fn base(controller: &Client, app: &str) -> Result<Release, Failure> {
     if let Some(release) = controller.app_release(app).await? {
         return Ok(release);
     }
-    let Some(app) = controller.app(app).await? else { return Err(no_app(controller, app).await) };
+    let Some(app) = controller.app(app).await? else { return Err(app_not_found(controller, app).await) };
     Ok(Release { app_id: app.id, ..Release::default() })
 }
 
 /// Returns the error for an unknown app, with a similar name as a hint.
-pub(crate) async fn no_app(controller: &Client, name: &str) -> Failure {
+pub(crate) async fn app_not_found(controller: &Client, name: &str) -> Failure {
     let apps = controller.apps().await.unwrap_or_default();
     let failure = Failure::new("controller: resource not found");
     match crate::suggest::closest(name, apps.iter().map(|app| app.name.as_str())) {
@@ -29,9 +29,9 @@ pub(crate) async fn no_app(controller: &Client, name: &str) -> Failure {
 }
 
 /// Adds a hint to a "not found" error if the app itself does not exist. The message stays that of existing clients.
-pub(crate) async fn explained(context: &Context, failure: Failure) -> Failure {
+pub(crate) async fn add_missing_app_hint(context: &Context, failure: Failure) -> Failure {
     let found_nothing = match &failure {
-        Failure::Said { text, hint: None } => {
+        Failure::Message { text, hint: None } => {
             text == "controller: resource not found"
                 || text.starts_with("No app release")
                 || text == "no app release found"
@@ -41,21 +41,21 @@ pub(crate) async fn explained(context: &Context, failure: Failure) -> Failure {
     if !found_nothing {
         return failure;
     }
-    match missing(context).await {
+    match missing_app_hint(context).await {
         Some(hint) => failure.hint(hint),
         None => failure,
     }
 }
 
 /// Returns a hint if the app does not exist and stderr is a terminal.
-pub(crate) async fn missing(context: &Context) -> Option<String> {
-    let name = context.app().ok().filter(|_| output::is_watched())?;
+pub(crate) async fn missing_app_hint(context: &Context) -> Option<String> {
+    let name = context.app().ok().filter(|_| output::stderr_is_terminal())?;
     let controller = context.controller().await.ok()?;
     if controller.app(name).await.ok()?.is_some() {
         return None;
     }
-    match no_app(&controller, name).await {
-        Failure::Said { hint, .. } => hint,
+    match app_not_found(&controller, name).await {
+        Failure::Message { hint, .. } => hint,
         Failure::Exit(_) => None,
     }
 }
@@ -78,7 +78,7 @@ pub(crate) async fn deploy(controller: &Client, app: &str, release: &ReleaseId) 
 
 /// Prints a deployment's progress on a terminal.
 fn show(event: &DeploymentEvent) {
-    let Some(state) = event.job_state.filter(|_| output::is_watched()) else { return };
+    let Some(state) = event.job_state.filter(|_| output::stderr_is_terminal()) else { return };
     let line = format!("==> {} {}", event.job_type, state.as_str());
-    output::say(&if output::stderr_has_colours() { Tone::Busy.paint(&line) } else { line });
+    output::message(&if output::stderr_has_colours() { Style::Busy.paint(&line) } else { line });
 }

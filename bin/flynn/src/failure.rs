@@ -3,13 +3,13 @@
 use flynn_controller_client::ClientError;
 use flynn_types::error::{ErrorCode, with_causes};
 
-use crate::local::{Conflict, FileError, GitError, NoApp, NoCluster};
+use crate::local::{AppSelectionError, ClusterSelectionError, Conflict, FileError, GitError};
 use crate::oauth::OauthError;
 
 /// Why a command failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    Said {
+    Message {
         /// Matches the Go client where that has a message, because scripts compare it.
         text: String,
         /// A suggested next step, shown only on terminals.
@@ -21,13 +21,13 @@ pub(crate) enum Failure {
 
 impl Failure {
     pub(crate) fn new(text: impl Into<String>) -> Self {
-        Self::Said { text: text.into(), hint: None }
+        Self::Message { text: text.into(), hint: None }
     }
 
     #[must_use]
     pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
         match self {
-            Self::Said { text, hint: None } => Self::Said { text, hint: Some(hint.into()) },
+            Self::Message { text, hint: None } => Self::Message { text, hint: Some(hint.into()) },
             other => other,
         }
     }
@@ -59,7 +59,7 @@ impl From<OauthError> for Failure {
     fn from(error: OauthError) -> Self {
         let text = with_causes(&error);
         // Not a hint, because existing clients print it for scripts too.
-        Self::new(if error.wants_login() {
+        Self::new(if error.needs_login() {
             format!("{text}\nReauthentication required. Run `flynn login` to get new credentials.")
         } else {
             text
@@ -73,7 +73,7 @@ impl From<flynn_oci::Error> for Failure {
     }
 }
 
-macro_rules! said {
+macro_rules! impl_from_errors {
     ($($error:ty),*) => {
         $(impl From<$error> for Failure {
             fn from(error: $error) -> Self {
@@ -82,7 +82,7 @@ macro_rules! said {
         })*
     };
 }
-said!(
+impl_from_errors!(
     flynn_archive::ArchiveError,
     FileError,
     GitError,
@@ -91,18 +91,18 @@ said!(
     std::io::Error
 );
 
-impl From<NoCluster> for Failure {
-    fn from(error: NoCluster) -> Self {
+impl From<ClusterSelectionError> for Failure {
+    fn from(error: ClusterSelectionError) -> Self {
         let hint = match error {
-            NoCluster::None => "`flynn-host bootstrap` ends with the line that adds its cluster here",
-            NoCluster::Unknown(_) => "`flynn cluster` lists those that are known here",
+            ClusterSelectionError::None => "`flynn-host bootstrap` ends with the line that adds its cluster here",
+            ClusterSelectionError::Unknown(_) => "`flynn cluster` lists those that are known here",
         };
         Self::new(error.to_string()).hint(hint)
     }
 }
 
-impl From<NoApp> for Failure {
-    fn from(error: NoApp) -> Self {
+impl From<AppSelectionError> for Failure {
+    fn from(error: AppSelectionError) -> Self {
         Self::new(error.to_string()).hint("`flynn apps` lists all apps; `flynn -a NAME …` is for one of them")
     }
 }

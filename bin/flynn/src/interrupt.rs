@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use flynn_attach::{Happenings, Parted};
+use flynn_attach::{AttachError, TerminalEvents};
 
 /// How long a command may take to exit after Ctrl-C before it is terminated.
 const INTERRUPT_GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -19,29 +19,29 @@ pub(crate) fn status() -> Option<u8> {
 }
 
 /// Records an interrupt that an attachment received first.
-pub(crate) fn heard(parted: &Parted) {
-    if let Some(status) = parted.status() {
+pub(crate) fn record(error: &AttachError) {
+    if let Some(status) = error.status() {
         STATUS.store(status, Ordering::Relaxed);
     }
 }
 
 /// Runs `clean_up` and exits after Ctrl-C. Attaching to a job replaces the default signal handlers, so without this the
 /// process would ignore Ctrl-C afterwards.
-pub(crate) fn end_when_interrupted(last: impl FnOnce() + Send + 'static) {
+pub(crate) fn exit_on_interrupt(clean_up: impl FnOnce() + Send + 'static) {
     // Uses a thread, because the command may block the runtime with file I/O.
     std::thread::spawn(move || {
         // Without a handler, a signal terminates the process immediately.
-        let Ok(status) = interrupted() else { return };
+        let Ok(status) = wait_for_signal() else { return };
         STATUS.store(status, Ordering::Relaxed);
         std::thread::sleep(INTERRUPT_GRACE_PERIOD);
-        last();
+        clean_up();
         std::process::exit(status.into())
     });
 }
 
 /// Blocks until SIGINT or SIGTERM, and returns the exit status that shells use for it.
-fn interrupted() -> io::Result<u8> {
+fn wait_for_signal() -> io::Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let happening = runtime.block_on(async { io::Result::Ok(Happenings::watch()?.end().await) })?;
-    Ok(Parted::GivenUp(happening).status().unwrap_or(1))
+    let event = runtime.block_on(async { io::Result::Ok(TerminalEvents::watch()?.wait_for_interrupt().await) })?;
+    Ok(AttachError::Interrupted(event).status().unwrap_or(1))
 }

@@ -15,7 +15,6 @@ mod deploy;
 mod failure;
 mod interrupt;
 mod local;
-mod mistake;
 mod oauth;
 mod output;
 mod progress;
@@ -24,13 +23,14 @@ mod suggest;
 mod table;
 mod target;
 mod usage;
+mod usage_hint;
 
 use std::process::ExitCode;
 
 use commands::{Command, help};
 use context::Context;
 use failure::Failure;
-use usage::{Arguments, Order, Rejected, Usage};
+use usage::{Arguments, Order, ParseError, Usage};
 
 /// `dev` unless a release build set it; then `v<yyyymmdd>.<n>[-<commit>]`.
 pub(crate) const VERSION: &str = match option_env!("FLYNN_VERSION") {
@@ -44,11 +44,11 @@ fn main() -> ExitCode {
         (Ok(()), _) => 0,
         // An interrupted command prints no error.
         (Err(_), Some(status)) | (Err(Failure::Exit(status)), None) => status,
-        (Err(Failure::Said { text, hint }), None) => {
-            output::say(&text);
+        (Err(Failure::Message { text, hint }), None) => {
+            output::message(&text);
             // Hints appear only on terminals, because scripts compare the output.
-            if let Some(hint) = hint.filter(|_| output::is_watched()) {
-                output::say(&format!("hint: {hint}"));
+            if let Some(hint) = hint.filter(|_| output::stderr_is_terminal()) {
+                output::message(&format!("hint: {hint}"));
             }
             1
         }
@@ -68,41 +68,41 @@ fn run(words: &[String]) -> Result<(), Failure> {
     let command = commands::find(arguments.value("<command>").unwrap_or_default())?;
     let words: Vec<String> = arguments.values("<args>").into_iter().map(str::to_owned).collect();
     let usage = Usage::of(command.name, command.help);
-    let called = format!("flynn {}", command.name);
-    let Some(read) = read(&usage, &called, command.help, &words, command.order)? else {
+    let name = format!("flynn {}", command.name);
+    let Some(read) = read(&usage, &name, command.help, &words, command.order)? else {
         return output::print(command.help);
     };
     let option = |name: &str| arguments.value(name).map(str::to_owned);
     let context = Context::new(option("-a"), option("-c"));
-    perform(command, &context, &read)
+    execute(command, &context, &read)
 }
 
 /// Parses a command line. Returns `None` if it requests help, and prints the usage if it is invalid.
-fn read(usage: &Usage, called: &str, text: &str, words: &[String], order: Order) -> Result<Option<Arguments>, Failure> {
+fn read(usage: &Usage, name: &str, text: &str, words: &[String], order: Order) -> Result<Option<Arguments>, Failure> {
     let mistake = match usage.read(words, order) {
         Ok(arguments) => return Ok(Some(arguments)),
-        Err(Rejected::Help) => return Ok(None),
-        Err(Rejected::Option(mistake)) => {
+        Err(ParseError::Help) => return Ok(None),
+        Err(ParseError::Option(mistake)) => {
             output::print_line(&mistake)?;
             None
         }
-        Err(Rejected::NoFit) if called == "flynn" => Some("`flynn help` lists the commands".to_owned()),
-        Err(Rejected::NoFit) => mistake::explain(usage, called, words),
+        Err(ParseError::NoMatch) if name == "flynn" => Some("`flynn help` lists the commands".to_owned()),
+        Err(ParseError::NoMatch) => usage_hint::explain(usage, name, words),
     };
     output::print_line(Usage::lines_of(text))?;
-    if let Some(mistake) = mistake.filter(|_| output::is_watched()) {
-        output::say(&format!("hint: {mistake}"));
+    if let Some(mistake) = mistake.filter(|_| output::stderr_is_terminal()) {
+        output::message(&format!("hint: {mistake}"));
     }
     Err(Failure::Exit(1))
 }
 
-fn perform(command: &Command, context: &Context, arguments: &Arguments) -> Result<(), Failure> {
+fn execute(command: &Command, context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     // A single thread starts faster, and no command is CPU-bound.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|err| Failure::new(format!("start: {err}")))?;
     let done = runtime.block_on(async {
         match (command.run)(context, arguments).await {
-            Err(failure) => Err(deploy::explained(context, failure).await),
+            Err(failure) => Err(deploy::add_missing_app_hint(context, failure).await),
             done => done,
         }
     });

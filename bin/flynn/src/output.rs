@@ -7,14 +7,14 @@ use serde::Serialize;
 use crate::failure::Failure;
 
 /// The exit status of a process killed by SIGPIPE.
-pub(crate) const PIPE_BROKE: u8 = 141;
+pub(crate) const BROKEN_PIPE_STATUS: u8 = 141;
 
 /// Prints data verbatim. A closed pipe ends the command without a message.
 pub(crate) fn print(data: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     let printed = stdout.write_all(data.as_bytes()).and_then(|()| stdout.flush());
     printed.map_err(|err| match err.kind() {
-        io::ErrorKind::BrokenPipe => Failure::Exit(PIPE_BROKE),
+        io::ErrorKind::BrokenPipe => Failure::Exit(BROKEN_PIPE_STATUS),
         _ => Failure::new(format!("write the output: {err}")),
     })
 }
@@ -25,9 +25,9 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
 }
 
 /// Prints a message to stderr.
-pub(crate) fn say(line: &str) {
+pub(crate) fn message(line: &str) {
     crate::progress::clear();
-    let _ = writeln!(io::stderr(), "{line}"); // nobody is left to be told
+    let _ = writeln!(io::stderr(), "{line}"); // a failure of stderr cannot be reported
 }
 
 /// An object on one line, as existing clients write it: `<`, `>` and `&` are escaped.
@@ -38,26 +38,26 @@ pub(crate) fn print_json(object: &impl Serialize) -> Result<(), Failure> {
 
 /// The meaning of a text, shown as a colour on terminals. Colour is never the only indicator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Tone {
+pub(crate) enum Style {
     #[default]
     Plain,
     Good,
     Bad,
     /// In progress.
     Busy,
-    Head,
+    Header,
     /// An ANSI colour from [`PALETTE`].
-    Own(u8),
+    Ansi(u8),
 }
 
 /// Colours that distinguish names. Excludes red and those that are invisible on some terminals.
-const OWN: [u8; 5] = [36, 32, 35, 33, 34];
+const PALETTE: [u8; 5] = [36, 32, 35, 33, 34];
 
-impl Tone {
+impl Style {
     /// Returns a stable colour for a name.
-    pub(crate) fn one_of_many(name: &str) -> Self {
+    pub(crate) fn for_name(name: &str) -> Self {
         let sum = name.bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
-        Self::Own(OWN[sum % OWN.len()])
+        Self::Ansi(PALETTE[sum % PALETTE.len()])
     }
 
     /// The text in its colour.
@@ -67,8 +67,8 @@ impl Tone {
             Self::Good => 32,
             Self::Bad => 31,
             Self::Busy => 33,
-            Self::Head => 1,
-            Self::Own(code) => code,
+            Self::Header => 1,
+            Self::Ansi(code) => code,
         };
         if text.is_empty() { String::new() } else { format!("\x1b[{code}m{text}\x1b[0m") }
     }
@@ -88,6 +88,6 @@ fn wants_colours() -> bool {
     set("NO_COLOR").is_none() && set("TERM").is_none_or(|term| term != "dumb")
 }
 
-pub(crate) fn is_watched() -> bool {
+pub(crate) fn stderr_is_terminal() -> bool {
     io::stderr().is_terminal()
 }

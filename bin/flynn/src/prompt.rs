@@ -2,28 +2,28 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
-use flynn_attach::Raw;
+use flynn_attach::RawMode;
 
 use crate::failure::Failure;
 use crate::output;
 
 /// The bytes that terminals send for Ctrl-C and Backspace.
 const INTERRUPT: u8 = 3;
-const BACK: [u8; 2] = [8, 127];
+const BACKSPACE: [u8; 2] = [8, 127];
 
 /// Reads a secret from stdin. On a terminal, it prompts and does not echo.
 pub(crate) fn secret(question: &str) -> Result<String, Failure> {
     let mut line = Vec::new();
     if io::stdin().is_terminal() {
         // Turn echo off before prompting, so that early keystrokes stay hidden.
-        let _raw = Raw::enter()?;
+        let _raw = RawMode::enter()?;
         write!(io::stderr(), "{question}")?;
         for byte in io::stdin().lock().bytes() {
             match byte? {
                 b'\r' | b'\n' => break,
                 INTERRUPT => return Err(Failure::Exit(130)),
                 // Remove a whole UTF-8 character: continuation bytes start with the bits 10.
-                byte if BACK.contains(&byte) => while line.pop().is_some_and(|byte| byte >> 6 == 0b10_u8) {},
+                byte if BACKSPACE.contains(&byte) => while line.pop().is_some_and(|byte| byte >> 6 == 0b10_u8) {},
                 byte => line.push(byte),
             }
         }

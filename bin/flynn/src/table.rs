@@ -1,7 +1,7 @@
 //! Tables, aligned as existing clients align them: scripts cut them at spaces.
 
 use crate::failure::Failure;
-use crate::output::{self, Tone};
+use crate::output::{self, Style};
 
 /// Spaces between columns.
 const GAP: usize = 2;
@@ -9,18 +9,18 @@ const GAP: usize = 2;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cell {
     text: String,
-    tone: Tone,
+    style: Style,
 }
 
 impl<T: Into<String>> From<T> for Cell {
     fn from(text: T) -> Self {
-        Self { text: text.into(), tone: Tone::Plain }
+        Self { text: text.into(), style: Style::Plain }
     }
 }
 
 impl Cell {
-    pub(crate) fn toned(text: impl Into<String>, tone: Tone) -> Self {
-        Self { text: text.into(), tone }
+    pub(crate) fn styled(text: impl Into<String>, style: Style) -> Self {
+        Self { text: text.into(), style }
     }
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn with_header<'a>(columns: impl IntoIterator<Item = &'a str>) -> Self {
-        Self { rows: vec![columns.into_iter().map(|name| Cell::toned(name, Tone::Head)).collect()] }
+        Self { rows: vec![columns.into_iter().map(|name| Cell::styled(name, Style::Header)).collect()] }
     }
 
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = Cell>) {
@@ -47,7 +47,7 @@ impl Table {
         let mut text = String::new();
         for (at, row) in self.rows.iter().enumerate() {
             for (column, cell) in row.iter().enumerate() {
-                let shown = if colours { cell.tone.paint(&cell.text) } else { cell.text.clone() };
+                let shown = if colours { cell.style.paint(&cell.text) } else { cell.text.clone() };
                 text += &shown;
                 if let Some(width) = self.width(at, column) {
                     text += &" ".repeat(width + GAP - cell.text.chars().count());
@@ -61,12 +61,12 @@ impl Table {
     /// Returns a column's width at a row: that of the widest cell in the adjacent rows that have a cell after this
     /// column. The last cell of a row is not padded.
     fn width(&self, at: usize, column: usize) -> Option<usize> {
-        let goes_on = |row: &&Vec<Cell>| row.len() > column + 1;
-        if !goes_on(&&self.rows[at]) {
+        let has_next_cell = |row: &&Vec<Cell>| row.len() > column + 1;
+        if !has_next_cell(&&self.rows[at]) {
             return None;
         }
-        let above = self.rows[..at].iter().rev().take_while(goes_on);
-        let below = self.rows[at..].iter().take_while(goes_on);
+        let above = self.rows[..at].iter().rev().take_while(has_next_cell);
+        let below = self.rows[at..].iter().take_while(has_next_cell);
         above.chain(below).map(|row| row[column].text.chars().count()).max()
     }
 }

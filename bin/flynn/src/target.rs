@@ -8,7 +8,7 @@ use flynn_durable::{AtomicFile, PendingFile};
 
 use crate::failure::Failure;
 use crate::interrupt;
-use crate::progress::Counted;
+use crate::progress::ProgressIo;
 
 /// Only the owner can read a file, because it holds secrets.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl Target {
     /// Opens the path, or stdout if there is no path.
     pub(crate) fn open(path: Option<&str>) -> Result<Self, Failure> {
         let Some(path) = path else {
-            interrupt::end_when_interrupted(|| {});
+            interrupt::exit_on_interrupt(|| {});
             return Ok(Self::Stdout);
         };
         Self::at(path).map_err(|err| Failure::new(format!("{path}: {err}")))
@@ -41,8 +41,8 @@ impl Target {
         path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
         let partial = AtomicFile::new(&path).private().visible().start()?;
         // A partial file may hold passwords, so Ctrl-C must not leave it behind.
-        let half = partial.temporary_path().to_owned();
-        interrupt::end_when_interrupted(move || drop(std::fs::remove_file(half)));
+        let temporary_path = partial.temporary_path().to_owned();
+        interrupt::exit_on_interrupt(move || drop(std::fs::remove_file(temporary_path)));
         Ok(Self::File { partial, path })
     }
 
@@ -50,16 +50,16 @@ impl Target {
     pub(crate) fn writer(&self, quiet: bool) -> Result<Box<dyn Write + Send>, Failure> {
         Ok(match self {
             // Progress would garble data that goes to the same terminal.
-            Self::Stdout => Box::new(Counted::new(io::stdout(), quiet || io::stdout().is_terminal())),
-            Self::Device(file, _) => Box::new(Counted::new(file.try_clone()?, quiet)),
-            Self::File { partial, .. } => Box::new(Counted::new(partial.as_file().try_clone()?, quiet)),
+            Self::Stdout => Box::new(ProgressIo::new(io::stdout(), quiet || io::stdout().is_terminal())),
+            Self::Device(file, _) => Box::new(ProgressIo::new(file.try_clone()?, quiet)),
+            Self::File { partial, .. } => Box::new(ProgressIo::new(partial.as_file().try_clone()?, quiet)),
         })
     }
 
     /// Returns a temporary file. It is next to the destination if possible, because that file system must have room.
-    pub(crate) fn scratch(&self) -> Result<File, Failure> {
+    pub(crate) fn temporary_file(&self) -> Result<File, Failure> {
         let file = match self {
-            Self::File { path, .. } => tempfile::tempfile_in(folder(path)),
+            Self::File { path, .. } => tempfile::tempfile_in(directory(path)),
             Self::Stdout | Self::Device(..) => tempfile::tempfile(),
         };
         file.map_err(|err| Failure::new(format!("make a temporary file: {err}")))
@@ -74,21 +74,21 @@ impl Target {
     }
 
     /// Moves the complete file to its destination. Fails if the user has interrupted.
-    pub(crate) fn keep(self) -> Result<(), Failure> {
+    pub(crate) fn commit(self) -> Result<(), Failure> {
         if let Some(status) = interrupt::status() {
             return Err(Failure::Exit(status));
         }
-        let (kept, name) = match self {
+        let (result, name) = match self {
             Self::Stdout => return Ok(()),
             Self::Device(mut file, name) => (file.flush(), name),
             Self::File { partial, path } => (partial.commit(), path.display().to_string()),
         };
-        kept.map_err(|err| Failure::new(format!("{name}: {err}")))
+        result.map_err(|err| Failure::new(format!("{name}: {err}")))
     }
 }
 
-fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn directory(path: &Path) -> &Path {
+    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]
@@ -97,9 +97,9 @@ mod tests {
 
     #[test]
     fn a_file_appears_when_it_is_complete() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("shop.tar");
-        let count = || std::fs::read_dir(folder.path()).unwrap().count();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("shop.tar");
+        let count = || std::fs::read_dir(directory.path()).unwrap().count();
         let target = Target::open(path.to_str()).unwrap();
         target.writer(true).unwrap().write_all(b"half").unwrap();
         assert!(!path.exists() && count() == 1);
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(count(), 0, "nothing stays of what failed");
         let target = Target::open(path.to_str()).unwrap();
         target.writer(true).unwrap().write_all(b"whole").unwrap();
-        target.keep().unwrap();
+        target.commit().unwrap();
         assert_eq!((std::fs::read(&path).unwrap(), count()), (b"whole".to_vec(), 1));
     }
 
@@ -116,6 +116,6 @@ mod tests {
     fn a_device_stays_one() {
         let target = Target::open(Some("/dev/null")).unwrap();
         assert!(matches!(target, Target::Device(..)));
-        target.keep().unwrap();
+        target.commit().unwrap();
     }
 }

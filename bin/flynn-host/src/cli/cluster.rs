@@ -62,8 +62,8 @@ impl Cluster {
 
     pub(super) async fn host(&self, id: &str) -> anyhow::Result<HostEntry> {
         let hosts = self.hosts().await?;
-        let known = hosts.iter().map(|host| host.id.as_str()).collect::<Vec<_>>().join(", ");
-        hosts.into_iter().find(|host| host.id == id).ok_or_else(|| anyhow!("unknown host {id:?}: there are {known}"))
+        let ids = hosts.iter().map(|host| host.id.as_str()).collect::<Vec<_>>().join(", ");
+        hosts.into_iter().find(|host| host.id == id).ok_or_else(|| anyhow!("unknown host {id:?}: there are {ids}"))
     }
 
     /// The host that a job's id names.
@@ -85,11 +85,11 @@ impl Cluster {
     /// Returns the jobs of all reachable hosts, and warns about the other hosts.
     pub(super) async fn jobs(&self, active: bool) -> anyhow::Result<Vec<ActiveJob>> {
         let hosts = self.hosts().await?;
-        let answers = join_all(hosts.iter().map(|host| host.client.jobs(active))).await;
+        let responses = join_all(hosts.iter().map(|host| host.client.jobs(active))).await;
         let mut jobs = Vec::new();
-        for (host, answer) in hosts.iter().zip(answers) {
-            match answer {
-                Ok(answer) => jobs.extend(answer.into_values()),
+        for (host, response) in hosts.iter().zip(responses) {
+            match response {
+                Ok(response) => jobs.extend(response.into_values()),
                 Err(err) => warn(&format!("host {} ({}) does not answer: {err}", host.id, host.addr)),
             }
         }

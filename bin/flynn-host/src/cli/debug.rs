@@ -11,7 +11,7 @@ use super::{Outcome, print};
 use crate::daemon;
 
 /// Only this many bytes from the end of a log go into the tarball.
-const LOG_BYTES: u64 = 10 << 20;
+const MAX_LOG_BYTES: u64 = 10 << 20;
 
 #[derive(Args)]
 pub(super) struct Collect {
@@ -34,7 +34,7 @@ impl Collect {
         let directory = std::env::temp_dir().join(format!("flynn-host-debug-{}", std::process::id()));
         std::fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
         let collected = self.collect(&directory).await;
-        let _ = std::fs::remove_dir_all(&directory); // a leftover in the temporary directory harms nobody
+        let _ = std::fs::remove_dir_all(&directory); // a leftover in the temporary directory is harmless
         collected?;
         print(&format!("{}\n", std::path::absolute(&self.filename)?.display()));
         Ok(ExitCode::SUCCESS)
@@ -104,8 +104,8 @@ fn copy_tail(from: &Path, to: &Path) {
     let copy = || -> std::io::Result<()> {
         let mut file = std::fs::File::open(from)?;
         let len = file.metadata()?.len();
-        file.seek(SeekFrom::Start(len.saturating_sub(LOG_BYTES)))?;
-        std::io::copy(&mut file.take(LOG_BYTES), &mut std::fs::File::create(to)?)?;
+        file.seek(SeekFrom::Start(len.saturating_sub(MAX_LOG_BYTES)))?;
+        std::io::copy(&mut file.take(MAX_LOG_BYTES), &mut std::fs::File::create(to)?)?;
         Ok(())
     };
     if let Err(err) = copy() {

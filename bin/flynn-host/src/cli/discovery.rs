@@ -99,12 +99,12 @@ mod tests {
 
     #[test]
     fn addresses_get_scheme_and_port() {
-        for (given, url) in [
+        for (input, url) in [
             ("10.0.0.1", "http://10.0.0.1:1111"),
             ("10.0.0.1:1112", "http://10.0.0.1:1112"),
             ("http://10.0.0.1:1111/", "http://10.0.0.1:1111"),
         ] {
-            assert_eq!(peer_url(given), url);
+            assert_eq!(peer_url(input), url);
         }
     }
 }

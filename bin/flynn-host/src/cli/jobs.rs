@@ -34,7 +34,7 @@ impl Ps {
         jobs.sort_by_key(|job| std::cmp::Reverse(job.created_at));
         if let Some(format) = &self.format {
             for job in &jobs {
-                print(&format!("{}\n", shown(job, format)?));
+                print(&format!("{}\n", render(job, format)?));
             }
         } else if self.quiet {
             jobs.iter().for_each(|job| print(&format!("{}\n", job.job.id)));
@@ -62,7 +62,7 @@ const OPTIONAL: [&str; 12] = [
 ];
 
 /// Renders a job with a template. `metadata "key"` looks up the job's metadata.
-fn shown(job: &ActiveJob, format: &str) -> anyhow::Result<String> {
+fn render(job: &ActiveJob, format: &str) -> anyhow::Result<String> {
     let metadata = job.job.metadata.clone();
     let scope =
         Scope::new().missing(Missing::Error { optional: &OPTIONAL }).function("metadata", move |keys| match keys {
@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn inspect_hides_exactly_what_it_is_told_to() {
+    fn inspect_redacts_only_the_named_variables() {
         let mut job = ActiveJob::default();
         for name in ["A", "B", "AB"] {
             job.job.config.env.insert(name.into(), "secret".into());
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn ps_has_the_columns_of_the_specification() {
+    fn ps_has_the_columns_that_scripts_expect() {
         assert_eq!(ps_table(&[]).render(), "ID  STATE  CREATED  CONTROLLER APP  CONTROLLER TYPE  ERROR\n");
     }
 
@@ -257,10 +257,10 @@ mod tests {
             ("{{ index .Job.Metadata \"flynn-controller.app_name\" }}", "web"),
             ("{{ metadata \"other\" }}.{{ .ExitStatus }}", "."),
         ] {
-            assert_eq!(shown(&job, format).unwrap(), text, "{format}");
+            assert_eq!(render(&job, format).unwrap(), text, "{format}");
         }
         for bad in ["{{ .Job.ID", "{{ range .Job }}", "{{ .Nope }}", "{{ metadata }}"] {
-            assert!(shown(&job, bad).is_err(), "{bad}");
+            assert!(render(&job, bad).is_err(), "{bad}");
         }
     }
 }

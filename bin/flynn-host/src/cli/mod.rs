@@ -47,7 +47,7 @@ enum Command {
     Acme(acme::Acme),
     /// Print the command that adds this cluster to the flynn client
     #[command(name = "cli-add-command")]
-    ClientLine,
+    CliAdd,
     /// List the hosts of the cluster
     List,
     /// List jobs
@@ -111,7 +111,7 @@ pub(crate) fn main(args: &[String]) -> ExitCode {
 }
 
 fn fail(err: &anyhow::Error) -> ExitCode {
-    let _ = writeln!(std::io::stderr(), "{err:#}"); // nobody is left to tell
+    let _ = writeln!(std::io::stderr(), "{err:#}"); // a failure of stderr cannot be reported
     ExitCode::FAILURE
 }
 
@@ -156,30 +156,30 @@ fn run(command: Command, args: &[String]) -> Outcome {
         Command::Version(command) => command.run(),
         Command::Init(command) => command.run(),
         Command::Daemon(options) => daemon::main(*options, args.get(2..).unwrap_or_default().to_vec()),
-        Command::Bootstrap(command) => wait(command.run()),
-        Command::Fix(command) => wait(command.run()),
-        Command::Acme(command) => wait(command.run()),
-        Command::ClientLine => wait(bootstrap::cli_add_command()),
-        Command::List => wait(hosts::list()),
-        Command::Ps(command) => wait(command.run()),
-        Command::Inspect(command) => wait(command.run()),
-        Command::Log(command) => wait(command.run()),
-        Command::Run(command) => wait(command.run()),
-        Command::Stop(command) => wait(command.run()),
-        Command::Signal(command) => wait(command.run()),
-        Command::Tags(command) => wait(command.run()),
-        Command::Discover(command) => wait(command.run()),
-        Command::Promote(command) => wait(command.run()),
-        Command::Demote(command) => wait(command.run()),
-        Command::Volume(command) => wait(command.run()),
-        Command::LogSink(command) => wait(command.run()),
-        Command::ResourceCheck(command) => wait(command.run()),
-        Command::CollectDebugInfo(command) => wait(command.run()),
+        Command::Bootstrap(command) => block_on(command.run()),
+        Command::Fix(command) => block_on(command.run()),
+        Command::Acme(command) => block_on(command.run()),
+        Command::CliAdd => block_on(bootstrap::cli_add_command()),
+        Command::List => block_on(hosts::list()),
+        Command::Ps(command) => block_on(command.run()),
+        Command::Inspect(command) => block_on(command.run()),
+        Command::Log(command) => block_on(command.run()),
+        Command::Run(command) => block_on(command.run()),
+        Command::Stop(command) => block_on(command.run()),
+        Command::Signal(command) => block_on(command.run()),
+        Command::Tags(command) => block_on(command.run()),
+        Command::Discover(command) => block_on(command.run()),
+        Command::Promote(command) => block_on(command.run()),
+        Command::Demote(command) => block_on(command.run()),
+        Command::Volume(command) => block_on(command.run()),
+        Command::LogSink(command) => block_on(command.run()),
+        Command::ResourceCheck(command) => block_on(command.run()),
+        Command::CollectDebugInfo(command) => block_on(command.run()),
     }
 }
 
 /// Runs an async command on a single-threaded runtime.
-fn wait(command: impl Future<Output = Outcome>) -> Outcome {
+fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(command);
     // A read of the terminal may still block a thread.
@@ -199,19 +199,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_can_be_typed() {
+    fn documented_command_lines_parse() {
         let mut wrong = Vec::new();
         // `supervise` is an internal command that starts containers.
-        let told = flynn_documents::told("flynn-host").into_iter().filter(|told| told.words != ["supervise"]);
-        for told in told {
-            let words = std::iter::once("flynn-host").chain(told.words.iter().map(String::as_str));
+        let examples = flynn_documents::told("flynn-host").into_iter().filter(|example| example.words != ["supervise"]);
+        for example in examples {
+            let words = std::iter::once("flynn-host").chain(example.words.iter().map(String::as_str));
             let Err(err) = Cli::try_parse_from(words) else { continue };
             // A sentence may leave out what a command needs.
             let is_short = matches!(err.kind(), ErrorKind::MissingRequiredArgument | ErrorKind::MissingSubcommand);
             let asks_for_help = !err.use_stderr() || err.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-            let is_taken = asks_for_help || (told.mentioned && is_short);
-            if !is_taken {
-                wrong.push(format!("{}: flynn-host {}", told.place, told.words.join(" ")));
+            let is_accepted = asks_for_help || (example.mentioned && is_short);
+            if !is_accepted {
+                wrong.push(format!("{}: flynn-host {}", example.place, example.words.join(" ")));
             }
         }
         assert!(wrong.is_empty(), "these lines are refused:\n{}", wrong.join("\n"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
-use flynn_attach::{Parted, Side, Size};
+use flynn_attach::{AttachError, LocalIo, Size};
 use flynn_host_client::Client as HostClient;
 use flynn_types::host::attach::{self, Frame};
 use flynn_types::host::{AttachRequest, ContainerConfig, Job, Mount, VolumeBinding, metadata};
@@ -71,20 +71,20 @@ impl Run {
             job.config.volumes.push(binding);
         }
         let size = if tty { flynn_attach::size() } else { Size { height: 0, width: 0 } };
-        let begun = flynn_attach::begin(host.client.join_job(job, (size.height, size.width))).await;
-        let (job, happenings) = match begun {
-            Ok(begun) => begun,
-            Err(parted) => return ended(Err(parted)),
+        let started = flynn_attach::wait_until_started(host.client.join_job(job, (size.height, size.width))).await;
+        let (job, events) = match started {
+            Ok(started) => started,
+            Err(error) => return exit_code(Err(error)),
         };
-        let side = Side {
+        let local = LocalIo {
             input: Box::new(std::io::stdin()),
             output: Box::new(std::io::stdout()),
             interactive: tty,
-            happenings,
+            events,
             kill_after: STOP_GRACE_PERIOD,
-            say: |line| drop(writeln!(std::io::stderr(), "{line}")), // only a courtesy
+            message: |line| drop(writeln!(std::io::stderr(), "{line}")), // best effort
         };
-        ended(flynn_attach::join(job.context("start the job")?, side).await)
+        exit_code(flynn_attach::join(job.context("start the job")?, local).await)
     }
 
     fn read_artifact(&self) -> anyhow::Result<Artifact> {
@@ -149,10 +149,10 @@ impl Run {
 }
 
 /// Converts a job's exit status into that of the command.
-fn ended(ended: Result<u8, Parted>) -> Outcome {
-    match ended {
+fn exit_code(result: Result<u8, AttachError>) -> Outcome {
+    match result {
         Ok(status) => Ok(ExitCode::from(status)),
-        Err(parted) => parted.status().map(ExitCode::from).ok_or_else(|| anyhow!("{parted}")),
+        Err(error) => error.status().map(ExitCode::from).ok_or_else(|| anyhow!("{error}")),
     }
 }
 

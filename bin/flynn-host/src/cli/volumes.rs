@@ -72,7 +72,7 @@ async fn list(cluster: &Cluster) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn holder<'a>(hosts: &'a [HostEntry], id: &str) -> Option<&'a HostEntry> {
+async fn find_host<'a>(hosts: &'a [HostEntry], id: &str) -> Option<&'a HostEntry> {
     for host in hosts {
         if host.client.volume(id).await.is_ok() {
             return Some(host);
@@ -85,7 +85,7 @@ async fn delete(cluster: &Cluster, ids: &[String]) -> Outcome {
     let hosts = cluster.hosts().await?;
     let mut failed = false;
     for id in ids {
-        let deleted = match holder(&hosts, id).await {
+        let deleted = match find_host(&hosts, id).await {
             Some(host) => host.client.destroy_volume(id).await.map_err(|err| err.to_string()),
             None => Err("volume not found".to_owned()),
         };

@@ -7,16 +7,16 @@ use flynn_container::{Runtime, RuntimeConfig};
 use flynn_network::Network;
 use flynn_types::id::JobId;
 
-use super::setup::Setup;
+use super::settings::Settings;
 
 /// Kills all containers and removes network, cgroups and mounts. Volumes, layers, state and logs stay.
-pub(super) async fn clean_up(setup: &Setup) -> anyhow::Result<ExitCode> {
+pub(super) async fn clean_up(settings: &Settings) -> anyhow::Result<ExitCode> {
     let config = RuntimeConfig {
-        cgroup_root: setup.options.cgroup_root.clone(),
-        ..RuntimeConfig::new(&setup.options.flynn_init)
+        cgroup_root: settings.options.cgroup_root.clone(),
+        ..RuntimeConfig::new(&settings.options.flynn_init)
     };
     let runtime = Runtime::new(config)?;
-    let containers = setup.run_root.join("container");
+    let containers = settings.run_root.join("container");
     let mut run_dirs: Vec<_> = std::fs::read_dir(&containers)
         .into_iter()
         .flatten()
@@ -28,8 +28,8 @@ pub(super) async fn clean_up(setup: &Setup) -> anyhow::Result<ExitCode> {
     for run_dir in run_dirs {
         runtime.destroy(&run_dir).await;
     }
-    Network::clean_up(&setup.network_config()).await.context("remove the network")?;
-    super::mounts::unmount_below(&[&setup.run_root, &setup.options.volpath])?;
+    Network::clean_up(&settings.network_config()).await.context("remove the network")?;
+    super::mounts::unmount_below(&[&settings.run_root, &settings.options.volpath])?;
     runtime.remove_partitions().context("remove the control groups")?;
     Ok(ExitCode::SUCCESS)
 }

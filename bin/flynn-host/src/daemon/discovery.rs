@@ -11,7 +11,7 @@ use flynn_types::discoverd::Instance;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::setup::Setup;
+use super::settings::Settings;
 
 /// The service under which daemons register.
 pub(super) const HOST_SERVICE: &str = "flynn-host";
@@ -42,14 +42,14 @@ pub(super) struct Registrations {
 }
 
 impl Registrations {
-    pub(super) fn begin(
+    pub(super) fn start(
         client: &Client,
-        setup: &Setup,
+        settings: &Settings,
         host: &Arc<Host>,
         stop: CancellationToken,
     ) -> Arc<tokio::sync::Mutex<Self>> {
-        let ip = setup.external_ip;
-        let address = format!("{ip}:{}", setup.options.http_port);
+        let ip = settings.external_ip;
+        let address = format!("{ip}:{}", settings.options.http_port);
         let mut metadata = host.metadata();
         let instance = host_instance(&address, &mut metadata);
         let this = Arc::new(tokio::sync::Mutex::new(Self {
@@ -70,12 +70,12 @@ impl Registrations {
     }
 
     /// Registers the overlay network once it is up.
-    pub(super) fn network_is_up(&mut self, setup: &Setup, port: u16) {
-        self.network = Some(self.client.register(super::leases::SERVICE, own_instance(setup, port)));
+    pub(super) fn register_network(&mut self, settings: &Settings, port: u16) {
+        self.network = Some(self.client.register(super::leases::SERVICE, own_instance(settings, port)));
     }
 
     /// Deregisters all instances before the machine shuts down.
-    pub(super) async fn withdraw(&mut self) {
+    pub(super) async fn deregister(&mut self) {
         let all = [self.host.take(), self.network.take()];
         futures_util::future::join_all(all.into_iter().flatten().map(Registration::deregister)).await;
     }
@@ -86,10 +86,10 @@ fn host_instance(address: &str, metadata: &mut watch::Receiver<BTreeMap<String, 
 }
 
 /// Returns an instance for this host at `port`.
-pub(super) fn own_instance(setup: &Setup, port: u16) -> Instance {
-    Instance::new("tcp", &format!("{}:{port}", setup.external_ip), node_metadata(setup))
+pub(super) fn own_instance(settings: &Settings, port: u16) -> Instance {
+    Instance::new("tcp", &format!("{}:{port}", settings.external_ip), node_metadata(settings))
 }
 
-fn node_metadata(setup: &Setup) -> BTreeMap<String, String> {
-    BTreeMap::from([("id".to_owned(), setup.id.to_string())])
+fn node_metadata(settings: &Settings) -> BTreeMap<String, String> {
+    BTreeMap::from([("id".to_owned(), settings.id.to_string())])
 }

@@ -1,24 +1,24 @@
 //! The daemon, which wires up the crates in `crates/node`.
 //!
-//! A [`node::Node`] owns all running components. [`lifetime`] runs one, and starts another if a replacement fails. The
+//! A [`node::Node`] owns all running components. [`lifecycle`] runs one, and starts another if a replacement fails. The
 //! listening sockets (`sockets`) outlive nodes, so they stay open between two of them.
 
 mod cleanup;
-mod departed;
 mod discovery;
 mod external_ip;
 mod leases;
-mod lifetime;
+mod lifecycle;
 mod machine;
+mod maintenance;
 mod mounts;
 mod network;
 mod node;
 mod options;
 mod peers;
 mod replace;
-mod setup;
+mod settings;
 mod sockets;
-mod upkeep;
+mod stale_instances;
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -34,10 +34,10 @@ pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<E
     // The parent may have blocked signals. Without SIGCHLD, every exited job would leave a zombie.
     nix::sys::signal::SigSet::empty().thread_set_mask().context("let signals in")?;
     with_configured_environment()?;
-    let setup = setup::Setup::new(options, arguments)?;
+    let settings = settings::Settings::new(options, arguments)?;
     anyhow::ensure!(rustix::process::geteuid().is_root(), "the daemon needs root: it builds containers and networks");
     let mut log = LogConfig::from_vars("host", |name| std::env::var(name).ok())?;
-    log.file = Some(LogFile::new(&setup.log_file));
+    log.file = Some(LogFile::new(&settings.log_file));
     log.stderr = false;
     let logs = flynn_telemetry::init(log)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -46,10 +46,10 @@ pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<E
         .enable_all()
         .build()
         .context("start the runtime")?;
-    if setup.options.clean_up {
-        return runtime.block_on(cleanup::clean_up(&setup));
+    if settings.options.clean_up {
+        return runtime.block_on(cleanup::clean_up(&settings));
     }
-    let ended = runtime.block_on(lifetime::run(setup, logs));
+    let ended = runtime.block_on(lifecycle::run(settings, logs));
     if let Err(err) = &ended {
         tracing::error!(err = %format!("{err:#}"), "the daemon ends");
     }

@@ -6,9 +6,9 @@ use anyhow::Context as _;
 use rustix::mount::UnmountFlags;
 
 /// Unmounts all below the given directories, innermost first.
-pub(super) fn unmount_below(folders: &[&Path]) -> anyhow::Result<()> {
+pub(super) fn unmount_below(directories: &[&Path]) -> anyhow::Result<()> {
     let table = std::fs::read_to_string("/proc/self/mountinfo").context("read the mounts")?;
-    for target in mounts_below(&table, folders).into_iter().rev() {
+    for target in mounts_below(&table, directories).into_iter().rev() {
         rustix::mount::unmount(&target, UnmountFlags::DETACH)
             .with_context(|| format!("unmount {}", target.display()))?;
     }
@@ -16,9 +16,11 @@ pub(super) fn unmount_below(folders: &[&Path]) -> anyhow::Result<()> {
 }
 
 /// Mount points below the directories, in the order in which they were mounted.
-fn mounts_below(table: &str, folders: &[&Path]) -> Vec<PathBuf> {
+fn mounts_below(table: &str, directories: &[&Path]) -> Vec<PathBuf> {
     let targets = table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape);
-    targets.filter(|target| folders.iter().any(|folder| target.starts_with(folder) && target != folder)).collect()
+    targets
+        .filter(|target| directories.iter().any(|directory| target.starts_with(directory) && target != directory))
+        .collect()
 }
 
 /// The kernel writes blanks and backslashes as `\ooo`.
@@ -48,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_mounts_below_the_folders_are_ours() {
+    fn only_mounts_below_the_directories_are_selected() {
         let table = "1 0 8:1 / / rw - ext4 a rw\n2 1 0:3 / /v rw - ext4 b rw\n3 1 0:4 / /v/a\\040b rw - ext4 c rw\n4 1 0:4 / /vx rw - ext4 c rw\n";
         assert_eq!(mounts_below(table, &[Path::new("/v")]), [PathBuf::from("/v/a b")]);
     }

@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use super::discovery::{Registrations, RegistryDirectory};
 use super::leases::DiscoverdLeases;
-use super::setup::{DISCOVERD_PORT, Setup};
+use super::settings::{DISCOVERD_PORT, Settings};
 use super::sockets;
 
 const DNS_PORT: u16 = 53;
@@ -27,55 +27,55 @@ const DNS_PORT: u16 = 53;
 const RESOLVERS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The running network and its DNS server.
-pub(super) struct Up {
+pub(super) struct RunningNetwork {
     pub(super) network: Arc<Network>,
     dns: DnsServer,
 }
 
-impl Up {
-    pub(super) async fn end(self) {
+impl RunningNetwork {
+    pub(super) async fn shut_down(self) {
         tokio::join!(self.network.shutdown(), self.dns.shutdown());
     }
 }
 
 /// Everything needed to start the network.
 #[derive(Clone)]
-pub(super) struct BringUp {
-    pub(super) setup: Arc<Setup>,
+pub(super) struct NetworkStarter {
+    pub(super) settings: Arc<Settings>,
     pub(super) host: Arc<Host>,
     pub(super) discoverd: Discoverd,
     pub(super) leases: Arc<DiscoverdLeases>,
     pub(super) registrations: Arc<Mutex<Registrations>>,
-    pub(super) slot: watch::Sender<Option<Arc<Network>>>,
+    pub(super) network_sender: watch::Sender<Option<Arc<Network>>>,
     pub(super) discoverd_url: watch::Sender<Option<String>>,
     pub(super) stop: CancellationToken,
 }
 
-impl BringUp {
+impl NetworkStarter {
     /// Retries until the network is up or the node shuts down.
-    pub(super) async fn run(self, remembered: Option<Lease>) -> Option<Up> {
-        let mut pause = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
+    pub(super) async fn run(self, saved: Option<Lease>) -> Option<RunningNetwork> {
+        let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
         let stop = self.stop.clone();
         let attempts = async {
             loop {
-                match self.attempt(remembered.clone()).await {
+                match self.attempt(saved.clone()).await {
                     Ok(up) => return up,
                     Err(err) => warn!(err = %format!("{err:#}"), "the network cannot be brought up yet"),
                 }
-                tokio::time::sleep(pause.pause()).await;
+                tokio::time::sleep(backoff.pause()).await;
             }
         };
         stop.run_until_cancelled(attempts).await
     }
 
-    async fn attempt(&self, remembered: Option<Lease>) -> anyhow::Result<Up> {
-        let config = self.setup.network_config();
+    async fn attempt(&self, saved: Option<Lease>) -> anyhow::Result<RunningNetwork> {
+        let config = self.settings.network_config();
         let status_port = config.status_port;
-        let network = Arc::new(Network::start(config, Arc::clone(&self.leases) as _, remembered).await?);
+        let network = Arc::new(Network::start(config, Arc::clone(&self.leases) as _, saved).await?);
         for (job, ip) in self.host.job_addresses() {
             network.reserve(&job, ip);
         }
-        self.remember(&network);
+        self.persist_leases(&network);
         let gateway = network.gateway();
         let own = [IpAddr::V4(gateway)];
         let config = DnsConfig {
@@ -84,7 +84,7 @@ impl BringUp {
             ..DnsConfig::default()
         };
         let dns = DnsServer::start(config, Arc::new(RegistryDirectory(self.discoverd.registry())))?;
-        if self.setup.listen_ip.is_some() {
+        if self.settings.listen_ip.is_some() {
             let listener = sockets::listen((gateway, DISCOVERD_PORT).into())?;
             self.discoverd.listen(tokio::net::TcpListener::from_std(listener)?);
         }
@@ -95,7 +95,7 @@ impl BringUp {
                 warn!(%err, "the overlay's status server ended");
             }
         });
-        write_resolv_conf(&self.setup.options.resolv_conf, gateway)?;
+        write_resolv_conf(&self.settings.options.resolv_conf, gateway)?;
         let subnet = network.subnet();
         self.host.set_network(NetworkConfig {
             job_id: String::new(),
@@ -109,16 +109,17 @@ impl BringUp {
             url: url.clone(),
             dns: format!("{gateway}:{DNS_PORT}"),
         });
-        self.registrations.lock().await.network_is_up(&self.setup, status_port);
+        self.registrations.lock().await.register_network(&self.settings, status_port);
         info!(%subnet, %gateway, mtu = network.mtu(), "the network is up");
-        self.slot.send_replace(Some(Arc::clone(&network)));
+        self.network_sender.send_replace(Some(Arc::clone(&network)));
         self.discoverd_url.send_replace(Some(url));
-        Ok(Up { network, dns })
+        Ok(RunningNetwork { network, dns })
     }
 
     /// Saves each new lease to disk, so that the next start does not depend on other hosts.
-    fn remember(&self, network: &Network) {
-        let (mut lease, path) = (network.lease(), lease_file(&self.setup));
+    fn persist_leases(&self, network: &Network) {
+        let mut lease = network.lease();
+        let path = lease_file(&self.settings);
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
             loop {
                 let current = lease.borrow_and_update().clone();
@@ -140,7 +141,7 @@ impl BringUp {
 }
 
 /// Keeps the DNS upstreams in sync with the host's resolvers while the node runs.
-pub(super) async fn follow_resolvers(up: Arc<Mutex<Option<Up>>>) {
+pub(super) async fn follow_resolvers(up: Arc<Mutex<Option<RunningNetwork>>>) {
     let mut last = None;
     loop {
         {
@@ -157,13 +158,13 @@ pub(super) async fn follow_resolvers(up: Arc<Mutex<Option<Up>>>) {
     }
 }
 
-fn lease_file(setup: &Setup) -> PathBuf {
-    setup.state_dir.join("network-lease.json")
+fn lease_file(settings: &Settings) -> PathBuf {
+    settings.state_dir.join("network-lease.json")
 }
 
 /// Returns the lease of the last run. An unreadable file is ignored, because the cluster still has the lease.
-pub(super) fn remembered_lease(setup: &Setup) -> Option<Lease> {
-    let path = lease_file(setup);
+pub(super) fn load_lease(settings: &Settings) -> Option<Lease> {
+    let path = lease_file(settings);
     let text = match std::fs::read(&path) {
         Ok(text) => text,
         Err(err) if err.kind() == io::ErrorKind::NotFound => return None,
@@ -196,8 +197,8 @@ fn write_resolv_conf(path: &Path, gateway: std::net::Ipv4Addr) -> io::Result<()>
     if std::fs::read_to_string(path).is_ok_and(|current| current == text) {
         return Ok(());
     }
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     std::fs::write(path, text)
 }

@@ -19,15 +19,15 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::departed;
 use super::discovery::{self, Registrations};
 use super::leases::DiscoverdLeases;
-use super::network::{BringUp, Up, follow_resolvers, remembered_lease};
+use super::maintenance;
+use super::network::{NetworkStarter, RunningNetwork, follow_resolvers, load_lease};
 use super::options::public_flags;
 use super::peers::DiscoverdPeers;
-use super::setup::{DISCOVERD_PORT, Setup};
+use super::settings::{DISCOVERD_PORT, Settings};
 use super::sockets::Sockets;
-use super::upkeep;
+use super::stale_instances;
 use crate::version::VERSION;
 
 /// How long requests may continue during shutdown. A replacement is itself a request that outlives its node.
@@ -42,7 +42,7 @@ pub(super) struct Node {
     volumes: VolumeManager,
     database: Database,
     registrations: Arc<Mutex<Registrations>>,
-    network: JoinHandle<Arc<Mutex<Option<Up>>>>,
+    network: JoinHandle<Arc<Mutex<Option<RunningNetwork>>>>,
     /// Cancels all tasks of the node.
     stop: CancellationToken,
 }
@@ -50,26 +50,26 @@ pub(super) struct Node {
 impl Node {
     /// Starts the node. It adopts the previous daemon's jobs before the API serves requests.
     pub(super) async fn start(
-        setup: &Arc<Setup>,
+        settings: &Arc<Settings>,
         sockets: Sockets,
         replacer: Arc<dyn Replacer>,
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
-        let ends = stop.clone().drop_guard();
-        let runtime = runtime(setup)?;
-        std::fs::create_dir_all(&setup.state_dir)
-            .with_context(|| format!("make the state folder {}", setup.state_dir.display()))?;
-        let state = setup.options.state.clone();
+        let stop_on_error = stop.clone().drop_guard();
+        let runtime = runtime(settings)?;
+        std::fs::create_dir_all(&settings.state_dir)
+            .with_context(|| format!("make the state folder {}", settings.state_dir.display()))?;
+        let state = settings.options.state.clone();
         let database = flynn_tasks::blocking(move || Database::open(&state)).await?.context("open the node's state")?;
         let volumes = VolumeConfig {
-            provider: setup.provider,
-            zfs_pool: setup.options.zpool_name.clone(),
-            ..VolumeConfig::new(&setup.options.volpath, setup.id.clone())
+            provider: settings.provider,
+            zfs_pool: settings.options.zpool_name.clone(),
+            ..VolumeConfig::new(&settings.options.volpath, settings.id.clone())
         };
         let volumes = VolumeManager::open(volumes, Arc::new(database.clone())).await.context("open the volumes")?;
-        let logs = LogMux::open(log_config(setup)).await.context("open the job logs")?;
-        let client = Client::from_list(&format!("http://{}:{DISCOVERD_PORT}", setup.own_ip()))?;
-        let slot = watch::Sender::new(None);
+        let logs = LogMux::open(log_config(settings)).await.context("open the job logs")?;
+        let client = Client::from_list(&format!("http://{}:{DISCOVERD_PORT}", settings.own_ip()))?;
+        let network_sender = watch::Sender::new(None);
         let discoverd_url = watch::Sender::new(None);
         let parts = Parts {
             database: database.clone(),
@@ -77,60 +77,61 @@ impl Node {
             volumes: volumes.clone(),
             layers: Arc::new(Layers::new(client.clone())),
             logs: logs.clone(),
-            network: slot.subscribe(),
+            network: network_sender.subscribe(),
             discoverd: discoverd_url.subscribe(),
         };
-        let host = Host::open(host_config(setup), parts).context("read the recorded jobs")?;
+        let host = Host::open(host_config(settings), parts).context("read the recorded jobs")?;
         host.set_peers(Arc::new(DiscoverdPeers(client.clone())));
         host.set_replacer(replacer);
-        let discoverd = start_discoverd(setup, &host, sockets.discoverd).await?;
-        let registrations = Registrations::begin(&client, setup, &host, stop.clone());
+        let discoverd = start_discoverd(settings, &host, sockets.discoverd).await?;
+        let registrations = Registrations::start(&client, settings, &host, stop.clone());
 
-        let bring_up = BringUp {
-            setup: Arc::clone(setup),
+        let starter = NetworkStarter {
+            settings: Arc::clone(settings),
             host: Arc::clone(&host),
             discoverd: discoverd.clone(),
             leases: DiscoverdLeases::follow(discoverd.clone(), &client, stop.clone()),
             registrations: Arc::clone(&registrations),
-            slot: slot.clone(),
+            network_sender: network_sender.clone(),
             discoverd_url,
             stop: stop.clone(),
         };
-        let remembered = remembered_lease(setup);
-        let remembers = remembered.is_some();
-        let network = tokio::spawn(hold_network(bring_up.run(remembered), stop.clone()));
-        if remembers {
+        let saved = load_lease(settings);
+        let has_lease = saved.is_some();
+        let network = tokio::spawn(hold_network(starter.run(saved), stop.clone()));
+        if has_lease {
             // The adopted jobs have addresses in this network.
-            let mut up = slot.subscribe();
+            let mut up = network_sender.subscribe();
             let waited = tokio::time::timeout(SHUTDOWN_TIMEOUT, up.wait_for(Option::is_some)).await;
             if waited.is_err() {
                 warn!("the network is not up yet, going on without");
             }
         }
-        let withdraw = departed::withdraw(host.subscribe(), Arc::clone(&host), discoverd.registry(), client.clone());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(withdraw));
-        host.restore(!setup.options.no_resurrect).await;
+        let deregister =
+            stale_instances::deregister(host.subscribe(), Arc::clone(&host), discoverd.registry(), client.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(deregister));
+        host.restore(!settings.options.no_resurrect).await;
         for listener in sockets.http {
             serve(listener, &host, &stop)?;
         }
-        upkeep::begin(&client, &logs, &volumes, &stop);
+        maintenance::start(&client, &logs, &volumes, &stop);
         let monitor = flynn_repair::monitor(
-            flynn_repair::Cluster::new(client.clone(), setup.auth_key.as_ref().map(|key| key.expose().clone())),
-            discovery::own_instance(setup, setup.options.http_port),
+            flynn_repair::Cluster::new(client.clone(), settings.auth_key.as_ref().map(|key| key.expose().clone())),
+            discovery::own_instance(settings, settings.options.http_port),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(monitor));
-        info!(host_id = %setup.id, external_ip = %setup.external_ip, version = VERSION, "the node is up");
-        let _ = ends.disarm();
+        info!(host_id = %settings.id, external_ip = %settings.external_ip, version = VERSION, "the node is up");
+        let _ = stop_on_error.disarm();
         Ok(Self { host, discoverd, volumes, database, registrations, network, stop })
     }
 
     /// Waits until a client has shut discoverd down. The node cannot work without it.
-    pub(super) async fn lost_discovery(&self) {
+    pub(super) async fn wait_until_discoverd_stops(&self) {
         self.discoverd.ended().await;
     }
 
     /// Stops everything but the jobs and closes all files, so that another node can open them.
-    pub(super) async fn leave(self) {
+    pub(super) async fn shut_down(self) {
         self.stop.cancel();
         // Dropping the registrations only stops the heartbeats.
         drop(self.registrations);
@@ -139,10 +140,11 @@ impl Node {
             if let Ok(up) = self.network.await
                 && let Some(up) = up.lock().await.take()
             {
-                up.end().await;
+                up.shut_down().await;
             }
         };
-        let (discoverd, volumes) = (self.discoverd.shutdown(), self.volumes.close());
+        let discoverd = self.discoverd.shutdown();
+        let volumes = self.volumes.close();
         let all = async { tokio::join!(network, discoverd, volumes) };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await.is_err() {
             warn!("parts of the node did not end in time");
@@ -151,10 +153,10 @@ impl Node {
     }
 
     /// Stops the jobs and deregisters from the cluster before the machine shuts down.
-    pub(super) async fn retire(self) {
+    pub(super) async fn stop_jobs_and_shut_down(self) {
         self.host.begin_shutdown();
         self.host.stop_jobs().await;
-        self.registrations.lock().await.withdraw().await;
+        self.registrations.lock().await.deregister().await;
         self.stop.cancel();
         self.host.leave().await;
         let all = async { tokio::join!(self.discoverd.shutdown(), self.volumes.close()) };
@@ -164,67 +166,75 @@ impl Node {
 }
 
 /// Owns the network until the node stops, then returns it for shutdown.
-async fn hold_network(bring_up: impl Future<Output = Option<Up>>, stop: CancellationToken) -> Arc<Mutex<Option<Up>>> {
-    let up = Arc::new(Mutex::new(bring_up.await));
+async fn hold_network(
+    starter: impl Future<Output = Option<RunningNetwork>>,
+    stop: CancellationToken,
+) -> Arc<Mutex<Option<RunningNetwork>>> {
+    let up = Arc::new(Mutex::new(starter.await));
     stop.run_until_cancelled(follow_resolvers(Arc::clone(&up))).await;
     stop.cancelled().await;
     up
 }
 
-fn runtime(setup: &Setup) -> anyhow::Result<Runtime> {
+fn runtime(settings: &Settings) -> anyhow::Result<Runtime> {
     let config = RuntimeConfig {
-        cgroup_root: setup.options.cgroup_root.clone(),
-        ..RuntimeConfig::new(&setup.options.flynn_init)
+        cgroup_root: settings.options.cgroup_root.clone(),
+        ..RuntimeConfig::new(&settings.options.flynn_init)
     };
     let runtime = Runtime::new(config)?;
-    runtime.ensure_partitions(&setup.partitions).context("make the partitions' control groups")?;
+    runtime.ensure_partitions(&settings.partitions).context("make the partitions' control groups")?;
     Ok(runtime)
 }
 
-fn log_config(setup: &Setup) -> MuxConfig {
-    let mut config = MuxConfig::new(setup.options.log_dir.clone(), setup.state_dir.join("logs"), setup.id.clone());
-    if let Some(path) = &setup.options.sink_state {
+fn log_config(settings: &Settings) -> MuxConfig {
+    let mut config =
+        MuxConfig::new(settings.options.log_dir.clone(), settings.state_dir.join("logs"), settings.id.clone());
+    if let Some(path) = &settings.options.sink_state {
         config.sink_state.clone_from(path);
     }
     config
 }
 
 async fn start_discoverd(
-    setup: &Setup,
+    settings: &Settings,
     host: &Arc<Host>,
     listeners: Vec<std::net::TcpListener>,
 ) -> anyhow::Result<Discoverd> {
-    let advertise = (setup.external_ip, DISCOVERD_PORT).into();
-    let peers = setup.peers.iter().map(|ip| (*ip, DISCOVERD_PORT).into()).collect();
-    let mut config =
-        flynn_discoverd::Config::new(setup.id.to_string(), advertise, setup.state_dir.join("discoverd.redb"), peers);
+    let advertise = (settings.external_ip, DISCOVERD_PORT).into();
+    let peers = settings.peers.iter().map(|ip| (*ip, DISCOVERD_PORT).into()).collect();
+    let mut config = flynn_discoverd::Config::new(
+        settings.id.to_string(),
+        advertise,
+        settings.state_dir.join("discoverd.redb"),
+        peers,
+    );
     config.version = VERSION.to_owned();
     let host = Arc::clone(host);
     config.trust = Trust::new(move |client| !host.is_apps(client));
-    if let Some(seconds) = setup.options.replace_voters_after {
+    if let Some(seconds) = settings.options.replace_voters_after {
         config.timing.replace_after = Duration::from_secs(seconds);
     }
     let listeners: Result<_, _> = listeners.into_iter().map(tokio::net::TcpListener::from_std).collect();
     Discoverd::start(config, listeners?).await.context("start discoverd")
 }
 
-fn host_config(setup: &Setup) -> HostConfig {
+fn host_config(settings: &Settings) -> HostConfig {
     HostConfig {
-        id: setup.id.clone(),
-        external_ip: setup.external_ip.into(),
-        listen_ip: setup.options.listen_ip.clone(),
-        http_port: setup.options.http_port,
+        id: settings.id.clone(),
+        external_ip: settings.external_ip.into(),
+        listen_ip: settings.options.listen_ip.clone(),
+        http_port: settings.options.http_port,
         version: VERSION.to_owned(),
-        flags: public_flags(&setup.arguments),
-        tags: setup.tags.clone(),
-        run_root: setup.run_root.clone(),
-        resolv_conf: setup.options.resolv_conf.clone(),
-        bin_overrides: setup.options.bin_overrides.clone(),
-        partitions: setup.partitions.iter().map(|(name, _)| name.clone()).collect(),
-        max_job_concurrency: setup.job_concurrency,
-        init_log_level: setup.options.init_log_level.clone(),
-        auth_key: setup.auth_key.as_ref().map(|key| key.expose().clone()),
-        restrict_privileges: !setup.options.privileged_apps,
+        flags: public_flags(&settings.arguments),
+        tags: settings.tags.clone(),
+        run_root: settings.run_root.clone(),
+        resolv_conf: settings.options.resolv_conf.clone(),
+        bin_overrides: settings.options.bin_overrides.clone(),
+        partitions: settings.partitions.iter().map(|(name, _)| name.clone()).collect(),
+        max_job_concurrency: settings.job_concurrency,
+        init_log_level: settings.options.init_log_level.clone(),
+        auth_key: settings.auth_key.as_ref().map(|key| key.expose().clone()),
+        restrict_privileges: !settings.options.privileged_apps,
         cgroup_version: cgroup_version(),
     }
 }

@@ -152,7 +152,7 @@ pub(crate) fn partitions(text: &str) -> anyhow::Result<Vec<Partition>> {
             None => bail!("invalid partition specifier: {spec:?}"),
         }
     }
-    match MANDATORY_PARTITIONS.iter().find(|name| !partitions.iter().any(|(known, _)| known == *name)) {
+    match MANDATORY_PARTITIONS.iter().find(|name| !partitions.iter().any(|(other, _)| other == *name)) {
         Some(missing) => bail!("missing mandatory resource partition: {missing}"),
         None => Ok(partitions),
     }

@@ -2,7 +2,7 @@
 //!
 //! The new process starts first, with the listening sockets and a control socket. Then this node shuts down and sends
 //! one byte to signal that all files are closed. The new process replies with one byte once it serves. After any
-//! failure, [`lifetime`](super::lifetime) restarts this node with the same sockets.
+//! failure, [`lifecycle`](super::lifecycle) restarts this node with the same sockets.
 
 use std::io::{Read as _, Write as _};
 use std::os::fd::OwnedFd;
@@ -27,21 +27,21 @@ const GO: u8 = 0;
 const SERVING: u8 = 1;
 
 /// A request to replace the daemon, with the channel for its result.
-pub(super) struct Order {
+pub(super) struct ReplaceRequest {
     pub(super) command: Command,
     pub(super) outcome: oneshot::Sender<Result<Command, String>>,
 }
 
 /// Forwards replacement requests from the API to the daemon's main loop.
-pub(super) struct Orders(pub(super) mpsc::Sender<Order>);
+pub(super) struct ReplaceSender(pub(super) mpsc::Sender<ReplaceRequest>);
 
 #[async_trait]
-impl Replacer for Orders {
+impl Replacer for ReplaceSender {
     async fn replace(&self, command: Command) -> Result<Command, String> {
-        let (outcome, answer) = oneshot::channel();
-        let order = Order { command, outcome };
-        self.0.try_send(order).map_err(|_| "the daemon is being replaced already".to_owned())?;
-        answer.await.unwrap_or_else(|_| Err("the daemon ends".to_owned()))
+        let (outcome, response) = oneshot::channel();
+        let request = ReplaceRequest { command, outcome };
+        self.0.try_send(request).map_err(|_| "the daemon is being replaced already".to_owned())?;
+        response.await.unwrap_or_else(|_| Err("the daemon ends".to_owned()))
     }
 }
 
@@ -78,7 +78,7 @@ impl Successor {
 
     /// Lets the new daemon start and waits until it serves. Kills it if it fails to.
     pub(super) async fn take_over(mut self) -> Result<u32, String> {
-        let taken = flynn_tasks::blocking(move || {
+        let takeover = flynn_tasks::blocking(move || {
             let pid = self.child.id();
             match self.handshake() {
                 Ok(()) => {
@@ -92,7 +92,7 @@ impl Successor {
                 }
             }
         });
-        taken.await.unwrap_or_else(|err| Err(err.to_string()))
+        takeover.await.unwrap_or_else(|err| Err(err.to_string()))
     }
 
     fn handshake(&mut self) -> Result<(), String> {
@@ -101,18 +101,18 @@ impl Successor {
         greeting.extend_from_slice(b"{}\n");
         self.control.write_all(&greeting).map_err(|err| format!("the new daemon does not listen: {err}"))?;
         self.control.set_read_timeout(Some(TAKEOVER_TIMEOUT)).map_err(|err| err.to_string())?;
-        let mut answer = [0];
-        match self.control.read(&mut answer) {
+        let mut response = [0];
+        match self.control.read(&mut response) {
             Ok(0) => Err("the new daemon ended before it served".to_owned()),
-            Ok(_) if answer == [SERVING] => Ok(()),
-            Ok(_) => Err(format!("the new daemon answered {answer:?} instead of [{SERVING}]")),
+            Ok(_) if response == [SERVING] => Ok(()),
+            Ok(_) => Err(format!("the new daemon answered {response:?} instead of [{SERVING}]")),
             Err(err) => Err(format!("the new daemon does not serve within {} s: {err}", TAKEOVER_TIMEOUT.as_secs())),
         }
     }
 }
 
 /// Waits, in the new daemon, until the old one has closed its files.
-pub(super) async fn wait_for_turn(control: &Arc<UnixStream>) -> anyhow::Result<()> {
+pub(super) async fn wait_for_predecessor(control: &Arc<UnixStream>) -> anyhow::Result<()> {
     let control = Arc::clone(control);
     flynn_tasks::blocking(move || {
         control.set_nonblocking(false)?;
@@ -125,7 +125,7 @@ pub(super) async fn wait_for_turn(control: &Arc<UnixStream>) -> anyhow::Result<(
 }
 
 /// Notifies the old daemon that this one serves.
-pub(super) fn say_serving(control: &UnixStream) -> std::io::Result<()> {
+pub(super) fn notify_serving(control: &UnixStream) -> std::io::Result<()> {
     let mut control = control;
     control.write_all(&[SERVING])
 }

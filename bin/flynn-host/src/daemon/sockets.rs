@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 use flynn_handover::Passed;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::setup::{DISCOVERD_PORT, Setup};
+use super::settings::{DISCOVERD_PORT, Settings};
 
 pub(super) const HTTP: &str = "http";
 pub(super) const DISCOVERD: &str = "discoverd";
@@ -25,8 +25,8 @@ pub(super) struct Sockets {
 
 impl Sockets {
     /// Binds to all addresses or, with `--listen-ip`, to that one and to loopback for the operator's commands.
-    pub(super) fn bind(setup: &Setup) -> anyhow::Result<Self> {
-        let addresses: Vec<IpAddr> = match setup.listen_ip {
+    pub(super) fn bind(settings: &Settings) -> anyhow::Result<Self> {
+        let addresses: Vec<IpAddr> = match settings.listen_ip {
             None => vec![IpAddr::V4(Ipv4Addr::UNSPECIFIED)],
             Some(ip) if ip.is_loopback() => vec![ip],
             Some(ip) => vec![ip, IpAddr::V4(Ipv4Addr::LOCALHOST)],
@@ -36,7 +36,7 @@ impl Sockets {
             bound.collect::<io::Result<_>>().with_context(|| format!("listen on port {port} for {what}"))
         };
         Ok(Self {
-            http: listen(setup.options.http_port, "the host API")?,
+            http: listen(settings.options.http_port, "the host API")?,
             discoverd: listen(DISCOVERD_PORT, "discoverd")?,
         })
     }
@@ -71,7 +71,8 @@ pub(super) struct Inherited {
 pub(super) fn inherited() -> anyhow::Result<Option<Inherited>> {
     let Ok(names) = std::env::var(flynn_handover::NAMES) else { return Ok(None) };
     let mut passed = Passed::new(&names);
-    let (mut sockets, mut control) = (Sockets::default(), None);
+    let mut sockets = Sockets::default();
+    let mut control = None;
     for (index, name) in passed.names().to_vec().into_iter().enumerate() {
         match name.as_str() {
             HTTP => sockets.http.push(passed.listener(index)?),

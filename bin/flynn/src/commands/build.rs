@@ -8,7 +8,7 @@ use futures_util::StreamExt as _;
 use crate::context::{self, Context};
 use crate::failure::Failure;
 use crate::output;
-use crate::output::Tone;
+use crate::output::Style;
 use crate::table::{Cell, Table};
 use crate::usage::Arguments;
 
@@ -25,7 +25,7 @@ Options:
   --json  as JSON
 ";
 
-const SHORT: usize = 7;
+const SHORT_COMMIT_LENGTH: usize = 7;
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let receiver = context::receiver(context.cluster()?).await?;
@@ -51,12 +51,12 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
     let mut table = Table::with_header(["ID", "COMMIT", "STATUS", "ENDED"]);
     for build in &past {
-        let commit: String = build.revision.chars().take(SHORT).collect();
-        let (status, tone) = if build.deployed { ("deployed", Tone::Good) } else { ("failed", Tone::Bad) };
+        let commit: String = build.revision.chars().take(SHORT_COMMIT_LENGTH).collect();
+        let (status, style) = if build.deployed { ("deployed", Style::Good) } else { ("failed", Style::Bad) };
         table.row([
             Cell::from(build.id.as_str()),
             Cell::from(commit),
-            Cell::toned(status, tone),
+            Cell::styled(status, style),
             Cell::from(age(build.ended_at, Utc::now())),
         ]);
     }

@@ -104,8 +104,8 @@ fn remove(context: &Context, name: &str) -> Result<(), Failure> {
     let was_default = config.default == name;
     let Some(removed) = config.remove(name) else { return Ok(()) };
     context.save(&config)?;
-    git::forget(context, &removed);
-    output::say(&if was_default && !config.default.is_empty() {
+    git::remove_config(context, &removed);
+    output::message(&if was_default && !config.default.is_empty() {
         format!("Cluster {name:?} removed and {:?} is now the default cluster.", config.default)
     } else {
         format!("Cluster {name:?} removed.")
@@ -127,6 +127,6 @@ fn default(context: &Context, name: Option<&str>) -> Result<(), Failure> {
     }
     name.clone_into(&mut config.default);
     context.save(&config)?;
-    output::say(&format!("{name:?} is now the default cluster."));
+    output::message(&format!("{name:?} is now the default cluster."));
     Ok(())
 }

@@ -85,13 +85,15 @@ pub(super) async fn run(_: &Context, arguments: &Arguments) -> Result<(), Failur
 
 /// Returns the completions after these words. A cluster that does not respond quickly contributes none.
 async fn candidates(before: &[String], last: &str) -> Vec<Candidate> {
-    let (mut app, mut cluster, mut rest) = (None, None, before);
+    let mut app = None;
+    let mut cluster = None;
+    let mut rest = before;
     loop {
         match rest {
             [option] if option == "-a" => return values(&Context::new(None, cluster), "", "<app>").await,
             [option] if option == "-c" => return values(&Context::new(None, None), "", "<cluster-name>").await,
-            [option, value, behind @ ..] if option == "-a" => (app, rest) = (Some(value.clone()), behind),
-            [option, value, behind @ ..] if option == "-c" => (cluster, rest) = (Some(value.clone()), behind),
+            [option, value, remaining @ ..] if option == "-a" => (app, rest) = (Some(value.clone()), remaining),
+            [option, value, remaining @ ..] if option == "-c" => (cluster, rest) = (Some(value.clone()), remaining),
             _ => break,
         }
     }
@@ -100,7 +102,8 @@ async fn candidates(before: &[String], last: &str) -> Vec<Candidate> {
         return listed.map(|command| (command.name.to_owned(), summary(command))).collect();
     };
     let Some(command) = ALL.iter().find(|command| command.name == name) else { return Vec::new() };
-    let (usage, context) = (Usage::of(command.name, command.help), Context::new(app, cluster));
+    let usage = Usage::of(command.name, command.help);
+    let context = Context::new(app, cluster);
     if let Some(value) = usage.value(words) {
         return values(&context, command.name, value).await;
     }
@@ -132,12 +135,12 @@ fn about(help: &'static str, option: &str) -> &'static str {
 /// Returns the completions for a placeholder such as `<app>`.
 async fn values(context: &Context, command: &str, name: &str) -> Vec<Candidate> {
     let limit = std::time::Duration::from_secs(2);
-    let asked = tokio::time::timeout(limit, ask(context, command, name)).await;
-    let found = asked.ok().and_then(Result::ok).unwrap_or_default();
+    let result = tokio::time::timeout(limit, fetch_values(context, command, name)).await;
+    let found = result.ok().and_then(Result::ok).unwrap_or_default();
     found.into_iter().map(|word| (word, "")).collect()
 }
 
-async fn ask(context: &Context, command: &str, name: &str) -> Result<Vec<String>, Failure> {
+async fn fetch_values(context: &Context, command: &str, name: &str) -> Result<Vec<String>, Failure> {
     let listed = |command: &&Command| command.listed && command.name != "help";
     Ok(match (command, name) {
         ("help", "<command>") => ALL.iter().filter(listed).map(|command| command.name.to_owned()).collect(),

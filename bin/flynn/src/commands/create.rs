@@ -23,9 +23,11 @@ Options:
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let remote = arguments.value("--remote").unwrap_or(remote::DEFAULT);
     let remotes = context.git.remotes().filter(|_| !remote.is_empty());
-    let taken = remotes.iter().flatten().any(|known| known.name == remote);
-    if taken && !arguments.has("--yes") && !remote::may_replace(remote)? {
-        output::say("The remote was not created. Please declare the desired local git remote name with --remote flag.");
+    let exists = remotes.iter().flatten().any(|existing| existing.name == remote);
+    if exists && !arguments.has("--yes") && !remote::may_replace(remote)? {
+        output::message(
+            "The remote was not created. Please declare the desired local git remote name with --remote flag.",
+        );
         return Ok(());
     }
     let name = arguments.value("<name>").unwrap_or_default();
@@ -33,6 +35,6 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     if let (Some(_), Some(url)) = (remotes, remote::url(context.cluster()?, &app.name)) {
         context.git.set_remote(remote, &url);
     }
-    output::say(&format!("Created {}", app.name));
+    output::message(&format!("Created {}", app.name));
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::Arguments;
 
-pub(super) use archived::KEPT;
+pub(super) use archived::ARCHIVED_DATABASES;
 
 pub(super) const POSTGRES: &str = "usage: flynn pg psql [--] [<argument>...]
        flynn pg dump [-q] [-f <file>] [--format <format>]
@@ -73,7 +73,7 @@ const PAGER: [(&str, &str); 2] = [
 ];
 
 /// Environment variables that MySQL's tools need.
-const MYSQL_PASSED: [&str; 4] = ["MYSQL_HOST", "MYSQL_USER", "MYSQL_PWD", "MYSQL_DATABASE"];
+const MYSQL_ENV_NAMES: [&str; 4] = ["MYSQL_HOST", "MYSQL_USER", "MYSQL_PWD", "MYSQL_DATABASE"];
 
 /// The database of an app, and how its tools are run.
 struct Database<'a> {
@@ -86,18 +86,21 @@ struct Database<'a> {
     /// Name of that app.
     name: String,
     /// Environment variables passed to each tool.
-    passed: BTreeMap<String, String>,
+    tool_env: BTreeMap<String, String>,
 }
 
 impl<'a> Database<'a> {
     /// Finds the database that the environment names in `variable`.
-    async fn find(context: &'a Context, variable: &str, kind: &str, passed: &[&str]) -> Result<Self, Failure> {
-        let (app, controller) = (context.app()?, context.controller().await?);
+    async fn find(context: &'a Context, variable: &str, kind: &str, tool_env: &[&str]) -> Result<Self, Failure> {
+        let app = context.app()?;
+        let controller = context.controller().await?;
         let release = controller.current_release(app).await.map_err(|err| match Failure::from(err) {
-            Failure::Said { text, hint } => Failure::Said { text: format!("error getting app release: {text}"), hint },
+            Failure::Message { text, hint } => {
+                Failure::Message { text: format!("error getting app release: {text}"), hint }
+            }
             exit @ Failure::Exit(_) => exit,
         })?;
-        Self::of(controller, app, release.env, variable, kind, passed).await
+        Self::of(controller, app, release.env, variable, kind, tool_env).await
     }
 
     /// The database of an app with this environment.
@@ -107,16 +110,16 @@ impl<'a> Database<'a> {
         env: BTreeMap<String, String>,
         variable: &str,
         kind: &str,
-        passed: &[&str],
+        tool_env: &[&str],
     ) -> Result<Self, Failure> {
         let name = env.get(variable).cloned().ok_or_else(|| {
             let what = if kind == "redis" { "server" } else { "database" };
             Failure::new(format!("No {kind} {what} found. Provision one with `flynn resource add {kind}`"))
         })?;
-        let passed = passed.iter().map(|name| Ok(((*name).to_owned(), required(&env, name)?.to_owned())));
-        let passed = passed.collect::<Result<_, Failure>>()?;
+        let tool_env = tool_env.iter().map(|name| Ok(((*name).to_owned(), required(&env, name)?.to_owned())));
+        let tool_env = tool_env.collect::<Result<_, Failure>>()?;
         let appliance = controller.current_release(&name).await?;
-        Ok(Self { controller, app, env, appliance, name, passed })
+        Ok(Self { controller, app, env, appliance, name, tool_env })
     }
 
     fn value(&self, name: &str) -> Result<&str, Failure> {
@@ -128,7 +131,7 @@ impl<'a> Database<'a> {
         let mut job = NewJob {
             release_id: self.appliance.id.clone(),
             args: args.into_iter().map(Into::into).collect(),
-            env: self.passed.clone(),
+            env: self.tool_env.clone(),
             disable_log: true,
             ..NewJob::default()
         };
@@ -158,7 +161,7 @@ fn required<'a>(env: &'a BTreeMap<String, String>, name: &str) -> Result<&'a str
 }
 
 /// Appends the user's arguments to a console's command line.
-fn with<'a>(own: &[&'a str], arguments: &'a Arguments) -> Vec<&'a str> {
+fn with_arguments<'a>(own: &[&'a str], arguments: &'a Arguments) -> Vec<&'a str> {
     own.iter().copied().chain(arguments.values("<argument>")).collect()
 }
 
@@ -167,22 +170,23 @@ pub(super) async fn postgres(context: &Context, arguments: &Arguments) -> Result
 }
 
 pub(super) async fn mysql(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let database = Database::find(context, "FLYNN_MYSQL", "mysql", &MYSQL_PASSED).await?;
-    let (user, name) = (database.value("MYSQL_USER")?, database.value("MYSQL_DATABASE")?);
+    let database = Database::find(context, "FLYNN_MYSQL", "mysql", &MYSQL_ENV_NAMES).await?;
+    let user = database.value("MYSQL_USER")?;
+    let name = database.value("MYSQL_DATABASE")?;
     match arguments.command()[..] {
         ["dump"] => {
             let job = database.job(["mysqldump", "-h", database.value("MYSQL_HOST")?, "-u", user, name]);
             database.dump(job, arguments).await
         }
         ["restore"] => database.restore(database.job(["mysql", "-u", user, "-D", name]), arguments).await,
-        _ => database.console(with(&["mysql", "-u", user, "-D", name], arguments)).await,
+        _ => database.console(with_arguments(&["mysql", "-u", user, "-D", name], arguments)).await,
     }
 }
 
 pub(super) async fn mongodb(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let passed = ["MONGO_HOST", "MONGO_USER", "MONGO_PWD", "MONGO_DATABASE"];
-    let database = Database::find(context, "FLYNN_MONGO", "mongodb", &passed).await?;
-    let [host, user, password, name] = passed.map(|name| database.passed[name].as_str());
+    let tool_env = ["MONGO_HOST", "MONGO_USER", "MONGO_PWD", "MONGO_DATABASE"];
+    let database = Database::find(context, "FLYNN_MONGO", "mongodb", &tool_env).await?;
+    let [host, user, password, name] = tool_env.map(|name| database.tool_env[name].as_str());
     let login = ["--host", host, "-u", user, "-p", password];
     match arguments.command()[..] {
         ["dump"] => {
@@ -193,7 +197,7 @@ pub(super) async fn mongodb(context: &Context, arguments: &Arguments) -> Result<
             let job = database.job([&["/bin/restore-flynn-mongodb"], &login[..], &["--db", name]].concat());
             database.restore(NewJob { data: true, ..job }, arguments).await
         }
-        _ => database.console(with(&[&["mongo"], &login[..], &[name]].concat(), arguments)).await,
+        _ => database.console(with_arguments(&[&["mongo"], &login[..], &[name]].concat(), arguments)).await,
     }
 }
 
@@ -210,6 +214,6 @@ pub(super) async fn redis(context: &Context, arguments: &Arguments) -> Result<()
             let job = database.job([&["/bin/restore-flynn-redis"], &login[..]].concat());
             database.restore(job, arguments).await
         }
-        _ => database.console(with(&[&["redis-cli"], &login[..]].concat(), arguments)).await,
+        _ => database.console(with_arguments(&[&["redis-cli"], &login[..]].concat(), arguments)).await,
     }
 }

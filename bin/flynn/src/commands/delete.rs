@@ -29,14 +29,14 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return Ok(());
     }
     let controller = context.controller().await?;
-    let Some(app) = controller.app(name).await? else { return Err(deploy::no_app(&controller, name).await) };
+    let Some(app) = controller.app(name).await? else { return Err(deploy::app_not_found(&controller, name).await) };
     // Read before the request, so that the deletion event cannot be missed.
     let newest = controller.newest_event().await?;
     controller.delete_app(&app.id).await?;
     let mut events = controller.events(&format!("object_types=app_deletion&object_id={}", app.id), Some(newest));
     let deletion = loop {
         let Ok(event) = tokio::time::timeout(IDLE_TIMEOUT, events.next()).await else {
-            output::say(&format!("{} is still being deleted", app.name));
+            output::message(&format!("{} is still being deleted", app.name));
             continue;
         };
         let Followed::Item(event) = event? else { continue };
@@ -49,11 +49,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let remote = arguments.value("--remote").unwrap_or(remote::DEFAULT);
     let url = remote::url(context.cluster()?, &app.name);
     let remotes = context.git.remotes().unwrap_or_default();
-    if remotes.iter().any(|known| known.name == remote && Some(&known.url) == url.as_ref()) {
+    if remotes.iter().any(|existing| existing.name == remote && Some(&existing.url) == url.as_ref()) {
         context.git.run(["remote", "remove", remote])?;
     }
     let count = |length: Option<usize>| length.unwrap_or_default();
-    output::say(&format!(
+    output::message(&format!(
         "Deleted {name} (removed {} routes, deleted {} releases, deprovisioned {} resources)",
         count(deletion.deleted_routes.map(|list| list.len())),
         count(deletion.deleted_releases.map(|list| list.len())),

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::Tone;
+use crate::output::Style;
 use crate::table::{Cell, Table};
 use crate::usage::Arguments;
 use crate::{deploy, output};
@@ -27,7 +27,8 @@ Options:
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (name, controller) = (context.app()?, context.controller().await?);
+    let name = context.app()?;
+    let controller = context.controller().await?;
     let command = arguments.command();
     if command.is_empty() {
         return list(&controller.deployments(name).await?, arguments.has("--json"));
@@ -37,17 +38,17 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             Some(id) => id.to_owned(),
             None => {
                 let all = controller.deployments(name).await?;
-                let under_way = all.into_iter().find(|deployment| !is_over(deployment));
-                under_way.ok_or_else(|| Failure::new("no deployment is under way"))?.id
+                let in_progress = all.into_iter().find(|deployment| !is_finished(deployment));
+                in_progress.ok_or_else(|| Failure::new("no deployment is under way"))?.id
             }
         };
         if !controller.cancel_deployment(&id).await? {
             return Err(Failure::new("controller: resource not found"));
         }
-        output::say(&format!("Deployment {id} is cancelled: the app goes back to the release before."));
+        output::message(&format!("Deployment {id} is cancelled: the app goes back to the release before."));
         return Ok(());
     }
-    let Some(app) = controller.app(name).await? else { return Err(deploy::no_app(&controller, name).await) };
+    let Some(app) = controller.app(name).await? else { return Err(deploy::app_not_found(&controller, name).await) };
     if command == ["timeout"] {
         let Some(text) = arguments.value("<timeout>") else {
             return output::print_line(&app.deploy_timeout.to_string());
@@ -71,7 +72,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     Ok(())
 }
 
-fn is_over(deployment: &Deployment) -> bool {
+fn is_finished(deployment: &Deployment) -> bool {
     deployment.finished_at.is_some_and(GoTime::is_set)
 }
 
@@ -84,12 +85,12 @@ fn list(deployments: &[Deployment], as_json: bool) -> Result<(), Failure> {
     let ago = |time: Option<GoTime>| Cell::from(age(time.unwrap_or_default(), now));
     for deployment in deployments {
         let status = deployment.status.unwrap_or_default();
-        let tone = match status {
-            DeploymentStatus::Complete => Tone::Good,
-            DeploymentStatus::Failed => Tone::Bad,
-            DeploymentStatus::Pending | DeploymentStatus::Running => Tone::Busy,
+        let style = match status {
+            DeploymentStatus::Complete => Style::Good,
+            DeploymentStatus::Failed => Style::Bad,
+            DeploymentStatus::Pending | DeploymentStatus::Running => Style::Busy,
         };
-        let status = Cell::toned(status.as_str(), tone);
+        let status = Cell::styled(status.as_str(), style);
         table.row([deployment.id.as_str().into(), status, ago(deployment.created_at), ago(deployment.finished_at)]);
     }
     table.print()

@@ -66,7 +66,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         _ => {
             // The key goes through a pipe, because other users of the machine can see arguments.
             docker(&["login", "--username=user", "--password-stdin", host(&cluster)?], Some(cluster.key.expose()))?;
-            output::say(&format!("Docker is logged in to cluster {:?}.", cluster.name));
+            output::message(&format!("Docker is logged in to cluster {:?}.", cluster.name));
             Ok(())
         }
     }
@@ -78,17 +78,17 @@ fn host(cluster: &Cluster) -> Result<&str, Failure> {
 }
 
 fn docker(words: &[&str], input: Option<&str>) -> Result<(), Failure> {
-    let wrong = |reason: String| Failure::new(format!("docker {}: {reason}", words[0]));
+    let to_error = |reason: String| Failure::new(format!("docker {}: {reason}", words[0]));
     let mut command = Command::new("docker");
     command.args(words).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|err| wrong(err.to_string()))?;
+    let mut child = command.spawn().map_err(|err| to_error(err.to_string()))?;
     if let (Some(mut stdin), Some(input)) = (child.stdin.take(), input) {
         // If docker exits early, its stderr has the reason.
         let _ = stdin.write_all(input.as_bytes());
     }
-    let ended = child.wait_with_output().map_err(|err| wrong(err.to_string()))?;
-    let said = String::from_utf8_lossy(&ended.stderr);
-    if ended.status.success() { Ok(()) } else { Err(wrong(said.trim().to_owned())) }
+    let result = child.wait_with_output().map_err(|err| to_error(err.to_string()))?;
+    let stderr = String::from_utf8_lossy(&result.stderr);
+    if result.status.success() { Ok(()) } else { Err(to_error(stderr.trim().to_owned())) }
 }
 
 fn set_push_url(context: &Context, cluster: Cluster, url: Option<&str>) -> Result<(), Failure> {
@@ -99,8 +99,8 @@ fn set_push_url(context: &Context, cluster: Cluster, url: Option<&str>) -> Resul
     let url = url.map_or_else(|| cluster.controller_url.replacen("controller", "docker", 1), str::to_owned);
     let url = if url.starts_with("https://") { url } else { format!("https://{url}") };
     let mut config = context.config()?;
-    if let Some(known) = config.clusters.iter_mut().find(|known| known.name == cluster.name) {
-        known.docker_push_url = url;
+    if let Some(existing) = config.clusters.iter_mut().find(|existing| existing.name == cluster.name) {
+        existing.docker_push_url = url;
     }
     context.save(&config)
 }

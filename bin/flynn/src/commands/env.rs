@@ -24,7 +24,8 @@ Options:
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let kind = arguments.value("--process-type");
     match arguments.command()[..] {
         ["set"] => {
@@ -46,8 +47,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         }
         _ => {
             let Some(release) = controller.app_release(app).await? else {
-                if let Some(hint) = deploy::missing(context).await {
-                    output::say(&format!("hint: {hint}"));
+                if let Some(hint) = deploy::missing_app_hint(context).await {
+                    output::message(&format!("hint: {hint}"));
                 }
                 return Ok(());
             };
@@ -91,7 +92,8 @@ async fn change(
     kind: Option<&str>,
     variables: Vec<(String, Option<String>)>,
 ) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let mut release = deploy::base(&controller, app).await?;
     let is_first = release.id.is_empty();
     let env = match kind {
@@ -112,6 +114,6 @@ async fn change(
         }
     }
     let id = deploy::create(&controller, app, release).await?;
-    output::say(&format!("Created release {id}."));
+    output::message(&format!("Created release {id}."));
     Ok(())
 }

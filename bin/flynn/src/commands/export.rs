@@ -7,12 +7,12 @@ use flynn_archive::{Archive, Writer};
 use flynn_controller_client::Client;
 use flynn_types::controller::{App, Release};
 
-use super::databases::KEPT;
-use crate::blobs::{self, Blobs};
+use super::databases::ARCHIVED_DATABASES;
+use crate::blobs::{self, Blobstore};
 use crate::context::Context;
 use crate::deploy;
 use crate::failure::Failure;
-use crate::progress::Counted;
+use crate::progress::ProgressIo;
 use crate::target::Target;
 use crate::usage::Arguments;
 
@@ -30,26 +30,27 @@ Options:
 ";
 
 /// Not exported, because each Redis server gets a new password.
-const LEFT_OUT: &str = "REDIS_PASSWORD";
+const EXCLUDED_VARIABLE: &str = "REDIS_PASSWORD";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (name, controller) = (context.app()?, context.controller().await?);
-    let Some(app) = controller.app(name).await? else { return Err(deploy::no_app(&controller, name).await) };
-    let wrong = |failure| match failure {
-        Failure::Said { text, .. } => Failure::new(format!("error creating export file: {text}")),
+    let name = context.app()?;
+    let controller = context.controller().await?;
+    let Some(app) = controller.app(name).await? else { return Err(deploy::app_not_found(&controller, name).await) };
+    let to_error = |failure| match failure {
+        Failure::Message { text, .. } => Failure::new(format!("error creating export file: {text}")),
         exit @ Failure::Exit(_) => exit,
     };
-    let target = Target::open(arguments.value("--file")).map_err(wrong)?;
+    let target = Target::open(arguments.value("--file")).map_err(to_error)?;
     // Progress is shown for the downloads instead, which take most of the time.
     let archive = Writer::new(target.writer(true)?, &app.name)?;
     let mut export =
         Export { controller: &controller, app: &app, target: &target, archive, quiet: arguments.has("--quiet") };
-    export.all().await?;
+    export.run().await?;
     let written = export.archive.finish()?;
     if let Some(file) = target.written()? {
         Archive::open(file)?.check(&written)?;
     }
-    target.keep()
+    target.commit()
 }
 
 struct Export<'a, W: Write> {
@@ -62,22 +63,23 @@ struct Export<'a, W: Write> {
 
 impl<W: Write> Export<'_, W> {
     /// Scripts depend on the order of the members.
-    async fn all(&mut self) -> Result<(), Failure> {
-        let (controller, app) = (self.controller, self.app);
+    async fn run(&mut self) -> Result<(), Failure> {
+        let controller = self.controller;
+        let app = self.app;
         self.archive.json("app.json", app)?;
         self.archive.json("routes.json", &controller.app_routes(&app.id).await?)?;
         let Some(release) = controller.app_release(&app.id).await? else { return Ok(()) };
-        let mut shown = release.clone();
-        shown.env.remove(LEFT_OUT);
-        self.archive.json("release.json", &shown)?;
+        let mut exported = release.clone();
+        exported.env.remove(EXCLUDED_VARIABLE);
+        self.archive.json("release.json", &exported)?;
         self.image(&release).await?;
         if let Some(formation) = controller.counts(&app.id, &release.id).await? {
             self.archive.json("formation.json", &formation)?;
         }
-        for kept in KEPT.iter().filter(|kept| kept.is_in(&release.env)) {
-            let (dump, counted) = self.scratch()?;
-            kept.dump(controller, &app.name, &release.env, Box::new(counted)).await?;
-            self.archive.file(kept.member, &dump)?;
+        for database in ARCHIVED_DATABASES.iter().filter(|database| database.is_in(&release.env)) {
+            let (dump, progress) = self.temporary_file()?;
+            database.dump(controller, &app.name, &release.env, Box::new(progress)).await?;
+            self.archive.file(database.member, &dump)?;
         }
         Ok(())
     }
@@ -92,16 +94,16 @@ impl<W: Write> Export<'_, W> {
         }
         self.archive.json("artifacts.json", &artifacts)?;
         let mut store = None;
-        for artifact in artifacts.iter().filter(|artifact| blobs::has(artifact)) {
+        for artifact in artifacts.iter().filter(|artifact| blobs::is_stored(artifact)) {
             for layer in blobs::layers(artifact) {
                 let store = match &store {
                     Some(store) => store,
-                    None => store.insert(Blobs::of(self.controller).await?),
+                    None => store.insert(Blobstore::of(self.controller).await?),
                 };
-                let (file, counted) = self.scratch()?;
-                let counted = counted.of(u64::try_from(layer.length).unwrap_or_default());
+                let (file, progress) = self.temporary_file()?;
+                let progress = progress.with_total(u64::try_from(layer.length).unwrap_or_default());
                 let url = artifact.layer_url_template.replace("{id}", &layer.id);
-                store.fetch(&url, Box::new(counted)).await?;
+                store.fetch(&url, Box::new(progress)).await?;
                 blobs::check_file(layer, &file)?;
                 self.archive.file(&format!("{}.layer", layer.id), &file)?;
             }
@@ -110,9 +112,9 @@ impl<W: Write> Export<'_, W> {
     }
 
     /// Returns a temporary file and a writer to it that shows progress.
-    fn scratch(&self) -> Result<(File, Counted<File>), Failure> {
-        let file = self.target.scratch()?;
-        let counted = Counted::new(file.try_clone()?, self.quiet);
-        Ok((file, counted))
+    fn temporary_file(&self) -> Result<(File, ProgressIo<File>), Failure> {
+        let file = self.target.temporary_file()?;
+        let progress = ProgressIo::new(file.try_clone()?, self.quiet);
+        Ok((file, progress))
     }
 }

@@ -21,9 +21,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return Ok(());
     }
     let lines = std::io::stdin().lock().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
-    let asked: BTreeMap<_, _> =
+    let request: BTreeMap<_, _> =
         lines.filter_map(|line| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()))).collect();
-    let (Some(protocol), Some(host)) = (asked.get("protocol"), asked.get("host")) else { return Ok(()) };
+    let (Some(protocol), Some(host)) = (request.get("protocol"), request.get("host")) else { return Ok(()) };
     let Ok(config) = context.config() else { return Ok(()) };
     let url = format!("https://{host}");
     let Some(cluster) = config.clusters.iter().find(|cluster| protocol == "https" && cluster.git_url == url) else {

@@ -1,6 +1,6 @@
 //! `flynn import`
 
-mod renamed;
+mod rename;
 mod runner;
 
 use std::fs::File;
@@ -13,11 +13,11 @@ use flynn_types::error::ErrorCode;
 use flynn_types::image::Artifact;
 use flynn_types::router::{Certificate, Route};
 
-use super::databases::KEPT;
-use crate::blobs::{self, Blobs};
+use super::databases::ARCHIVED_DATABASES;
+use crate::blobs::{self, Blobstore};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::progress::Counted;
+use crate::progress::ProgressIo;
 use crate::usage::Arguments;
 use crate::{interrupt, output};
 
@@ -46,25 +46,25 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let quiet = arguments.has("--quiet");
     let archive = match arguments.value("--file") {
         Some(path) => Archive::open(File::open(path).map_err(|err| Failure::new(format!("{path}: {err}")))?),
-        None => Archive::receive(Counted::new(io::stdin(), quiet)),
+        None => Archive::receive(ProgressIo::new(io::stdin(), quiet)),
     }?;
-    let parts = Parts::read(&archive)?;
+    let contents = Contents::read(&archive)?;
     let controller = context.controller().await?;
-    interrupt::end_when_interrupted(|| {});
-    let name = arguments.value("--name").unwrap_or(&parts.app.name);
-    let wanted = App { id: String::new(), name: name.to_owned(), release_id: String::new(), ..parts.app.clone() };
-    let app = controller.create_app(&wanted).await?;
+    interrupt::exit_on_interrupt(|| {});
+    let name = arguments.value("--name").unwrap_or(&contents.app.name);
+    let request = App { id: String::new(), name: name.to_owned(), release_id: String::new(), ..contents.app.clone() };
+    let app = controller.create_app(&request).await?;
     let routes = arguments.has("--routes");
-    let import = Import { controller: &controller, archive: &archive, parts: &parts, app: &app, jobs, quiet };
-    match import.all(routes).await {
-        Ok(Done { routes, resources }) => output::print_line(&format!(
+    let import = Import { controller: &controller, archive: &archive, contents: &contents, app: &app, jobs, quiet };
+    match import.run(routes).await {
+        Ok(Summary { routes, resources }) => output::print_line(&format!(
             "Imported {} (added {routes} routes, provisioned {resources} resources)",
             app.name
         )),
         Err(failure) => {
             // A partly imported app would block the next attempt.
             if controller.delete_app(&app.id).await.is_ok() {
-                output::say(&format!("{} was not imported and is deleted again", app.name));
+                output::message(&format!("{} was not imported and is deleted again", app.name));
             }
             Err(failure)
         }
@@ -72,7 +72,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 }
 
 /// The JSON members of an archive.
-struct Parts {
+struct Contents {
     app: App,
     release: Option<Release>,
     artifacts: Vec<Artifact>,
@@ -80,10 +80,10 @@ struct Parts {
     routes: Vec<Route>,
 }
 
-impl Parts {
+impl Contents {
     /// Reads and verifies all members first, so that an incomplete archive creates nothing.
     fn read(archive: &Archive) -> Result<Self, Failure> {
-        let parts = Self {
+        let contents = Self {
             app: archive.json("app.json")?.ok_or_else(|| Failure::new("missing app.json"))?,
             release: archive.json("release.json")?,
             artifacts: archive.json("artifacts.json")?.unwrap_or_default(),
@@ -94,16 +94,16 @@ impl Parts {
             let text = format!("the archive has its image as {old}, which clusters do not run any more");
             return Err(Failure::new(text).hint("deploy the app again from its code"));
         }
-        for layer in parts.artifacts.iter().filter(|artifact| blobs::has(artifact)).flat_map(blobs::layers) {
+        for layer in contents.artifacts.iter().filter(|artifact| blobs::is_stored(artifact)).flat_map(blobs::layers) {
             let id = &layer.id;
             let file = archive.member(&format!("{id}.layer"));
             blobs::check(layer, &mut file.ok_or_else(|| Failure::new(format!("missing layer in export: {id}")))?)?;
         }
-        Ok(parts)
+        Ok(contents)
     }
 }
 
-struct Done {
+struct Summary {
     routes: usize,
     resources: usize,
 }
@@ -111,20 +111,21 @@ struct Done {
 struct Import<'a> {
     controller: &'a Client,
     archive: &'a Archive,
-    parts: &'a Parts,
+    contents: &'a Contents,
     app: &'a App,
     jobs: u16,
     quiet: bool,
 }
 
 impl Import<'_> {
-    async fn all(&self, with_routes: bool) -> Result<Done, Failure> {
-        let (controller, app) = (self.controller, self.app);
+    async fn run(&self, with_routes: bool) -> Result<Summary, Failure> {
+        let controller = self.controller;
+        let app = self.app;
         let mut resources = 0;
-        if let Some(mut release) = self.parts.release.clone() {
+        if let Some(mut release) = self.contents.release.clone() {
             resources = self.databases(&mut release).await?;
             release.artifact_ids = self.image(&release).await?;
-            renamed::release(&mut release, &self.parts.app.name, &app.name);
+            rename::release(&mut release, &self.contents.app.name, &app.name);
             let new = Release {
                 id: String::new(),
                 app_id: app.id.clone(),
@@ -134,15 +135,16 @@ impl Import<'_> {
             };
             let release = controller.create_release(&new).await?;
             controller.set_app_release(&app.id, &release.id).await?;
-            if let Some(formation) = self.parts.formation.clone() {
-                let (app_id, release_id) = (app.id.clone(), release.id.clone());
+            if let Some(formation) = self.contents.formation.clone() {
+                let app_id = app.id.clone();
+                let release_id = release.id.clone();
                 let formation = Formation { app_id, release_id, created_at: None, updated_at: None, ..formation };
                 controller.put_formation(&formation).await?;
             }
         }
         // Every new app has a default route.
         let mut routes = 1;
-        for route in self.parts.routes.iter().filter(|_| with_routes) {
+        for route in self.contents.routes.iter().filter(|_| with_routes) {
             match controller.create_route(&app.id, &self.route(route)).await {
                 Ok(_) => routes += 1,
                 // Another app has the route, such as the exported one.
@@ -150,47 +152,47 @@ impl Import<'_> {
                 Err(err) => return Err(err.into()),
             }
         }
-        Ok(Done { routes, resources })
+        Ok(Summary { routes, resources })
     }
 
     /// Provisions and restores the databases, and adds their environment to the release. Returns their number.
     async fn databases(&self, release: &mut Release) -> Result<usize, Failure> {
-        let mut made = 0;
-        for kept in KEPT {
-            let Some(dump) = self.archive.member(kept.member) else { continue };
-            self.provision(kept.provider, release).await?;
+        let mut provisioned = 0;
+        for database in ARCHIVED_DATABASES {
+            let Some(dump) = self.archive.member(database.member) else { continue };
+            self.provision(database.provider, release).await?;
             let length = dump.length();
-            let dump = Box::new(Counted::new(dump, self.quiet).of(length));
-            kept.restore(self.controller, &self.app.name, &release.env, dump, self.jobs).await?;
-            made += 1;
+            let dump = Box::new(ProgressIo::new(dump, self.quiet).with_total(length));
+            database.restore(self.controller, &self.app.name, &release.env, dump, self.jobs).await?;
+            provisioned += 1;
         }
         if release.env.contains_key("FLYNN_REDIS") {
             self.provision("redis", release).await?;
-            made += 1;
+            provisioned += 1;
         }
-        Ok(made)
+        Ok(provisioned)
     }
 
     async fn provision(&self, provider: &str, release: &mut Release) -> Result<(), Failure> {
-        let wanted = ResourceReq { apps: vec![self.app.id.clone()], config: None };
-        let made =
-            self.controller.create_resource(provider, &wanted).await.map_err(|err| match err.is_not_found() {
+        let request = ResourceReq { apps: vec![self.app.id.clone()], config: None };
+        let provisioned =
+            self.controller.create_resource(provider, &request).await.map_err(|err| match err.is_not_found() {
                 true => {
                     Failure::new(format!("the app has a database of {provider}, and the cluster has no such provider"))
                 }
                 false => err.into(),
             })?;
-        release.env.extend(made.env);
+        release.env.extend(provisioned.env);
         Ok(())
     }
 
     /// Uploads the layers, creates the artifacts, and returns their ids.
     async fn image(&self, release: &Release) -> Result<Vec<String>, Failure> {
-        let by_git = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
+        let is_slug = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
         let mut ids = Vec::new();
         let mut store = None;
-        for (at, artifact) in self.parts.artifacts.iter().enumerate() {
-            if by_git && at == 0 {
+        for (at, artifact) in self.contents.artifacts.iter().enumerate() {
+            if is_slug && at == 0 {
                 // Slugs run on this cluster's own runner image.
                 ids.push(runner::find(self.controller, release).await?);
                 continue;
@@ -199,17 +201,17 @@ impl Import<'_> {
                 let text = format!("the image is of the type {:?}, which clusters do not run any more", artifact.kind);
                 return Err(Failure::new(text).hint("deploy the app again from its code"));
             }
-            for layer in blobs::layers(artifact).into_iter().filter(|_| blobs::has(artifact)) {
+            for layer in blobs::layers(artifact).into_iter().filter(|_| blobs::is_stored(artifact)) {
                 let store = match &store {
                     Some(store) => store,
-                    None => store.insert(Blobs::of(self.controller).await?),
+                    None => store.insert(Blobstore::of(self.controller).await?),
                 };
                 let id = &layer.id;
                 let file = self.archive.member(&format!("{id}.layer"));
                 let file = file.ok_or_else(|| Failure::new(format!("missing layer in export: {id}")))?;
                 let url = artifact.layer_url_template.replace("{id}", id);
                 let length = file.length();
-                store.put(&url, Box::new(Counted::new(file, self.quiet).of(length))).await?;
+                store.put(&url, Box::new(ProgressIo::new(file, self.quiet).with_total(length))).await?;
             }
             let new = Artifact { id: String::new(), created_at: None, ..artifact.clone() };
             ids.push(self.controller.create_artifact(&new).await?.id);
@@ -218,13 +220,13 @@ impl Import<'_> {
     }
 
     fn route(&self, old: &Route) -> Route {
-        let own =
+        let without_id =
             |it: &Certificate| Certificate { cert: it.cert.clone(), key: it.key.clone(), ..Certificate::default() };
         Route {
             id: String::new(),
             parent_ref: String::new(),
-            service: renamed::service(&old.service, &self.parts.app.name, &self.app.name),
-            certificate: old.certificate.as_ref().map(own),
+            service: rename::service(&old.service, &self.contents.app.name, &self.app.name),
+            certificate: old.certificate.as_ref().map(without_id),
             created_at: Default::default(),
             updated_at: Default::default(),
             ..old.clone()

@@ -25,10 +25,12 @@ pub(super) fn web_url(route: &Route) -> String {
 }
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let release = controller.app_release(app).await?;
-    let by_git = release.is_none_or(|release| release.meta.get(release_meta::GIT).is_some_and(|value| value == "true"));
-    let git = remote::url(context.cluster()?, app).filter(|_| by_git);
+    let is_slug =
+        release.is_none_or(|release| release.meta.get(release_meta::GIT).is_some_and(|value| value == "true"));
+    let git = remote::url(context.cluster()?, app).filter(|_| is_slug);
     let routes = controller.app_routes(app).await.unwrap_or_default();
     let web = routes.iter().find(|route| route.kind == RouteKind::Http).map(web_url);
     if arguments.has("--json") {

@@ -13,15 +13,16 @@ Jobs of a process type are started anew; to have fewer of them, use `flynn scale
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let mut failed = false;
     for job in arguments.values("<job>") {
         match controller.kill_job(app, job).await {
-            Ok(()) => output::say(&format!("Job {job} killed.")),
+            Ok(()) => output::message(&format!("Job {job} killed.")),
             Err(err) => {
                 failed = true;
-                if let Failure::Said { text, .. } = err.into() {
-                    output::say(&format!("ERROR: could not kill job {job}: {text}"));
+                if let Failure::Message { text, .. } = err.into() {
+                    output::message(&format!("ERROR: could not kill job {job}: {text}"));
                 }
             }
         }

@@ -26,7 +26,8 @@ Options:
 const BUILDER: &str = "slugbuilder";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     if arguments.command() == ["set"] {
         let kind = arguments.value("<proc>").unwrap_or_default();
         let limits = parse(&arguments.values("<var>=<val>"))?;
@@ -35,12 +36,12 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return output::print_line(&format!("Created release {id}"));
     }
     let Some(release) = controller.app_release(app).await? else { return Ok(()) };
-    let wanted = arguments.value("--process-type");
-    if let Some(unknown) = wanted.filter(|kind| !release.processes.contains_key(*kind)) {
+    let filter = arguments.value("--process-type");
+    if let Some(unknown) = filter.filter(|kind| !release.processes.contains_key(*kind)) {
         return Err(Failure::new(format!("unknown process type {unknown:?}")));
     }
     let mut processes = release.processes;
-    processes.retain(|kind, _| wanted.is_none_or(|wanted| wanted == kind));
+    processes.retain(|kind, _| filter.is_none_or(|filter| filter == kind));
     if arguments.has("--json") {
         let limits = processes.into_iter().map(|(kind, process)| (kind, process.resources));
         return output::print_json(&limits.collect::<std::collections::BTreeMap<_, _>>());
@@ -48,14 +49,14 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let mut table = Table::default();
     for (kind, process) in processes {
         let mut cells: Vec<_> =
-            process.resources.0.iter().filter_map(|(kind, resource)| shown(*kind, resource)).collect();
+            process.resources.0.iter().filter_map(|(kind, resource)| format_limit(*kind, resource)).collect();
         cells.sort();
         table.row(std::iter::once(format!("{kind}:")).chain(cells).map(Cell::from));
     }
     table.print()
 }
 
-fn shown(kind: ResourceType, resource: &Resource) -> Option<String> {
+fn format_limit(kind: ResourceType, resource: &Resource) -> Option<String> {
     Some(format!("{}={}", kind.as_str(), format_value(kind, resource.limit?)))
 }
 
@@ -84,7 +85,7 @@ pub(super) fn defaults() -> Resources {
 
 fn with_limits(mut release: Release, kind: &str, limits: &[(ResourceType, i64)]) -> Release {
     if !release.processes.contains_key(kind) && kind != BUILDER {
-        output::say(&format!("Warning: {kind:?} is not an existing process type, setting anyway"));
+        output::message(&format!("Warning: {kind:?} is not an existing process type, setting anyway"));
     }
     let process = release.processes.entry(kind.to_owned()).or_default();
     if process.resources == Resources::default() {

@@ -15,7 +15,7 @@ use url::form_urlencoded::Serializer;
 use super::ps;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{self, Tone};
+use crate::output::{self, Style};
 use crate::usage::Arguments;
 use deduplicate::Deduplicator;
 
@@ -36,7 +36,7 @@ Options:
 ";
 
 /// The cluster retains at most this many lines per app.
-const KEPT: usize = 10_000;
+const MAX_RETAINED_LINES: usize = 10_000;
 /// Source of messages that are about the log itself.
 const PLATFORM: &str = "flynn";
 
@@ -57,7 +57,7 @@ impl Message {
     }
 
     /// Returns the short time and job name shown on terminals. Today's date is omitted.
-    fn head(&self, now: DateTime<Local>) -> (String, String) {
+    fn short_prefix(&self, now: DateTime<Local>) -> (String, String) {
         let time = self.time().unwrap_or_default().with_timezone(&now.timezone());
         let form = if time.date_naive() == now.date_naive() { "%H:%M:%S" } else { "%Y-%m-%d %H:%M:%S" };
         if self.source == PLATFORM {
@@ -82,7 +82,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     filter.extend(arguments.value("--job").map(|job| ("job_id", job.to_owned())));
     // An empty type is sent too: it selects one-off jobs.
     filter.extend(arguments.value("--process-type").map(|kind| ("process_type", kind.to_owned())));
-    let reading = Reading {
+    let reader = LogReader {
         controller: context.controller().await?,
         app: context.app()?,
         filter,
@@ -90,10 +90,10 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         raw: arguments.has("--raw-output"),
         split: arguments.has("--split-stderr"),
     };
-    reading.all(lines.transpose()?).await
+    reader.run(lines.transpose()?).await
 }
 
-struct Reading<'a> {
+struct LogReader<'a> {
     controller: Client,
     app: &'a str,
     filter: Vec<(&'static str, String)>,
@@ -102,29 +102,29 @@ struct Reading<'a> {
     split: bool,
 }
 
-impl Reading<'_> {
-    async fn all(&self, lines: Option<usize>) -> Result<(), Failure> {
-        let mut seen = Deduplicator::default();
+impl LogReader<'_> {
+    async fn run(&self, lines: Option<usize>) -> Result<(), Failure> {
+        let mut deduplicator = Deduplicator::default();
         if self.follow {
             // The newest line is the resume point if the connection breaks before any line arrives.
-            self.each(Some(1), false, |messages| {
-                messages.iter().for_each(|message| seen.begin_after(message.time()));
+            self.read_once(Some(1), false, |messages| {
+                messages.iter().for_each(|message| deduplicator.start_after(message.time()));
                 Ok(())
             })
             .await?;
         }
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-        let mut wanted = lines;
+        let mut limit = lines;
         loop {
-            let read = self.each(wanted, self.follow, |messages| {
+            let read = self.read_once(limit, self.follow, |messages| {
                 let mut printer = Printer::default();
                 for message in messages {
                     backoff.reset();
                     let time = message.time();
-                    if seen.is_behind_gap(time) {
-                        self.show(&lost_while_away(message), &mut printer)?;
+                    if deduplicator.is_after_gap(time) {
+                        self.show(&gap_notice(message), &mut printer)?;
                     }
-                    if seen.is_new(time, &[&message.job_id, &message.stream, &message.msg]) {
+                    if deduplicator.is_new(time, &[&message.job_id, &message.stream, &message.msg]) {
                         self.show(message, &mut printer)?;
                     }
                 }
@@ -132,23 +132,23 @@ impl Reading<'_> {
             });
             match read.await {
                 Ok(()) if !self.follow => return Ok(()),
-                Err(Broken::ForNow(failure)) if !self.follow => return Err(failure),
-                Ok(()) | Err(Broken::ForNow(_)) => {}
-                Err(Broken::ForGood(failure)) => return Err(failure),
+                Err(ReadError::Transient(failure)) if !self.follow => return Err(failure),
+                Ok(()) | Err(ReadError::Transient(_)) => {}
+                Err(ReadError::Permanent(failure)) => return Err(failure),
             }
             tokio::time::sleep(backoff.pause()).await;
-            seen.again();
-            wanted = Some(KEPT);
+            deduplicator.start_replay();
+            limit = Some(MAX_RETAINED_LINES);
         }
     }
 
     /// Reads one log response and passes each batch of messages to `on_batch`.
-    async fn each(
+    async fn read_once(
         &self,
         lines: Option<usize>,
         follow: bool,
-        mut take: impl FnMut(&[Message]) -> Result<(), Failure>,
-    ) -> Result<(), Broken> {
+        mut on_batch: impl FnMut(&[Message]) -> Result<(), Failure>,
+    ) -> Result<(), ReadError> {
         let mut query = Serializer::new(String::new());
         query.extend_pairs(self.filter.iter().map(|(name, value)| (name, value.as_str())));
         if let Some(lines) = lines {
@@ -161,14 +161,15 @@ impl Reading<'_> {
         let mut rest = Vec::new();
         while let Some(bytes) = body.next().await {
             rest.extend_from_slice(&bytes?);
-            let (mut begin, mut messages) = (0, Vec::new());
-            while let Some(length) = rest[begin..].iter().position(|byte| *byte == b'\n') {
+            let mut start = 0;
+            let mut messages = Vec::new();
+            while let Some(length) = rest[start..].iter().position(|byte| *byte == b'\n') {
                 // Messages that this version cannot parse are skipped.
-                messages.extend(serde_json::from_slice::<Message>(&rest[begin..begin + length]));
-                begin += length + 1;
+                messages.extend(serde_json::from_slice::<Message>(&rest[start..start + length]));
+                start += length + 1;
             }
-            rest.drain(..begin);
-            take(&messages)?;
+            rest.drain(..start);
+            on_batch(&messages)?;
         }
         Ok(())
     }
@@ -178,8 +179,8 @@ impl Reading<'_> {
         let line = if self.raw {
             format!("{msg}\n")
         } else if std::io::stdout().is_terminal() {
-            let (time, job) = message.head(Local::now());
-            let job = if output::stdout_has_colours() { Tone::one_of_many(&job).paint(&job) } else { job };
+            let (time, job) = message.short_prefix(Local::now());
+            let job = if output::stdout_has_colours() { Style::for_name(&job).paint(&job) } else { job };
             format!("{time} {job}  {msg}\n")
         } else {
             format!("{} {source}[{process_type}.{job_id}]: {msg}\n", six_decimals(&message.timestamp))
@@ -222,10 +223,10 @@ impl Printer {
 }
 
 /// Returns the notice for lines that the cluster dropped while the client was disconnected.
-fn lost_while_away(next: &Message) -> Message {
+fn gap_notice(next: &Message) -> Message {
     let reason = "the connection was lost for longer than the cluster keeps them";
     Message {
-        msg: format!("{PLATFORM}: lines are missing here: {reason} (the last {KEPT})"),
+        msg: format!("{PLATFORM}: lines are missing here: {reason} (the last {MAX_RETAINED_LINES})"),
         source: PLATFORM.into(),
         stream: "stderr".into(),
         timestamp: next.timestamp.clone(),
@@ -234,27 +235,27 @@ fn lost_while_away(next: &Message) -> Message {
 }
 
 /// Why a log was not read to its end.
-enum Broken {
-    ForNow(Failure),
-    ForGood(Failure),
+enum ReadError {
+    Transient(Failure),
+    Permanent(Failure),
 }
 
-impl From<flynn_http_client::ClientError> for Broken {
+impl From<flynn_http_client::ClientError> for ReadError {
     fn from(err: flynn_http_client::ClientError) -> Self {
-        if err.is_retryable() { Self::ForNow(err.into()) } else { Self::ForGood(err.into()) }
+        if err.is_retryable() { Self::Transient(err.into()) } else { Self::Permanent(err.into()) }
     }
 }
 
-impl From<Failure> for Broken {
+impl From<Failure> for ReadError {
     fn from(failure: Failure) -> Self {
-        Self::ForGood(failure)
+        Self::Permanent(failure)
     }
 }
 
-impl From<Broken> for Failure {
-    fn from(broken: Broken) -> Self {
-        match broken {
-            Broken::ForNow(failure) | Broken::ForGood(failure) => failure,
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Transient(failure) | ReadError::Permanent(failure) => failure,
         }
     }
 }
@@ -274,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_when_and_who_in_short() {
+    fn terminals_get_a_short_time_and_job_name() {
         let message = |timestamp: &str, process_type: &str| Message {
             timestamp: timestamp.into(),
             process_type: process_type.into(),
@@ -282,9 +283,9 @@ mod tests {
             ..Message::default()
         };
         let now = Local::now();
-        let today = message(&now.to_rfc3339(), "web").head(now);
+        let today = message(&now.to_rfc3339(), "web").short_prefix(now);
         assert_eq!(today, (now.format("%H:%M:%S").to_string(), "web.5f2c6f0e".to_owned()));
-        let (time, job) = message("2020-01-02T12:00:00Z", "").head(now);
+        let (time, job) = message("2020-01-02T12:00:00Z", "").short_prefix(now);
         assert!(time.starts_with("2020-01-0") && job == "run.5f2c6f0e", "{time} {job}");
     }
 

@@ -5,7 +5,7 @@ use std::io::BufRead as _;
 use super::cluster::git;
 use crate::context::{self, Context};
 use crate::failure::Failure;
-use crate::local::{Cluster, Config, NoCluster};
+use crate::local::{Cluster, ClusterSelectionError, Config};
 use crate::oauth::{Audience, Callback, Issuer, Login, Session};
 use crate::usage::Arguments;
 use crate::{browser, output};
@@ -27,28 +27,28 @@ Options:
   -f, --force                  replace a cluster of this name or address
 ";
 
-const CONTROLLER: &str = "https://controller.";
+const CONTROLLER_URL_PREFIX: &str = "https://controller.";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let mut config = context.config()?;
-    let (issuer, known) = whom(context, &config, arguments.value("<issuer-or-cluster>"))?;
+    let (issuer, existing) = find_issuer(context, &config, arguments.value("<issuer-or-cluster>"))?;
     let session = context::session(issuer.clone());
     let wants_new = ["--prompt", "--cluster-name", "--controller-url"].iter().any(|option| arguments.has(option));
-    if let Some(cluster) = known.filter(|_| !wants_new) {
+    if let Some(cluster) = existing.filter(|_| !wants_new) {
         log_in(&session, &cluster.controller_url, arguments.has("--oob-code")).await?;
         if let Some(cluster) = config.clusters.iter_mut().find(|it| it.name == cluster.name && it.oauth_url.is_empty())
         {
             cluster.oauth_url = issuer.to_string();
             context.save(&config)?;
         }
-        output::say(&format!("Logged in to cluster {:?}.", cluster.name));
+        output::message(&format!("Logged in to cluster {:?}.", cluster.name));
         return Ok(());
     }
 
-    let wanted = arguments.value("--controller-url").map(|url| url.trim_end_matches('/'));
-    check(wanted.unwrap_or(CONTROLLER))?;
-    log_in(&session, wanted.unwrap_or_default(), arguments.has("--oob-code")).await?;
-    let audience = match wanted {
+    let requested = arguments.value("--controller-url").map(|url| url.trim_end_matches('/'));
+    check(requested.unwrap_or(CONTROLLER_URL_PREFIX))?;
+    log_in(&session, requested.unwrap_or_default(), arguments.has("--oob-code")).await?;
+    let audience = match requested {
         Some(url) => Audience { url: url.to_owned(), ..Audience::default() },
         None => choose(session.audiences().await?, arguments.has("--prompt"))?,
     };
@@ -61,20 +61,25 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
     git::set_up(context, &cluster, "")?;
     context.save(&config)?;
-    output::say(&format!("Logged in to cluster {:?}.", cluster.name));
+    output::message(&format!("Logged in to cluster {:?}.", cluster.name));
     Ok(())
 }
 
 /// Returns the token issuer, and the configured cluster that uses it.
-fn whom(context: &Context, config: &Config, wanted: Option<&str>) -> Result<(Issuer, Option<Cluster>), Failure> {
-    let cluster = match wanted {
+fn find_issuer(
+    context: &Context,
+    config: &Config,
+    requested: Option<&str>,
+) -> Result<(Issuer, Option<Cluster>), Failure> {
+    let cluster = match requested {
         Some(address) if address.contains("://") || address.starts_with("http") && address.contains(':') => {
             let issuer = Issuer::parse(address)?;
-            let is_same = |cluster: &&Cluster| Issuer::parse(&cluster.oauth_url).is_ok_and(|known| known == issuer);
-            let known = config.clusters.iter().find(is_same).cloned();
-            return Ok((issuer, known));
+            let is_same =
+                |cluster: &&Cluster| Issuer::parse(&cluster.oauth_url).is_ok_and(|existing| existing == issuer);
+            let existing = config.clusters.iter().find(is_same).cloned();
+            return Ok((issuer, existing));
         }
-        Some(name) => config.find(name).ok_or_else(|| NoCluster::Unknown(name.to_owned()))?,
+        Some(name) => config.find(name).ok_or_else(|| ClusterSelectionError::Unknown(name.to_owned()))?,
         None => context.cluster()?,
     };
     let url = [&cluster.oauth_url, &cluster.dashboard_url].into_iter().find(|url| !url.is_empty());
@@ -86,17 +91,17 @@ fn whom(context: &Context, config: &Config, wanted: Option<&str>) -> Result<(Iss
 }
 
 /// Logs in through a local browser, or with a code that the user types.
-async fn log_in(session: &Session, audience: &str, by_hand: bool) -> Result<(), Failure> {
-    let callback = if by_hand { None } else { Callback::listen().await.ok() };
+async fn log_in(session: &Session, audience: &str, out_of_band: bool) -> Result<(), Failure> {
+    let callback = if out_of_band { None } else { Callback::listen().await.ok() };
     if let Some(callback) = callback {
-        let login = session.begin(Some(Callback::URL), audience).await?;
+        let login = session.start_login(Some(Callback::URL), audience).await?;
         if let Some(code) = by_browser(&login, callback).await? {
             return Ok(login.finish(&code).await?);
         }
     }
-    let login = session.begin(None, audience).await?;
-    output::say(&format!("Log in at this address, and type the code that you get there:\n\n{}\n", login.url));
-    let code = ask("Code")?;
+    let login = session.start_login(None, audience).await?;
+    output::message(&format!("Log in at this address, and type the code that you get there:\n\n{}\n", login.url));
+    let code = prompt_line("Code")?;
     if code.is_empty() {
         return Err(Failure::new("nothing was done: there was no code"));
     }
@@ -115,12 +120,12 @@ async fn by_browser(login: &Login<'_>, callback: Callback) -> Result<Option<Stri
             return Ok(None);
         }
     }
-    output::say("Your browser was opened: log in there.");
+    output::message("Your browser was opened: log in there.");
     Ok(Some(code.await?))
 }
 
 /// Prompts for a line. Returns an empty string at EOF.
-fn ask(question: &str) -> Result<String, Failure> {
+fn prompt_line(question: &str) -> Result<String, Failure> {
     output::print(&format!("{question}: "))?;
     let mut line = String::new();
     std::io::stdin().lock().read_line(&mut line)?;
@@ -138,30 +143,30 @@ fn choose(mut audiences: Vec<Audience>, always: bool) -> Result<Audience, Failur
     for (at, audience) in audiences.iter().enumerate() {
         output::print_line(&format!("{}. {} ({})", at + 1, audience.name, audience.url))?;
     }
-    let answer = ask("Cluster, by its number or name")?;
-    let is_meant =
+    let answer = prompt_line("Cluster, by its number or name")?;
+    let is_match =
         |(at, it): &(usize, Audience)| answer == (at + 1).to_string() || [&it.name, &it.url].contains(&&answer);
-    let found = audiences.into_iter().enumerate().find(is_meant);
+    let found = audiences.into_iter().enumerate().find(is_match);
     found.map(|(_, audience)| audience).ok_or_else(|| Failure::new(format!("{answer:?} is none of them")))
 }
 
 fn check(url: &str) -> Result<(), Failure> {
-    if url.starts_with(CONTROLLER) {
+    if url.starts_with(CONTROLLER_URL_PREFIX) {
         return Ok(());
     }
-    Err(Failure::new(format!("{url:?} is not the address of a cluster: that begins with {CONTROLLER}")))
+    Err(Failure::new(format!("{url:?} is not the address of a cluster: that begins with {CONTROLLER_URL_PREFIX}")))
 }
 
 fn cluster(issuer: &Issuer, audience: Audience, arguments: &Arguments) -> Result<Cluster, Failure> {
     check(&audience.url)?;
-    let domain = audience.url.strip_prefix(CONTROLLER).unwrap_or_default();
-    let usual = if audience.name.is_empty() { domain.to_owned() } else { audience.name };
+    let domain = audience.url.strip_prefix(CONTROLLER_URL_PREFIX).unwrap_or_default();
+    let default_name = if audience.name.is_empty() { domain.to_owned() } else { audience.name };
     let name = match arguments.value("--cluster-name") {
         Some(name) => name.to_owned(),
-        None if arguments.has("--prompt") => {
-            Some(ask(&format!("Name of the cluster here [{usual}]"))?).filter(|name| !name.is_empty()).unwrap_or(usual)
-        }
-        None => usual,
+        None if arguments.has("--prompt") => Some(prompt_line(&format!("Name of the cluster here [{default_name}]"))?)
+            .filter(|name| !name.is_empty())
+            .unwrap_or(default_name),
+        None => default_name,
     };
     Ok(Cluster {
         name,

@@ -19,8 +19,9 @@ Options:
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (name, controller) = (context.app()?, context.controller().await?);
-    let Some(app) = controller.app(name).await? else { return Err(deploy::no_app(&controller, name).await) };
+    let name = context.app()?;
+    let controller = context.controller().await?;
+    let Some(app) = controller.app(name).await? else { return Err(deploy::app_not_found(&controller, name).await) };
     let mut meta = app.meta;
     match arguments.command()[..] {
         ["set"] => {

@@ -40,7 +40,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::{Arguments, Order};
 
-type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
+type CommandFuture<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
 /// A command.
 pub(crate) struct Command {
@@ -50,7 +50,7 @@ pub(crate) struct Command {
     pub(crate) order: Order,
     /// Whether help and completion list it.
     pub(crate) listed: bool,
-    pub(crate) run: for<'a> fn(&'a Context, &'a Arguments) -> Running<'a>,
+    pub(crate) run: for<'a> fn(&'a Context, &'a Arguments) -> CommandFuture<'a>,
 }
 
 macro_rules! command {
@@ -109,7 +109,7 @@ pub(crate) const ALL: &[Command] = &[
 ];
 
 /// Commands of other platforms and their equivalents.
-const ELSEWHERE: &[(&str, &str)] = &[
+const FOREIGN_COMMANDS: &[(&str, &str)] = &[
     ("addons", "flynn resource"),
     ("config", "flynn env"),
     ("console", "flynn run sh"),
@@ -130,7 +130,7 @@ pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
         return Ok(command);
     }
     let unknown = Failure::new(format!("{name} is not a flynn command. See 'flynn help'"));
-    if let Some((_, ours)) = ELSEWHERE.iter().find(|(theirs, _)| *theirs == name) {
+    if let Some((_, ours)) = FOREIGN_COMMANDS.iter().find(|(theirs, _)| *theirs == name) {
         return Err(unknown.hint(format!("here that is `{ours}`")));
     }
     let listed = ALL.iter().filter(|command| command.listed).map(|command| command.name);
@@ -143,34 +143,36 @@ pub(crate) fn find(name: &str) -> Result<&'static Command, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::usage::{Rejected, Usage};
+    use crate::usage::{ParseError, Usage};
 
     /// Whether the program accepts these words. With `mentioned`, trailing arguments may be missing.
-    fn takes(words: &[String], mentioned: bool) -> bool {
+    fn accepts(words: &[String], mentioned: bool) -> bool {
         let program = match help::program_usage().read(words, Order::OptionsFirst) {
             Ok(program) => program,
             Err(rejected) => {
-                let goes_on = mentioned && !help::program_usage().next(words).is_empty();
-                return goes_on || rejected == Rejected::Help;
+                let is_prefix = mentioned && !help::program_usage().next(words).is_empty();
+                return is_prefix || rejected == ParseError::Help;
             }
         };
         let Ok(command) = find(program.value("<command>").unwrap_or("help")) else { return false };
         let words: Vec<_> = program.values("<args>").into_iter().map(str::to_owned).collect();
         let usage = Usage::of(command.name, command.help);
         match usage.read(&words, command.order) {
-            Ok(_) | Err(Rejected::Help) => true,
+            Ok(_) | Err(ParseError::Help) => true,
             Err(_) => mentioned && !usage.next(&words).is_empty(),
         }
     }
 
     #[test]
-    fn what_is_written_can_be_typed() {
-        let told = flynn_documents::told("flynn");
+    fn documented_command_lines_parse() {
+        let examples = flynn_documents::told("flynn");
         // Words in braces are filled in when the text is printed.
-        let told = told.iter().filter(|told| !told.words.first().is_some_and(|word| word.starts_with('{')));
-        let wrong = told.filter(|told| !takes(&told.words, told.mentioned));
-        let wrong: Vec<_> = wrong.map(|told| format!("{}: flynn {}", told.place, told.words.join(" "))).collect();
-        assert!(wrong.is_empty(), "these lines are refused:\n{}", wrong.join("\n"));
+        let examples =
+            examples.iter().filter(|example| !example.words.first().is_some_and(|word| word.starts_with('{')));
+        let invalid = examples.filter(|example| !accepts(&example.words, example.mentioned));
+        let invalid: Vec<_> =
+            invalid.map(|example| format!("{}: flynn {}", example.place, example.words.join(" "))).collect();
+        assert!(invalid.is_empty(), "these lines are refused:\n{}", invalid.join("\n"));
     }
 
     /// Returns all subcommands of a usage that start with `words`.

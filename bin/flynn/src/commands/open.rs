@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return Ok(());
     }
     if !browser::open(&url) {
-        output::say("No browser could be started: open the address yourself.");
+        output::message("No browser could be started: open the address yourself.");
     }
     Ok(())
 }

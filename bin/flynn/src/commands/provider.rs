@@ -23,7 +23,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         let value = |name| arguments.value(name).unwrap_or_default().to_owned();
         let provider = Provider { name: value("<name>"), url: value("<url>"), ..Provider::default() };
         let created = controller.create_provider(&provider).await?;
-        output::say(&format!("Created provider {}.", created.name));
+        output::message(&format!("Created provider {}.", created.name));
         return Ok(());
     }
     let providers = controller.providers().await?;

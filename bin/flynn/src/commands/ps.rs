@@ -6,7 +6,7 @@ use flynn_types::time::age;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::output::{self, Tone};
+use crate::output::{self, Style};
 use crate::table::{Cell, Table};
 use crate::usage::Arguments;
 
@@ -32,29 +32,29 @@ pub(super) fn id(job: &Job) -> &str {
 
 /// Returns why a job is not running, if the cluster reports a reason. `jobs` has all jobs, oldest first.
 fn reason(job: &Job, jobs: &[Job]) -> Option<String> {
-    let told = job.host_error.as_deref().and_then(|error| error.lines().next()).filter(|line| !line.is_empty());
-    let told = told.map(str::to_owned);
+    let host_error = job.host_error.as_deref().and_then(|error| error.lines().next()).filter(|line| !line.is_empty());
+    let host_error = host_error.map(str::to_owned);
     match job.state? {
-        JobState::Pending | JobState::Blocked if told.is_some() => told,
+        JobState::Pending | JobState::Blocked if host_error.is_some() => host_error,
         // It is being restarted after a crash.
         JobState::Pending | JobState::Starting if job.restarts.unwrap_or_default() > 0 => {
             let ended = |other: &&Job| {
                 let is_same = (&other.kind, &other.release_id) == (&job.kind, &job.release_id);
                 is_same && other.state.is_some_and(JobState::is_terminal)
             };
-            let why = jobs.iter().rev().find(ended).and_then(|ended| reason(ended, &[]))?;
-            Some(format!("started again, the last one ended: {why}"))
+            let cause = jobs.iter().rev().find(ended).and_then(|ended| reason(ended, &[]))?;
+            Some(format!("started again, the last one ended: {cause}"))
         }
         state if state.is_terminal() => {
             let status = job.exit_status.filter(|status| *status != 0);
-            told.or_else(|| Some(format!("exit status {}", status?)))
+            host_error.or_else(|| Some(format!("exit status {}", status?)))
         }
         _ => None,
     }
 }
 
 /// Whether the job is running or waiting to run.
-fn is_wanted(job: &Job) -> bool {
+fn is_active(job: &Job) -> bool {
     matches!(job.state, Some(JobState::Up | JobState::Starting | JobState::Pending | JobState::Blocked))
 }
 
@@ -62,21 +62,21 @@ fn kind(job: &Job) -> &str {
     if job.kind.is_empty() { ONE_OFF } else { &job.kind }
 }
 
-pub(super) fn tone(state: JobState) -> Tone {
+pub(super) fn style(state: JobState) -> Style {
     match state {
-        JobState::Up => Tone::Good,
-        JobState::Pending | JobState::Starting | JobState::Stopping => Tone::Busy,
-        JobState::Blocked | JobState::Crashed | JobState::Failed => Tone::Bad,
-        JobState::Down => Tone::Plain,
+        JobState::Up => Style::Good,
+        JobState::Pending | JobState::Starting | JobState::Stopping => Style::Busy,
+        JobState::Blocked | JobState::Crashed | JobState::Failed => Style::Bad,
+        JobState::Down => Style::Plain,
     }
 }
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let mut known = context.controller().await?.jobs(context.app()?).await?;
-    known.sort_by_key(|job| job.created_at);
-    let mut jobs: Vec<_> = known.iter().filter(|job| arguments.has("--all") || is_wanted(job)).collect();
-    if let Some(wanted) = arguments.value("--type") {
-        jobs.retain(|job| kind(job) == wanted);
+    let mut all_jobs = context.controller().await?.jobs(context.app()?).await?;
+    all_jobs.sort_by_key(|job| job.created_at);
+    let mut jobs: Vec<_> = all_jobs.iter().filter(|job| arguments.has("--all") || is_active(job)).collect();
+    if let Some(filter) = arguments.value("--type") {
+        jobs.retain(|job| kind(job) == filter);
     }
     if arguments.has("--json") {
         return output::print_json(&jobs);
@@ -84,8 +84,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     if arguments.has("--quiet") {
         return output::print(&jobs.iter().map(|job| format!("{}\n", id(job))).collect::<String>());
     }
-    let reasons: Vec<_> = jobs.iter().map(|job| reason(job, &known)).collect();
-    let (with_command, with_reason) = (arguments.has("--command"), reasons.iter().any(Option::is_some));
+    let reasons: Vec<_> = jobs.iter().map(|job| reason(job, &all_jobs)).collect();
+    let with_command = arguments.has("--command");
+    let with_reason = reasons.iter().any(Option::is_some);
     // Extra columns come last, because scripts depend on the positions of the others.
     let more = [("COMMAND", with_command), ("REASON", with_reason)];
     let more = more.into_iter().filter(|(_, is_shown)| *is_shown).map(|(name, _)| name);
@@ -96,7 +97,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         let cells: [Cell; 5] = [
             id(job).into(),
             kind(job).into(),
-            Cell::toned(state.as_str(), tone(state)),
+            Cell::styled(state.as_str(), style(state)),
             age(job.created_at.unwrap_or_default(), now).into(),
             job.release_id.as_str().into(),
         ];

@@ -40,22 +40,23 @@ Options:
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let id = arguments.value("<id>");
     match arguments.command()[..] {
-        ["show"] => show(&controller, &wanted(&controller, app, id).await?, arguments.has("--json")).await,
+        ["show"] => show(&controller, &find_release(&controller, app, id).await?, arguments.has("--json")).await,
         ["add"] => {
-            let image: Artifact = json(arguments.value("<image>").unwrap_or_default())?;
+            let image: Artifact = read_json(arguments.value("<image>").unwrap_or_default())?;
             let mut release = deploy::base(&controller, app).await?;
             if let Some(file) = arguments.value("--file") {
-                release = merge::merged(release, &json(file)?, false)?;
+                release = merge::merged(release, &read_json(file)?, false)?;
             }
             release.artifact_ids = vec![controller.create_artifact(&image).await?.id];
             create(&controller, app, release).await
         }
         ["update"] => {
-            let changes = json(arguments.value("<file>").unwrap_or_default())?;
-            let base = wanted(&controller, app, id).await?;
+            let changes = read_json(arguments.value("<file>").unwrap_or_default())?;
+            let base = find_release(&controller, app, id).await?;
             create(&controller, app, merge::merged(base, &changes, arguments.has("--clean"))?).await
         }
         ["delete"] => delete(&controller, app, &ReleaseId::new(id.unwrap_or_default()), arguments.has("--yes")).await,
@@ -66,11 +67,11 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 
 async fn create(controller: &Client, app: &str, release: Release) -> Result<(), Failure> {
     let id = deploy::create(controller, app, release).await?;
-    output::say(&format!("Created release {id}."));
+    output::message(&format!("Created release {id}."));
     Ok(())
 }
 
-fn json<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
+fn read_json<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
     let text = std::fs::read_to_string(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
     serde_json::from_str(&text).map_err(|err| Failure::new(format!("{path}: {err}")))
 }
@@ -91,7 +92,7 @@ fn list(releases: &[Release], arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// Returns the release with this id, or the current one.
-async fn wanted(controller: &Client, app: &str, id: Option<&str>) -> Result<Release, Failure> {
+async fn find_release(controller: &Client, app: &str, id: Option<&str>) -> Result<Release, Failure> {
     let found = match id {
         Some(id) => controller.release(id).await?,
         None => controller.app_release(app).await?,
@@ -128,9 +129,9 @@ pub(super) fn go_time(time: Option<GoTime>) -> String {
     }
 }
 
-async fn delete(controller: &Client, app: &str, id: &ReleaseId, agreed: bool) -> Result<(), Failure> {
+async fn delete(controller: &Client, app: &str, id: &ReleaseId, assume_yes: bool) -> Result<(), Failure> {
     let id = id.as_str();
-    if !agreed && !prompt::confirm(&format!("Are you sure you want to delete release {id:?}?"))? {
+    if !assume_yes && !prompt::confirm(&format!("Are you sure you want to delete release {id:?}?"))? {
         return Ok(());
     }
     let newest = controller.newest_event().await?;
@@ -147,7 +148,7 @@ async fn delete(controller: &Client, app: &str, id: &ReleaseId, agreed: bool) ->
         break event.release_deletion.unwrap_or_default();
     };
     let remaining = deletion.remaining_apps.unwrap_or_default().len();
-    output::say(&if remaining > 0 {
+    output::message(&if remaining > 0 {
         format!("Release scaled down for app but not fully deleted (still associated with {remaining} other apps)")
     } else {
         format!("Deleted release {id} (deleted {} files)", deletion.deleted_files.unwrap_or_default().len())
@@ -155,27 +156,26 @@ async fn delete(controller: &Client, app: &str, id: &ReleaseId, agreed: bool) ->
     Ok(())
 }
 
-async fn roll_back(controller: &Client, app: &str, id: Option<&str>, agreed: bool) -> Result<(), Failure> {
+async fn roll_back(controller: &Client, app: &str, id: Option<&str>, assume_yes: bool) -> Result<(), Failure> {
     let releases = controller.releases(app).await?;
     let current = controller.app_release(app).await?.map(|release| release.id).unwrap_or_default();
     let id = match id {
         Some(id) if id == current => return Err(Failure::new("Release id given is the current release.")),
         Some(id) => id.to_owned(),
-        None => {
-            before(&releases, &current).ok_or_else(|| Failure::new("Not enough releases to perform a rollback."))?
-        }
+        None => previous_release(&releases, &current)
+            .ok_or_else(|| Failure::new("Not enough releases to perform a rollback."))?,
     };
-    if !agreed && !prompt::confirm(&format!("Are you sure you want to rollback to release {id:?}?"))? {
+    if !assume_yes && !prompt::confirm(&format!("Are you sure you want to rollback to release {id:?}?"))? {
         return Ok(());
     }
-    output::say(&format!("Rolling back to release {id} from {current}."));
+    output::message(&format!("Rolling back to release {id} from {current}."));
     deploy::deploy(controller, app, &ReleaseId::new(&id)).await?;
-    output::say(&format!("Successfully rolled back to release {id}."));
+    output::message(&format!("Successfully rolled back to release {id}."));
     Ok(())
 }
 
 /// The release that came before the current one. Releases are listed newest first.
-fn before(releases: &[Release], current: &str) -> Option<String> {
+fn previous_release(releases: &[Release], current: &str) -> Option<String> {
     let at = releases.iter().position(|release| release.id == current)?;
     releases.get(at + 1).map(|release| release.id.clone())
 }
@@ -188,7 +188,7 @@ mod tests {
     fn a_rollback_goes_to_the_release_before_the_current_one() {
         let releases = ["3", "2", "1"].map(|id| Release { id: id.into(), ..Release::default() });
         for (current, to) in [("3", Some("2")), ("2", Some("1")), ("1", None), ("", None)] {
-            assert_eq!(before(&releases, current).as_deref(), to, "{current}");
+            assert_eq!(previous_release(&releases, current).as_deref(), to, "{current}");
         }
     }
 

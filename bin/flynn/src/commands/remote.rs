@@ -32,13 +32,13 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let remote = arguments.value("<remote>").unwrap_or(DEFAULT);
     let controller = context.controller().await?;
     let name = context.app()?;
-    let Some(app) = controller.app(name).await? else { return Err(deploy::no_app(&controller, name).await) };
+    let Some(app) = controller.app(name).await? else { return Err(deploy::app_not_found(&controller, name).await) };
     let Some(remotes) = context.git.remotes() else {
-        output::say("Must be executed within a git repository.");
+        output::message("Must be executed within a git repository.");
         return Ok(());
     };
-    let taken = remotes.iter().any(|known| known.name == remote);
-    if taken && !arguments.has("--yes") && !may_replace(remote)? {
+    let exists = remotes.iter().any(|existing| existing.name == remote);
+    if exists && !arguments.has("--yes") && !may_replace(remote)? {
         return Ok(());
     }
     let cluster = context.cluster()?;
@@ -46,6 +46,6 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         Failure::new(format!("cluster {:?} was added without git: it has no URL to push to", cluster.name))
     })?;
     context.git.set_remote(remote, &url);
-    output::say(&format!("Created remote {remote} with url {url}."));
+    output::message(&format!("Created remote {remote} with url {url}."));
     Ok(())
 }

@@ -25,7 +25,8 @@ Options:
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let provider = arguments.value("<provider>").unwrap_or_default();
     match arguments.command()[..] {
         ["add"] => add(&controller, app, provider).await,
@@ -49,8 +50,8 @@ async fn list(controller: &Client, resources: Vec<Resource>, as_json: bool) -> R
 }
 
 async fn add(controller: &Client, app: &str, provider: &str) -> Result<(), Failure> {
-    let wanted = ResourceReq { apps: vec![app.to_owned()], config: None };
-    let resource = controller.create_resource(provider, &wanted).await.map_err(|err| {
+    let request = ResourceReq { apps: vec![app.to_owned()], config: None };
+    let resource = controller.create_resource(provider, &request).await.map_err(|err| {
         let missing = err.is_not_found();
         let failure = Failure::from(err);
         if missing { failure.hint("`flynn provider` lists what the cluster can make") } else { failure }
@@ -58,7 +59,7 @@ async fn add(controller: &Client, app: &str, provider: &str) -> Result<(), Failu
     let mut release = deploy::base(controller, app).await?;
     release.env.extend(resource.env);
     let release = deploy::create(controller, app, release).await?;
-    output::say(&format!("Created resource {} and release {release}.", resource.id));
+    output::message(&format!("Created resource {} and release {release}.", resource.id));
     Ok(())
 }
 
@@ -67,10 +68,10 @@ async fn remove(controller: &Client, app: &str, provider: &str, id: Option<&str>
     let found = controller.provider(provider).await?;
     let found = found.ok_or_else(|| Failure::new("controller: resource not found"))?;
     let resources = controller.resources(app).await?;
-    let mut fitting = resources
+    let mut matching = resources
         .into_iter()
         .filter(|resource| resource.provider_id == found.id && id.is_none_or(|id| id == resource.id));
-    let resource = match (fitting.next(), fitting.next(), id) {
+    let resource = match (matching.next(), matching.next(), id) {
         (Some(only), None, _) => only,
         (None, _, Some(_)) => return Err(Failure::new("controller: resource not found")),
         _ => {
@@ -83,6 +84,6 @@ async fn remove(controller: &Client, app: &str, provider: &str, id: Option<&str>
     release.env.retain(|name, value| resource.env.get(name) != Some(value));
     let release = deploy::create(controller, app, release).await?;
     controller.delete_resource(&resource.provider_id, &resource.id).await?;
-    output::say(&format!("Deleted resource {}, created release {release}.", resource.id));
+    output::message(&format!("Deleted resource {}, created release {release}.", resource.id));
     Ok(())
 }

@@ -51,7 +51,7 @@ Options:
 ";
 
 /// Returns the name of a route kind in ids and paths.
-fn word(kind: RouteKind) -> &'static str {
+fn kind_name(kind: RouteKind) -> &'static str {
     match kind {
         RouteKind::Http => "http",
         RouteKind::Tcp => "tcp",
@@ -60,7 +60,7 @@ fn word(kind: RouteKind) -> &'static str {
 
 /// Returns the id that commands accept, such as `http/<uuid>`.
 pub(super) fn id(route: &Route) -> String {
-    format!("{}/{}", word(route.kind), route.id)
+    format!("{}/{}", kind_name(route.kind), route.id)
 }
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -81,14 +81,14 @@ async fn list(context: &Context, as_json: bool) -> Result<(), Failure> {
     }
     // Scripts expect six columns.
     let columns = ["ROUTE", "SERVICE", "ID", "STICKY", "LEADER", "PATH", "TLS"];
-    let for_people = std::io::stdout().is_terminal();
-    let shown = if for_people { columns.len() } else { columns.len() - 1 };
+    let is_terminal = std::io::stdout().is_terminal();
+    let shown = if is_terminal { columns.len() } else { columns.len() - 1 };
     let mut table = Table::with_header(columns.into_iter().take(shown));
     for route in &routes {
         let is_http = route.kind == RouteKind::Http;
         let only_http = |text: &str| if is_http { text.to_owned() } else { String::new() };
         let cells = [
-            external(route, for_people),
+            external(route, is_terminal),
             route.service.clone(),
             id(route),
             only_http(if route.sticky { "true" } else { "false" }),
@@ -102,13 +102,13 @@ async fn list(context: &Context, as_json: bool) -> Result<(), Failure> {
 }
 
 /// Returns the route's external address. Scripts get the domain in Punycode, as it is stored.
-fn external(route: &Route, for_people: bool) -> String {
+fn external(route: &Route, is_terminal: bool) -> String {
     let port = if route.port == 0 { String::new() } else { format!(":{}", route.port) };
     match route.kind {
         RouteKind::Tcp => format!("tcp{port}"),
         RouteKind::Http => {
             let scheme = if tls(route) == "none" { "http" } else { "https" };
-            let domain = if for_people { domain::readable(&route.domain) } else { route.domain.clone() };
+            let domain = if is_terminal { domain::to_unicode(&route.domain) } else { route.domain.clone() };
             format!("{scheme}:{domain}{port}")
         }
     }
@@ -125,12 +125,12 @@ fn tls(route: &Route) -> &'static str {
 }
 
 /// Serializes a route with extra fields that must be sent even when they are false or empty.
-fn sent(route: &Route, more: &[(&str, Value)]) -> Result<Value, Failure> {
-    let mut sent = serde_json::to_value(route).map_err(|err| Failure::new(err.to_string()))?;
+fn request_body(route: &Route, more: &[(&str, Value)]) -> Result<Value, Failure> {
+    let mut body = serde_json::to_value(route).map_err(|err| Failure::new(err.to_string()))?;
     for (name, value) in more {
-        sent[*name] = value.clone();
+        body[*name] = value.clone();
     }
-    Ok(sent)
+    Ok(body)
 }
 
 fn port(arguments: &Arguments) -> Result<u16, Failure> {
@@ -150,14 +150,15 @@ async fn service(controller: &Client, app: &str, arguments: &Arguments) -> Resul
 async fn add_http(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let (certificate, key) = certificate::read(arguments)?.unwrap_or_default();
     let auto = arguments.has("--auto-tls");
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     if auto {
-        ensure_automatic(&controller).await?;
+        require_acme(&controller).await?;
     }
-    let given = arguments.value("<domain>").unwrap_or_default();
-    let (domain, path) = match given.find('/') {
-        Some(at) => given.split_at(at),
-        None => (given, ""),
+    let address = arguments.value("<domain>").unwrap_or_default();
+    let (domain, path) = match address.find('/') {
+        Some(at) => address.split_at(at),
+        None => (address, ""),
     };
     let route = Route {
         kind: RouteKind::Http,
@@ -174,11 +175,11 @@ async fn add_http(context: &Context, arguments: &Arguments) -> Result<(), Failur
         ..Route::default()
     };
     let drains = json!(!arguments.has("--no-drain-backends"));
-    let created = controller.create_route(app, &sent(&route, &[("drain_backends", drains)])?).await?;
+    let created = controller.create_route(app, &request_body(&route, &[("drain_backends", drains)])?).await?;
     output::print_line(&format!("http/{}", created.id))
 }
 
-async fn ensure_automatic(controller: &Client) -> Result<(), Failure> {
+async fn require_acme(controller: &Client) -> Result<(), Failure> {
     if controller.acme_config().await?.is_some_and(|config| config.enabled) {
         return Ok(());
     }
@@ -187,7 +188,8 @@ async fn ensure_automatic(controller: &Client) -> Result<(), Failure> {
 }
 
 async fn add_tcp(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let route = Route {
         kind: RouteKind::Tcp,
         service: service(&controller, app, arguments).await?,
@@ -196,7 +198,7 @@ async fn add_tcp(context: &Context, arguments: &Arguments) -> Result<(), Failure
         ..Route::default()
     };
     let drains = json!(!arguments.has("--no-drain-backends"));
-    let created = controller.create_route(app, &sent(&route, &[("drain_backends", drains)])?).await?;
+    let created = controller.create_route(app, &request_body(&route, &[("drain_backends", drains)])?).await?;
     print_tcp(&created)
 }
 
@@ -207,8 +209,8 @@ fn print_tcp(route: &Route) -> Result<(), Failure> {
 /// Kind and id of `http/<id>` or `tcp/<id>`, or of the one route with this domain.
 async fn reference(controller: &Client, app: &str, text: &str) -> Result<(&'static str, String), Failure> {
     let (kind, id) = text.split_once('/').unwrap_or((text, ""));
-    if let Some(known) = [RouteKind::Http, RouteKind::Tcp].into_iter().map(word).find(|word| *word == kind) {
-        return Ok((known, id.to_owned()));
+    if let Some(name) = [RouteKind::Http, RouteKind::Tcp].into_iter().map(kind_name).find(|name| *name == kind) {
+        return Ok((name, id.to_owned()));
     }
     if !kind.contains('.') {
         return Err(Failure::new(format!("Route type {kind} not supported."))
@@ -216,7 +218,7 @@ async fn reference(controller: &Client, app: &str, text: &str) -> Result<(&'stat
     }
     let routes = controller.app_routes(app).await?;
     match domain::find(&routes, text)[..] {
-        [route] => Ok((word(route.kind), route.id.clone())),
+        [route] => Ok((kind_name(route.kind), route.id.clone())),
         [] => Err(Failure::new(format!("the app has no route {text}")).hint("`flynn route` lists its routes")),
         _ => Err(Failure::new(format!("the app has several routes {text}"))
             .hint("name one by its id, which `flynn route` shows, or by its path: example.com/ or example.com/docs/")),
@@ -224,7 +226,8 @@ async fn reference(controller: &Client, app: &str, text: &str) -> Result<(&'stat
 }
 
 async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let (kind, id) = reference(&controller, app, arguments.value("<id>").unwrap_or_default()).await?;
     if kind == "tcp" && arguments.value("--service").is_none() {
         return Err(Failure::new("No service name given"));
@@ -233,7 +236,9 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
     let found = controller.route(app, kind, &id).await?;
     let mut route = found.ok_or_else(|| Failure::new("controller: resource not found"))?;
     // The controller leaves the certificate unchanged if none is sent.
-    (route.certificate, route.tls_cert, route.tls_key) = (None, String::new(), String::new());
+    route.certificate = None;
+    route.tls_cert = String::new();
+    route.tls_key = String::new();
     if let Some(service) = arguments.value("--service") {
         service.clone_into(&mut route.service);
     }
@@ -245,21 +250,23 @@ async fn update(context: &Context, arguments: &Arguments) -> Result<(), Failure>
         *field = (*field || arguments.has(on)) && !arguments.has(off);
     }
     if let Some((certificate, key)) = pair {
-        (route.tls_cert, route.tls_key) = (certificate, key);
+        route.tls_cert = certificate;
+        route.tls_key = key;
     }
     let mut more = Vec::new();
     if arguments.has("--auto-tls") {
-        ensure_automatic(&controller).await?;
+        require_acme(&controller).await?;
         more.push(("managed_certificate_domain", json!(route.domain)));
     } else if arguments.has("--no-auto-tls") {
         more.push(("managed_certificate_domain", json!("")));
     }
-    let changed = controller.update_route(app, kind, &id, &sent(&route, &more)?).await?;
+    let changed = controller.update_route(app, kind, &id, &request_body(&route, &more)?).await?;
     if kind == "tcp" { print_tcp(&changed) } else { output::print_line(&format!("updated http/{}", changed.id)) }
 }
 
 async fn remove(context: &Context, text: &str) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let (kind, id) = reference(&controller, app, text).await?;
     if !controller.delete_route(app, kind, &id).await? {
         return Err(Failure::new("controller: resource not found").hint("`flynn route` lists the routes of the app"));

@@ -35,7 +35,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         mounts_from: arguments.value("--mounts-from").unwrap_or_default().to_owned(),
         ..NewJob::default()
     };
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let release = match arguments.value("--release") {
         Some(id) => controller.release(id).await?.ok_or_else(|| Failure::new("controller: resource not found")),
         None => controller
@@ -49,7 +50,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     attach::prepare(&mut job, &release);
     job.release_id = release.id;
     if arguments.has("--detached") {
-        output::say(&controller.run_job(app, &job).await?.id);
+        output::message(&controller.run_job(app, &job).await?.id);
         return Ok(());
     }
     job.disable_log = !arguments.has("--enable-log");
@@ -59,7 +60,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 fn command(arguments: &Arguments) -> Vec<String> {
     let mut words = Vec::new();
     if let Some(entrypoint) = arguments.value("--entrypoint") {
-        output::say("WARNING: The entrypoint flag is deprecated and may be removed in the future");
+        output::message("WARNING: The entrypoint flag is deprecated and may be removed in the future");
         words.push(entrypoint);
     }
     words.extend(arguments.value("<command>"));

@@ -37,23 +37,25 @@ Options:
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let specs = arguments.values("<type>=<spec>");
-    let (all, wanted) = (arguments.has("--all"), arguments.value("--release"));
+    let all = arguments.has("--all");
+    let requested = arguments.value("--release");
     if all && !specs.is_empty() {
         return Err(Failure::new("ERROR: Can't use --all when scaling"));
     }
-    if all && wanted.is_some() {
+    if all && requested.is_some() {
         return Err(Failure::new("ERROR: Can't use --all in combination with --release"));
     }
     let (processes, tags) = parse(&specs)?;
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     if all {
         return show_all(&controller, app, arguments.has("--json")).await;
     }
-    let release = match wanted {
+    let release = match requested {
         Some(id) => controller.release(id).await?,
         None => controller.app_release(app).await?,
     };
-    let release = release.ok_or_else(|| match wanted {
+    let release = release.ok_or_else(|| match requested {
         Some(_) => Failure::new("controller: resource not found"),
         None => Failure::new("No app release, specify a release with --release"),
     })?;
@@ -64,9 +66,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let unknown = processes.keys().filter(|kind| !release.processes.contains_key(*kind));
     let unknown: Vec<_> = unknown.map(|kind| format!("{kind:?}")).collect();
     if !unknown.is_empty() {
-        let known: Vec<_> = release.processes.keys().map(String::as_str).collect();
+        let types: Vec<_> = release.processes.keys().map(String::as_str).collect();
         let failure = Failure::new(format!("ERROR: unknown process types: {}", unknown.join(", ")));
-        return Err(failure.hint(format!("the release has {}", known.join(", "))));
+        return Err(failure.hint(format!("the release has {}", types.join(", "))));
     }
     let request = ScaleRequest {
         id: String::new(),
@@ -81,46 +83,47 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         updated_at: None,
     };
     if arguments.has("--no-wait") {
-        return say_begun(&controller.scale(&request).await?);
+        return print_changes(&controller.scale(&request).await?);
     }
     let limit = match arguments.value("--timeout") {
         Some(text) => text.parse().map_err(|_| Failure::new(format!("{text:?} is not a number of seconds")))?,
-        None => patience(&controller, app).await?,
+        None => default_timeout(&controller, app).await?,
     };
-    let begin = Instant::now();
+    let start = Instant::now();
     // Read before the request, so that no event is missed even if the connection breaks.
     let newest = controller.newest_event().await?;
-    let begun = controller.scale(&request).await?;
-    say_begun(&begun)?;
-    let query = format!("app_id={}&object_types=job,scale_request", begun.app_id);
-    follow(controller.events(&query, Some(newest)), &begun, limit).await?;
-    output::print(&format!("\nscale completed in {}\n", go_duration(begin.elapsed())))
+    let created = controller.scale(&request).await?;
+    print_changes(&created)?;
+    let query = format!("app_id={}&object_types=job,scale_request", created.app_id);
+    wait_until_complete(controller.events(&query, Some(newest)), &created, limit).await?;
+    output::print(&format!("\nscale completed in {}\n", go_duration(start.elapsed())))
 }
 
 /// Returns how many seconds to wait without progress. If the cluster finds a cause, it reports it before then.
-async fn patience(controller: &Client, app: &str) -> Result<u64, Failure> {
-    let Some(app) = controller.app(app).await? else { return Err(deploy::no_app(controller, app).await) };
+async fn default_timeout(controller: &Client, app: &str) -> Result<u64, Failure> {
+    let Some(app) = controller.app(app).await? else { return Err(deploy::app_not_found(controller, app).await) };
     Ok(u64::try_from(app.deploy_timeout).unwrap_or_default().max(30))
 }
 
 /// Reads `type=count,tag=value,tag` words.
 fn parse(specs: &[&str]) -> Result<(Processes, Tags), Failure> {
-    let (mut processes, mut tags) = (Processes::new(), Tags::new());
+    let mut processes = Processes::new();
+    let mut tags = Tags::new();
     for spec in specs {
-        let (kind, wanted) =
+        let (kind, requested) =
             spec.split_once('=').ok_or_else(|| Failure::new("ERROR: scale args must be of the form <typ>=<spec>"))?;
-        let mut parts = wanted.split(',');
+        let mut parts = requested.split(',');
         let count = parts.next().unwrap_or_default().parse::<i64>();
         let count = count.map_err(|_| Failure::new(format!("ERROR: could not parse quantity in {spec:?}")))?;
         if count < 0 {
             return Err(Failure::new(format!("ERROR: process quantities cannot be negative in {spec:?}")));
         }
-        let of_hosts: BTreeMap<_, _> = parts
+        let host_tags: BTreeMap<_, _> = parts
             .map(|tag| tag.split_once('=').unwrap_or((tag, "true")))
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        if !of_hosts.is_empty() {
-            tags.insert(kind.to_owned(), of_hosts);
+        if !host_tags.is_empty() {
+            tags.insert(kind.to_owned(), host_tags);
         }
         processes.insert(kind.to_owned(), count);
     }
@@ -128,14 +131,14 @@ fn parse(specs: &[&str]) -> Result<(Processes, Tags), Failure> {
 }
 
 fn show(release: &Release, formation: Option<Formation>, as_json: bool) -> Result<(), Failure> {
-    let told = formation.unwrap_or_default().processes;
-    let count = |kind: &String| told.get(kind).copied().unwrap_or_default();
+    let reported = formation.unwrap_or_default().processes;
+    let count = |kind: &String| reported.get(kind).copied().unwrap_or_default();
     let counts: Processes = release.processes.keys().map(|kind| (kind.clone(), count(kind))).collect();
     if as_json {
         return output::print_json(&counts);
     }
     // Scripts interpret empty output as "never scaled".
-    if told.is_empty() { Ok(()) } else { output::print_line(&line_of(&counts)) }
+    if reported.is_empty() { Ok(()) } else { output::print_line(&line_of(&counts)) }
 }
 
 fn line_of(counts: &Processes) -> String {
@@ -162,7 +165,7 @@ async fn show_all(controller: &Client, app: &str, as_json: bool) -> Result<(), F
     output::print(&blocks.collect::<Vec<_>>().join("\n"))
 }
 
-fn say_begun(request: &ScaleRequest) -> Result<(), Failure> {
+fn print_changes(request: &ScaleRequest) -> Result<(), Failure> {
     let old = |kind: &String| request.old_processes.get(kind).copied().unwrap_or_default();
     let new = request.new_processes.iter().flatten();
     let changed = new.filter(|(kind, count)| old(kind) != **count);
@@ -171,14 +174,15 @@ fn say_begun(request: &ScaleRequest) -> Result<(), Failure> {
 }
 
 /// Prints job events until the scale request is complete.
-async fn follow(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -> Result<(), Failure> {
-    const GOES_ON: &str = "the cluster goes on trying: `flynn ps -a` shows the jobs, and `flynn log` what they say";
+async fn wait_until_complete(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -> Result<(), Failure> {
+    const STILL_TRYING_HINT: &str =
+        "the cluster goes on trying: `flynn ps -a` shows the jobs, and `flynn log` what they say";
     let limit_from_now = || tokio::time::Instant::now() + Duration::from_secs(limit);
     let mut deadline = limit_from_now();
     loop {
         let event = tokio::time::timeout_at(deadline, events.next()).await.map_err(|_| {
             let text = format!("timed out waiting for scale to complete (waited {limit} seconds)");
-            Failure::new(text).hint(GOES_ON)
+            Failure::new(text).hint(STILL_TRYING_HINT)
         })?;
         let Followed::Item(event) = event? else { continue };
         if event.object_type == Some(EventType::Job) {
@@ -192,14 +196,16 @@ async fn follow(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -
             }
             continue;
         }
-        let Some(told) = deploy::data::<ScaleRequestEvent>(&event).filter(|told| told.request.id == request.id) else {
+        let Some(reported) =
+            deploy::data::<ScaleRequestEvent>(&event).filter(|reported| reported.request.id == request.id)
+        else {
             continue;
         };
-        match told.request.state {
+        match reported.request.state {
             ScaleRequestState::Complete => return Ok(()),
             ScaleRequestState::Cancelled => return Err(Failure::new("scale request cancelled")),
-            ScaleRequestState::Pending if told.error.is_empty() => {}
-            ScaleRequestState::Pending => return Err(Failure::new(told.error).hint(GOES_ON)),
+            ScaleRequestState::Pending if reported.error.is_empty() => {}
+            ScaleRequestState::Pending => return Err(Failure::new(reported.error).hint(STILL_TRYING_HINT)),
         }
     }
 }
@@ -243,7 +249,7 @@ mod tests {
             ("web=x", "ERROR: could not parse quantity in \"web=x\""),
             ("web=-1", "ERROR: process quantities cannot be negative in \"web=-1\""),
         ] {
-            assert!(matches!(parse(&[spec]), Err(Failure::Said { text: said, .. }) if said == text), "{spec}");
+            assert!(matches!(parse(&[spec]), Err(Failure::Message { text: actual, .. }) if actual == text), "{spec}");
         }
     }
 

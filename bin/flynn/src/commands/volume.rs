@@ -30,7 +30,8 @@ fn job(volume: &Volume) -> String {
 }
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (app, controller) = (context.app()?, context.controller().await?);
+    let app = context.app()?;
+    let controller = context.controller().await?;
     let id = arguments.value("<id>").unwrap_or_default();
     match arguments.command()[..] {
         ["show"] => {

@@ -107,13 +107,13 @@ impl Config {
     /// Fails if it conflicts with a cluster and `replace` is off, or with more than one.
     pub(crate) fn add(&mut self, cluster: Cluster, replace: bool) -> Result<(), Conflict> {
         let conflicts = self.clusters.iter().enumerate();
-        let mut conflicts = conflicts.filter_map(|(at, known)| Some((at, Conflict::between(known, &cluster)?)));
+        let mut conflicts = conflicts.filter_map(|(at, existing)| Some((at, Conflict::between(existing, &cluster)?)));
         if let Some((at, conflict)) = conflicts.next() {
             if !replace {
                 return Err(conflict);
             }
             if conflicts.next().is_some() {
-                return Err(Conflict::Several);
+                return Err(Conflict::Ambiguous);
             }
             self.clusters.remove(at);
         }
@@ -182,7 +182,7 @@ mod tests {
 "#;
 
     #[test]
-    fn a_file_stays_as_it_is_with_what_others_wrote() {
+    fn unknown_keys_survive_a_round_trip() {
         let config = Config::parse(TEXT).unwrap();
         assert_eq!((config.default.as_str(), config.clusters.len()), ("prod", 2));
         assert_eq!(config.clusters[0].git_url, "https://git.example.com");
@@ -199,18 +199,18 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_there_once() {
+    fn duplicate_names_and_urls_conflict() {
         let mut config = Config::default();
         config.add(named("one", "a"), false).unwrap();
         config.add(named("two", "b"), false).unwrap();
-        let say = |config: &mut Config, cluster, replace| config.add(cluster, replace).unwrap_err().to_string();
-        assert_eq!(say(&mut config, named("one", "c"), false), "Cluster \"one\" already exists in ~/.flynnrc");
+        let add_error = |config: &mut Config, cluster, replace| config.add(cluster, replace).unwrap_err().to_string();
+        assert_eq!(add_error(&mut config, named("one", "c"), false), "Cluster \"one\" already exists in ~/.flynnrc");
         assert_eq!(
-            say(&mut config, named("three", "b"), false),
+            add_error(&mut config, named("three", "b"), false),
             "A cluster with the URL \"https://controller.b\" already exists in ~/.flynnrc"
         );
         let several = "The cluster name and/or URLs conflict with multiple existing clusters.";
-        assert_eq!(say(&mut config, named("one", "b"), true), several);
+        assert_eq!(add_error(&mut config, named("one", "b"), true), several);
         config.add(named("one", "c"), true).unwrap();
         let names: Vec<_> = config.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
         assert_eq!(names, ["two", "one"]);

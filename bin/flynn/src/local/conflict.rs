@@ -9,20 +9,20 @@ pub(crate) enum Conflict {
     Name(String),
     Url(String),
     /// Its name and URLs match more than one existing cluster.
-    Several,
+    Ambiguous,
 }
 
 impl Conflict {
-    pub(super) fn between(known: &Cluster, new: &Cluster) -> Option<Self> {
-        if known.name == new.name {
+    pub(super) fn between(existing: &Cluster, new: &Cluster) -> Option<Self> {
+        if existing.name == new.name {
             return Some(Self::Name(new.name.clone()));
         }
         let urls = [
-            (&known.git_url, &new.git_url),
-            (&known.controller_url, &new.controller_url),
-            (&known.docker_push_url, &new.docker_push_url),
+            (&existing.git_url, &new.git_url),
+            (&existing.controller_url, &new.controller_url),
+            (&existing.docker_push_url, &new.docker_push_url),
         ];
-        let same = urls.into_iter().find(|(known, new)| !known.is_empty() && known == new);
+        let same = urls.into_iter().find(|(existing, new)| !existing.is_empty() && existing == new);
         same.map(|(url, _)| Self::Url(url.clone()))
     }
 
@@ -32,7 +32,7 @@ impl Conflict {
             Self::Name(name) => format!("Cluster {name:?} already exists in ~/.flynnrc"),
             Self::Url(url) => format!("A cluster with the URL {url:?} already exists in ~/.flynnrc"),
             // "conflict with" is what scripts look for.
-            Self::Several => "The cluster name and/or URLs conflict with multiple existing clusters.".to_owned(),
+            Self::Ambiguous => "The cluster name and/or URLs conflict with multiple existing clusters.".to_owned(),
         }
     }
 }

@@ -39,8 +39,8 @@ impl Config {
     pub(crate) fn write(&self, path: &Path) -> Result<(), FileError> {
         // Write through a symlink instead of replacing it: some users keep their dotfiles elsewhere.
         let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let replaced = std::fs::create_dir_all(folder)
+        let directory = target.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let replaced = std::fs::create_dir_all(directory)
             .and_then(|()| AtomicFile::new(&target).private().concurrent().write(self.text()));
         replaced.map_err(|source| FileError::Write { path: path.to_owned(), source })
     }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 /// Runs `git` in a directory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Git {
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
 }
 
 /// A remote and its push URL.
@@ -36,13 +36,13 @@ impl GitError {
 }
 
 impl Git {
-    pub(crate) fn here() -> Self {
+    pub(crate) fn in_current_directory() -> Self {
         Self::default()
     }
 
     #[cfg(test)]
-    pub(super) fn in_folder(folder: impl Into<PathBuf>) -> Self {
-        Self { folder: Some(folder.into()) }
+    pub(super) fn in_directory(directory: impl Into<PathBuf>) -> Self {
+        Self { directory: Some(directory.into()) }
     }
 
     /// Runs a git command and returns its stdout.
@@ -52,19 +52,19 @@ impl Git {
     pub(crate) fn run<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Result<String, GitError> {
         let mut command = Command::new("git");
         command.args(arguments).stdin(Stdio::null());
-        if let Some(folder) = &self.folder {
-            command.current_dir(folder);
+        if let Some(directory) = &self.directory {
+            command.current_dir(directory);
         }
         let output = command.output().map_err(GitError::Run)?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let words: Vec<_> = command.get_args().map(OsStr::to_string_lossy).collect();
-        let said = [output.stdout, output.stderr].concat();
+        let combined = [output.stdout, output.stderr].concat();
         Err(GitError::Failed {
             command: format!("git {}", words.join(" ")),
             status: output.status.code().unwrap_or(-1),
-            output: String::from_utf8_lossy(&said).into_owned(),
+            output: String::from_utf8_lossy(&combined).into_owned(),
         })
     }
 
@@ -76,7 +76,7 @@ impl Git {
 
     /// Erases a server's password from all credential helpers, because git would try an old key first. Errors are
     /// ignored: they show at the next push.
-    pub(crate) fn forget_credentials(&self, url: &str) {
+    pub(crate) fn erase_credentials(&self, url: &str) {
         let Some((protocol, host)) = url.split_once("://") else { return };
         let mut command = Command::new("git");
         command.args(["credential", "reject"]).env("GIT_TERMINAL_PROMPT", "0");

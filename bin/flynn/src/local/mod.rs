@@ -5,14 +5,14 @@
 //! **Invariant:** the file holds secrets: only its owner can read it, and it is replaced atomically.
 //! **Invariant:** TOML keys that this version does not know are preserved.
 
-mod choice;
 mod config;
 mod conflict;
 mod file;
 mod git;
+mod selection;
 
-pub(crate) use choice::{Choice, NoApp, NoCluster, Wish, choose};
 pub(crate) use config::{Cluster, Config};
 pub(crate) use conflict::Conflict;
 pub(crate) use file::FileError;
 pub(crate) use git::{Git, GitError, Remote};
+pub(crate) use selection::{AppSelectionError, ClusterSelectionError, Selection, Selector, select};

@@ -11,7 +11,7 @@ use super::OauthError;
 
 /// Issuers have this address registered as the redirect URI.
 const ADDRESS: &str = "127.0.0.1:8085";
-const MAX_HEAD: usize = 16 * 1024;
+const MAX_HEAD_BYTES: usize = 16 * 1024;
 /// How long a browser may take to send its request headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -36,19 +36,19 @@ impl Callback {
     pub(crate) async fn code(self, state: &str) -> Result<String, OauthError> {
         loop {
             let (mut browser, _) = flynn_tasks::accept(ADDRESS, || self.0.accept()).await;
-            let Ok(Ok(asked)) = tokio::time::timeout(HEAD_TIMEOUT, head(&mut browser)).await else { continue };
-            let found = code(&asked, state);
+            let Ok(Ok(request)) = tokio::time::timeout(HEAD_TIMEOUT, head(&mut browser)).await else { continue };
+            let found = code(&request, state);
             let text = match &found {
                 Some(Ok(_)) => "You are logged in, and may close this page.",
                 Some(Err(_)) => "The login was refused; the terminal says why.",
                 None => "Nothing is here.",
             };
             let status = if found.is_some() { "200 OK" } else { "404 Not Found" };
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}\n",
                 text.len() + 1
             );
-            let _ = browser.write_all(answer.as_bytes()).await; // the code is what counts
+            let _ = browser.write_all(response.as_bytes()).await; // only the code matters
             let _ = browser.shutdown().await;
             if let Some(found) = found {
                 return found;
@@ -59,7 +59,7 @@ impl Callback {
 
 async fn head(browser: &mut TcpStream) -> io::Result<String> {
     let mut head = Vec::new();
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < MAX_HEAD {
+    while !head.windows(4).any(|end| end == b"\r\n\r\n") && head.len() < MAX_HEAD_BYTES {
         if browser.read_buf(&mut head).await? == 0 {
             break;
         }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_browser_of_this_login_is_heard() {
+    fn requests_with_another_state_are_ignored() {
         let found = |target: &str| {
             code(&format!("GET {target} HTTP/1.1\r\n\r\n"), "s").map(|it| it.map_err(|err| err.to_string()))
         };

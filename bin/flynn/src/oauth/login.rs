@@ -9,7 +9,7 @@ use url::Url;
 use super::{OauthError, Session};
 
 /// The redirect URI that makes the issuer show the code to the user.
-const BY_HAND: &str = "urn:ietf:wg:oauth:2.0:oob";
+const OUT_OF_BAND_URI: &str = "urn:ietf:wg:oauth:2.0:oob";
 
 /// A login that waits for its authorization code.
 pub(crate) struct Login<'a> {
@@ -35,17 +35,18 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the issuer's metadata cannot be fetched or has no HTTPS authorization endpoint.
-    pub(crate) async fn begin(&self, redirect: Option<&str>, audience: &str) -> Result<Login<'_>, OauthError> {
+    pub(crate) async fn start_login(&self, redirect: Option<&str>, audience: &str) -> Result<Login<'_>, OauthError> {
         let endpoints = self.endpoints().await?;
-        let mut url = Url::parse(self.checked(&endpoints.authorization_endpoint)?)
-            .map_err(|_| OauthError::Address(endpoints.authorization_endpoint.clone()))?;
-        let (verifier, nonce) = (Secret::new(random()), random());
+        let mut url = Url::parse(self.require_https(&endpoints.authorization_endpoint)?)
+            .map_err(|_| OauthError::InvalidUrl(endpoints.authorization_endpoint.clone()))?;
+        let verifier = Secret::new(random());
+        let nonce = random();
         let state = if redirect.is_some() { random() } else { String::new() };
-        let redirect = redirect.unwrap_or(BY_HAND);
+        let redirect = redirect.unwrap_or(OUT_OF_BAND_URI);
         let challenge = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(verifier.expose()));
         let fields = [
             ("response_type", "code"),
-            ("client_id", self.issuer.client()),
+            ("client_id", self.issuer.client_id()),
             ("redirect_uri", redirect),
             ("code_challenge", &challenge),
             ("code_challenge_method", "S256"),
@@ -81,10 +82,10 @@ impl Login<'_> {
             ("audience", &self.audience),
         ];
         let fields: Vec<_> = fields.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let issued = self.session.ask(&self.token_endpoint, &fields).await?;
+        let issued = self.session.request_tokens(&self.token_endpoint, &fields).await?;
         if issued.nonce != self.nonce {
-            return Err(OauthError::Answer("it is for another login".to_owned()));
+            return Err(OauthError::InvalidResponse("it is for another login".to_owned()));
         }
-        self.session.keep(issued, &self.audience)
+        self.session.store(issued, &self.audience)
     }
 }

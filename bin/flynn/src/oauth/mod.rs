@@ -25,7 +25,7 @@ pub(crate) use tokens::AccessToken;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OauthError {
     #[error("{0:?} is not the address of a login: that begins with https://")]
-    Address(String),
+    InvalidUrl(String),
     #[error(transparent)]
     Request(#[from] ClientError),
     /// Holds the OAuth error code and its description.
@@ -34,14 +34,14 @@ pub(crate) enum OauthError {
     #[error("you are not logged in at {0}")]
     NotLoggedIn(String),
     #[error("the login's answer cannot be used: {0}")]
-    Answer(String),
+    InvalidResponse(String),
     #[error("keep the login in {path}: {source}")]
     File { path: String, source: std::io::Error },
 }
 
 impl OauthError {
     /// Whether a new login helps.
-    pub(crate) fn wants_login(&self) -> bool {
+    pub(crate) fn needs_login(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::NotLoggedIn(_))
     }
 }

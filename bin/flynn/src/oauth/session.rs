@@ -11,10 +11,10 @@ use http::{Request, StatusCode, header};
 use serde::{Deserialize, Deserializer};
 use url::form_urlencoded::Serializer;
 
-use super::tokens::{Locked, Tokens};
+use super::tokens::{TokenFile, Tokens};
 use super::{AccessToken, Issuer, OauthError};
 
-const MAX_ANSWER: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The issuer's metadata (RFC 8414).
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -41,7 +41,7 @@ pub(crate) struct Audience {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Issued {
+pub(super) struct TokenResponse {
     access_token: Secret,
     token_type: String,
     expires_in: Option<i64>,
@@ -61,10 +61,13 @@ pub(crate) struct Session {
 
 impl Session {
     /// Stores tokens below `directory`, the client's data directory.
-    pub(crate) fn new(issuer: Issuer, folder: &Path) -> Self {
-        let no_name: &[char] = if cfg!(windows) { &['/', '\\', ':'] } else { &['/'] };
-        let plain = |text: &str| text.replace(no_name, "_");
-        let path = folder.join("tokens").join(plain(&issuer.host())).join(format!("{}.json", plain(issuer.client())));
+    pub(crate) fn new(issuer: Issuer, directory: &Path) -> Self {
+        let forbidden: &[char] = if cfg!(windows) { &['/', '\\', ':'] } else { &['/'] };
+        let sanitize = |text: &str| text.replace(forbidden, "_");
+        let path = directory
+            .join("tokens")
+            .join(sanitize(&issuer.host()))
+            .join(format!("{}.json", sanitize(issuer.client_id())));
         let http = Client::new(&format!("https://{}", issuer.host()));
         Self { issuer, path, http }
     }
@@ -74,7 +77,7 @@ impl Session {
     /// # Errors
     /// Fails if the user has to log in, or the issuer is unreachable.
     pub(crate) async fn access(&self, audience: &str) -> Result<AccessToken, OauthError> {
-        let file = self.file(Locked::open)?;
+        let file = self.file(TokenFile::open)?;
         let mut tokens = self.file(|_| file.read())?;
         if let Some(token) = tokens.access(audience, Utc::now()) {
             return Ok(token.clone());
@@ -85,8 +88,8 @@ impl Session {
         let endpoint = self.endpoints().await?.token_endpoint;
         let fields =
             [("grant_type", "refresh_token"), ("refresh_token", tokens.refresh_token.expose()), ("audience", audience)];
-        let issued = self.ask(&endpoint, &fields).await?;
-        let token = take(&mut tokens, issued, audience)?;
+        let issued = self.request_tokens(&endpoint, &fields).await?;
+        let token = update_tokens(&mut tokens, issued, audience)?;
         self.file(|_| file.write(&tokens))?;
         Ok(token)
     }
@@ -97,17 +100,17 @@ impl Session {
     /// Fails if the user has to log in, or the issuer does not list clusters.
     pub(crate) async fn audiences(&self) -> Result<Vec<Audience>, OauthError> {
         #[derive(Deserialize)]
-        struct Answer {
+        struct AudienceList {
             #[serde(alias = "Audiences", deserialize_with = "audiences")]
             audiences: Vec<Audience>,
         }
-        let tokens = self.file(Locked::open)?;
+        let tokens = self.file(TokenFile::open)?;
         let tokens = self.file(|_| tokens.read())?;
         let url = self.endpoints().await?.audiences_endpoint;
-        let request = Request::get(self.checked(&url)?).header(header::ACCEPT, "application/json");
+        let request = Request::get(self.require_https(&url)?).header(header::ACCEPT, "application/json");
         let request = request.header(header::AUTHORIZATION, format!("RefreshToken {}", tokens.refresh_token.expose()));
-        let answer: Answer = self.send(request.body(Bytes::new())).await?;
-        Ok(answer.audiences)
+        let response: AudienceList = self.send(request.body(Bytes::new())).await?;
+        Ok(response.audiences)
     }
 
     pub(super) async fn endpoints(&self) -> Result<Endpoints, OauthError> {
@@ -115,19 +118,25 @@ impl Session {
     }
 
     /// Stores the tokens of a new login.
-    pub(super) fn keep(&self, issued: Issued, audience: &str) -> Result<(), OauthError> {
-        let file = self.file(Locked::open)?;
+    pub(super) fn store(&self, issued: TokenResponse, audience: &str) -> Result<(), OauthError> {
+        let file = self.file(TokenFile::open)?;
         let mut tokens = self.file(|_| file.read())?;
         // The latest login wins: the old tokens may belong to another user.
         tokens = Tokens { access_tokens: Default::default(), refresh_token_issue_time: None, ..tokens };
-        take(&mut tokens, issued, audience)?;
+        update_tokens(&mut tokens, issued, audience)?;
         self.file(|_| file.write(&tokens))
     }
 
-    pub(super) async fn ask(&self, endpoint: &str, fields: &[(&str, &str)]) -> Result<Issued, OauthError> {
-        let body =
-            Serializer::new(String::new()).append_pair("client_id", self.issuer.client()).extend_pairs(fields).finish();
-        let request = Request::post(self.checked(endpoint)?).header(header::ACCEPT, "application/json");
+    pub(super) async fn request_tokens(
+        &self,
+        endpoint: &str,
+        fields: &[(&str, &str)],
+    ) -> Result<TokenResponse, OauthError> {
+        let body = Serializer::new(String::new())
+            .append_pair("client_id", self.issuer.client_id())
+            .extend_pairs(fields)
+            .finish();
+        let request = Request::post(self.require_https(endpoint)?).header(header::ACCEPT, "application/json");
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         self.send(request.body(body.into())).await
     }
@@ -138,26 +147,26 @@ impl Session {
     ) -> Result<T, OauthError> {
         #[derive(Default, Deserialize)]
         #[serde(default)]
-        struct Refusal {
+        struct ErrorResponse {
             error: String,
             error_description: String,
         }
-        let request = request.map_err(|err| OauthError::Answer(err.to_string()))?;
-        let answer = self.http.send_as_is(request, MAX_ANSWER).await?;
-        if answer.status() == StatusCode::OK {
-            return serde_json::from_slice(answer.body()).map_err(|err| OauthError::Answer(err.to_string()));
+        let request = request.map_err(|err| OauthError::InvalidResponse(err.to_string()))?;
+        let response = self.http.send_as_is(request, MAX_RESPONSE_BYTES).await?;
+        if response.status() == StatusCode::OK {
+            return serde_json::from_slice(response.body()).map_err(|err| OauthError::InvalidResponse(err.to_string()));
         }
-        let Refusal { error, error_description } = serde_json::from_slice(answer.body()).unwrap_or_default();
+        let ErrorResponse { error, error_description } = serde_json::from_slice(response.body()).unwrap_or_default();
         Err(match (error.as_str(), error_description.as_str()) {
-            ("", _) => OauthError::Answer(format!("status {}", answer.status())),
+            ("", _) => OauthError::InvalidResponse(format!("status {}", response.status())),
             (code, "") => OauthError::Refused(code.to_owned()),
             (code, text) => OauthError::Refused(format!("{code}: {text}")),
         })
     }
 
     /// Tokens go to servers with TLS only.
-    pub(super) fn checked<'a>(&self, url: &'a str) -> Result<&'a str, OauthError> {
-        if url.starts_with("https://") { Ok(url) } else { Err(OauthError::Address(url.to_owned())) }
+    pub(super) fn require_https<'a>(&self, url: &'a str) -> Result<&'a str, OauthError> {
+        if url.starts_with("https://") { Ok(url) } else { Err(OauthError::InvalidUrl(url.to_owned())) }
     }
 
     fn file<T>(&self, work: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, OauthError> {
@@ -172,10 +181,11 @@ fn audiences<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Audience>
     Ok(audiences)
 }
 
-fn take(tokens: &mut Tokens, issued: Issued, audience: &str) -> Result<AccessToken, OauthError> {
+fn update_tokens(tokens: &mut Tokens, issued: TokenResponse, audience: &str) -> Result<AccessToken, OauthError> {
     let after =
         |seconds: Option<i64>| seconds.and_then(|seconds| Utc::now().checked_add_signed(TimeDelta::seconds(seconds)));
-    let (issue_time, expiry) = (issued.refresh_token_issue_time, after(issued.refresh_token_expires_in));
+    let issue_time = issued.refresh_token_issue_time;
+    let expiry = after(issued.refresh_token_expires_in);
     tokens.renew(issued.refresh_token, issue_time, expiry);
     let token = AccessToken {
         access_token: issued.access_token,
@@ -186,7 +196,7 @@ fn take(tokens: &mut Tokens, issued: Issued, audience: &str) -> Result<AccessTok
         return Ok(token);
     }
     if token.access_token.expose().is_empty() {
-        return Err(OauthError::Answer("there is no token in it".to_owned()));
+        return Err(OauthError::InvalidResponse("there is no token in it".to_owned()));
     }
     tokens.access_tokens.insert(audience.to_owned(), token.clone());
     Ok(token)

@@ -11,7 +11,7 @@ use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 /// A token that expires within this margin is not used, because requests take time and clocks differ.
-const MARGIN: TimeDelta = TimeDelta::seconds(30);
+const EXPIRY_MARGIN: TimeDelta = TimeDelta::seconds(30);
 
 /// A bearer token that a cluster accepts instead of its key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -28,8 +28,8 @@ impl AccessToken {
         format!("Bearer {}", self.access_token.expose())
     }
 
-    fn is_good(&self, now: DateTime<Utc>) -> bool {
-        !self.access_token.expose().is_empty() && self.expiry.is_none_or(|expiry| now + MARGIN < expiry)
+    fn is_valid(&self, now: DateTime<Utc>) -> bool {
+        !self.access_token.expose().is_empty() && self.expiry.is_none_or(|expiry| now + EXPIRY_MARGIN < expiry)
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Tokens {
 
 impl Tokens {
     pub(super) fn access(&self, audience: &str, now: DateTime<Utc>) -> Option<&AccessToken> {
-        self.access_tokens.get(audience).filter(|token| token.is_good(now))
+        self.access_tokens.get(audience).filter(|token| token.is_valid(now))
     }
 
     /// Whether new access tokens can be requested without a login.
@@ -58,18 +58,20 @@ impl Tokens {
     pub(super) fn renew(&mut self, token: Secret, issued: Option<DateTime<Utc>>, expiry: Option<DateTime<Utc>>) {
         let is_older = issued.is_some() && issued < self.refresh_token_issue_time;
         if !token.expose().is_empty() && !is_older {
-            (self.refresh_token, self.refresh_token_issue_time, self.refresh_token_expiry) = (token, issued, expiry);
+            self.refresh_token = token;
+            self.refresh_token_issue_time = issued;
+            self.refresh_token_expiry = expiry;
         }
     }
 }
 
 /// An issuer's token file, locked against other processes.
-pub(super) struct Locked {
+pub(super) struct TokenFile {
     path: PathBuf,
     _lock: File,
 }
 
-impl Locked {
+impl TokenFile {
     /// Waits for the lock. Two concurrent refreshes would invalidate each other's tokens.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(path.parent().unwrap_or(path))?;
@@ -103,16 +105,16 @@ mod tests {
     #[test]
     fn the_refresh_token_that_was_issued_last_is_kept() {
         let mut tokens = Tokens::default();
-        for (token, issued, kept) in
+        for (token, issued, expected) in
             [("a", Some(5), "a"), ("b", Some(4), "a"), ("c", Some(6), "c"), ("", Some(7), "c"), ("d", None, "d")]
         {
             tokens.renew(token.into(), issued.map(at), None);
-            assert_eq!(tokens.refresh_token.expose(), kept, "{token}");
+            assert_eq!(tokens.refresh_token.expose(), expected, "{token}");
         }
     }
 
     #[test]
-    fn access_tokens_are_for_one_cluster_and_end() {
+    fn access_tokens_are_per_cluster_and_expire() {
         let token = AccessToken { access_token: "t".into(), expiry: Some(at(1000)), token_type: "Bearer".into() };
         let tokens = Tokens { access_tokens: [("a".to_owned(), token)].into(), ..Tokens::default() };
         assert!(tokens.access("a", at(900)).is_some());
@@ -123,9 +125,9 @@ mod tests {
     fn files_of_existing_clients_are_read() {
         let text = r#"{"refresh_token":"r","refresh_token_expiry":"2026-01-02T03:04:05Z","refresh_token_issue_time":null,
             "access_tokens":{"https://controller.example.com":{"access_token":"t","expiry":"2026-01-02T03:04:05.123+01:00","token_type":"Bearer"}}}"#;
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("host/client.json");
-        let file = Locked::open(&path).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("host/client.json");
+        let file = TokenFile::open(&path).unwrap();
         std::fs::write(&path, text).unwrap();
         let tokens = file.read().unwrap();
         assert_eq!((tokens.refresh_token.expose().as_str(), tokens.access_tokens.len()), ("r", 1));

@@ -5,22 +5,22 @@
 /// Looking up a name that is not in the usage text is a bug, and panics in debug builds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Arguments {
-    known: Vec<String>,
+    declared: Vec<String>,
     words: Vec<(String, String)>,
     options: Vec<(String, Option<String>)>,
 }
 
 impl Arguments {
     pub(super) fn new(
-        known: Vec<String>,
+        declared: Vec<String>,
         words: Vec<(String, String)>,
         options: Vec<(String, Option<String>)>,
     ) -> Self {
-        Self { known, words, options }
+        Self { declared, words, options }
     }
 
     fn check(&self, name: &str) {
-        debug_assert!(self.known.iter().any(|known| known == name), "no usage line has {name}");
+        debug_assert!(self.declared.iter().any(|declared| declared == name), "no usage line has {name}");
     }
 
     /// Whether this literal word or option is present.

@@ -27,14 +27,14 @@ pub(crate) enum Order {
 
 /// Why a command line yields no [`Arguments`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Rejected {
+pub(crate) enum ParseError {
     /// Not an error: the user requested help.
     #[error("help is asked for")]
     Help,
     #[error("{0}")]
     Option(String),
     #[error("no usage line fits")]
-    NoFit,
+    NoMatch,
 }
 
 /// An option that a command accepts.
@@ -85,20 +85,21 @@ impl Usage {
     ///
     /// # Errors
     /// Fails if they request help or match no usage line.
-    pub(crate) fn read(&self, words: &[String], order: Order) -> Result<Arguments, Rejected> {
+    pub(crate) fn read(&self, words: &[String], order: Order) -> Result<Arguments, ParseError> {
         let (options, words) = self.split(words, order)?;
         for line in &self.lines {
-            let given = |wanted: &usize| options.iter().any(|(option, _)| option == wanted);
-            if options.iter().any(|(option, _)| !line.options.contains(option)) || !line.required.iter().all(given) {
+            let is_present = |required: &usize| options.iter().any(|(option, _)| option == required);
+            if options.iter().any(|(option, _)| !line.options.contains(option)) || !line.required.iter().all(is_present)
+            {
                 continue;
             }
             let mut found = Vec::new();
-            if fit(&line.words, &words, &mut found) {
+            if matches_pattern(&line.words, &words, &mut found) {
                 let options = options.into_iter().map(|(option, value)| (self.options[option].name(), value));
                 return Ok(Arguments::new(self.names(), found, options.collect()));
             }
         }
-        Err(Rejected::NoFit)
+        Err(ParseError::NoMatch)
     }
 
     /// All options, as they are written on a command line.
@@ -109,7 +110,7 @@ impl Usage {
     /// Returns the literal words and `<values>` that may follow these words, for completion.
     pub(crate) fn next(&self, words: &[String]) -> Vec<&str> {
         let Ok((_, words)) = self.split(words, Order::Anywhere) else { return Vec::new() };
-        let mut next: Vec<&str> = self.lines.iter().flat_map(|line| behind(&line.words, &words)).collect();
+        let mut next: Vec<&str> = self.lines.iter().flat_map(|line| completions(&line.words, &words)).collect();
         next.sort_unstable();
         next.dedup();
         next
@@ -118,9 +119,9 @@ impl Usage {
     /// Returns the placeholder of the value that must follow, if the last word is an option that takes one.
     pub(crate) fn value(&self, words: &[String]) -> Option<&str> {
         let (last, before) = words.split_last()?;
-        let is_option = |known: &&OptionSpec| {
-            known.long.as_ref().is_some_and(|long| *last == format!("--{long}"))
-                || known.short.is_some_and(|short| *last == format!("-{short}"))
+        let is_option = |spec: &&OptionSpec| {
+            spec.long.as_ref().is_some_and(|long| *last == format!("--{long}"))
+                || spec.short.is_some_and(|short| *last == format!("-{short}"))
         };
         // The last word may itself be the value of the previous option.
         let value = self.options.iter().find(is_option)?.value.as_deref();
@@ -135,8 +136,9 @@ impl Usage {
 
     /// Splits a command line into options, as indexes into `self.options`, and positional arguments.
     #[expect(clippy::type_complexity, reason = "both parts are taken apart at once by the only caller")]
-    fn split(&self, words: &[String], order: Order) -> Result<(Vec<(usize, Option<String>)>, Vec<String>), Rejected> {
-        let (mut options, mut positional) = (Vec::new(), Vec::new());
+    fn split(&self, words: &[String], order: Order) -> Result<(Vec<(usize, Option<String>)>, Vec<String>), ParseError> {
+        let mut options = Vec::new();
+        let mut positional = Vec::new();
         let mut rest = words.iter();
         while let Some(word) = rest.next() {
             if word == "--" || (order == Order::OptionsFirst && (!word.starts_with('-') || word == "-")) {
@@ -144,22 +146,22 @@ impl Usage {
                 positional.extend(rest.cloned());
                 break;
             } else if let Some(long) = word.strip_prefix("--") {
-                let (name, given) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
+                let (name, argument) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
                 let option = self.long(name)?;
-                let known = &self.options[option];
-                let value = match (known.value.is_some(), given) {
+                let spec = &self.options[option];
+                let value = match (spec.value.is_some(), argument) {
                     (true, Some(value)) => Some(value.to_owned()),
-                    (true, None) => Some(value_of(known.name(), rest.next())?),
+                    (true, None) => Some(value_of(spec.name(), rest.next())?),
                     (false, Some(_)) => {
-                        return Err(Rejected::Option(format!("{} must not have an argument", known.name())));
+                        return Err(ParseError::Option(format!("{} must not have an argument", spec.name())));
                     }
                     (false, None) => None,
                 };
                 options.push((option, value));
             } else if let Some(shorts) = word.strip_prefix('-').filter(|shorts| !shorts.is_empty()) {
                 for (at, short) in shorts.char_indices() {
-                    let Some(option) = self.options.iter().position(|known| known.short == Some(short)) else {
-                        return Err(if short == 'h' { Rejected::Help } else { Rejected::NoFit });
+                    let Some(option) = self.options.iter().position(|spec| spec.short == Some(short)) else {
+                        return Err(if short == 'h' { ParseError::Help } else { ParseError::NoMatch });
                     };
                     if self.options[option].value.is_none() {
                         options.push((option, None));
@@ -181,52 +183,52 @@ impl Usage {
         for (at, (option, _)) in options.iter().enumerate() {
             if options[..at].iter().any(|(earlier, _)| earlier == option) {
                 let name = self.options[*option].name();
-                return Err(Rejected::Option(format!("{name} is given more than once")));
+                return Err(ParseError::Option(format!("{name} is given more than once")));
             }
         }
         Ok((options, positional))
     }
 
     /// Returns the index of the option with this name or unique prefix.
-    fn long(&self, name: &str) -> Result<usize, Rejected> {
-        let long = |known: &OptionSpec, fits: &dyn Fn(&str) -> bool| known.long.as_deref().is_some_and(fits);
-        let those = |fits: &dyn Fn(&str) -> bool| -> Vec<usize> {
+    fn long(&self, name: &str) -> Result<usize, ParseError> {
+        let long = |spec: &OptionSpec, fits: &dyn Fn(&str) -> bool| spec.long.as_deref().is_some_and(fits);
+        let matching = |fits: &dyn Fn(&str) -> bool| -> Vec<usize> {
             (0..self.options.len()).filter(|at| long(&self.options[*at], fits)).collect()
         };
-        if let [exact] = those(&|long| long == name)[..] {
+        if let [exact] = matching(&|long| long == name)[..] {
             return Ok(exact);
         }
         if name == "help" {
-            return Err(Rejected::Help);
+            return Err(ParseError::Help);
         }
-        match those(&|long| long.starts_with(name))[..] {
-            [] => Err(Rejected::NoFit),
+        match matching(&|long| long.starts_with(name))[..] {
+            [] => Err(ParseError::NoMatch),
             [only] => Ok(only),
             ref several => {
                 let names: Vec<_> = several.iter().map(|at| self.options[*at].name()).collect();
-                Err(Rejected::Option(format!("--{name} is not a unique prefix: {}?", names.join(", "))))
+                Err(ParseError::Option(format!("--{name} is not a unique prefix: {}?", names.join(", "))))
             }
         }
     }
 }
 
-fn value_of(name: String, next: Option<&String>) -> Result<String, Rejected> {
+fn value_of(name: String, next: Option<&String>) -> Result<String, ParseError> {
     match next {
         Some(value) if value != "--" => Ok(value.clone()),
-        _ => Err(Rejected::Option(format!("{name} requires argument"))),
+        _ => Err(ParseError::Option(format!("{name} requires argument"))),
     }
 }
 
 /// Whether the words match a usage line. Repetitions are greedy and backtrack.
-fn fit(wanted: &[Word], words: &[String], found: &mut Vec<(String, String)>) -> bool {
-    let Some((word, rest)) = wanted.split_first() else { return words.is_empty() };
-    let takes = words.iter().take_while(|given| word.takes(given)).count();
-    let most = if word.repeated { takes } else { takes.min(1) };
-    let least = usize::from(!word.optional);
-    for count in (least..=most).rev() {
+fn matches_pattern(pattern: &[Word], words: &[String], found: &mut Vec<(String, String)>) -> bool {
+    let Some((word, rest)) = pattern.split_first() else { return words.is_empty() };
+    let matching = words.iter().take_while(|argument| word.accepts(argument)).count();
+    let max = if word.repeated { matching } else { matching.min(1) };
+    let min = usize::from(!word.optional);
+    for count in (min..=max).rev() {
         let before = found.len();
-        found.extend(words[..count].iter().map(|given| (word.name.clone(), given.clone())));
-        if fit(rest, &words[count..], found) {
+        found.extend(words[..count].iter().map(|argument| (word.name.clone(), argument.clone())));
+        if matches_pattern(rest, &words[count..], found) {
             return true;
         }
         found.truncate(before);
@@ -235,18 +237,18 @@ fn fit(wanted: &[Word], words: &[String], found: &mut Vec<(String, String)>) -> 
 }
 
 /// Returns the elements of a usage line that may follow `words`.
-fn behind<'a>(wanted: &'a [Word], words: &[String]) -> Vec<&'a str> {
-    let Some((word, rest)) = wanted.split_first() else { return Vec::new() };
+fn completions<'a>(pattern: &'a [Word], words: &[String]) -> Vec<&'a str> {
+    let Some((word, rest)) = pattern.split_first() else { return Vec::new() };
     let mut next = if words.is_empty() { vec![word.name.as_str()] } else { Vec::new() };
     if word.optional {
-        next.extend(behind(rest, words));
+        next.extend(completions(rest, words));
     }
-    let takes = words.iter().take_while(|given| word.takes(given)).count();
-    for count in 1..=(if word.repeated { takes } else { takes.min(1) }) {
+    let matching = words.iter().take_while(|argument| word.accepts(argument)).count();
+    for count in 1..=(if word.repeated { matching } else { matching.min(1) }) {
         if word.repeated && count == words.len() {
             next.push(&word.name);
         }
-        next.extend(behind(rest, &words[count..]));
+        next.extend(completions(rest, &words[count..]));
     }
     next
 }

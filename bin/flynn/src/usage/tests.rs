@@ -19,12 +19,12 @@ Options:
   -h, --help            show this
 ";
 
-fn read(line: &str, order: Order) -> Result<Arguments, Rejected> {
+fn read(line: &str, order: Order) -> Result<Arguments, ParseError> {
     let words: Vec<_> = line.split(' ').filter(|word| !word.is_empty()).map(str::to_owned).collect();
     Usage::of("", TEXT).read(&words, order)
 }
 
-fn anywhere(line: &str) -> Result<Arguments, Rejected> {
+fn anywhere(line: &str) -> Result<Arguments, ParseError> {
     read(line, Order::Anywhere)
 }
 
@@ -43,8 +43,8 @@ fn options_are_joined_shortened_and_anywhere() {
 }
 
 #[test]
-fn mistakes_say_what_existing_clients_say() {
-    let option = |text: &str| Rejected::Option(text.to_owned());
+fn errors_match_existing_clients() {
+    let option = |text: &str| ParseError::Option(text.to_owned());
     for (line, rejected) in [
         ("--fo", None),
         ("--f", Some(option("--f is not a unique prefix: --file, --follow?"))),
@@ -53,16 +53,16 @@ fn mistakes_say_what_existing_clients_say() {
         ("--type -- x", Some(option("--type requires argument"))),
         ("--all=yes", Some(option("--all must not have an argument"))),
         ("-a --all", Some(option("--all is given more than once"))),
-        ("-x", Some(Rejected::NoFit)),
-        ("--unknown", Some(Rejected::NoFit)),
-        ("add", Some(Rejected::NoFit)),
-        ("add a b c", Some(Rejected::NoFit)),
-        ("add -a x", Some(Rejected::NoFit)),
-        ("save", Some(Rejected::NoFit)),
+        ("-x", Some(ParseError::NoMatch)),
+        ("--unknown", Some(ParseError::NoMatch)),
+        ("add", Some(ParseError::NoMatch)),
+        ("add a b c", Some(ParseError::NoMatch)),
+        ("add -a x", Some(ParseError::NoMatch)),
+        ("save", Some(ParseError::NoMatch)),
         ("save -f x", None),
-        ("add -h", Some(Rejected::Help)),
-        ("-ah", Some(Rejected::Help)),
-        ("--help", Some(Rejected::Help)),
+        ("add -h", Some(ParseError::Help)),
+        ("-ah", Some(ParseError::Help)),
+        ("--help", Some(ParseError::Help)),
     ] {
         assert_eq!(anywhere(line).err(), rejected, "{line}");
     }
@@ -76,13 +76,13 @@ fn two_dashes_are_a_word_where_the_usage_has_them() {
     assert_eq!(run("run ls -- -l"), "-- -l");
     let read = anywhere("run -- ls -l").unwrap();
     assert_eq!((read.value("<command>"), read.values("<argument>")), (Some("ls"), vec!["-l"]));
-    assert_eq!(anywhere("run ls -l").err(), Some(Rejected::NoFit));
+    assert_eq!(anywhere("run ls -l").err(), Some(ParseError::NoMatch));
     assert_eq!(anywhere("set -- A=1").unwrap().values("<var>=<val>"), ["--", "A=1"]);
-    assert_eq!(anywhere("add -- x y").err(), Some(Rejected::NoFit));
+    assert_eq!(anywhere("add -- x y").err(), Some(ParseError::NoMatch));
 }
 
 #[test]
-fn what_may_follow_is_known() {
+fn completions_follow_the_usage_lines() {
     let next = |line: &str| {
         let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         Usage::of("", TEXT).next(&words).join(" ")
@@ -97,8 +97,8 @@ fn what_may_follow_is_known() {
 }
 
 #[test]
-fn options_say_what_they_want() {
-    let wanted = |line: &str| {
+fn options_report_their_placeholder() {
+    let placeholder = |line: &str| {
         let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         Usage::of("", TEXT).value(&words).map(str::to_owned)
     };
@@ -110,7 +110,7 @@ fn options_say_what_they_want() {
         ("-t -t -f", Some("<file>")),
         ("", None),
     ] {
-        assert_eq!(wanted(line).as_deref(), value, "{line}");
+        assert_eq!(placeholder(line).as_deref(), value, "{line}");
     }
 }
 

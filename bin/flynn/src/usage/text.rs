@@ -21,8 +21,8 @@ pub(super) struct Word {
 }
 
 impl Word {
-    pub(super) fn takes(&self, given: &str) -> bool {
-        self.name.starts_with('<') || self.name == given
+    pub(super) fn accepts(&self, argument: &str) -> bool {
+        self.name.starts_with('<') || self.name == argument
     }
 }
 
@@ -49,26 +49,27 @@ pub(super) fn options(text: &str) -> Vec<OptionSpec> {
     let described = text.lines().map(str::trim).filter(|line| line.starts_with('-'));
     let option = |line: &str| {
         let names = line.split("  ").next().unwrap_or_default().replace([',', '='], " ");
-        let mut known = OptionSpec::default();
+        let mut spec = OptionSpec::default();
         for name in names.split_whitespace() {
             if let Some(long) = name.strip_prefix("--") {
-                known.long = Some(long.to_owned());
+                spec.long = Some(long.to_owned());
             } else if let Some(short) = name.strip_prefix('-') {
-                known.short = short.chars().next();
+                spec.short = short.chars().next();
             } else {
-                known.value = Some(name.to_owned());
+                spec.value = Some(name.to_owned());
             }
         }
-        known
+        spec
     };
     // `--help` is accepted everywhere and handled separately.
-    described.map(option).filter(|known| known.long.as_deref() != Some("help")).collect()
+    described.map(option).filter(|spec| spec.long.as_deref() != Some("help")).collect()
 }
 
 /// Parses one usage line.
 pub(super) fn line(text: &str, options: &[OptionSpec]) -> Line {
     let spaced = text.replace('[', " [ ").replace(']', " ] ").replace("...", " ... ");
-    let (mut line, mut depth) = (Line::default(), 0);
+    let mut line = Line::default();
+    let mut depth = 0;
     let mut tokens = spaced.split_whitespace();
     while let Some(token) = tokens.next() {
         match token {
@@ -78,9 +79,9 @@ pub(super) fn line(text: &str, options: &[OptionSpec]) -> Line {
             "--" => line.words.push(Word { name: token.to_owned(), optional: depth > 0, repeated: false }),
             option if option.starts_with('-') => {
                 let (name, attached) = option.split_once('=').map_or((option, false), |(name, _)| (name, true));
-                let is_named = |known: &OptionSpec| {
-                    known.short.is_some_and(|short| name == format!("-{short}"))
-                        || known.long.as_ref().is_some_and(|long| name == format!("--{long}"))
+                let is_named = |spec: &OptionSpec| {
+                    spec.short.is_some_and(|short| name == format!("-{short}"))
+                        || spec.long.as_ref().is_some_and(|long| name == format!("--{long}"))
                 };
                 let at = options.iter().position(is_named).unwrap_or_else(|| panic!("{name} is not described"));
                 if options[at].value.is_some() && !attached {

@@ -13,11 +13,11 @@ fn members(rig: &Rig, file: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_app_goes_through_a_file() {
+async fn an_exported_app_can_be_imported() {
     let rig = Rig::start().await;
     let app = rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop"], words].concat()).await;
-    flynn(&["export", "-f", "empty.tar"]).await.is(0, "", "");
+    flynn(&["export", "-f", "empty.tar"]).await.assert_eq(0, "", "");
     assert_eq!(members(&rig, "empty.tar"), ["app.json", "routes.json"]);
 
     let web = json!({ "args": ["serve"], "service": "shop-web",
@@ -27,16 +27,20 @@ async fn an_app_goes_through_a_file() {
     let path = format!("/apps/{}/formations/{}", app.id, release.id);
     let _: Value = rig.send(Method::PUT, &path, &json!({ "processes": { "web": 2 } })).await;
     flynn(&["route", "add", "http", "--sticky", "shop.example.org"]).await.data();
-    flynn(&["export", "-f", "shop.tar"]).await.is(0, "", "");
+    flynn(&["export", "-f", "shop.tar"]).await.assert_eq(0, "", "");
     let all = ["app.json", "routes.json", "release.json", "artifacts.json", "formation.json"];
     assert_eq!(members(&rig, "shop.tar"), all);
     let piped = flynn(&["export"]).await;
     file(&rig.home.work, "piped.tar", &piped.stdout);
     assert_eq!((members(&rig, "piped.tar"), piped.stderr.as_str()), (all.map(str::to_owned).into(), ""));
 
-    rig.flynn(&["import", "-f", "shop.tar"]).await.is(1, "", "object_exists: application \"shop\" already exists\n");
+    rig.flynn(&["import", "-f", "shop.tar"]).await.assert_eq(
+        1,
+        "",
+        "object_exists: application \"shop\" already exists\n",
+    );
     let imported = "Imported new (added 1 routes, provisioned 0 resources)\n";
-    rig.flynn(&["import", "-n", "new", "-f", "shop.tar"]).await.is(0, imported, "");
+    rig.flynn(&["import", "-n", "new", "-f", "shop.tar"]).await.assert_eq(0, imported, "");
     let release = rig.get("/apps/new/release").await;
     assert_eq!((&release["env"], &release["artifacts"]), (&json!({ "A": "1" }), &json!([release["artifacts"][0]])));
     let web = &release["processes"]["web"];
@@ -49,28 +53,28 @@ async fn an_app_goes_through_a_file() {
     let packed = std::process::Command::new("sh").args(["-ec", repack]).current_dir(&rig.home.work).status();
     assert!(packed.unwrap().success());
     let imported = "Imported again (added 1 routes, provisioned 0 resources)\n";
-    rig.flynn(&["import", "-r", "-n", "again", "-f", "other.tar"]).await.is(0, imported, "");
+    rig.flynn(&["import", "-r", "-n", "again", "-f", "other.tar"]).await.assert_eq(0, imported, "");
 
     // In another cluster, its routes are free.
     let elsewhere = Rig::start().await;
     std::fs::copy(rig.home.work.join("shop.tar"), elsewhere.home.work.join("shop.tar")).unwrap();
     let imported = "Imported moved (added 3 routes, provisioned 0 resources)\n";
-    elsewhere.flynn(&["import", "--routes", "--name", "moved", "-f", "shop.tar"]).await.is(0, imported, "");
+    elsewhere.flynn(&["import", "--routes", "--name", "moved", "-f", "shop.tar"]).await.assert_eq(0, imported, "");
     let routes = elsewhere.get("/apps/moved/routes").await;
     let route = routes.as_array().unwrap().iter().find(|route| route["domain"] == "shop.example.org").unwrap();
     assert_eq!((&route["service"], &route["sticky"]), (&json!("moved-web"), &json!(true)));
 }
 
 #[tokio::test]
-async fn a_file_that_lacks_something_makes_nothing() {
+async fn an_incomplete_archive_creates_no_app() {
     let rig = Rig::start().await;
-    rig.flynn(&["import"]).await.is(1, "", "missing app.json\n");
+    rig.flynn(&["import"]).await.assert_eq(1, "", "missing app.json\n");
     rig.app("shop").await;
     rig.flynn(&["-a", "shop", "export", "-f", "shop.tar"]).await.data();
     let bytes = std::fs::read(rig.home.work.join("shop.tar")).unwrap();
     std::fs::write(rig.home.work.join("half.tar"), &bytes[..1024]).unwrap();
-    let said = rig.flynn(&["import", "-n", "new", "-f", "half.tar"]).await;
-    assert!(said.status == 1 && said.stderr.starts_with("the archive is not complete"), "{said:?}");
+    let output = rig.flynn(&["import", "-n", "new", "-f", "half.tar"]).await;
+    assert!(output.status == 1 && output.stderr.starts_with("the archive is not complete"), "{output:?}");
     let wrong = file(&rig.home.work, "wrong", "{}");
     assert_eq!(rig.flynn(&["import", "-n", "new", "-f", &wrong]).await.status, 1);
     assert_eq!(rig.get("/apps").await.as_array().unwrap().len(), 1);

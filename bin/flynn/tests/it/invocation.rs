@@ -8,14 +8,14 @@ use crate::rig::{Home, Rig, listen};
 async fn untouched() -> (Home, tokio::net::TcpListener) {
     let (listener, url) = listen().await;
     let home = Home::new();
-    home.know(&[("default", &url, "")]);
+    home.add_clusters(&[("default", &url, "")]);
     (home, listener)
 }
 
 /// Asserts that no client has connected.
 async fn assert_untouched(listener: &tokio::net::TcpListener) {
-    let asked = tokio::time::timeout(std::time::Duration::ZERO, listener.accept()).await;
-    assert!(asked.is_err(), "a request was made");
+    let requests = tokio::time::timeout(std::time::Duration::ZERO, listener.accept()).await;
+    assert!(requests.is_err(), "a request was made");
 }
 
 const USAGE: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]\n       flynn --version\n";
@@ -23,9 +23,9 @@ const USAGE: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...
 #[tokio::test]
 async fn without_a_command_there_is_the_usage() {
     let home = Home::new();
-    home.flynn(&[]).await.is(1, USAGE, "");
-    home.flynn(&["--unknown"]).await.is(1, USAGE, "");
-    home.flynn(&["-c"]).await.is(1, &format!("-c requires argument\n{USAGE}"), "");
+    home.flynn(&[]).await.assert_eq(1, USAGE, "");
+    home.flynn(&["--unknown"]).await.assert_eq(1, USAGE, "");
+    home.flynn(&["-c"]).await.assert_eq(1, &format!("-c requires argument\n{USAGE}"), "");
 }
 
 #[tokio::test]
@@ -50,9 +50,9 @@ async fn help_is_the_same_however_it_is_asked_for() {
 #[tokio::test]
 async fn mistakes_are_noticed_before_any_request() {
     let (home, listener) = untouched().await;
-    home.flynn(&["bogus"]).await.is(1, "", "bogus is not a flynn command. See 'flynn help'\n");
-    home.flynn(&["help", "bogus"]).await.is(1, "", "bogus is not a flynn command. See 'flynn help'\n");
-    home.flynn(&["ps", "-x"]).await.is(1, "usage: flynn ps [-a] [-c] [-q] [-t <type>] [--json]\n", "");
+    home.flynn(&["bogus"]).await.assert_eq(1, "", "bogus is not a flynn command. See 'flynn help'\n");
+    home.flynn(&["help", "bogus"]).await.assert_eq(1, "", "bogus is not a flynn command. See 'flynn help'\n");
+    home.flynn(&["ps", "-x"]).await.assert_eq(1, "usage: flynn ps [-a] [-c] [-q] [-t <type>] [--json]\n", "");
     let usage = home.flynn(&["-a", "x", "pg", "psql", "-c", "x"]).await;
     assert!(usage.status == 1 && usage.stdout.starts_with("usage: flynn pg psql [--] "), "{usage:?}");
     assert_untouched(&listener).await;
@@ -64,51 +64,51 @@ async fn options_and_versions() {
     rig.shop().await;
     let info = rig.flynn(&["-a", "shop", "info"]).await;
     assert_eq!(rig.flynn(&["-ashop", "info"]).await, info);
-    info.is(0, "=== shop\nWeb URL:  http://shop.example.com\n", "");
+    info.assert_eq(0, "=== shop\nWeb URL:  http://shop.example.com\n", "");
     assert_eq!(rig.flynn(&["version"]).await, rig.flynn(&["--version"]).await);
-    rig.flynn(&["-c", "nosuch", "apps"]).await.is(1, "", "unknown cluster \"nosuch\"\n");
-    Home::new().flynn(&["apps"]).await.is(1, "", "no clusters configured\n");
+    rig.flynn(&["-c", "nosuch", "apps"]).await.assert_eq(1, "", "unknown cluster \"nosuch\"\n");
+    Home::new().flynn(&["apps"]).await.assert_eq(1, "", "no clusters configured\n");
 }
 
 #[tokio::test]
-async fn errors_of_the_api_are_said_with_their_code() {
+async fn api_errors_are_printed_with_their_code() {
     let rig = Rig::start().await;
     let name = "name String must match the pattern: \"^[a-z\\d]+(-[a-z\\d]+)*$\".";
-    rig.flynn(&["create", "No_Name"]).await.is(1, "", &format!("validation_error: {name}\n"));
+    rig.flynn(&["create", "No_Name"]).await.assert_eq(1, "", &format!("validation_error: {name}\n"));
 }
 
 #[tokio::test]
-async fn what_is_refused_for_now_is_tried_again() {
+async fn retryable_errors_are_retried() {
     let (listener, url) = listen().await;
     let home = Home::new();
-    home.know(&[("default", &url, "")]);
-    let asked = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
-    let count = asked.clone();
+    home.add_clusters(&[("default", &url, "")]);
+    let requests = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let count = requests.clone();
     let refusal = || {
         let error = json!({ "code": "service_unavailable", "message": "m", "retry": true });
         std::future::ready((http::StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)))
     };
-    let answer = move || {
+    let respond = move || {
         let refused = count.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < 3;
         async move { if refused { refusal().await } else { (http::StatusCode::OK, axum::Json(json!([]))) } }
     };
-    let router = axum::Router::new().route("/apps", axum::routing::get(answer));
+    let router = axum::Router::new().route("/apps", axum::routing::get(respond));
     let router = router.route("/providers", axum::routing::get(refusal));
     let serving = tokio::spawn(async move { axum::serve(listener, router).await });
-    home.flynn(&["apps"]).await.is(0, "ID  NAME\n", "");
-    assert_eq!(asked.load(std::sync::atomic::Ordering::Relaxed), 4);
-    home.flynn_with(&["provider"], &[("FLYNN_TIMEOUT", "1")], "").await.is(1, "", "service_unavailable: m\n");
+    home.flynn(&["apps"]).await.assert_eq(0, "ID  NAME\n", "");
+    assert_eq!(requests.load(std::sync::atomic::Ordering::Relaxed), 4);
+    home.flynn_with(&["provider"], &[("FLYNN_TIMEOUT", "1")], "").await.assert_eq(1, "", "service_unavailable: m\n");
     serving.abort();
 }
 
 #[tokio::test]
-async fn apps_without_a_release_are_no_mystery() {
+async fn commands_report_a_missing_release() {
     let rig = Rig::start().await;
     rig.app("x").await;
-    rig.flynn(&["-a", "x", "env"]).await.is(0, "", "");
-    rig.flynn(&["-a", "x", "env", "get", "V"]).await.is(1, "", "no app release found\n");
-    rig.flynn(&["-a", "x", "run", "c"]).await.is(1, "", "No app release, specify a release with -release\n");
-    rig.flynn(&["-a", "x", "scale"]).await.is(1, "", "No app release, specify a release with --release\n");
-    rig.flynn(&["-a", "x", "env", "set", "A=1"]).await.is(0, "", "Created release UUID.\n");
-    rig.flynn(&["-a", "x", "run", "c"]).await.is(1, "", "App release has no image, push a release first\n");
+    rig.flynn(&["-a", "x", "env"]).await.assert_eq(0, "", "");
+    rig.flynn(&["-a", "x", "env", "get", "V"]).await.assert_eq(1, "", "no app release found\n");
+    rig.flynn(&["-a", "x", "run", "c"]).await.assert_eq(1, "", "No app release, specify a release with -release\n");
+    rig.flynn(&["-a", "x", "scale"]).await.assert_eq(1, "", "No app release, specify a release with --release\n");
+    rig.flynn(&["-a", "x", "env", "set", "A=1"]).await.assert_eq(0, "", "Created release UUID.\n");
+    rig.flynn(&["-a", "x", "run", "c"]).await.assert_eq(1, "", "App release has no image, push a release first\n");
 }

@@ -23,7 +23,7 @@ async fn jobs_are_listed_oldest_first() {
     let rig = Rig::start().await;
     let (app, _) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "ps"], words].concat()).await;
-    flynn(&[]).await.is(0, "ID  TYPE  STATE  CREATED  RELEASE\n", "");
+    flynn(&[]).await.assert_eq(0, "ID  TYPE  STATE  CREATED  RELEASE\n", "");
     let waiting = record(&rig, &app, 1, json!({ "type": "web", "state": "pending" })).await;
     let up = record(
         &rig,
@@ -33,7 +33,7 @@ async fn jobs_are_listed_oldest_first() {
     )
     .await;
     let down = record(&rig, &app, 3, json!({ "state": "down" })).await;
-    flynn(&["-q"]).await.is(0, "UUID\nhost1-UUID\n", "");
+    flynn(&["-q"]).await.assert_eq(0, "UUID\nhost1-UUID\n", "");
     assert_eq!(flynn(&["-aq"]).await.data(), format!("{waiting}\nhost1-{up}\n{down}\n"));
     assert_eq!(flynn(&["-aqt", "run"]).await.data(), format!("{down}\n"));
     let table = flynn(&["-c"]).await.data();
@@ -48,15 +48,15 @@ async fn jobs_are_listed_oldest_first() {
 }
 
 #[tokio::test]
-async fn all_jobs_are_tried_that_shall_end() {
+async fn kill_continues_after_a_failure() {
     let rig = Rig::start().await;
     let (app, _) = rig.shop().await;
     let job = record(&rig, &app, 1, json!({ "state": "pending" })).await;
-    let said = rig.flynn(&["-a", "shop", "kill", &job, "bad"]).await;
+    let output = rig.flynn(&["-a", "shop", "kill", &job, "bad"]).await;
     let errors = "ERROR: could not kill job UUID: validation_error: cannot kill a job which has not been placed on a host\n\
                   ERROR: could not kill job bad: controller: resource not found\n\
                   Could not kill all jobs.\n";
-    said.is(1, "", errors);
+    output.assert_eq(1, "", errors);
 }
 
 #[tokio::test]
@@ -64,21 +64,25 @@ async fn scaling_says_what_changes() {
     let rig = Rig::start().await;
     let (app, first) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "scale"], words].concat()).await;
-    flynn(&[]).await.is(0, "", "");
-    flynn(&["-n", "web=3,active,disk=ssd"]).await.is(0, "scaling web: 0=>3\n\n", "");
+    flynn(&[]).await.assert_eq(0, "", "");
+    flynn(&["-n", "web=3,active,disk=ssd"]).await.assert_eq(0, "scaling web: 0=>3\n\n", "");
     let formation = rig.get(&format!("/apps/shop/formations/{}", first.id)).await;
     assert_eq!(formation["tags"], json!({ "web": { "active": "true", "disk": "ssd" } }));
-    flynn(&["-n", "web=3", "worker=1"]).await.is(0, "scaling worker: 0=>1\n\n", "");
-    flynn(&[]).await.is(0, "web=3 worker=1\n", "");
-    flynn(&["web=1", "zz=1"]).await.is(1, "", "ERROR: unknown process types: \"zz\"\n");
-    flynn(&["web"]).await.is(1, "", "ERROR: scale args must be of the form <typ>=<spec>\n");
-    flynn(&[]).await.is(0, "web=3 worker=1\n", "");
+    flynn(&["-n", "web=3", "worker=1"]).await.assert_eq(0, "scaling worker: 0=>1\n\n", "");
+    flynn(&[]).await.assert_eq(0, "web=3 worker=1\n", "");
+    flynn(&["web=1", "zz=1"]).await.assert_eq(1, "", "ERROR: unknown process types: \"zz\"\n");
+    flynn(&["web"]).await.assert_eq(1, "", "ERROR: scale args must be of the form <typ>=<spec>\n");
+    flynn(&[]).await.assert_eq(0, "web=3 worker=1\n", "");
     let second = rig.release(&app, json!({})).await;
-    flynn(&["--no-wait", "web=1"]).await.is(0, "scaling web: 0=>1\n\n", "");
+    flynn(&["--no-wait", "web=1"]).await.assert_eq(0, "scaling web: 0=>1\n\n", "");
     let all = flynn(&["--all"]).await.data();
     assert_eq!(all, format!("{} (current)\nweb=1\n\n{}\nweb=3 worker=1\n", second.id, first.id));
-    flynn(&["--all", "--release", &first.id]).await.is(1, "", "ERROR: Can't use --all in combination with --release\n");
-    flynn(&["--all", "web=1"]).await.is(1, "", "ERROR: Can't use --all when scaling\n");
+    flynn(&["--all", "--release", &first.id]).await.assert_eq(
+        1,
+        "",
+        "ERROR: Can't use --all in combination with --release\n",
+    );
+    flynn(&["--all", "web=1"]).await.assert_eq(1, "", "ERROR: Can't use --all when scaling\n");
 }
 
 #[tokio::test]
@@ -111,24 +115,24 @@ async fn scaling(rig: &Rig) -> (tokio::process::Child, Value) {
         if let Some(event) = events.get(0) {
             return (scaling, event["data"].clone());
         }
-        tokio::time::sleep(Duration::from_millis(10)).await; // between two looks
+        tokio::time::sleep(Duration::from_millis(10)).await; // poll interval
     }
 }
 
 #[tokio::test]
-async fn scaling_ends_with_the_reason_why_it_does_not_come_to_its_end() {
+async fn blocked_scaling_fails_with_the_reason() {
     let rig = Rig::start().await;
     let (app, release) = rig.shop().await;
     let (scaling, mut request) = scaling(&rig).await;
     request["error"] =
         json!("web job failed to start: exit status 3\nthe last lines of job host1-1:\n  no configuration");
     let _: Value = rig.send(Method::PUT, &format!("/apps/{}/scale/{}", app.id, release.id), &request).await;
-    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), scaling.wait_with_output())
+    let result = tokio::time::timeout(flynn_test_support::timeout::seconds(60), scaling.wait_with_output())
         .await
         .unwrap()
         .unwrap();
-    let said = String::from_utf8(ended.stderr).unwrap();
-    assert_eq!((ended.status.code(), said.trim_end()), (Some(1), request["error"].as_str().unwrap()));
+    let output = String::from_utf8(result.stderr).unwrap();
+    assert_eq!((result.status.code(), output.trim_end()), (Some(1), request["error"].as_str().unwrap()));
     let formation = rig.get(&format!("/apps/shop/formations/{}?expand=true", release.id)).await;
     assert_eq!(formation["pending_scale_request"]["id"], request["id"], "the cluster goes on trying");
 }
@@ -143,13 +147,17 @@ async fn scaling_waits_for_the_scheduler_also_over_a_lost_connection() {
     done["state"] = json!("complete");
     let path = format!("/apps/{}/scale/{}", app.id, release.id);
     let _: Value = rig.send(Method::PUT, &path, &done).await;
-    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), scaling.wait_with_output())
+    let result = tokio::time::timeout(flynn_test_support::timeout::seconds(60), scaling.wait_with_output())
         .await
         .unwrap()
         .unwrap();
-    let text = String::from_utf8(ended.stdout).unwrap();
+    let text = String::from_utf8(result.stdout).unwrap();
     let lines: Vec<_> = text.lines().collect();
-    assert_eq!((ended.status.code(), lines.len(), lines[0], lines[1]), (Some(0), 5, "scaling web: 0=>1", ""), "{text}");
+    assert_eq!(
+        (result.status.code(), lines.len(), lines[0], lines[1]),
+        (Some(0), 5, "scaling web: 0=>1", ""),
+        "{text}"
+    );
     assert!(lines[2].contains(" ==> web 00000001-") && lines[2].ends_with(" up"), "{text}");
     assert!(lines[4].starts_with("scale completed in "), "{text}");
 }
@@ -162,7 +170,7 @@ async fn a_deployment_that_fails_fails_the_command() {
     let path = format!("/apps/{}/formations/{}", app.id, release.id);
     let _: Value = rig.send(Method::PUT, &path, &json!({ "processes": { "web": 1 } })).await;
     // No scheduler is there to start anything.
-    let said = rig.flynn(&["-a", "shop", "env", "set", "A=2"]).await;
-    assert_eq!((said.status, said.stdout.as_str()), (1, ""));
-    assert!(!said.stderr.trim().is_empty() && !said.stderr.contains("Created release"), "{said:?}");
+    let output = rig.flynn(&["-a", "shop", "env", "set", "A=2"]).await;
+    assert_eq!((output.status, output.stdout.as_str()), (1, ""));
+    assert!(!output.stderr.trim().is_empty() && !output.stderr.contains("Created release"), "{output:?}");
 }

@@ -19,8 +19,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use url::form_urlencoded;
 
-use crate::front::Front;
 use crate::rig::{Home, Rig, listen};
+use crate::tls_proxy::TlsProxy;
 
 type Fields = HashMap<String, String>;
 
@@ -35,38 +35,40 @@ struct Issuer {
 
 async fn metadata(State(issuer): State<Arc<Issuer>>) -> Json<Value> {
     let at = |path: &str| format!("{}{path}", issuer.url);
-    let (authorize, token, audiences) = (at("/authorize"), at("/token"), at("/audiences"));
+    let authorize = at("/authorize");
+    let token = at("/token");
+    let audiences = at("/audiences");
     Json(json!({ "authorization_endpoint": authorize, "token_endpoint": token, "audiences_endpoint": audiences }))
 }
 
 /// The code embeds the challenge and nonce, so the issuer needs no state.
-async fn authorize(Query(asked): Query<Fields>) -> Response {
-    assert_eq!((asked["response_type"].as_str(), asked["code_challenge_method"].as_str()), ("code", "S256"));
-    let code = format!("{} {}", asked["code_challenge"], asked["nonce"]);
-    match asked.get("state") {
+async fn authorize(Query(request): Query<Fields>) -> Response {
+    assert_eq!((request["response_type"].as_str(), request["code_challenge_method"].as_str()), ("code", "S256"));
+    let code = format!("{} {}", request["code_challenge"], request["nonce"]);
+    match request.get("state") {
         Some(state) => {
             let query = form_urlencoded::Serializer::new(String::new())
                 .extend_pairs([("code", &code), ("state", state)])
                 .finish();
-            Redirect::to(&format!("{}?{query}", asked["redirect_uri"])).into_response()
+            Redirect::to(&format!("{}?{query}", request["redirect_uri"])).into_response()
         }
         None => code.into_response(),
     }
 }
 
 async fn token(State(issuer): State<Arc<Issuer>>, body: String) -> Response {
-    let asked: Fields = form_urlencoded::parse(body.as_bytes()).into_owned().collect();
-    let nonce = match asked["grant_type"].as_str() {
-        "refresh_token" if asked["refresh_token"] == "for long" && !issuer.refuses.load(Ordering::Relaxed) => "",
+    let request: Fields = form_urlencoded::parse(body.as_bytes()).into_owned().collect();
+    let nonce = match request["grant_type"].as_str() {
+        "refresh_token" if request["refresh_token"] == "for long" && !issuer.refuses.load(Ordering::Relaxed) => "",
         "authorization_code" => {
-            let (challenge, nonce) = asked["code"].split_once(' ').unwrap();
-            assert_eq!(BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&asked["code_verifier"])), challenge);
+            let (challenge, nonce) = request["code"].split_once(' ').unwrap();
+            assert_eq!(BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&request["code_verifier"])), challenge);
             nonce
         }
         _ => return (StatusCode::BAD_REQUEST, Json(json!({ "error": "invalid_grant" }))).into_response(),
     };
     let mut issued = json!({ "refresh_token": "for long", "nonce": nonce });
-    if asked.get("audience").is_some_and(|audience| *audience == issuer.cluster) {
+    if request.get("audience").is_some_and(|audience| *audience == issuer.cluster) {
         issued["access_token"] = json!(issuer.authority.token(&[]));
         issued["token_type"] = json!("Bearer");
         issued["expires_in"] = json!(1800);
@@ -85,9 +87,9 @@ async fn type_the_code(home: &Home, words: &[&str], authority: &str) -> String {
     let mut flynn = home.command(words);
     flynn.env("SSL_CERT_FILE", authority).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut flynn = flynn.spawn().unwrap();
-    let mut said = BufReader::new(flynn.stderr.take().unwrap()).lines();
+    let mut output = BufReader::new(flynn.stderr.take().unwrap()).lines();
     let url = loop {
-        let line = said.next_line().await.unwrap().expect("an address");
+        let line = output.next_line().await.unwrap().expect("an address");
         if line.starts_with("https://") {
             break line;
         }
@@ -95,7 +97,7 @@ async fn type_the_code(home: &Home, words: &[&str], authority: &str) -> String {
     let code = tokio::process::Command::new("curl").args(["-sS", "--cacert", authority, &url]).output().await.unwrap();
     flynn.stdin.take().unwrap().write_all(&[code.stdout, b"\n".to_vec()].concat()).await.unwrap();
     let mut last = String::new();
-    while let Some(line) = said.next_line().await.unwrap() {
+    while let Some(line) = output.next_line().await.unwrap() {
         last = line;
     }
     assert!(flynn.wait().await.unwrap().success(), "{last}");
@@ -103,16 +105,16 @@ async fn type_the_code(home: &Home, words: &[&str], authority: &str) -> String {
 }
 
 #[tokio::test]
-async fn people_log_in_and_stay_so_until_they_are_refused() {
+async fn a_login_lasts_until_its_refresh_token_is_revoked() {
     let (listener, url) = listen().await;
-    let front = Front::before(&url, "login.localhost").await;
-    let url = format!("https://login.localhost:{}", front.port);
+    let tls_proxy = TlsProxy::start(&url, "login.localhost").await;
+    let url = format!("https://login.localhost:{}", tls_proxy.port);
     let authority = Authority::default();
     let key = TokenKey::parse(&authority.public_key(), TokenKey::DEFAULT_MAX_LIFETIME).unwrap();
     let mut issuer = Issuer { authority, url, cluster: String::new(), refuses: AtomicBool::new(false) };
     let rig = Rig::start_with(|config| config.tokens = Some(key)).await;
     rig.app("shop").await;
-    let cluster = Front::before(&rig.url, "controller.flynn.localhost").await;
+    let cluster = TlsProxy::start(&rig.url, "controller.flynn.localhost").await;
     issuer.cluster = format!("https://controller.flynn.localhost:{}", cluster.port);
     let issuer = Arc::new(issuer);
     let router = Router::new().route("/.well-known/oauth-authorization-server", get(metadata));
@@ -121,21 +123,22 @@ async fn people_log_in_and_stay_so_until_they_are_refused() {
     let serving = tokio::spawn(IntoFuture::into_future(axum::serve(listener, router.with_state(issuer.clone()))));
 
     let home = Home::new();
-    let authority = home.folder.path().join("authority.pem").display().to_string();
-    std::fs::write(&authority, front.certificate.clone() + &cluster.certificate).unwrap();
+    let authority = home.directory.path().join("authority.pem").display().to_string();
+    std::fs::write(&authority, tls_proxy.certificate.clone() + &cluster.certificate).unwrap();
     let flynn = async |words: &[&str]| home.flynn_with(words, &[("SSL_CERT_FILE", &authority)], "").await;
-    let said = type_the_code(&home, &["login", "--oob-code", &issuer.url], &authority).await;
-    assert_eq!(said, "Logged in to cluster \"work\".");
+    let output = type_the_code(&home, &["login", "--oob-code", &issuer.url], &authority).await;
+    assert_eq!(output, "Logged in to cluster \"work\".");
     let config = home.config();
     assert!(config.contains(&format!("OAuthURL = \"{}/?client_id=flynn-cli\"", issuer.url)), "{config}");
     assert!(!config.contains("Key"), "{config}");
     assert!(flynn(&["apps"]).await.data().contains("  shop\n"));
-    let asked = format!("protocol=https\nhost=git.flynn.localhost:{}\n\n", cluster.port);
-    let told = home.flynn_with(&["git-credentials", "get"], &[("SSL_CERT_FILE", &authority)], &asked).await.data();
-    assert!(told.contains("\nusername=Bearer\n") && told.contains("\npassword=C"), "{told}");
+    let request = format!("protocol=https\nhost=git.flynn.localhost:{}\n\n", cluster.port);
+    let credentials =
+        home.flynn_with(&["git-credentials", "get"], &[("SSL_CERT_FILE", &authority)], &request).await.data();
+    assert!(credentials.contains("\nusername=Bearer\n") && credentials.contains("\npassword=C"), "{credentials}");
 
     // An expired token is refreshed. After revocation, a new login goes through the browser.
-    let tokens = home.folder.path().join(format!(".flynn/tokens/login.localhost:{}/flynn-cli.json", front.port));
+    let tokens = home.directory.path().join(format!(".flynn/tokens/login.localhost:{}/flynn-cli.json", tls_proxy.port));
     let age = || {
         let mut old: Value = serde_json::from_slice(&std::fs::read(&tokens).unwrap()).unwrap();
         old["access_tokens"][&issuer.cluster] = json!({ "access_token": "old", "expiry": "2020-01-01T00:00:00Z" });
@@ -147,14 +150,14 @@ async fn people_log_in_and_stay_so_until_they_are_refused() {
     issuer.refuses.store(true, Ordering::Relaxed);
     let again =
         "the login is refused: invalid_grant\nReauthentication required. Run `flynn login` to get new credentials.\n";
-    flynn(&["apps"]).await.is(1, "", again);
+    flynn(&["apps"]).await.assert_eq(1, "", again);
     issuer.refuses.store(false, Ordering::Relaxed);
-    let browser = home.folder.path().join("xdg-open");
+    let browser = home.directory.path().join("xdg-open");
     std::fs::write(&browser, "#!/bin/sh\nexec curl -sSL --cacert \"$SSL_CERT_FILE\" \"$1\"\n").unwrap();
     std::fs::set_permissions(&browser, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
-    let path = format!("{}:{}", home.folder.path().display(), std::env::var("PATH").unwrap());
-    let said = home.flynn_with(&["login"], &[("SSL_CERT_FILE", &authority), ("PATH", &path)], "").await;
-    assert!(said.status == 0 && said.stderr.ends_with("Logged in to cluster \"work\".\n"), "{said:?}");
+    let path = format!("{}:{}", home.directory.path().display(), std::env::var("PATH").unwrap());
+    let output = home.flynn_with(&["login"], &[("SSL_CERT_FILE", &authority), ("PATH", &path)], "").await;
+    assert!(output.status == 0 && output.stderr.ends_with("Logged in to cluster \"work\".\n"), "{output:?}");
     assert!(flynn(&["apps"]).await.data().contains("  shop\n"));
     serving.abort();
 }

@@ -10,15 +10,15 @@ async fn rollbacks_go_back_and_forth() {
     let rig = Rig::start().await;
     let (app, first) = rig.shop().await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "release"], words].concat()).await;
-    flynn(&["rollback", "--yes"]).await.is(1, "", "Not enough releases to perform a rollback.\n");
+    flynn(&["rollback", "--yes"]).await.assert_eq(1, "", "Not enough releases to perform a rollback.\n");
     let second = rig.release(&app, json!({})).await;
     assert_eq!(flynn(&["-q"]).await.data(), format!("{}\n{}\n", second.id, first.id));
-    flynn(&[]).await.is(0, "ID                                    Created\nUUID  AGO\nUUID  AGO\n", "");
-    let said = "Rolling back to release UUID from UUID.\nSuccessfully rolled back to release UUID.\n";
-    flynn(&["rollback", "--yes"]).await.is(0, "", said);
+    flynn(&[]).await.assert_eq(0, "ID                                    Created\nUUID  AGO\nUUID  AGO\n", "");
+    let output = "Rolling back to release UUID from UUID.\nSuccessfully rolled back to release UUID.\n";
+    flynn(&["rollback", "--yes"]).await.assert_eq(0, "", output);
     assert_eq!(rig.current().await["id"], json!(first.id));
-    flynn(&["rollback", "--yes", &second.id]).await.is(0, "", said);
-    flynn(&["rollback", "--yes", &second.id]).await.is(1, "", "Release id given is the current release.\n");
+    flynn(&["rollback", "--yes", &second.id]).await.assert_eq(0, "", output);
+    flynn(&["rollback", "--yes", &second.id]).await.assert_eq(1, "", "Release id given is the current release.\n");
     assert_eq!(rig.current().await["id"], json!(second.id));
     let deployments = rig.flynn(&["-a", "shop", "deployment"]).await.data();
     assert!(deployments.lines().count() == 3 && deployments.contains("  complete  "), "{deployments}");
@@ -40,16 +40,16 @@ async fn a_release_is_shown_and_changed_by_a_file() {
 
     let changes =
         file(&rig.home.work, "changes.json", r#"{"env": {"A": "2"}, "processes": {"web": {"env": {"P": "1"}}}}"#);
-    flynn(&["update", &changes]).await.is(0, "", "Created release UUID.\n");
+    flynn(&["update", &changes]).await.assert_eq(0, "", "Created release UUID.\n");
     let release = rig.current().await;
     assert_eq!(
         (&release["env"], &release["processes"]["web"]["env"]),
         (&json!({"A": "2", "B": "x=y"}), &json!({"P": "1"}))
     );
-    flynn(&["update", &changes, &first.id, "--clean"]).await.is(0, "", "Created release UUID.\n");
+    flynn(&["update", &changes, &first.id, "--clean"]).await.assert_eq(0, "", "Created release UUID.\n");
     let release = rig.current().await;
     assert_eq!((&release["env"], &release["artifacts"]), (&json!({"A": "2"}), &json!(first.artifact_ids)));
-    flynn(&["update", "nothing.json"]).await.is(1, "", "nothing.json: No such file or directory (os error 2)\n");
+    flynn(&["update", "nothing.json"]).await.assert_eq(1, "", "nothing.json: No such file or directory (os error 2)\n");
 }
 
 #[tokio::test]
@@ -59,17 +59,17 @@ async fn releases_in_use_stay() {
     let second = rig.release(&app, json!({})).await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "release"], words].concat()).await;
     let current = "validation_error: cannot delete current app release\n";
-    flynn(&["delete", "--yes", &second.id]).await.is(1, "", current);
+    flynn(&["delete", "--yes", &second.id]).await.assert_eq(1, "", current);
     let declined = rig.home.flynn_with(&["-a", "shop", "release", "delete", &first.id], &[], "n\n").await;
-    declined.is(0, "Are you sure you want to delete release \"UUID\"? (yes/no): ", "");
+    declined.assert_eq(0, "Are you sure you want to delete release \"UUID\"? (yes/no): ", "");
     // Another app runs it, too.
     let other = rig.app("other").await;
     let path = format!("/apps/{}/formations/{}", other.id, first.id);
     let _: Value = rig.send(Method::PUT, &path, &json!({ "processes": { "web": 1 } })).await;
-    let kept = "Release scaled down for app but not fully deleted (still associated with 1 other apps)\n";
-    flynn(&["delete", "--yes", &first.id]).await.is(0, "", kept);
+    let still_used = "Release scaled down for app but not fully deleted (still associated with 1 other apps)\n";
+    flynn(&["delete", "--yes", &first.id]).await.assert_eq(0, "", still_used);
     let words = ["-a", "other", "release", "delete", "--yes", &first.id];
-    rig.flynn(&words).await.is(0, "", "Deleted release UUID (deleted 0 files)\n");
+    rig.flynn(&words).await.assert_eq(0, "", "Deleted release UUID (deleted 0 files)\n");
     assert_eq!(flynn(&["-q"]).await.data(), format!("{}\n", second.id));
 }
 
@@ -77,33 +77,33 @@ async fn releases_in_use_stay() {
 async fn resources_of_providers() {
     let rig = Rig::start().await;
     rig.shop().await;
-    rig.flynn(&["provider"]).await.is(0, "", "");
+    rig.flynn(&["provider"]).await.assert_eq(0, "", "");
     let (listener, url) = crate::rig::listen().await;
-    let made = || async { axum::Json(json!({ "id": "/databases/1", "env": { "DB_USER": "u", "DB_NAME": "n" } })) };
+    let generated = || async { axum::Json(json!({ "id": "/databases/1", "env": { "DB_USER": "u", "DB_NAME": "n" } })) };
     let deleted = || async { http::StatusCode::OK };
-    let router = axum::Router::new().route("/databases", axum::routing::post(made).delete(deleted));
+    let router = axum::Router::new().route("/databases", axum::routing::post(generated).delete(deleted));
     let serving = tokio::spawn(async move { axum::serve(listener, router).await });
-    rig.flynn(&["provider", "add", "db", &format!("{url}/databases")]).await.is(0, "", "Created provider db.\n");
+    rig.flynn(&["provider", "add", "db", &format!("{url}/databases")]).await.assert_eq(0, "", "Created provider db.\n");
     assert!(rig.flynn(&["provider"]).await.data().starts_with("ID                                    NAME  URL\n"));
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop"], words].concat()).await;
-    let said = flynn(&["resource", "add", "db"]).await;
-    said.is(0, "", "Created resource UUID and release UUID.\n");
-    let id = said.stderr.split(' ').nth(2).unwrap().to_owned();
-    flynn(&["env"]).await.is(0, "A=1\nB=x=y\nDB_NAME=n\nDB_USER=u\n", "");
+    let output = flynn(&["resource", "add", "db"]).await;
+    output.assert_eq(0, "", "Created resource UUID and release UUID.\n");
+    let id = output.stderr.split(' ').nth(2).unwrap().to_owned();
+    flynn(&["env"]).await.assert_eq(0, "A=1\nB=x=y\nDB_NAME=n\nDB_USER=u\n", "");
     let list = flynn(&["resource"]).await.data();
     assert!(list.contains(&id) && list.ends_with("  db\n"), "{list}");
-    flynn(&["env", "set", "DB_USER=me"]).await.is(0, "", "Created release UUID.\n");
+    flynn(&["env", "set", "DB_USER=me"]).await.assert_eq(0, "", "Created release UUID.\n");
     let other = "11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11";
-    flynn(&["resource", "remove", "db", other]).await.is(1, "", "controller: resource not found\n");
-    flynn(&["resource", "remove", "db"]).await.is(0, "", "Deleted resource UUID, created release UUID.\n");
-    flynn(&["env"]).await.is(0, "A=1\nB=x=y\nDB_USER=me\n", "");
+    flynn(&["resource", "remove", "db", other]).await.assert_eq(1, "", "controller: resource not found\n");
+    flynn(&["resource", "remove", "db"]).await.assert_eq(0, "", "Deleted resource UUID, created release UUID.\n");
+    flynn(&["env"]).await.assert_eq(0, "A=1\nB=x=y\nDB_USER=me\n", "");
     let none = "App has more than one resource for db, specify resource ID\n";
-    flynn(&["resource", "remove", "db"]).await.is(1, "", none);
+    flynn(&["resource", "remove", "db"]).await.assert_eq(1, "", none);
     serving.abort();
 }
 
 #[tokio::test]
-async fn databases_that_an_app_lacks_are_named_with_the_way_to_one() {
+async fn a_missing_database_is_reported_with_the_command_that_adds_one() {
     let rig = Rig::start().await;
     rig.shop().await;
     for (words, text) in [
@@ -113,7 +113,7 @@ async fn databases_that_an_app_lacks_are_named_with_the_way_to_one() {
         (&["mongodb", "mongo"], "No mongodb database found. Provision one with `flynn resource add mongodb`\n"),
         (&["redis", "redis-cli"], "No redis server found. Provision one with `flynn resource add redis`\n"),
     ] {
-        rig.flynn(&[&["-a", "shop"], words].concat()).await.is(1, "", text);
+        rig.flynn(&[&["-a", "shop"], words].concat()).await.assert_eq(1, "", text);
     }
     assert!(std::fs::read_dir(&rig.home.work).unwrap().next().is_none(), "no file of a dump that was not made");
 }
@@ -135,7 +135,7 @@ async fn volumes_are_listed_shown_and_decommissioned() {
         shown.contains("\nDecommissionedAt:  <nil>\n") && shown.contains("\nHostID:            host1\n"),
         "{shown}"
     );
-    let said = flynn(&["decommission", id]).await.data();
-    assert!(said.starts_with(&format!("volume {id} successfully decommissioned at 20")), "{said}");
+    let output = flynn(&["decommission", id]).await.data();
+    assert!(output.starts_with(&format!("volume {id} successfully decommissioned at 20")), "{output}");
     assert!(flynn(&[]).await.data().ends_with("  true\n"));
 }

@@ -18,13 +18,13 @@ type RequestLog = Arc<Mutex<Vec<(String, Value)>>>;
 /// A mock cluster with one app and release. It records all requests.
 struct Recorder {
     home: Home,
-    asked: RequestLog,
+    requests: RequestLog,
     _serving: AbortOnDropHandle<()>,
 }
 
-async fn answer(State(asked): State<RequestLog>, method: Method, uri: Uri, body: String) -> Response {
+async fn respond(State(requests): State<RequestLog>, method: Method, uri: Uri, body: String) -> Response {
     let body: Value = serde_json::from_str(&body).unwrap_or_default();
-    asked.lock().unwrap().push((format!("{method} {uri}"), body.clone()));
+    requests.lock().unwrap().push((format!("{method} {uri}"), body.clone()));
     match uri.path() {
         "/apps/x/release" => Json(json!({ "id": "r", "artifacts": ["a"], "processes": { "web": {} } })).into_response(),
         "/apps/x/jobs" => Json(json!({ "id": "host1-j" })).into_response(),
@@ -34,8 +34,8 @@ async fn answer(State(asked): State<RequestLog>, method: Method, uri: Uri, body:
         "/apps/x/deploy" => Json(json!({ "id": "d", "app": "x", "status": "pending" })).into_response(),
         // The deployment fails with the `REASON` variable of the last release.
         "/events" => {
-            let asked = asked.lock().unwrap();
-            let reason = &asked.iter().rfind(|(request, _)| request == "POST /releases").unwrap().1["env"]["REASON"];
+            let requests = requests.lock().unwrap();
+            let reason = &requests.iter().rfind(|(request, _)| request == "POST /releases").unwrap().1["env"]["REASON"];
             let data = json!({ "deployment": "d", "status": "failed", "error": reason });
             let event = json!({ "id": 1, "object_type": "deployment", "object_id": "d", "data": data });
             ([(header::CONTENT_TYPE, "text/event-stream")], format!("id: 1\ndata: {event}\n\n")).into_response()
@@ -47,18 +47,18 @@ async fn answer(State(asked): State<RequestLog>, method: Method, uri: Uri, body:
 impl Recorder {
     async fn start() -> Self {
         let (listener, url) = listen().await;
-        let asked = RequestLog::default();
-        let router = Router::new().fallback(answer).with_state(asked.clone());
+        let requests = RequestLog::default();
+        let router = Router::new().fallback(respond).with_state(requests.clone());
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         let home = Home::new();
-        home.know(&[("default", &url, "")]);
-        Self { home, asked, _serving: AbortOnDropHandle::new(serving) }
+        home.add_clusters(&[("default", &url, "")]);
+        Self { home, requests, _serving: AbortOnDropHandle::new(serving) }
     }
 
     /// Runs a command and returns its requests.
     async fn of(&self, words: &[&str]) -> Vec<(String, Value)> {
         self.home.flynn(words).await;
-        std::mem::take(&mut self.asked.lock().unwrap())
+        std::mem::take(&mut self.requests.lock().unwrap())
     }
 }
 
@@ -81,30 +81,30 @@ async fn jobs_are_what_the_command_line_says() {
         assert_eq!(job["disable_log"], if is_logged { Value::Null } else { json!(true) }, "{words:?}");
         assert!(["tty", "tty_columns", "tty_lines", "env"].iter().all(|field| job[field].is_null()), "{job}");
     }
-    recorder.home.flynn(&["-a", "x", "run", "-d", "ls"]).await.is(0, "", "host1-j\n");
-    recorder.asked.lock().unwrap().clear();
+    recorder.home.flynn(&["-a", "x", "run", "-d", "ls"]).await.assert_eq(0, "", "host1-j\n");
+    recorder.requests.lock().unwrap().clear();
     in_terminal(&recorder.home, "-a x run ls").output().await.unwrap();
-    let (_, job) = recorder.asked.lock().unwrap().pop().unwrap();
+    let (_, job) = recorder.requests.lock().unwrap().pop().unwrap();
     assert_eq!((&job["tty"], &job["env"]["TERM"]), (&json!(true), &json!("xterm")));
 }
 
 #[tokio::test]
-async fn nothing_else_is_asked_for() {
+async fn commands_send_no_extra_requests() {
     let recorder = Recorder::start().await;
-    let asked = async |words: &[&str]| -> Vec<String> {
+    let requests = async |words: &[&str]| -> Vec<String> {
         recorder.of(words).await.into_iter().map(|(request, _)| request).collect()
     };
-    assert_eq!(asked(&["-ax", "info"]).await, asked(&["-a", "x", "info"]).await);
+    assert_eq!(requests(&["-ax", "info"]).await, requests(&["-a", "x", "info"]).await);
     let streams = "GET /apps/x/log?stream_types=stdout%2Cstderr";
-    assert_eq!(asked(&["-a", "x", "log"]).await, [streams]);
-    assert_eq!(asked(&["-a", "x", "log", "-t", ""]).await, [format!("{streams}&process_type=")]);
-    assert_eq!(asked(&["-a", "x", "scale", "-n", "web=2"]).await, ["GET /apps/x/release", "PUT /apps/x/scale/r"]);
+    assert_eq!(requests(&["-a", "x", "log"]).await, [streams]);
+    assert_eq!(requests(&["-a", "x", "log", "-t", ""]).await, [format!("{streams}&process_type=")]);
+    assert_eq!(requests(&["-a", "x", "scale", "-n", "web=2"]).await, ["GET /apps/x/release", "PUT /apps/x/scale/r"]);
 }
 
 #[tokio::test]
 async fn a_deployment_fails_with_its_reason_also_without_one() {
     let recorder = Recorder::start().await;
-    for (reason, said) in [("REASON=no room", "no room\n"), ("REASON=", "the deployment failed\n")] {
-        recorder.home.flynn(&["-a", "x", "env", "set", reason]).await.is(1, "", said);
+    for (reason, expected) in [("REASON=no room", "no room\n"), ("REASON=", "the deployment failed\n")] {
+        recorder.home.flynn(&["-a", "x", "env", "set", reason]).await.assert_eq(1, "", expected);
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct CommandOutput {
 impl CommandOutput {
     /// Asserts status and output. Ids are masked as `UUID`, ages as `AGO`.
     #[track_caller]
-    pub(crate) fn is(&self, status: i32, stdout: &str, stderr: &str) {
+    pub(crate) fn assert_eq(&self, status: i32, stdout: &str, stderr: &str) {
         let expected = Self { status, stdout: stdout.into(), stderr: stderr.into() };
         assert_eq!(Self { status: self.status, stdout: plain(&self.stdout), stderr: plain(&self.stderr) }, expected);
     }
@@ -71,21 +71,21 @@ fn is_uuid(text: &str) -> bool {
 
 /// A user's home directory.
 pub(crate) struct Home {
-    pub(crate) folder: TempDir,
+    pub(crate) directory: TempDir,
     /// Where commands run.
     pub(crate) work: PathBuf,
 }
 
 impl Home {
     pub(crate) fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let work = folder.path().join("work");
+        let directory = tempfile::tempdir().expect("a folder");
+        let work = directory.path().join("work");
         std::fs::create_dir(&work).expect("a folder to work in");
-        Self { folder, work }
+        Self { directory, work }
     }
 
     pub(crate) fn config_path(&self) -> PathBuf {
-        self.folder.path().join(".flynnrc")
+        self.directory.path().join(".flynnrc")
     }
 
     pub(crate) fn config(&self) -> String {
@@ -93,7 +93,7 @@ impl Home {
     }
 
     /// Writes a configuration with these clusters: name, URL of the controller, pin.
-    pub(crate) fn know(&self, clusters: &[(&str, &str, &str)]) {
+    pub(crate) fn add_clusters(&self, clusters: &[(&str, &str, &str)]) {
         let mut text = format!("default = \"{}\"\n", clusters[0].0);
         for (name, url, pin) in clusters {
             text += &format!("\n[[cluster]]\n  Name = \"{name}\"\n  Key = \"{KEY}\"\n");
@@ -109,7 +109,7 @@ impl Home {
 
     pub(crate) fn command(&self, words: &[&str]) -> tokio::process::Command {
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_flynn"));
-        command.args(words).env_clear().env("HOME", self.folder.path()).current_dir(&self.work).kill_on_drop(true);
+        command.args(words).env_clear().env("HOME", self.directory.path()).current_dir(&self.work).kill_on_drop(true);
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command
     }
@@ -125,10 +125,10 @@ impl Home {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("start flynn");
         let mut stdin = child.stdin.take().expect("an input");
-        let _ = stdin.write_all(input.as_bytes()).await; // not everybody reads
+        let _ = stdin.write_all(input.as_bytes()).await; // not every command reads stdin
         drop(stdin);
-        let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), child.wait_with_output()).await;
-        let output = ended.unwrap_or_else(|_| panic!("{words:?} does not end")).expect("an output");
+        let result = tokio::time::timeout(flynn_test_support::timeout::seconds(60), child.wait_with_output()).await;
+        let output = result.unwrap_or_else(|_| panic!("{words:?} does not end")).expect("an output");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
         CommandOutput {
             status: output.status.code().unwrap_or(-1),
@@ -140,7 +140,7 @@ impl Home {
     /// Runs git in the directory where commands run.
     pub(crate) fn git(&self, words: &[&str]) -> String {
         let mut git = std::process::Command::new("git");
-        git.args(words).current_dir(&self.work).env("HOME", self.folder.path()).env_remove("XDG_CONFIG_HOME");
+        git.args(words).current_dir(&self.work).env("HOME", self.directory.path()).env_remove("XDG_CONFIG_HOME");
         String::from_utf8(git.output().expect("run git").stdout).expect("text")
     }
 }
@@ -174,7 +174,7 @@ impl Rig {
         // A stub blob store that accepts deletions.
         let (listener, files) = listen().await;
         let router = axum::Router::new().fallback(|| async { http::StatusCode::OK });
-        let keeping =
+        let blobstore =
             AbortOnDropHandle::new(tokio::spawn(async move { axum::serve(listener, router).await.expect("serve") }));
         let config = flynn_worker::Config {
             controller: flynn_controller_client::Client::new(&url, KEY),
@@ -186,9 +186,9 @@ impl Rig {
         let working = flynn_worker::serve(config, database.options(), listen().await.0, None, shutdown.clone());
         let working = AbortOnDropHandle::new(tokio::spawn(async move { working.await.expect("work") }));
         let home = Home::new();
-        home.know(&[("default", &url, "")]);
+        home.add_clusters(&[("default", &url, "")]);
         let api = Client::new(&url).with_basic_auth(KEY);
-        Self { home, url, api, _database: database, _serving: [serving, working, keeping] }
+        Self { home, url, api, _database: database, _serving: [serving, working, blobstore] }
     }
 
     pub(crate) async fn flynn(&self, words: &[&str]) -> CommandOutput {
@@ -250,7 +250,7 @@ pub(crate) async fn listen() -> (TcpListener, String) {
 }
 
 /// A file with this text in the directory where commands run.
-pub(crate) fn file(folder: &Path, name: &str, text: &str) -> String {
-    std::fs::write(folder.join(name), text).expect("write a file");
+pub(crate) fn file(directory: &Path, name: &str, text: &str) -> String {
+    std::fs::write(directory.join(name), text).expect("write a file");
     name.to_owned()
 }

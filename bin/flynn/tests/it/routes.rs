@@ -20,10 +20,10 @@ async fn http_routes_and_their_changes() {
     let expected = "ROUTE                  SERVICE   ID                                         STICKY  LEADER  PATH\n\
                     http:example.org       shop-web  http/UUID  false   false   /\n\
                     http:shop.example.com  shop-web  http/UUID  false   false   /\n";
-    list.is(0, expected, "");
+    list.assert_eq(0, expected, "");
     let third = list.stdout.lines().nth(1).unwrap().split_whitespace().nth(2);
     assert_eq!(third, Some(id));
-    flynn(&["add", "http", "example.org"]).await.is(1, "", "conflict: Duplicate route\n");
+    flynn(&["add", "http", "example.org"]).await.assert_eq(1, "", "conflict: Duplicate route\n");
     let both = flynn(&["add", "http", "--sticky", "both.org", "--leader"]).await.data();
     let route = stored(&rig, both.trim_end()).await;
     assert_eq!(
@@ -38,7 +38,7 @@ async fn http_routes_and_their_changes() {
         ("--no-leader", "leader", json!(false)),
     ] {
         let mut expected = stored(&rig, id).await;
-        flynn(&["update", id, option]).await.is(0, "updated http/UUID\n", "");
+        flynn(&["update", id, option]).await.assert_eq(0, "updated http/UUID\n", "");
         let now = stored(&rig, id).await;
         expected["updated_at"] = now["updated_at"].clone();
         if value.is_null() {
@@ -48,9 +48,9 @@ async fn http_routes_and_their_changes() {
         }
         assert_eq!(now, expected, "{option}");
     }
-    flynn(&["remove", id]).await.is(0, "Route http/UUID removed.\n", "");
-    flynn(&["remove", id]).await.is(1, "", "controller: resource not found\n");
-    flynn(&["remove", "udp/1"]).await.is(1, "", "Route type udp not supported.\n");
+    flynn(&["remove", id]).await.assert_eq(0, "Route http/UUID removed.\n", "");
+    flynn(&["remove", id]).await.assert_eq(1, "", "controller: resource not found\n");
+    flynn(&["remove", "udp/1"]).await.assert_eq(1, "", "Route type udp not supported.\n");
 }
 
 #[tokio::test]
@@ -60,14 +60,14 @@ async fn routes_with_paths_need_their_domain() {
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "route"], words].concat()).await;
     let root = flynn(&["add", "http", "d.com"]).await.data();
     let path = flynn(&["add", "http", "d.com/path/"]).await.data();
-    flynn(&["add", "http", "d.com/path/"]).await.is(1, "", "conflict: Duplicate route\n");
+    flynn(&["add", "http", "d.com/path/"]).await.assert_eq(1, "", "conflict: Duplicate route\n");
     let other = flynn(&["add", "http", "d.com/path2"]).await.data();
     assert_eq!(stored(&rig, path.trim_end()).await["path"], json!("/path/"));
     assert!(flynn(&[]).await.data().contains("/path2/\n"));
     let dependent = "validation_error: Route has dependent routes\n";
-    flynn(&["remove", root.trim_end()]).await.is(1, "", dependent);
+    flynn(&["remove", root.trim_end()]).await.assert_eq(1, "", dependent);
     for id in [path, other, root] {
-        flynn(&["remove", id.trim_end()]).await.is(0, "Route http/UUID removed.\n", "");
+        flynn(&["remove", id.trim_end()]).await.assert_eq(0, "Route http/UUID removed.\n", "");
     }
 }
 
@@ -76,16 +76,16 @@ async fn tcp_routes_have_ports() {
     let rig = Rig::start().await;
     rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "route"], words].concat()).await;
-    flynn(&["add", "tcp"]).await.is(0, "tcp/UUID listening on port 3000\n", "");
-    let said = flynn(&["add", "tcp", "--port", "9999"]).await.data();
-    let words: Vec<_> = said.split_whitespace().collect();
+    flynn(&["add", "tcp"]).await.assert_eq(0, "tcp/UUID listening on port 3000\n", "");
+    let output = flynn(&["add", "tcp", "--port", "9999"]).await.data();
+    let words: Vec<_> = output.split_whitespace().collect();
     assert_eq!(words[4], "9999");
-    flynn(&["update", words[0], "--leader"]).await.is(1, "", "No service name given\n");
-    flynn(&["update", words[0], "--service", "foo"]).await.is(0, "tcp/UUID listening on port 9999\n", "");
+    flynn(&["update", words[0], "--leader"]).await.assert_eq(1, "", "No service name given\n");
+    flynn(&["update", words[0], "--service", "foo"]).await.assert_eq(0, "tcp/UUID listening on port 9999\n", "");
     let list = flynn(&[]).await.data();
     let row = list.lines().find(|line| line.starts_with("tcp:9999")).unwrap();
     assert_eq!(row.split_whitespace().collect::<Vec<_>>(), ["tcp:9999", "foo", words[0], "false"], "{list}");
-    flynn(&["remove", words[0]]).await.is(0, "Route tcp/UUID removed.\n", "");
+    flynn(&["remove", words[0]]).await.assert_eq(0, "Route tcp/UUID removed.\n", "");
 }
 
 #[tokio::test]
@@ -94,27 +94,27 @@ async fn certificates_are_brought_in_pairs() {
     rig.app("shop").await;
     let flynn = async |words: &[&str]| rig.flynn(&[&["-a", "shop", "route"], words].concat()).await;
     let pair = |name: &str| {
-        let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-        (made.cert.pem(), made.signing_key.serialize_pem())
+        let generated = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        (generated.cert.pem(), generated.signing_key.serialize_pem())
     };
     let ((one, one_key), (two, two_key)) = (pair("tls.org"), pair("tls.org"));
     file(&rig.home.work, "one.pem", &format!("\n{one}\n\n"));
     file(&rig.home.work, "one.key", &one_key);
     let missing = "Both the TLS certificate AND private key need to be specified\n";
-    flynn(&["add", "http", "-c", "one.pem", "tls.org"]).await.is(1, "", missing);
+    flynn(&["add", "http", "-c", "one.pem", "tls.org"]).await.assert_eq(1, "", missing);
     let id = flynn(&["add", "http", "--certificate", "one.pem", "--key", "one.key", "tls.org"]).await.data();
     let id = id.trim_end();
     let certificate = async || stored(&rig, id).await["certificate"]["cert"].as_str().unwrap().to_owned();
     assert_eq!(certificate().await, one.trim());
     assert!(flynn(&[]).await.data().contains("https:tls.org"));
-    flynn(&["update", id, "--sticky"]).await.is(0, "updated http/UUID\n", "");
+    flynn(&["update", id, "--sticky"]).await.assert_eq(0, "updated http/UUID\n", "");
     assert_eq!(certificate().await, one.trim(), "it stays");
     let input = format!("{two}{two_key}");
     let words = ["-a", "shop", "route", "update", id, "-c", "-", "-k", "-"];
-    rig.home.flynn_with(&words, &[], &input).await.is(0, "updated http/UUID\n", "");
+    rig.home.flynn_with(&words, &[], &input).await.assert_eq(0, "updated http/UUID\n", "");
     assert_eq!(certificate().await, two.trim());
     let disabled = "ACME/Let's Encrypt is not enabled for this cluster.\n";
-    flynn(&["add", "http", "--auto-tls", "auto.org"]).await.is(1, "", disabled);
+    flynn(&["add", "http", "--auto-tls", "auto.org"]).await.assert_eq(1, "", disabled);
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ pub(crate) fn in_terminal(home: &Home, line: &str) -> Command {
 /// A shell's command line in a terminal.
 fn shell_in_terminal(home: &Home, line: &str) -> Command {
     let mut script = Command::new("script");
-    script.args(["-qec", line, "/dev/null"]).env_clear().env("HOME", home.folder.path());
+    script.args(["-qec", line, "/dev/null"]).env_clear().env("HOME", home.directory.path());
     let programs = std::path::Path::new(env!("CARGO_BIN_EXE_flynn")).parent().unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
     script.env("PATH", path).env("TERM", "xterm").env("SHELL", "/bin/sh");
@@ -33,18 +33,18 @@ async fn typed(rig: &Rig, line: &str, variables: &[(&str, &str)]) -> String {
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_away_is_waited_for_and_people_know_why() {
+async fn an_unreachable_cluster_is_reported_and_retried() {
     let rig = Rig::start().await;
     rig.shop().await;
     let (listener, url) = listen().await;
     let address = listener.local_addr().unwrap();
     drop(listener);
     let home = Home::new();
-    home.know(&[("default", &url, "")]);
+    home.add_clusters(&[("default", &url, "")]);
     let mut apps = in_terminal(&home, "apps").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(apps.stdout.take().unwrap()).lines();
-    let told = lines.next_line().await.unwrap().unwrap();
-    assert_eq!(told, format!("{address} cannot be reached (Connection refused (os error 111)); trying for 30 s"));
+    let notice = lines.next_line().await.unwrap().unwrap();
+    assert_eq!(notice, format!("{address} cannot be reached (Connection refused (os error 111)); trying for 30 s"));
     let listener = TcpListener::bind(address).await.unwrap();
     let (mut client, _) = listener.accept().await.unwrap();
     let mut controller = TcpStream::connect(rig.url.trim_start_matches("http://")).await.unwrap();
@@ -61,15 +61,15 @@ async fn progress_keeps_to_its_window_also_when_that_changes() {
     let input = "head -c 1500000 /dev/zero; sleep 0.3; head -c 500000 /dev/zero; sleep 0.1
         stty rows 24 cols 12 </dev/tty; sleep 0.3; head -c 1000 /dev/zero";
     let mut script = shell_in_terminal(&home, &format!("stty rows 24 cols 80; ({input}) | flynn import"));
-    let seen = String::from_utf8(script.output().await.unwrap().stdout).unwrap();
-    let shown: Vec<_> = seen.split("\r\x1b[K").filter(|text| !text.is_empty()).collect();
-    let [wide, narrow, end] = shown[..] else { panic!("{seen:?}") };
-    assert!(wide.starts_with("1.5 MB  ") && wide.ends_with(" MB/s"), "{seen:?}");
+    let screen = String::from_utf8(script.output().await.unwrap().stdout).unwrap();
+    let shown: Vec<_> = screen.split("\r\x1b[K").filter(|text| !text.is_empty()).collect();
+    let [wide, narrow, end] = shown[..] else { panic!("{screen:?}") };
+    assert!(wide.starts_with("1.5 MB  ") && wide.ends_with(" MB/s"), "{screen:?}");
     assert_eq!((narrow, end), ("2.0 MB", "missing app.json\r\n"));
 }
 
 #[tokio::test]
-async fn people_get_colours_and_hints() {
+async fn terminals_get_colours_and_hints() {
     let rig = Rig::start().await;
     rig.shop().await;
     let apps = typed(&rig, "apps", &[]).await;
@@ -82,19 +82,19 @@ async fn people_get_colours_and_hints() {
     let app = typed(&rig, "-a shpo meta", &[]).await;
     assert_eq!(app, "controller: resource not found\nhint: there is no app \"shpo\"; did you mean \"shop\"?\n");
     let hint = "hint: there is no app \"shpo\"; did you mean \"shop\"?\n";
-    for (line, said) in [
+    for (line, expected) in [
         ("-a shpo ps", "controller: resource not found\n"),
         ("-a shpo run ls", "No app release, specify a release with -release\n"),
         ("-a shpo env", ""),
     ] {
-        assert_eq!(typed(&rig, line, &[]).await, format!("{said}{hint}"));
+        assert_eq!(typed(&rig, line, &[]).await, format!("{expected}{hint}"));
     }
     assert!(typed(&rig, "config", &[]).await.ends_with("hint: here that is `flynn env`\n"));
     assert!(typed(&rig, "-a shop route", &[]).await.contains("PATH\x1b[0m  \x1b[1mTLS"));
 }
 
 #[tokio::test]
-async fn shells_complete_what_there_is() {
+async fn shells_complete_commands_and_cluster_objects() {
     let rig = Rig::start().await;
     rig.shop().await;
     let complete = async |words: &[&str]| rig.flynn(&[&["completion", "words", "--"], words].concat()).await.data();
@@ -108,9 +108,9 @@ async fn shells_complete_what_there_is() {
     let described = rig.flynn(&["completion", "words", "-d", "--", "rel"]).await.data();
     assert_eq!(described, "release\tShow and change the releases of an app\n");
     let bash = "source <(flynn completion bash); COMP_WORDS=(flynn -a shop scale we); COMP_CWORD=4; _flynn; echo ${COMPREPLY[@]}";
-    let folder = std::path::Path::new(env!("CARGO_BIN_EXE_flynn")).parent().unwrap().display().to_string();
+    let directory = std::path::Path::new(env!("CARGO_BIN_EXE_flynn")).parent().unwrap().display().to_string();
     let mut shell = Command::new("bash");
-    shell.args(["-c", bash]).env("HOME", rig.home.folder.path()).env("PATH", format!("{folder}:/usr/bin:/bin"));
+    shell.args(["-c", bash]).env("HOME", rig.home.directory.path()).env("PATH", format!("{directory}:/usr/bin:/bin"));
     let output = shell.output().await.unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "web=\n");
 }

@@ -124,7 +124,8 @@ impl Dump {
     pub fn check(&self, dump: impl Read) -> Result<(), ArchiveError> {
         let damaged = |source| ArchiveError::Damaged { name: self.member.to_owned(), source };
         let mut dump = MultiGzDecoder::new(dump);
-        let (mut end, mut buffer) = (Vec::new(), vec![0; 64 * 1024]);
+        let mut end = Vec::new();
+        let mut buffer = vec![0; 64 * 1024];
         loop {
             let length = dump.read(&mut buffer).map_err(damaged)?;
             if length == 0 {

@@ -17,7 +17,7 @@ pub mod runner;
 mod write;
 
 pub use read::{Archive, Member};
-pub use write::{Writer, Written};
+pub use write::{MemberChecksum, Writer};
 
 /// Why an archive cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -9,21 +9,22 @@ pub const DUMP_SQL: &str = include_str!("postgres/dump.sh");
 pub const RESTORE: &str = include_str!("postgres/restore.sh");
 
 /// Regular expressions for `pg_restore --list`: entries that others may depend on, and entries that the server owns.
-const FOUNDATION: &str = "(EXTENSION|SCHEMA) -";
-const SERVERS: &str = "^[0-9]+; [0-9]+ [0-9]+ (COMMENT - (EXTENSION|SCHEMA)|SCHEMA - public|EXTENSION - plpgsql)( |$)";
+const PREREQUISITES: &str = "(EXTENSION|SCHEMA) -";
+const SERVER_OWNED: &str =
+    "^[0-9]+; [0-9]+ [0-9]+ (COMMENT - (EXTENSION|SCHEMA)|SCHEMA - public|EXTENSION - plpgsql)( |$)";
 /// Limits the objects restored in one transaction. Each object and its parts take locks, and the server has room for
 /// 25,600.
-const MOST_IN_TRANSACTION: &str = "4000";
+const MAX_OBJECTS_PER_TRANSACTION: &str = "4000";
 
 /// Returns the scripts' environment variables. `directory` must have room for the dump; `jobs` is the number of
 /// parallel connections.
-pub fn environment(folder: &str, jobs: u16) -> impl Iterator<Item = (String, String)> + use<> {
+pub fn environment(directory: &str, jobs: u16) -> impl Iterator<Item = (String, String)> + use<> {
     let values = [
-        ("FOLDER", folder.to_owned()),
+        ("FOLDER", directory.to_owned()),
         ("JOBS", jobs.to_string()),
-        ("FOUNDATION", FOUNDATION.to_owned()),
-        ("SERVERS", SERVERS.to_owned()),
-        ("MOST_IN_TRANSACTION", MOST_IN_TRANSACTION.to_owned()),
+        ("FOUNDATION", PREREQUISITES.to_owned()),
+        ("SERVERS", SERVER_OWNED.to_owned()),
+        ("MOST_IN_TRANSACTION", MAX_OBJECTS_PER_TRANSACTION.to_owned()),
     ];
     values.into_iter().map(|(name, value)| (name.to_owned(), value))
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 
-use crate::{ArchiveError, Written};
+use crate::{ArchiveError, MemberChecksum};
 
 /// Members are padded to whole blocks, and two empty ones end an archive (POSIX pax, "ustar Interchange Format").
 const BLOCK: u64 = 512;
@@ -37,13 +37,13 @@ impl Archive {
             let entry = entry.map_err(ArchiveError::Read)?;
             let path = entry.path().map_err(ArchiveError::Read)?;
             let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-            let begin = entry.raw_file_position();
-            end = begin.saturating_add(entry.size());
+            let start = entry.raw_file_position();
+            end = start.saturating_add(entry.size());
             if end > length {
                 return Err(ArchiveError::Incomplete(format!("within {name}")));
             }
             if entry.header().entry_type().is_file() {
-                members.insert(name, begin..end);
+                members.insert(name, start..end);
             }
         }
         if end > 0 && length < end.next_multiple_of(BLOCK) + END {
@@ -83,8 +83,8 @@ impl Archive {
     ///
     /// # Errors
     /// Fails if a member is missing or differs.
-    pub fn check(&self, written: &[Written]) -> Result<(), ArchiveError> {
-        for Written { name, sha256 } in written {
+    pub fn check(&self, written: &[MemberChecksum]) -> Result<(), ArchiveError> {
+        for MemberChecksum { name, sha256 } in written {
             let changed = || ArchiveError::Changed(name.clone());
             let mut hash = Sha256::new();
             io::copy(&mut self.member(name).ok_or_else(changed)?, &mut hash).map_err(ArchiveError::Read)?;
@@ -112,8 +112,8 @@ impl Member {
 
 impl Read for Member {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let wanted = buffer.len().min(usize::try_from(self.length()).unwrap_or(usize::MAX));
-        let buffer = &mut buffer[..wanted];
+        let limit = buffer.len().min(usize::try_from(self.length()).unwrap_or(usize::MAX));
+        let buffer = &mut buffer[..limit];
         #[cfg(unix)]
         let length = std::os::unix::fs::FileExt::read_at(&*self.file, buffer, self.rest.start)?;
         #[cfg(windows)]
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
     use crate::Writer;
 
-    fn archive() -> (Vec<u8>, Vec<Written>) {
+    fn archive() -> (Vec<u8>, Vec<MemberChecksum>) {
         let mut bytes = Vec::new();
         let mut writer = Writer::new(&mut bytes, &"a-long-name-".repeat(10)).unwrap();
         writer.json("app.json", &json!({"name": "shop"})).unwrap();
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn an_archive_round_trips() {
         let (bytes, written) = archive();
         let archive = Archive::receive(bytes.as_slice()).unwrap();
         assert_eq!(archive.json::<Value>("app.json").unwrap(), Some(json!({"name": "shop"})));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_that_breaks_off_is_refused() {
+    fn a_truncated_archive_is_rejected() {
         let (bytes, _) = archive();
         for length in (1..bytes.len()).step_by(100) {
             assert!(Archive::receive(&bytes[..length]).is_err(), "{length} of {} bytes", bytes.len());

@@ -10,7 +10,7 @@ use tar::{Builder, Header};
 
 /// The checksum of a written member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct MemberChecksum {
     pub(crate) name: String,
     pub(crate) sha256: [u8; 32],
 }
@@ -18,15 +18,18 @@ pub struct Written {
 /// Writes an archive, member by member.
 pub struct Writer<W: Write> {
     tar: Builder<W>,
-    folder: String,
+    directory: String,
     /// Owner, mode and time of all members.
-    like: Header,
-    written: Vec<Written>,
+    template: Header,
+    written: Vec<MemberChecksum>,
 }
 
 impl<W: Write> std::fmt::Debug for Writer<W> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Writer").field("folder", &self.folder).field("written", &self.written).finish_non_exhaustive()
+        f.debug_struct("Writer")
+            .field("folder", &self.directory)
+            .field("written", &self.written)
+            .finish_non_exhaustive()
     }
 }
 
@@ -35,19 +38,19 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// Fails if no temporary file can be made.
-    pub fn new(out: W, folder: &str) -> io::Result<Self> {
-        let mut like = Header::new_gnu();
-        like.set_mode(0o644);
+    pub fn new(out: W, directory: &str) -> io::Result<Self> {
+        let mut template = Header::new_gnu();
+        template.set_mode(0o644);
         // A new file's metadata provides the current user and time.
         let own = tempfile::tempfile()?.metadata()?;
         #[cfg(unix)]
         {
             let user = std::os::unix::fs::MetadataExt::uid(&own);
-            like.set_uid(user.into());
-            like.set_gid(user.into());
+            template.set_uid(user.into());
+            template.set_gid(user.into());
         }
-        like.set_mtime(own.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
-        Ok(Self { tar: Builder::new(out), folder: folder.to_owned(), like, written: Vec::new() })
+        template.set_mtime(own.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+        Ok(Self { tar: Builder::new(out), directory: directory.to_owned(), template, written: Vec::new() })
     }
 
     /// Adds an object as indented JSON with a final newline.
@@ -74,14 +77,14 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Fails if it cannot be read or written, or ends too early.
     pub fn stream(&mut self, name: &str, length: u64, contents: impl Read) -> io::Result<()> {
-        let mut header = self.like.clone();
+        let mut header = self.template.clone();
         header.set_size(length);
         let mut contents = Hashing { inner: contents.take(length), hash: Sha256::new(), length: 0 };
-        self.tar.append_data(&mut header, format!("{}/{name}", self.folder), &mut contents)?;
+        self.tar.append_data(&mut header, format!("{}/{name}", self.directory), &mut contents)?;
         if contents.length != length {
             return Err(io::Error::other(format!("{name} became shorter while it was written")));
         }
-        self.written.push(Written { name: name.to_owned(), sha256: contents.hash.finalize().into() });
+        self.written.push(MemberChecksum { name: name.to_owned(), sha256: contents.hash.finalize().into() });
         Ok(())
     }
 
@@ -89,7 +92,7 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// Fails if the end cannot be written.
-    pub fn finish(self) -> io::Result<Vec<Written>> {
+    pub fn finish(self) -> io::Result<Vec<MemberChecksum>> {
         self.tar.into_inner()?.flush()?;
         Ok(self.written)
     }

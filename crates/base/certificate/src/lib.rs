@@ -15,7 +15,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 
-const YEARS: i32 = 5;
+const VALIDITY_YEARS: i32 = 5;
 const ORGANISATION: &str = "Flynn";
 
 /// Why there is no certificate.
@@ -63,9 +63,10 @@ fn params(hosts: &[String], name: &str) -> Result<CertificateParams, rcgen::Erro
     params.distinguished_name.push(DnType::OrganizationName, ORGANISATION);
     params.distinguished_name.push(DnType::CommonName, name);
     // Backdated by a day to tolerate clock skew.
-    let (from, to) = (Utc::now() - chrono::Duration::days(1), Utc::now());
+    let from = Utc::now() - chrono::Duration::days(1);
+    let to = Utc::now();
     params.not_before = date_time_ymd(from.year(), byte(from.month()), byte(from.day()));
-    params.not_after = date_time_ymd(to.year() + YEARS, byte(to.month()), byte(to.day().min(28)));
+    params.not_after = date_time_ymd(to.year() + VALIDITY_YEARS, byte(to.month()), byte(to.day().min(28)));
     Ok(params)
 }
 
@@ -80,14 +81,14 @@ mod tests {
 
     #[test]
     fn a_certificate_is_made_for_hosts_and_the_pin_is_its_hash() {
-        let made = issue(&["flynn.example".to_owned(), "*.flynn.example".to_owned()]).unwrap();
-        assert!(made.key.contains("PRIVATE KEY") && made.ca_cert.contains("CERTIFICATE"));
-        assert_eq!(pin(&made.cert).unwrap(), made.pin);
-        assert_ne!(pin(&made.ca_cert).unwrap(), made.pin);
+        let issued = issue(&["flynn.example".to_owned(), "*.flynn.example".to_owned()]).unwrap();
+        assert!(issued.key.contains("PRIVATE KEY") && issued.ca_cert.contains("CERTIFICATE"));
+        assert_eq!(pin(&issued.cert).unwrap(), issued.pin);
+        assert_ne!(pin(&issued.ca_cert).unwrap(), issued.pin);
     }
 
     #[test]
-    fn what_is_no_host_and_no_certificate_is_named() {
+    fn invalid_hosts_and_certificates_are_rejected() {
         let err = issue(&["ünï".to_owned()]).unwrap_err().to_string();
         assert!(err.starts_with("make a certificate for ünï: "), "{err}");
         assert!(pin("x").unwrap_err().to_string().starts_with("read a certificate: "));

@@ -136,8 +136,8 @@ impl Drop for PendingFile {
 /// Syncs the directory that holds `path`, which makes a rename to that path durable. Only Unix can; elsewhere it does
 /// nothing.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -148,31 +148,31 @@ mod tests {
 
     #[test]
     fn a_write_that_fails_leaves_the_old_file_and_nothing_else() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("state");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state");
         AtomicFile::new(&path).write("old").unwrap();
         let disk_fills_up = |file: &mut File| file.write_all(b"half").and(Err(io::ErrorKind::StorageFull.into()));
         let err = AtomicFile::new(&path).write_with(disk_fills_up).unwrap_err();
         assert_eq!(err.kind(), io::ErrorKind::StorageFull);
         assert_eq!(fs::read(&path).unwrap(), b"old");
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
     }
 
     #[test]
     fn a_leftover_of_a_crash_passes_on_neither_its_content_nor_its_mode() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("keys.json");
-        fs::write(folder.path().join("keys.json.new"), "longer than the new content").unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("keys.json");
+        fs::write(directory.path().join("keys.json.new"), "longer than the new content").unwrap();
         AtomicFile::new(&path).private().write("new").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
     }
 
     #[test]
     fn of_concurrent_writers_the_last_one_to_finish_wins() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("routes");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("routes");
         let target = AtomicFile::new(&path).concurrent();
         target.write_with(|file| file.write_all(b"slow").and_then(|()| target.write("quick"))).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"slow");

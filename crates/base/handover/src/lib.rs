@@ -9,15 +9,15 @@
 #![forbid(unsafe_code)]
 
 mod control;
-mod exchange;
+mod listener;
 mod notify;
 mod passed;
-mod point;
-mod successor;
+mod process;
+mod protocol;
 
 pub use control::{Control, MAX_DESCRIPTORS};
-pub use exchange::{HandoverError, Predecessor, offer, take};
+pub use listener::MeetingPoint;
 pub use notify::notify;
 pub use passed::{FIRST_DESCRIPTOR, NAMES, Passed, pass};
-pub use point::MeetingPoint;
-pub use successor::{end, signal_to};
+pub use process::{end, signal_to};
+pub use protocol::{HandoverError, Predecessor, offer, take};

@@ -73,8 +73,8 @@ impl Passed {
     }
 
     fn unix<T: FromRawFd>(&mut self, index: usize, kind: i32) -> io::Result<T> {
-        let taken = self.descriptors.take_custom(index, AF_UNIX, kind, "control socket")?;
-        taken.ok_or_else(|| self.missing(index))
+        let received = self.descriptors.take_custom(index, AF_UNIX, kind, "control socket")?;
+        received.ok_or_else(|| self.missing(index))
     }
 
     fn missing(&self, index: usize) -> io::Error {

@@ -83,16 +83,17 @@ mod tests {
     fn events_come_out_however_the_bytes_are_cut() {
         let bytes = b":\nid: 7\ndata: {\"a\":1}\n\n:\n\nevent: error\ndata: gone\n\ndata:x\r\ndata: y\r\n\r\n";
         for size in 1..bytes.len() {
-            let (mut parser, mut events) = (EventParser::default(), Vec::new());
+            let mut parser = EventParser::default();
+            let mut events = Vec::new();
             for piece in bytes.chunks(size) {
                 parser.push(piece);
                 while let Some(event) = parser.next_event().unwrap() {
                     events.push((event.event, event.data, event.id));
                 }
             }
-            let wanted = [("", "{\"a\":1}", Some("7")), ("error", "gone", None), ("", "x\ny", None)];
-            let wanted = wanted.map(|(event, data, id)| (event.to_owned(), data.to_owned(), id.map(str::to_owned)));
-            assert_eq!(events, wanted, "{size}");
+            let expected = [("", "{\"a\":1}", Some("7")), ("error", "gone", None), ("", "x\ny", None)];
+            let expected = expected.map(|(event, data, id)| (event.to_owned(), data.to_owned(), id.map(str::to_owned)));
+            assert_eq!(events, expected, "{size}");
         }
     }
 
@@ -105,7 +106,8 @@ mod tests {
             parser.next_event().is_err()
         });
         assert!(refused);
-        let (mut parser, line) = (EventParser::default(), [b"data: ".as_slice(), &[b'x'; 1 << 16], b"\n"].concat());
+        let mut parser = EventParser::default();
+        let line = [b"data: ".as_slice(), &[b'x'; 1 << 16], b"\n"].concat();
         let refused = (0..1000).any(|_| {
             parser.push(&line);
             parser.next_event().is_err()

@@ -5,21 +5,21 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// Bytes that are read at once.
-const CHUNK: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 
 /// Copies bytes in both directions until either side reaches EOF, then closes both.
 pub async fn join(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead + AsyncWrite) -> io::Result<()> {
     let (from_one, to_one) = tokio::io::split(one);
     let (from_other, to_other) = tokio::io::split(other);
     tokio::select! {
-        ended = pass_on(from_one, to_other) => ended,
-        ended = pass_on(from_other, to_one) => ended,
+        result = forward(from_one, to_other) => result,
+        result = forward(from_other, to_one) => result,
     }
 }
 
 /// Copies until `from` reaches EOF.
-async fn pass_on(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
-    let mut buffer = vec![0; CHUNK];
+async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut buffer = vec![0; CHUNK_SIZE];
     loop {
         let length = from.read(&mut buffer).await?;
         if length == 0 {
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_words_of_one_that_hears_nothing_more_arrive() {
+    async fn the_last_bytes_of_a_closed_peer_are_delivered() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         for _ in 0..20 {
@@ -53,11 +53,11 @@ mod tests {
             passed.write_all(b"output").await.unwrap();
             client.readable().await.unwrap();
             client.write_all(b"leave").await.unwrap();
-            drop(client); // with unread output: whatever else is written to it fails
+            drop(client); // with unread output: further writes to it fail
             job.write_all(b"more output").await.unwrap();
-            let mut said = Vec::new();
-            let (joined, heard) = tokio::join!(join(passed, host), job.read_to_end(&mut said));
-            assert_eq!((heard.unwrap(), said.as_slice()), (5, &b"leave"[..]), "{joined:?}");
+            let mut received = Vec::new();
+            let (joined, length) = tokio::join!(join(passed, host), job.read_to_end(&mut received));
+            assert_eq!((length.unwrap(), received.as_slice()), (5, &b"leave"[..]), "{joined:?}");
         }
     }
 }

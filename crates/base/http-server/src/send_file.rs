@@ -41,10 +41,10 @@ pub struct FilePart {
 #[derive(Clone, Debug, Default)]
 pub struct SendFile(Option<Connection>);
 
-type Connection = Arc<Mutex<Sending>>;
+type Connection = Arc<Mutex<SendState>>;
 
 #[derive(Debug, Default)]
-struct Sending {
+struct SendState {
     /// Bytes that the connection has sent.
     position: u64,
     /// Pending parts with their offsets in the output, in order.
@@ -52,24 +52,24 @@ struct Sending {
     /// A body that waits until all earlier output is written.
     waiting: Option<Waker>,
     /// The offset of that body, set when it is woken.
-    begin: Option<u64>,
+    start: Option<u64>,
 }
 
 /// A body whose length is known.
 struct KnownLength {
     pieces: BodyDataStream,
-    left: u64,
+    remaining: u64,
 }
 
 /// A connection as hyper writes to it.
 #[derive(Debug)]
 pub(crate) struct Output {
     stream: TcpStream,
-    sending: Connection,
+    state: Connection,
 }
 
 /// Uses no physical memory, because its pages are never touched.
-static BLANK: LazyLock<Bytes> = LazyLock::new(|| vec![0; FilePart::MAX].into());
+static PLACEHOLDER: LazyLock<Bytes> = LazyLock::new(|| vec![0; FilePart::MAX].into());
 
 impl FilePart {
     pub const MAX: usize = 1 << 20;
@@ -78,7 +78,7 @@ impl FilePart {
 impl SendFile {
     /// Only for HTTP/1, which writes a body of known length to the connection unchanged.
     pub(crate) fn new(output: &Output) -> Self {
-        Self(Some(Arc::clone(&output.sending)))
+        Self(Some(Arc::clone(&output.state)))
     }
 
     /// Returns a response body. The pieces must total `length` bytes.
@@ -89,10 +89,10 @@ impl SendFile {
     ) -> Body {
         let pieces = pieces.map_err(Into::into);
         let body = match self.0.clone() {
-            Some(connection) => Body::from_stream(with_blanks(connection, pieces)),
+            Some(connection) => Body::from_stream(with_placeholders(connection, pieces)),
             None => Body::from_stream(pieces.and_then(async |piece| Ok(piece.read()?))),
         };
-        Body::new(KnownLength { pieces: body.into_data_stream(), left: length })
+        Body::new(KnownLength { pieces: body.into_data_stream(), remaining: length })
     }
 }
 
@@ -124,38 +124,38 @@ impl Piece {
 }
 
 /// Replaces parts of files with placeholders and records their offsets.
-fn with_blanks<E>(
+fn with_placeholders<E>(
     connection: Connection,
     pieces: impl Stream<Item = Result<Piece, E>>,
 ) -> impl Stream<Item = Result<Bytes, E>> {
-    let begun = begun(Arc::clone(&connection));
-    let blank = move |mut position| {
+    let offset = wait_for_offset(Arc::clone(&connection));
+    let placeholder = move |mut position| {
         pieces.map_ok(move |piece| {
             let bytes = match piece {
                 Piece::Bytes(bytes) => bytes,
                 Piece::File(part) => {
-                    let blank = BLANK.slice(..part.length);
+                    let placeholder = PLACEHOLDER.slice(..part.length);
                     if part.length > 0 {
                         connection.lock().parts.push_back((position, part));
                     }
-                    blank
+                    placeholder
                 }
             };
             position += bytes.len() as u64;
             bytes
         })
     };
-    begun.map(blank).flatten_stream()
+    offset.map(placeholder).flatten_stream()
 }
 
 /// Waits until all earlier output is written, and returns the offset at which the body starts.
-async fn begun(connection: Connection) -> u64 {
+async fn wait_for_offset(connection: Connection) -> u64 {
     std::future::poll_fn(|cx| {
-        let mut sending = connection.lock();
-        if let Some(begin) = sending.begin.take() {
-            return Poll::Ready(begin);
+        let mut state = connection.lock();
+        if let Some(start) = state.start.take() {
+            return Poll::Ready(start);
         }
-        sending.waiting = Some(cx.waker().clone());
+        state.waiting = Some(cx.waker().clone());
         Poll::Pending
     })
     .await
@@ -168,19 +168,19 @@ impl http_body::Body for KnownLength {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let piece = ready!(Pin::new(&mut self.pieces).poll_next(cx));
         if let Some(Ok(piece)) = &piece {
-            self.left = self.left.saturating_sub(piece.len() as u64);
+            self.remaining = self.remaining.saturating_sub(piece.len() as u64);
         }
         Poll::Ready(piece.map(|piece| piece.map(Frame::data)))
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left)
+        SizeHint::with_exact(self.remaining)
     }
 }
 
 impl Output {
     pub(crate) fn new(stream: TcpStream) -> Self {
-        Self { stream, sending: Connection::default() }
+        Self { stream, state: Connection::default() }
     }
 }
 
@@ -192,10 +192,10 @@ impl AsyncRead for Output {
 
 impl AsyncWrite for Output {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let Self { stream, sending } = &mut *self;
-        let Sending { position, parts, .. } = &mut *sending.lock();
+        let Self { stream, state } = &mut *self;
+        let SendState { position, parts, .. } = &mut *state.lock();
         let written = match parts.front_mut() {
-            Some((begin, part)) if begin <= position && !buf.is_empty() => {
+            Some((start, part)) if start <= position && !buf.is_empty() => {
                 let sent = ready!(send(stream, cx, part, buf.len()))?;
                 if part.length == 0 {
                     parts.pop_front();
@@ -203,7 +203,7 @@ impl AsyncWrite for Output {
                 sent
             }
             due => {
-                let room = due.map_or(u64::MAX, |(begin, _)| begin.saturating_sub(*position));
+                let room = due.map_or(u64::MAX, |(start, _)| start.saturating_sub(*position));
                 let end = usize::try_from(room).unwrap_or(usize::MAX).min(buf.len());
                 ready!(Pin::new(stream).poll_write(cx, &buf[..end]))?
             }
@@ -217,14 +217,14 @@ impl AsyncWrite for Output {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, sending } = &mut *self;
-        let mut sending = sending.lock();
-        if !sending.parts.is_empty() {
-            drop(sending);
+        let Self { stream, state } = &mut *self;
+        let mut state = state.lock();
+        if !state.parts.is_empty() {
+            drop(state);
             return self.poll_write(cx, bufs.iter().find(|buf| !buf.is_empty()).map_or(&[], |buf| buf));
         }
         let written = ready!(Pin::new(stream).poll_write_vectored(cx, bufs))?;
-        sending.position += written as u64;
+        state.position += written as u64;
         Poll::Ready(Ok(written))
     }
 
@@ -233,13 +233,13 @@ impl AsyncWrite for Output {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut sending = self.sending.lock();
+        let mut state = self.state.lock();
         // hyper flushes when it has written all that it has.
-        if let Some(body) = sending.waiting.take() {
-            sending.begin = Some(sending.position);
+        if let Some(body) = state.waiting.take() {
+            state.start = Some(state.position);
             body.wake();
         }
-        drop(sending);
+        drop(state);
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 

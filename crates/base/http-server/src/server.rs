@@ -27,8 +27,8 @@ use tracing::{Instrument as _, debug, error, info};
 
 use crate::Failure;
 use crate::send_file::{Output, SendFile};
-use crate::shared_body::keep;
-use crate::stall::{Lift, StallGuard};
+use crate::shared_body::share;
+use crate::stall::{StallExemption, StallGuard};
 
 /// Limits of a server.
 #[derive(Clone, Debug)]
@@ -72,7 +72,8 @@ pub async fn serve(
     shutdown: CancellationToken,
     options: ServerOptions,
 ) -> io::Result<()> {
-    let (slots, tasks) = (Arc::new(Semaphore::new(options.max_connections)), TaskTracker::new());
+    let slots = Arc::new(Semaphore::new(options.max_connections));
+    let tasks = TaskTracker::new();
     // Cancelled after the grace period, which aborts the remaining connections.
     let cut_off = CancellationToken::new();
     let _cut_off_when_dropped = cut_off.clone().drop_guard();
@@ -111,34 +112,35 @@ async fn serve_connection(
     shutdown: CancellationToken,
     options: ServerOptions,
 ) {
-    let _ = stream.set_nodelay(true); // only slower without
+    let _ = stream.set_nodelay(true); // only an optimization
     let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(180)));
-    let (lift, output) = (Lift::default(), Output::new(stream));
+    let exemption = StallExemption::default();
+    let output = Output::new(stream);
     let send_file = SendFile::new(&output);
-    let io = TokioIo::new(StallGuard::new(output, options.stall_limit, lift.clone()));
-    let begun = CancellationToken::new();
-    let exchange = Exchange {
+    let io = TokioIo::new(StallGuard::new(output, options.stall_limit, exemption.clone()));
+    let first_request = CancellationToken::new();
+    let handler = RequestHandler {
         router,
         peer,
-        lift,
+        exemption,
         send_file,
         shutdown: shutdown.clone(),
-        begun: begun.clone(),
+        first_request: first_request.clone(),
         log_requests: options.log_requests,
         heartbeats: options.heartbeats,
     };
-    let service = hyper::service::service_fn(move |request: Request<Incoming>| exchange.clone().answer(request));
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| handler.clone().respond(request));
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(options.header_timeout);
     builder.http2().timer(TokioTimer::new()).keep_alive_interval(Some(Duration::from_secs(180)));
     let mut connection = pin!(builder.serve_connection_with_upgrades(io, service));
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
         () = shutdown.cancelled() => {
             // The first request of a new connection may be on its way: closing now would lose it.
-            let first = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, begun.cancelled());
+            let first = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, first_request.cancelled());
             tokio::select! {
-                ended = connection.as_mut() => ended,
+                result = connection.as_mut() => result,
                 _ = first => {
                     connection.as_mut().graceful_shutdown();
                     connection.await
@@ -146,34 +148,34 @@ async fn serve_connection(
             }
         }
     };
-    if let Err(err) = ended {
+    if let Err(err) = result {
         debug!(%peer, err, "connection ended early");
     }
 }
 
 /// Handles the requests of one connection.
 #[derive(Clone)]
-struct Exchange {
+struct RequestHandler {
     router: Router,
     peer: SocketAddr,
-    lift: Lift,
+    exemption: StallExemption,
     send_file: SendFile,
     shutdown: CancellationToken,
     /// Cancelled when the connection's first request arrives.
-    begun: CancellationToken,
+    first_request: CancellationToken,
     log_requests: bool,
     heartbeats: &'static [&'static str],
 }
 
-impl Exchange {
-    async fn answer(mut self, request: Request<Incoming>) -> Result<Response, std::convert::Infallible> {
-        self.begun.cancel();
+impl RequestHandler {
+    async fn respond(mut self, request: Request<Incoming>) -> Result<Response, std::convert::Infallible> {
+        self.first_request.cancel();
         self.log_requests &= !self.heartbeats.contains(&request.uri().path());
         // A client that waits for `100 Continue` sends no body after a rejection, so there is nothing to drain.
-        let waits = request.headers().contains_key(header::EXPECT);
+        let expects_continue = request.headers().contains_key(header::EXPECT);
         let (parts, body) = request.into_parts();
-        let (kept, rest) = keep(body);
-        let mut request = Request::from_parts(parts, Body::new(kept));
+        let (shared, rest) = share(body);
+        let mut request = Request::from_parts(parts, Body::new(shared));
         request.extensions_mut().insert(ConnectInfo(self.peer));
         let own_connection = request.version() < Version::HTTP_2;
         request.extensions_mut().insert(if own_connection { self.send_file.clone() } else { SendFile::default() });
@@ -184,19 +186,20 @@ impl Exchange {
             .unwrap_or_else(|| HeaderValue::from_str(&uuid::Uuid::new_v4().to_string()).expect("a UUID is ASCII"));
         request.headers_mut().insert(REQUEST_ID, id.clone());
         let version = request.version();
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let req_id = String::from_utf8_lossy(id.as_bytes()).into_owned();
         let span = tracing::info_span!("request", req_id, %method, path, client_ip = %self.peer.ip());
         let mut response = self.handle(request).instrument(span).await;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            self.lift.lift();
+            self.exemption.grant();
             return Ok(response);
         }
         response.headers_mut().insert(REQUEST_ID, id);
         if self.shutdown.is_cancelled() && version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        if !waits {
+        if !expects_continue {
             rest.drain().await;
         }
         if is_event_stream(&response) {
@@ -207,7 +210,7 @@ impl Exchange {
     }
 
     async fn handle(&mut self, request: Request<Body>) -> Response {
-        let begin = Instant::now();
+        let start = Instant::now();
         self.log(|| debug!("request started"), || info!("request started"));
         let handled = std::panic::AssertUnwindSafe(self.router.call(request)).catch_unwind().await;
         let response = match handled {
@@ -217,7 +220,8 @@ impl Exchange {
                 Failure(ApiError::internal("the server failed on this request, its log says why")).into_response()
             }
         };
-        let (status, duration) = (response.status().as_u16(), begin.elapsed());
+        let status = response.status().as_u16();
+        let duration = start.elapsed();
         self.log(|| debug!(status, ?duration, "request completed"), || info!(status, ?duration, "request completed"));
         response
     }

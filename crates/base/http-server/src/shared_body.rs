@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 /// Exceeds the kernel's buffers for a connection (`tcp_rmem` and `tcp_wmem` are at most 6 and 4 MiB), so that a client
 /// that stops sending after a rejection gets the response.
-const DRAINED: usize = 16 << 20;
+const MAX_DRAINED_BYTES: usize = 16 << 20;
 /// How long draining may take.
 const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,15 +27,15 @@ type Shared = Arc<Mutex<Option<Incoming>>>;
 pub(crate) struct SharedBody(Shared);
 
 /// The server's end of a body.
-pub(crate) struct Rest(Shared);
+pub(crate) struct BodyDrain(Shared);
 
 /// Shares a body between the handler and the server.
-pub(crate) fn keep(body: Incoming) -> (SharedBody, Rest) {
+pub(crate) fn share(body: Incoming) -> (SharedBody, BodyDrain) {
     let shared = Arc::new(Mutex::new(Some(body)));
-    (SharedBody(Arc::clone(&shared)), Rest(shared))
+    (SharedBody(Arc::clone(&shared)), BodyDrain(shared))
 }
 
-impl Rest {
+impl BodyDrain {
     /// Reads what the handler left. Does nothing while the handler's end still exists: it may be reading.
     pub(crate) async fn drain(self) {
         let Some(mut body) = Arc::into_inner(self.0).and_then(|shared| shared.into_inner()) else {
@@ -43,13 +43,13 @@ impl Rest {
         };
         let reading = async {
             let mut read = 0;
-            while read < DRAINED
+            while read < MAX_DRAINED_BYTES
                 && let Some(Ok(frame)) = body.frame().await
             {
                 read += frame.data_ref().map_or(0, Bytes::len);
             }
         };
-        let _ = tokio::time::timeout(BODY_TIMEOUT, reading).await; // then the client loses the answer
+        let _ = tokio::time::timeout(BODY_TIMEOUT, reading).await; // then the client loses the response
     }
 }
 

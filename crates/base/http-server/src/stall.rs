@@ -18,26 +18,26 @@ pub(crate) struct StallGuard {
     stream: Output,
     limit: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
-    lifted: Lift,
+    exemption: StallExemption,
 }
 
 /// Disables the limit for upgraded connections, because pauses are normal in terminal sessions.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lift(Arc<AtomicBool>);
+pub(crate) struct StallExemption(Arc<AtomicBool>);
 
-impl Lift {
-    pub(crate) fn lift(&self) {
+impl StallExemption {
+    pub(crate) fn grant(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
 impl StallGuard {
-    pub(crate) fn new(stream: Output, limit: Duration, lifted: Lift) -> Self {
-        Self { stream, limit, stalled: None, lifted }
+    pub(crate) fn new(stream: Output, limit: Duration, exemption: StallExemption) -> Self {
+        Self { stream, limit, stalled: None, exemption }
     }
 
     fn check<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if written.is_ready() || self.lifted.0.load(Ordering::Relaxed) {
+        if written.is_ready() || self.exemption.0.load(Ordering::Relaxed) {
             self.stalled = None;
             return written;
         }

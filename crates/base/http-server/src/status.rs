@@ -19,12 +19,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_status_is_indented_json_with_a_code_that_fits() {
-        let answer = status(&Status::healthy("v1"));
+        let response = status(&Status::healthy("v1"));
         assert_eq!(
-            (answer.status().as_u16(), &answer.headers()[header::CONTENT_TYPE]),
+            (response.status().as_u16(), &response.headers()[header::CONTENT_TYPE]),
             (200, &"application/json".parse().unwrap())
         );
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(body, "{\n  \"data\": {\n    \"status\": \"healthy\",\n    \"version\": \"v1\"\n  }\n}\n");
         assert_eq!(status(&Status::unreachable()).status().as_u16(), 500);
     }

@@ -17,7 +17,7 @@ const LAYOUT: &str = "index.json";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Saved {
+struct DockerManifest {
     config: String,
     layers: Vec<String>,
 }
@@ -25,35 +25,35 @@ struct Saved {
 /// The image of an archive, and where its layers are.
 pub(crate) fn read(files: &Files, path: &Path, architecture: &str) -> Result<(Config, Vec<Layer>), Error> {
     let (config, names) = if let Some(bytes) = files.read(DOCKER)? {
-        saved(files, &bytes)?
+        docker_archive(files, &bytes)?
     } else if let Some(bytes) = files.read(LAYOUT)? {
         layout(files, &bytes, architecture)?
     } else {
         let text = format!("{} is no image: it has neither {DOCKER} nor {LAYOUT}", path.display());
-        return Err(Error::NoImage(text));
+        return Err(Error::InvalidImage(text));
     };
-    let places = names.into_iter().map(|name| {
-        let place = files.find(&name).ok_or_else(|| missing(&name))?;
-        Ok((place.length, LayerLocation::File { path: place.path, offset: place.offset }))
+    let locations = names.into_iter().map(|name| {
+        let location = files.find(&name).ok_or_else(|| missing(&name))?;
+        Ok((location.length, LayerLocation::File { path: location.path, offset: location.offset }))
     });
-    let layers = Layer::of(&config, places.collect::<Result<_, Error>>()?)?;
+    let layers = Layer::of(&config, locations.collect::<Result<_, Error>>()?)?;
     Ok((config, layers))
 }
 
 fn missing(name: &str) -> Error {
-    Error::NoImage(format!("the archive is not complete: it lacks {name}"))
+    Error::InvalidImage(format!("the archive is not complete: it lacks {name}"))
 }
 
 fn json<T: serde::de::DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T, Error> {
     serde_json::from_slice(bytes).map_err(|err| Error::Json { what: format!("{name} in the archive"), err })
 }
 
-fn saved(files: &Files, bytes: &[u8]) -> Result<(Config, Vec<String>), Error> {
-    let mut images: Vec<Saved> = json(bytes, DOCKER)?;
+fn docker_archive(files: &Files, bytes: &[u8]) -> Result<(Config, Vec<String>), Error> {
+    let mut images: Vec<DockerManifest> = json(bytes, DOCKER)?;
     let (Some(image), true) = (images.pop(), images.is_empty()) else {
         // Count again, because `pop` has changed the list.
         let count = json::<Vec<serde::de::IgnoredAny>>(bytes, DOCKER)?.len();
-        return Err(Error::NoImage(format!("expected 1 docker manifest, got {count}")));
+        return Err(Error::InvalidImage(format!("expected 1 docker manifest, got {count}")));
     };
     let config = files.read(&image.config)?.ok_or_else(|| missing(&image.config))?;
     Ok((json(&config, &image.config)?, image.layers))
@@ -79,7 +79,7 @@ fn layout(files: &Files, bytes: &[u8], architecture: &str) -> Result<(Config, Ve
             }
         }
     }
-    Err(Error::NoImage("the archive has lists of lists of images".into()))
+    Err(Error::InvalidImage("the archive has lists of lists of images".into()))
 }
 
 fn name(digest: Digest) -> String {

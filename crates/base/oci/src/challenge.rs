@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn registries_say_where_tokens_are() {
+    fn challenges_are_parsed() {
         let header = r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="repository:a/b:pull,push""#;
         let challenge = Challenge::Bearer {
             realm: "https://auth.docker.io/token".into(),

@@ -18,7 +18,7 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 #[derive(Debug)]
 pub(crate) enum Files {
     Tar { path: PathBuf, members: BTreeMap<String, Member>, _unpacked: Option<TempPath> },
-    Folder(PathBuf),
+    Directory(PathBuf),
 }
 
 #[derive(Debug)]
@@ -44,13 +44,13 @@ impl Files {
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let io = |err| Error::Read { path: path.to_owned(), err };
         if path.is_dir() {
-            return Ok(Self::Folder(path.to_owned()));
+            return Ok(Self::Directory(path.to_owned()));
         }
         let mut file = File::open(path).map_err(io)?;
-        let mut begin = Vec::new();
-        (&file).take(GZIP.len() as u64).read_to_end(&mut begin).map_err(io)?;
+        let mut magic = Vec::new();
+        (&file).take(GZIP.len() as u64).read_to_end(&mut magic).map_err(io)?;
         file.rewind().map_err(io)?;
-        if begin != GZIP {
+        if magic != GZIP {
             return Ok(Self::Tar { path: path.to_owned(), members: members(&file).map_err(io)?, _unpacked: None });
         }
         let mut unpacked = tempfile::NamedTempFile::new().map_err(io)?;
@@ -63,10 +63,10 @@ impl Files {
 
     /// Returns the location of a file's contents.
     pub(crate) fn find(&self, name: &str) -> Option<FileRange> {
-        let mut name = inside("", name)?;
+        let mut name = normalize("", name)?;
         match self {
-            Self::Folder(folder) => {
-                let path = folder.join(name);
+            Self::Directory(directory) => {
+                let path = directory.join(name);
                 let length = path.metadata().ok().filter(std::fs::Metadata::is_file)?.len();
                 Some(FileRange { path, offset: 0, length })
             }
@@ -86,11 +86,11 @@ impl Files {
 
     /// Reads a small file. Returns `None` if it does not exist.
     pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
-        let Some(place) = self.find(name) else { return Ok(None) };
-        if place.length > MAX_LENGTH as u64 {
-            return Err(Error::NoImage(format!("{name} has {} bytes, which is too much", place.length)));
+        let Some(location) = self.find(name) else { return Ok(None) };
+        if location.length > MAX_LENGTH as u64 {
+            return Err(Error::InvalidImage(format!("{name} has {} bytes, which is too much", location.length)));
         }
-        place.read().map(Some).map_err(|err| Error::Read { path: place.path, err })
+        location.read().map(Some).map_err(|err| Error::Read { path: location.path, err })
     }
 }
 
@@ -110,15 +110,15 @@ fn members(file: &File) -> io::Result<BTreeMap<String, Member>> {
     for entry in tar::Archive::new(file).entries_with_seek()? {
         let entry = entry?;
         let name = entry.path()?.to_string_lossy().into_owned();
-        let Some(name) = inside("", &name) else { continue };
+        let Some(name) = normalize("", &name) else { continue };
         let link = entry.link_name()?.map(|target| target.to_string_lossy().into_owned());
         let kind = entry.header().entry_type();
         let member = match link {
             Some(target) if kind.is_symlink() => {
-                let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
-                inside(folder, &target).map(Member::Link)
+                let directory = name.rsplit_once('/').map_or("", |(directory, _)| directory);
+                normalize(directory, &target).map(Member::Link)
             }
-            Some(target) if kind.is_hard_link() => inside("", &target).map(Member::Link),
+            Some(target) if kind.is_hard_link() => normalize("", &target).map(Member::Link),
             _ if kind.is_file() => {
                 let offset = entry.raw_file_position();
                 if offset.saturating_add(entry.size()) > length {
@@ -134,9 +134,9 @@ fn members(file: &File) -> io::Result<BTreeMap<String, Member>> {
 }
 
 /// Resolves and normalizes `path` relative to `directory`. Returns `None` if it escapes the archive.
-fn inside(folder: &str, path: &str) -> Option<String> {
+fn normalize(directory: &str, path: &str) -> Option<String> {
     let mut parts: Vec<&str> = Vec::new();
-    for part in folder.split('/').chain(path.split(['/', '\\'])) {
+    for part in directory.split('/').chain(path.split(['/', '\\'])) {
         match part {
             "" | "." => {}
             ".." => drop(parts.pop()?),
@@ -152,14 +152,14 @@ mod tests {
 
     #[test]
     fn names_stay_inside() {
-        for (folder, path, name) in [
+        for (directory, path, name) in [
             ("", "./a//b", Some("a/b")),
             ("a", "../b/layer.tar", Some("b/layer.tar")),
             ("a", "../../b", None),
             ("", "..\\b", None),
             ("", "/etc/passwd", Some("etc/passwd")),
         ] {
-            assert_eq!(inside(folder, path).as_deref(), name, "{folder} {path}");
+            assert_eq!(normalize(directory, path).as_deref(), name, "{directory} {path}");
         }
     }
 }

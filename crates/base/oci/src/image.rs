@@ -42,7 +42,7 @@ pub struct Layer {
     pub id: Digest,
     /// The stored size in bytes.
     pub size: u64,
-    place: LayerLocation,
+    location: LayerLocation,
 }
 
 /// Where a layer's bytes are.
@@ -57,14 +57,14 @@ pub type Content = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
 impl Layer {
     /// Pairs sizes and locations with the layer ids in the configuration.
-    pub(crate) fn of(config: &Config, places: Vec<(u64, LayerLocation)>) -> Result<Vec<Self>, Error> {
+    pub(crate) fn of(config: &Config, locations: Vec<(u64, LayerLocation)>) -> Result<Vec<Self>, Error> {
         let ids = &config.rootfs.diff_ids;
-        if ids.len() != places.len() {
-            let text = format!("the image has {} layers, but ids of {}", places.len(), ids.len());
-            return Err(Error::NoImage(text));
+        if ids.len() != locations.len() {
+            let text = format!("the image has {} layers, but ids of {}", locations.len(), ids.len());
+            return Err(Error::InvalidImage(text));
         }
-        let layers = ids.iter().zip(places);
-        Ok(layers.map(|(id, (size, place))| Self { id: *id, size, place }).collect())
+        let layers = ids.iter().zip(locations);
+        Ok(layers.map(|(id, (size, location))| Self { id: *id, size, location }).collect())
     }
 }
 
@@ -77,7 +77,7 @@ impl Image {
     pub fn from_archive(path: &Path, architecture: &str) -> Result<Self, Error> {
         let files = Files::open(path)?;
         let (config, layers) = archive::read(&files, path, architecture)?;
-        Self { config, layers, source: Source::Archive { _files: files } }.on(architecture)
+        Self { config, layers, source: Source::Archive { _files: files } }.check_platform(architecture)
     }
 
     /// Asks a registry for an image; its layers are fetched when they are opened.
@@ -87,19 +87,19 @@ impl Image {
     pub async fn from_registry(reference: &Reference, login: Option<Login>, architecture: &str) -> Result<Self, Error> {
         let registry = Registry::new(reference.clone(), login);
         let (config, layers) = registry.image(architecture).await?;
-        let places = layers.into_iter().map(|layer| (layer.size, LayerLocation::Blob(layer.digest))).collect();
-        let layers = Layer::of(&config, places)?;
-        Self { config, layers, source: Source::Registry(Box::new(registry)) }.on(architecture)
+        let locations = layers.into_iter().map(|layer| (layer.size, LayerLocation::Blob(layer.digest))).collect();
+        let layers = Layer::of(&config, locations)?;
+        Self { config, layers, source: Source::Registry(Box::new(registry)) }.check_platform(architecture)
     }
 
     /// Checks the platform in the configuration, because an index need not name one.
-    fn on(self, architecture: &str) -> Result<Self, Error> {
+    fn check_platform(self, architecture: &str) -> Result<Self, Error> {
         let Config { architecture: own, os, .. } = &self.config;
-        let fits = |own: &str, wanted| own.is_empty() || own == wanted;
+        let fits = |own: &str, expected| own.is_empty() || own == expected;
         if fits(own, architecture) && fits(os, "linux") {
             return Ok(self);
         }
-        Err(Error::Platform { wanted: format!("linux/{architecture}"), found: vec![format!("{os}/{own}")] })
+        Err(Error::Platform { expected: format!("linux/{architecture}"), found: vec![format!("{os}/{own}")] })
     }
 
     /// Opens one of the image's layers.
@@ -107,10 +107,10 @@ impl Image {
     /// # Errors
     /// Fails if the file cannot be opened or the registry request fails.
     pub async fn open(&self, layer: &Layer) -> Result<Content, Error> {
-        match (&layer.place, &self.source) {
+        match (&layer.location, &self.source) {
             (LayerLocation::Blob(digest), Source::Registry(registry)) => registry.open(*digest).await,
             (LayerLocation::Blob(digest), Source::Archive { .. }) => {
-                Err(Error::NoImage(format!("{digest} is no layer of this image")))
+                Err(Error::InvalidImage(format!("{digest} is no layer of this image")))
             }
             (LayerLocation::File { path, offset }, _) => {
                 let io = |err| Error::Read { path: path.clone(), err };

@@ -42,7 +42,7 @@ pub enum Error {
     },
     /// The texts of Go's client, where it has one.
     #[error("{0}")]
-    NoImage(String),
+    InvalidImage(String),
     #[error("{what} cannot be understood")]
     Json {
         what: String,
@@ -51,8 +51,8 @@ pub enum Error {
     },
     #[error("{what} has digest {found}")]
     Digest { what: String, found: Digest },
-    #[error("there is no image for {wanted}, only for {}", found.join(", "))]
-    Platform { wanted: String, found: Vec<String> },
+    #[error("there is no image for {expected}, only for {}", found.join(", "))]
+    Platform { expected: String, found: Vec<String> },
     #[error("{registry} refuses {image} {}", if *.with_login { "to this login" } else { "without a login" })]
     Refused { registry: String, image: String, with_login: bool },
     #[error("the registry has no image {0}")]

@@ -26,11 +26,11 @@ pub struct Login {
 
 /// The files that engines keep logins in (`docs.docker.com/reference/cli/docker/login`, "Credential stores").
 #[derive(Clone, Debug, Default)]
-pub struct Logins(Vec<Stored>);
+pub struct Logins(Vec<ConfigFile>);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Stored {
+struct ConfigFile {
     auths: BTreeMap<String, Auth>,
     #[serde(rename = "credsStore", skip_serializing)]
     store: String,
@@ -68,15 +68,16 @@ impl Logins {
     /// # Errors
     /// Fails if the text is not a valid `config.json`.
     pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
-        let Stored { auths, .. } = serde_json::from_str(text)?;
-        Ok(Self(vec![Stored { auths, ..Stored::default() }]))
+        let ConfigFile { auths, .. } = serde_json::from_str(text)?;
+        Ok(Self(vec![ConfigFile { auths, ..ConfigFile::default() }]))
     }
 
     /// Returns the login for an image's registry. A registry without TLS needs an entry with `http://`; otherwise an
     /// image name could cause any password to be sent in clear text.
     pub fn of_image(&self, image: &Reference) -> Option<Login> {
         let stored = self.0.iter().flat_map(|stored| &stored.auths);
-        let is_for = |key: &str| registry_of(key) == image.registry() && key.starts_with(OPEN) == image.is_open();
+        let is_for =
+            |key: &str| registry_of(key) == image.registry() && key.starts_with(INSECURE_PREFIX) == image.is_insecure();
         stored.filter(|(key, _)| is_for(key)).find_map(|(_, auth)| auth.login())
     }
 
@@ -85,9 +86,11 @@ impl Logins {
     /// # Errors
     /// Fails if the text is not a valid `config.json`.
     pub fn change(text: &str, registry: &str, login: Option<&Login>) -> Result<String, serde_json::Error> {
-        let mut stored: Stored = if text.is_empty() { Stored::default() } else { serde_json::from_str(text)? };
-        let is_open = registry.starts_with(OPEN);
-        stored.auths.retain(|key, _| registry_of(key) != registry_of(registry) || key.starts_with(OPEN) != is_open);
+        let mut stored: ConfigFile = if text.is_empty() { ConfigFile::default() } else { serde_json::from_str(text)? };
+        let is_insecure = registry.starts_with(INSECURE_PREFIX);
+        stored.auths.retain(|key, _| {
+            registry_of(key) != registry_of(registry) || key.starts_with(INSECURE_PREFIX) != is_insecure
+        });
         stored.auths.extend(login.map(|login| {
             let auth = base64::prelude::BASE64_STANDARD.encode(format!("{}:{}", login.user, login.password.expose()));
             (registry.to_owned(), Auth { auth: auth.into() })
@@ -102,7 +105,7 @@ impl Logins {
 }
 
 /// The prefix of registries without TLS.
-const OPEN: &str = "http://";
+const INSECURE_PREFIX: &str = "http://";
 
 impl Auth {
     fn login(&self) -> Option<Login> {
@@ -118,26 +121,26 @@ fn registry_of(key: &str) -> &str {
     if host == "index.docker.io" { "docker.io" } else { host }
 }
 
-impl Stored {
+impl ConfigFile {
     fn of(&self, registry: &str) -> Option<Login> {
         let helper = self.helpers.iter().find(|(key, _)| registry_of(key) == registry).map(|(_, helper)| helper);
-        let known = self.auths.iter().find(|(key, _)| registry_of(key) == registry);
-        if let (None, Some(login)) = (helper, known.and_then(|(_, auth)| auth.login())) {
+        let entry = self.auths.iter().find(|(key, _)| registry_of(key) == registry);
+        if let (None, Some(login)) = (helper, entry.and_then(|(_, auth)| auth.login())) {
             return Some(login);
         }
         let helper = helper.unwrap_or(&self.store);
         // Helpers look registries up by the exact name used at login.
-        let key = match (known, registry) {
+        let key = match (entry, registry) {
             (Some((key, _)), _) => key,
             (None, "docker.io") => "https://index.docker.io/v1/",
             (None, registry) => registry,
         };
-        if helper.is_empty() { None } else { ask(helper, key) }
+        if helper.is_empty() { None } else { run_helper(helper, key) }
     }
 }
 
 /// Runs `docker-credential-NAME get` with the registry on stdin. The helper fails if it has no login.
-fn ask(helper: &str, registry: &str) -> Option<Login> {
+fn run_helper(helper: &str, registry: &str) -> Option<Login> {
     let mut command = Command::new(format!("docker-credential-{helper}"));
     command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut child = command.spawn().ok()?;
@@ -155,13 +158,13 @@ mod tests {
 
     #[test]
     fn logins_are_found_by_their_registry() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("config.json");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("config.json");
         // "me:a:b" and "you:c"
         let text =
             r#"{"auths":{"https://index.docker.io/v1/":{"auth":"bWU6YTpi"},"ghcr.io":{"auth":"eW91OmM="},"x.io":{}}}"#;
         std::fs::write(&file, text).unwrap();
-        let logins = Logins::read([folder.path().join("none"), file]).unwrap();
+        let logins = Logins::read([directory.path().join("none"), file]).unwrap();
         let found = |registry| logins.of(registry).map(|login| (login.user, login.password.expose().clone()));
         assert_eq!(found("docker.io"), Some(("me".into(), "a:b".into())));
         assert_eq!(found("ghcr.io"), Some(("you".into(), "c".into())));
@@ -170,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_for_one_registry_and_not_for_the_open() {
+    fn a_login_applies_to_one_registry_and_scheme() {
         let login = |user: &str| Login { user: user.into(), password: "a:b".into() };
         let mut text = String::new();
         for (registry, user) in
@@ -182,13 +185,13 @@ mod tests {
             let login = Logins::parse(text).unwrap().of_image(&image.parse().unwrap())?;
             Some((login.user, login.password.expose().clone()))
         };
-        let known = |user: &str| Some((user.to_owned(), "a:b".to_owned()));
-        assert_eq!(found(&text, "ghcr.io/acme/shop"), known("me"));
-        assert_eq!(found(&text, "http://lan:5000/shop"), known("you"));
-        assert_eq!(found(&text, "node:24"), known("hub"));
+        let entry = |user: &str| Some((user.to_owned(), "a:b".to_owned()));
+        assert_eq!(found(&text, "ghcr.io/acme/shop"), entry("me"));
+        assert_eq!(found(&text, "http://lan:5000/shop"), entry("you"));
+        assert_eq!(found(&text, "node:24"), entry("hub"));
         assert_eq!([found(&text, "http://ghcr.io/acme/shop"), found(&text, "lan:5000/shop")], [None, None]);
         let text = Logins::change(&text, "ghcr.io", None).unwrap();
-        assert_eq!((found(&text, "ghcr.io/a"), found(&text, "node")), (None, known("hub")));
+        assert_eq!((found(&text, "ghcr.io/a"), found(&text, "node")), (None, entry("hub")));
         let helper = r#"{"credsStore": "evil", "credHelpers": {"ghcr.io": "evil"}}"#;
         assert_eq!(found(helper, "ghcr.io/acme/shop"), None);
     }

@@ -52,19 +52,19 @@ impl Manifest {
 /// Chooses the manifest for `architecture` on Linux. One without a platform qualifies; its configuration is checked
 /// later.
 pub(crate) fn choose(manifests: &[Descriptor], architecture: &str) -> Result<Digest, Error> {
-    let wanted = Platform { architecture: architecture.to_owned(), os: "linux".to_owned() };
-    let fits = |it: &&Descriptor| it.platform.as_ref().is_none_or(|platform| *platform == wanted);
-    let fitting: Vec<_> = manifests.iter().filter(fits).collect();
-    match fitting[..] {
+    let expected = Platform { architecture: architecture.to_owned(), os: "linux".to_owned() };
+    let fits = |it: &&Descriptor| it.platform.as_ref().is_none_or(|platform| *platform == expected);
+    let matching: Vec<_> = manifests.iter().filter(fits).collect();
+    match matching[..] {
         [one] => Ok(one.digest),
         [] => {
             // Attestations of a build are listed as images for an unknown platform.
-            let known = manifests.iter().filter_map(|it| it.platform.as_ref()).filter(|it| it.os != "unknown");
-            Err(Error::Platform { wanted: wanted.to_string(), found: known.map(Platform::to_string).collect() })
+            let platforms = manifests.iter().filter_map(|it| it.platform.as_ref()).filter(|it| it.os != "unknown");
+            Err(Error::Platform { expected: expected.to_string(), found: platforms.map(Platform::to_string).collect() })
         }
         // Variants of an architecture: the first is the general one.
         [first, ..] if first.platform.is_some() => Ok(first.digest),
-        _ => Err(Error::NoImage(format!("expected 1 image, got {}", fitting.len()))),
+        _ => Err(Error::InvalidImage(format!("expected 1 image, got {}", matching.len()))),
     }
 }
 

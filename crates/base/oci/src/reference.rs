@@ -17,7 +17,7 @@ pub struct Reference {
     repository: String,
     /// A digest or a tag.
     version: String,
-    plain: bool,
+    insecure: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -35,12 +35,12 @@ impl Reference {
 
     /// Returns the registry as the user writes it, with `http://` if it has no TLS.
     pub(crate) fn named_registry(&self) -> String {
-        format!("{}{}", if self.plain { "http://" } else { "" }, self.registry)
+        format!("{}{}", if self.insecure { "http://" } else { "" }, self.registry)
     }
 
     /// Whether the reference starts with `http://`.
-    pub(crate) fn is_open(&self) -> bool {
-        self.plain
+    pub(crate) fn is_insecure(&self) -> bool {
+        self.insecure
     }
 
     pub(crate) fn repository(&self) -> &str {
@@ -55,7 +55,7 @@ impl Reference {
     /// machine.
     pub(crate) fn base(&self) -> String {
         let host = if self.registry == DOCKER_HUB { DOCKER_HUB_HOST } else { &self.registry };
-        let scheme = if self.plain || is_local(host) { "http" } else { "https" };
+        let scheme = if self.insecure || is_local(host) { "http" } else { "https" };
         format!("{scheme}://{host}")
     }
 }
@@ -73,14 +73,14 @@ impl FromStr for Reference {
     type Err = InvalidReference;
 
     fn from_str(text: &str) -> Result<Self, InvalidReference> {
-        let wrong = |reason| InvalidReference { text: text.to_owned(), reason };
-        let (plain, name) = match text.strip_prefix("http://") {
+        let invalid = |reason| InvalidReference { text: text.to_owned(), reason };
+        let (insecure, name) = match text.strip_prefix("http://") {
             Some(name) => (true, name),
             None => (false, text.strip_prefix("https://").unwrap_or(text)),
         };
         let (name, digest) = match name.split_once('@') {
             Some((name, digest)) => {
-                (name, Some(digest.parse::<Digest>().map_err(|_| wrong("its digest is not sha256:…"))?))
+                (name, Some(digest.parse::<Digest>().map_err(|_| invalid("its digest is not sha256:…"))?))
             }
             None => (name, None),
         };
@@ -90,24 +90,24 @@ impl FromStr for Reference {
             _ => (name, None),
         };
         if tag.is_some_and(|tag| !is_tag(tag)) {
-            return Err(wrong("its tag has other characters than letters, digits, `_`, `.` and `-`, or too many"));
+            return Err(invalid("its tag has other characters than letters, digits, `_`, `.` and `-`, or too many"));
         }
-        let is_registry = |first: &str| plain || first.contains(['.', ':']) || first == "localhost";
+        let is_registry = |first: &str| insecure || first.contains(['.', ':']) || first == "localhost";
         let (registry, repository) = match name.split_once('/') {
             Some((first, rest)) if is_registry(first) => (first, rest.to_owned()),
             Some(_) => (DOCKER_HUB, name.to_owned()),
             None => (DOCKER_HUB, format!("library/{name}")),
         };
         if !repository.split('/').all(is_component) {
-            return Err(wrong("it has other characters than lower-case letters, digits, `_`, `.`, `-` and `/`"));
+            return Err(invalid("it has other characters than lower-case letters, digits, `_`, `.`, `-` and `/`"));
         }
         let registry = if registry == "index.docker.io" { DOCKER_HUB } else { registry };
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');
         if !registry.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '[') || !registry.chars().all(allowed) {
-            return Err(wrong("its registry has no name that a server can have"));
+            return Err(invalid("its registry has no name that a server can have"));
         }
         let version = digest.map_or_else(|| tag.unwrap_or("latest").to_owned(), |digest| digest.to_string());
-        Ok(Self { registry: registry.to_owned(), repository, version, plain })
+        Ok(Self { registry: registry.to_owned(), repository, version, insecure })
     }
 }
 
@@ -117,8 +117,10 @@ fn is_tag(tag: &str) -> bool {
 }
 
 fn is_component(part: &str) -> bool {
-    let sound = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    part.starts_with(sound) && part.ends_with(sound) && part.chars().all(|c| sound(c) || matches!(c, '_' | '.' | '-'))
+    let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    part.starts_with(is_alphanumeric)
+        && part.ends_with(is_alphanumeric)
+        && part.chars().all(|c| is_alphanumeric(c) || matches!(c, '_' | '.' | '-'))
 }
 
 impl fmt::Display for Reference {

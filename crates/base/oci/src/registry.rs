@@ -22,7 +22,7 @@ pub(crate) struct Registry {
     login: Option<Login>,
     client: Client,
     /// The current `Authorization` header. Tokens expire within minutes.
-    pass: Mutex<Option<Secret>>,
+    authorization: Mutex<Option<Secret>>,
 }
 
 #[derive(Deserialize)]
@@ -33,7 +33,7 @@ struct Token {
 
 impl Registry {
     pub(crate) fn new(reference: Reference, login: Option<Login>) -> Self {
-        Self { client: Client::new(&reference.base()), reference, login, pass: Mutex::default() }
+        Self { client: Client::new(&reference.base()), reference, login, authorization: Mutex::default() }
     }
 
     /// Configuration and layers of the image for a platform.
@@ -42,7 +42,7 @@ impl Registry {
         for _ in 0..MAX_DEPTH {
             match self.manifest(&version).await? {
                 Manifest::Image { config, layers } => {
-                    let bytes = self.small(config.digest).await?;
+                    let bytes = self.read_blob(config.digest).await?;
                     let config = serde_json::from_slice(&bytes)
                         .map_err(|err| Error::Json { what: format!("the configuration of {}", self.reference), err })?;
                     return Ok((config, layers));
@@ -50,54 +50,55 @@ impl Registry {
                 Manifest::Index { manifests } => version = choose(&manifests, architecture)?.to_string(),
             }
         }
-        Err(Error::NoImage(format!("{} is a list of lists of images", self.reference)))
+        Err(Error::InvalidImage(format!("{} is a list of lists of images", self.reference)))
     }
 
     async fn manifest(&self, version: &str) -> Result<Manifest, Error> {
         let path = format!("/v2/{}/manifests/{version}", self.reference.repository());
         let what = || format!("image {}", self.reference);
-        let mut asked = false;
-        let answer = loop {
-            let answer = self.get(&path).await.map_err(|err| Error::Registry { what: what(), err })?;
-            if answer.status() != StatusCode::UNAUTHORIZED || asked {
-                break answer;
+        let mut has_authenticated = false;
+        let response = loop {
+            let response = self.get(&path).await.map_err(|err| Error::Registry { what: what(), err })?;
+            if response.status() != StatusCode::UNAUTHORIZED || has_authenticated {
+                break response;
             }
-            self.authenticate(answer.headers()).await?;
-            asked = true;
+            self.authenticate(response.headers()).await?;
+            has_authenticated = true;
         };
-        match answer.status() {
+        match response.status() {
             StatusCode::OK => {}
             StatusCode::NOT_FOUND => return Err(Error::NotFound(self.reference.to_string())),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Err(self.refused()),
             status => {
-                let text = String::from_utf8_lossy(answer.body()).into_owned();
+                let text = String::from_utf8_lossy(response.body()).into_owned();
                 let reason = format!("it answered {status} {}", text.trim());
                 let err = ClientError::Decode { url: self.client.base().to_owned(), reason };
                 return Err(Error::Registry { what: what(), err });
             }
         }
-        if let Ok(wanted) = version.parse::<Digest>() {
-            checked(answer.body(), wanted, &what())?;
+        if let Ok(expected) = version.parse::<Digest>() {
+            verify_digest(response.body(), expected, &what())?;
         }
-        Manifest::parse(answer.body(), &format!("the manifest of {}", self.reference))
+        Manifest::parse(response.body(), &format!("the manifest of {}", self.reference))
     }
 
     async fn get(&self, path: &str) -> Result<http::Response<Bytes>, ClientError> {
         let url = format!("{}{path}", self.client.base());
         let mut request = Request::builder().uri(&url).header(header::ACCEPT, ACCEPTED);
-        if let Some(pass) = self.pass() {
-            request = request.header(header::AUTHORIZATION, pass);
+        if let Some(authorization) = self.authorization() {
+            request = request.header(header::AUTHORIZATION, authorization);
         }
         let request = request.body(Bytes::new()).map_err(|_| ClientError::Url(url))?;
         self.client.send_as_is(request, MAX_LENGTH).await
     }
 
-    fn pass(&self) -> Option<String> {
-        self.pass.lock().as_ref().map(|header| header.expose().clone())
+    fn authorization(&self) -> Option<String> {
+        self.authorization.lock().as_ref().map(|header| header.expose().clone())
     }
 
     fn refused(&self) -> Error {
-        let (registry, image) = (self.reference.named_registry(), self.reference.to_string());
+        let registry = self.reference.named_registry();
+        let image = self.reference.to_string();
         Error::Refused { registry, image, with_login: self.login.is_some() }
     }
 
@@ -105,14 +106,14 @@ impl Registry {
     async fn authenticate(&self, refusal: &HeaderMap) -> Result<(), Error> {
         let challenges = refusal.get_all(header::WWW_AUTHENTICATE).iter();
         let challenge = challenges.filter_map(|header| Challenge::parse(header.to_str().ok()?)).next();
-        let pass = match (challenge, self.login.as_ref().map(basic)) {
+        let authorization = match (challenge, self.login.as_ref().map(basic)) {
             (Some(Challenge::Basic), Some(basic)) => basic,
             (Some(Challenge::Bearer { realm, service, scope }), basic) => {
                 format!("Bearer {}", self.token(&realm, service, scope, basic).await?.expose())
             }
             _ => return Err(self.refused()),
         };
-        *self.pass.lock() = Some(pass.into());
+        *self.authorization.lock() = Some(authorization.into());
         Ok(())
     }
 
@@ -136,53 +137,53 @@ impl Registry {
             request = request.header(header::AUTHORIZATION, basic);
         }
         let request = request.body(Bytes::new()).map_err(|_| failed(ClientError::Url(url.to_string())))?;
-        let answer = self.client.send_as_is(request, MAX_LENGTH).await.map_err(failed)?;
-        if answer.status().is_client_error() {
+        let response = self.client.send_as_is(request, MAX_LENGTH).await.map_err(failed)?;
+        if response.status().is_client_error() {
             return Err(self.refused());
         }
-        let token: Token = serde_json::from_slice(answer.body())
+        let token: Token = serde_json::from_slice(response.body())
             .map_err(|err| Error::Json { what: format!("a token of {url}"), err })?;
         Ok(token.token)
     }
 
     /// Reads a small blob into memory and verifies its digest.
-    async fn small(&self, digest: Digest) -> Result<Vec<u8>, Error> {
+    async fn read_blob(&self, digest: Digest) -> Result<Vec<u8>, Error> {
         let mut content = self.open(digest).await?;
         let mut bytes = Vec::new();
         while let Some(part) = content.next().await {
             bytes.extend_from_slice(&part.map_err(|err| Error::Read { path: digest.to_string().into(), err })?);
             if bytes.len() > MAX_LENGTH {
-                return Err(Error::NoImage(format!("{digest} is longer than {MAX_LENGTH} bytes")));
+                return Err(Error::InvalidImage(format!("{digest} is longer than {MAX_LENGTH} bytes")));
             }
         }
-        checked(&bytes, digest, &digest.to_string())?;
+        verify_digest(&bytes, digest, &digest.to_string())?;
         Ok(bytes)
     }
 
     pub(crate) async fn open(&self, digest: Digest) -> Result<Content, Error> {
         let path = format!("/v2/{}/blobs/{digest}", self.reference.repository());
-        let mut asked = false;
+        let mut has_authenticated = false;
         loop {
-            let client = match self.pass() {
-                Some(pass) => self.client.clone().with_authorization(&pass),
+            let client = match self.authorization() {
+                Some(authorization) => self.client.clone().with_authorization(&authorization),
                 None => self.client.clone(),
             };
             match client.open(&path, &HeaderMap::new()).await {
                 Ok(download) => return Ok(download.bytes.map_err(std::io::Error::other).boxed()),
                 // The token expired while other layers were fetched.
-                Err(err) if err.status() == Some(401) && !asked => {
-                    let answer = self.get_without_pass(&path).await;
-                    let answer = answer.map_err(|err| Error::Registry { what: digest.to_string(), err })?;
-                    self.authenticate(answer.headers()).await?;
-                    asked = true;
+                Err(err) if err.status() == Some(401) && !has_authenticated => {
+                    let response = self.get_unauthenticated(&path).await;
+                    let response = response.map_err(|err| Error::Registry { what: digest.to_string(), err })?;
+                    self.authenticate(response.headers()).await?;
+                    has_authenticated = true;
                 }
                 Err(err) => return Err(Error::Registry { what: format!("blob {digest}"), err }),
             }
         }
     }
 
-    async fn get_without_pass(&self, path: &str) -> Result<http::Response<Bytes>, ClientError> {
-        *self.pass.lock() = None;
+    async fn get_unauthenticated(&self, path: &str) -> Result<http::Response<Bytes>, ClientError> {
+        *self.authorization.lock() = None;
         self.get(path).await
     }
 }
@@ -192,7 +193,7 @@ fn basic(login: &Login) -> String {
     format!("Basic {}", base64::prelude::BASE64_STANDARD.encode(pair))
 }
 
-fn checked(bytes: &[u8], wanted: Digest, what: &str) -> Result<(), Error> {
+fn verify_digest(bytes: &[u8], expected: Digest, what: &str) -> Result<(), Error> {
     let found = Digest::of(bytes);
-    if found == wanted { Ok(()) } else { Err(Error::Digest { what: what.to_owned(), found }) }
+    if found == expected { Ok(()) } else { Err(Error::Digest { what: what.to_owned(), found }) }
 }

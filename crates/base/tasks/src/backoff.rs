@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_the_cap_and_begin_anew() {
+    fn delays_grow_to_the_cap_and_reset() {
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(80));
         for bound in [10, 20, 40, 80, 80] {
             let pause = backoff.pause();

@@ -13,7 +13,7 @@ pub async fn retry<T, E, F>(
     mut backoff: Backoff,
     limit: Duration,
     cancel: &CancellationToken,
-    may_pass: impl Fn(&E) -> bool,
+    is_retryable: impl Fn(&E) -> bool,
     mut work: impl FnMut() -> F,
 ) -> Result<T, E>
 where
@@ -26,7 +26,7 @@ where
             Err(err) => err,
         };
         let pause = backoff.pause();
-        if !may_pass(&err) || Instant::now() + pause >= deadline {
+        if !is_retryable(&err) || Instant::now() + pause >= deadline {
             return Err(err);
         }
         if cancel.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
@@ -42,16 +42,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_what_may_pass_is_tried_again_and_not_for_ever() {
+    async fn only_retryable_errors_are_retried_until_the_limit() {
         let tries = Cell::new(0);
-        let run = async |succeeds_at: u32, may_pass: bool, cancel: &CancellationToken| {
+        let run = async |succeeds_at: u32, is_retryable: bool, cancel: &CancellationToken| {
             tries.set(0);
             let backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(2));
             let work = || {
                 tries.set(tries.get() + 1);
                 std::future::ready(if tries.get() >= succeeds_at { Ok("done") } else { Err(tries.get()) })
             };
-            retry(backoff, Duration::from_millis(300), cancel, |_| may_pass, work).await
+            retry(backoff, Duration::from_millis(300), cancel, |_| is_retryable, work).await
         };
         let token = CancellationToken::new();
         assert_eq!(run(3, true, &token).await, Ok("done"));

@@ -21,7 +21,7 @@ pub enum InitError {
     #[error(transparent)]
     Config(#[from] InvalidLogConfig),
     #[error("the log of this process is set up already")]
-    Twice,
+    AlreadyInitialized,
 }
 
 /// The running log.
@@ -54,7 +54,7 @@ pub fn init(config: LogConfig) -> Result<Logs, InitError> {
             registry.with(layer.with_ansi(colours).with_target(false)).try_init()
         }
     };
-    done.map_err(|_| InitError::Twice)?;
+    done.map_err(|_| InitError::AlreadyInitialized)?;
     log_panics();
     Ok(Logs { output, filter: handle })
 }
@@ -120,7 +120,7 @@ impl Write for Output {
             file.write_line(line, |lost, reason| self.logfmt.gap(lost, reason))
         });
         if self.stderr || !written {
-            let _ = io::stderr().write_all(line); // there is nobody left to tell
+            let _ = io::stderr().write_all(line); // a failure of stderr cannot be reported
         }
         Ok(line.len())
     }

@@ -118,7 +118,7 @@ fn push(line: &mut String, key: &str, value: &str) {
             '\r' => line.push_str("\\r"),
             '\t' => line.push_str("\\t"),
             c if c.is_control() => {
-                let _ = write!(line, "\\u{:04x}", u32::from(c)); // into memory
+                let _ = write!(line, "\\u{:04x}", u32::from(c)); // writing to a string cannot fail
             }
             c => line.push(c),
         }
@@ -154,7 +154,7 @@ impl Visit for Pairs {
         let mut text = value.to_string();
         let mut source = value.source();
         while let Some(err) = source {
-            let _ = write!(text, ": {err}"); // into memory
+            let _ = write!(text, ": {err}"); // writing to a string cannot fail
             source = err.source();
         }
         self.add(field, text);
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn values_are_quoted_only_when_they_must_be() {
-        for (value, wanted) in [
+        for (value, expected) in [
             ("10.0.0.1:80", " k=10.0.0.1:80"),
             ("", " k=\"\""),
             ("two words", " k=\"two words\""),
@@ -184,7 +184,7 @@ mod tests {
         ] {
             let mut line = String::new();
             push(&mut line, "k", value);
-            assert_eq!(line, wanted);
+            assert_eq!(line, expected);
         }
     }
 

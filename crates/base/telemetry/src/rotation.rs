@@ -21,7 +21,7 @@ pub struct RotatingFile {
     /// Lines that were lost since the last one that was written, and why.
     lost: u64,
     reason: String,
-    lost_ever: u64,
+    lost_total: u64,
     /// The last write ended within a line.
     torn: bool,
 }
@@ -35,8 +35,9 @@ struct Open {
 impl RotatingFile {
     /// Opens the file, and makes its directory. A file that cannot be opened is tried again with later lines.
     pub fn new(config: LogFile) -> Self {
-        let (reason, file) = (String::new(), None);
-        let mut new = Self { config, file, retry_at: None, lost: 0, reason, lost_ever: 0, torn: false };
+        let reason = String::new();
+        let file = None;
+        let mut new = Self { config, file, retry_at: None, lost: 0, reason, lost_total: 0, torn: false };
         new.reopen();
         new
     }
@@ -54,7 +55,7 @@ impl RotatingFile {
 
     /// Returns the total number of lost lines.
     pub fn lost_lines(&self) -> u64 {
-        self.lost_ever
+        self.lost_total
     }
 
     /// Appends a line, which ends in a line feed. Returns whether it was written.
@@ -79,7 +80,7 @@ impl RotatingFile {
             Ok(()) => self.lost = 0,
             Err(err) => {
                 self.lost = self.lost.saturating_add(1);
-                self.lost_ever = self.lost_ever.saturating_add(1);
+                self.lost_total = self.lost_total.saturating_add(1);
                 if err.kind() != io::ErrorKind::NotConnected {
                     self.reason = err.to_string();
                 }
@@ -99,7 +100,9 @@ impl RotatingFile {
             if self.file.is_some() { rotate(&self.config) } else { Ok(()) }.and_then(|()| open(&self.config.path));
         match done {
             Ok(file) => {
-                (self.file, self.retry_at, self.torn) = (Some(file), None, false);
+                self.file = Some(file);
+                self.retry_at = None;
+                self.torn = false;
             }
             // The current file keeps growing meanwhile, which is better than losing lines.
             Err(err) => {
@@ -128,8 +131,8 @@ impl RotatingFile {
 }
 
 fn open(path: &Path) -> io::Result<Open> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     let file = OpenOptions::new().append(true).create(true).open(path)?;
     let bytes = file.metadata()?.len();
@@ -151,15 +154,15 @@ fn rotate(config: &LogFile) -> io::Result<()> {
         return Ok(());
     }
     if config.keep == 0 {
-        return gone_is_fine(std::fs::remove_file(&config.path));
+        return ignore_not_found(std::fs::remove_file(&config.path));
     }
     for number in (0..config.keep).rev() {
-        gone_is_fine(std::fs::rename(numbered(number), numbered(number + 1)))?;
+        ignore_not_found(std::fs::rename(numbered(number), numbered(number + 1)))?;
     }
     Ok(())
 }
 
-fn gone_is_fine(done: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(done: io::Result<()>) -> io::Result<()> {
     match done {
         Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
@@ -170,9 +173,9 @@ fn gone_is_fine(done: io::Result<()>) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn names(folder: &Path) -> Vec<String> {
+    fn names(directory: &Path) -> Vec<String> {
         let mut names: Vec<String> =
-            std::fs::read_dir(folder).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
+            std::fs::read_dir(directory).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
         names
     }
@@ -182,9 +185,9 @@ mod tests {
     }
 
     #[test]
-    fn files_are_rotated_by_size_and_only_so_many_are_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("new/a.log");
+    fn files_are_rotated_by_size_and_the_oldest_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("new/a.log");
         let config = LogFile { path: path.clone(), max_bytes: 10, keep: 2 };
         let mut log = RotatingFile::new(config.clone());
         for n in 0..9 {
@@ -202,22 +205,23 @@ mod tests {
 
     #[test]
     fn a_renamed_file_is_left_at_the_next_reopening() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.log");
         let mut log = RotatingFile::new(LogFile::new(&path));
         log.write_line(b"one\n", notice);
-        std::fs::rename(&path, folder.path().join("moved")).unwrap();
+        std::fs::rename(&path, directory.path().join("moved")).unwrap();
         log.write_line(b"two\n", notice);
         log.reopen();
         log.write_line(b"three\n", notice);
-        assert_eq!(std::fs::read_to_string(folder.path().join("moved")).unwrap(), "one\ntwo\n");
+        assert_eq!(std::fs::read_to_string(directory.path().join("moved")).unwrap(), "one\ntwo\n");
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "three\n");
     }
 
     #[test]
-    fn lines_are_counted_while_the_disk_is_full_and_the_gap_is_told_afterwards() {
-        let folder = tempfile::tempdir().unwrap();
-        let (link, path) = (folder.path().join("link.log"), folder.path().join("real.log"));
+    fn lines_lost_to_a_full_disk_are_counted_and_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let link = directory.path().join("link.log");
+        let path = directory.path().join("real.log");
         // Writes to `/dev/full` always fail with ENOSPC.
         std::os::unix::fs::symlink("/dev/full", &link).unwrap();
         let mut log = RotatingFile::new(LogFile::new(&link));
@@ -233,9 +237,9 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_cannot_be_made_is_tried_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let blocked = folder.path().join("logs");
+    fn creating_the_directory_is_retried() {
+        let directory = tempfile::tempdir().unwrap();
+        let blocked = directory.path().join("logs");
         std::fs::write(&blocked, "a file where the folder should be").unwrap();
         let mut log = RotatingFile::new(LogFile::new(blocked.join("a.log")));
         assert!(!log.write_line(b"one\n", notice));

@@ -8,12 +8,13 @@ use crate::{MAX_OUTPUT, MAX_STEPS, Missing, Scope, TemplateError};
 pub(crate) const BUILT_IN: [&str; 8] = ["and", "eq", "index", "len", "ne", "not", "or", "print"];
 
 pub(crate) fn render(nodes: &[Node], data: &Value, scope: &Scope) -> Result<String, TemplateError> {
-    let mut run = Run { scope, variables: vec![("$".to_owned(), data.clone())], out: String::new(), steps: 0 };
-    run.nodes(nodes, data)?;
-    Ok(run.out)
+    let mut evaluator =
+        Evaluator { scope, variables: vec![("$".to_owned(), data.clone())], out: String::new(), steps: 0 };
+    evaluator.nodes(nodes, data)?;
+    Ok(evaluator.out)
 }
 
-struct Run<'a> {
+struct Evaluator<'a> {
     scope: &'a Scope,
     /// A stack, innermost last. Each block pops its own variables.
     variables: Vec<(String, Value)>,
@@ -21,7 +22,7 @@ struct Run<'a> {
     steps: usize,
 }
 
-impl Run<'_> {
+impl Evaluator<'_> {
     fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<(), TemplateError> {
         let outer = self.variables.len();
         for node in nodes {
@@ -41,15 +42,15 @@ impl Run<'_> {
                 if pipeline.variables.is_empty() {
                     self.write(&text(&value))?;
                 }
-                return Ok(()); // what it declared lives on in its block
+                return Ok(()); // its variable stays in scope until the block ends
             }
             Node::If(condition, body, otherwise) => {
-                let is_true = truth(&self.assigned(condition, dot)?);
+                let is_true = is_truthy(&self.assigned(condition, dot)?);
                 self.nodes(if is_true { body } else { otherwise }, dot)?;
             }
             Node::With(pipeline, body, otherwise) => {
                 let value = self.assigned(pipeline, dot)?;
-                if truth(&value) {
+                if is_truthy(&value) {
                     self.nodes(body, &value)?;
                 } else {
                     self.nodes(otherwise, dot)?;
@@ -72,7 +73,7 @@ impl Run<'_> {
             Value::Array(items) => items.into_iter().enumerate().map(|(at, item)| (at.into(), item)).collect(),
             Value::Object(items) => items.into_iter().map(|(key, item)| (key.into(), item)).collect(),
             Value::Null => Vec::new(),
-            other => return Err(refused("range", format!("cannot go over {other}"))),
+            other => return Err(call_error("range", format!("cannot go over {other}"))),
         };
         if items.is_empty() {
             return self.nodes(otherwise, dot);
@@ -99,8 +100,8 @@ impl Run<'_> {
             self.variables.push((name.to_owned(), value));
             return Ok(());
         }
-        let known = self.variables.iter_mut().rev().find(|(known, _)| known == name);
-        known.ok_or_else(|| TemplateError::Variable(name.to_owned()))?.1 = value;
+        let variable = self.variables.iter_mut().rev().find(|(variable, _)| variable == name);
+        variable.ok_or_else(|| TemplateError::Variable(name.to_owned()))?.1 = value;
         Ok(())
     }
 
@@ -110,7 +111,7 @@ impl Run<'_> {
         match pipeline.variables.as_slice() {
             [] => {}
             [name] => self.set(name, value.clone(), pipeline.declares)?,
-            _ => return Err(refused("assignment", "two variables are for range only".into())),
+            _ => return Err(call_error("assignment", "two variables are for range only".into())),
         }
         Ok(value)
     }
@@ -120,7 +121,7 @@ impl Run<'_> {
         for command in &pipeline.commands {
             piped = Some(match command {
                 Command::Operand(operand) if piped.is_none() => self.operand(operand, dot)?,
-                Command::Operand(_) => return Err(refused("pipeline", "a value cannot take an argument".into())),
+                Command::Operand(_) => return Err(call_error("pipeline", "a value cannot take an argument".into())),
                 Command::Call(name, arguments) => {
                     let mut values = arguments.iter().map(|it| self.operand(it, dot)).collect::<Result<Vec<_>, _>>()?;
                     values.extend(piped);
@@ -138,8 +139,8 @@ impl Run<'_> {
             Base::Function(name) => self.call(name, &[])?,
             Base::Group(pipeline) => self.value(pipeline, dot)?,
             Base::Variable(name) => {
-                let known = self.variables.iter().rev().find(|(known, _)| known == name);
-                known.map(|(_, value)| value.clone()).ok_or_else(|| TemplateError::Variable(name.clone()))?
+                let variable = self.variables.iter().rev().find(|(variable, _)| variable == name);
+                variable.map(|(_, value)| value.clone()).ok_or_else(|| TemplateError::Variable(name.clone()))?
             }
         };
         for name in &operand.fields {
@@ -151,11 +152,11 @@ impl Run<'_> {
     fn field(&self, value: Value, name: &str) -> Result<Value, TemplateError> {
         let found = match value {
             Value::Object(mut fields) => {
-                let wanted = letters(name);
+                let normalized = normalize(name);
                 let key = if fields.contains_key(name) {
                     Some(name.to_owned())
                 } else {
-                    fields.keys().find(|key| letters(key) == wanted).cloned()
+                    fields.keys().find(|key| normalize(key) == normalized).cloned()
                 };
                 key.and_then(|key| fields.remove(&key))
             }
@@ -163,7 +164,7 @@ impl Run<'_> {
         };
         match (found, self.scope.missing) {
             (Some(value), _) => Ok(value),
-            (None, Missing::Error { optional }) if !optional.contains(&&*letters(name)) => {
+            (None, Missing::Error { optional }) if !optional.contains(&&*normalize(name)) => {
                 Err(TemplateError::Field(name.to_owned()))
             }
             (None, _) => Ok(Value::Null),
@@ -172,29 +173,29 @@ impl Run<'_> {
 
     fn call(&self, name: &str, arguments: &[Value]) -> Result<Value, TemplateError> {
         if let Some(function) = self.scope.functions.get(name) {
-            return function(arguments).map_err(|reason| refused(name, reason));
+            return function(arguments).map_err(|reason| call_error(name, reason));
         }
-        let few = |least: usize| {
-            let enough = arguments.len() >= least;
-            if enough { Ok(()) } else { Err(refused(name, format!("needs {least} arguments at least"))) }
+        let require_arguments = |min: usize| {
+            let enough = arguments.len() >= min;
+            if enough { Ok(()) } else { Err(call_error(name, format!("needs {min} arguments at least"))) }
         };
         match name {
             "and" | "or" => {
-                few(1)?;
-                let decides = |value: &&Value| truth(value) == (name == "or");
+                require_arguments(1)?;
+                let decides = |value: &&Value| is_truthy(value) == (name == "or");
                 Ok(arguments.iter().find(decides).or(arguments.last()).cloned().unwrap_or_default())
             }
-            "not" => few(1).map(|()| (!truth(&arguments[0])).into()),
-            "eq" => few(2).map(|()| arguments[1..].contains(&arguments[0]).into()),
-            "ne" => few(2).map(|()| (arguments[0] != arguments[1]).into()),
+            "not" => require_arguments(1).map(|()| (!is_truthy(&arguments[0])).into()),
+            "eq" => require_arguments(2).map(|()| arguments[1..].contains(&arguments[0]).into()),
+            "ne" => require_arguments(2).map(|()| (arguments[0] != arguments[1]).into()),
             "print" => Ok(arguments.iter().map(text).collect::<String>().into()),
-            "len" => few(1).map(|()| match &arguments[0] {
+            "len" => require_arguments(1).map(|()| match &arguments[0] {
                 Value::String(text) => text.len().into(),
                 Value::Array(items) => items.len().into(),
                 Value::Object(items) => items.len().into(),
                 _ => 0.into(),
             }),
-            "index" => few(1).map(|()| arguments[1..].iter().fold(arguments[0].clone(), index)),
+            "index" => require_arguments(1).map(|()| arguments[1..].iter().fold(arguments[0].clone(), index)),
             _ => Err(TemplateError::Function(name.to_owned())),
         }
     }
@@ -214,7 +215,7 @@ impl Run<'_> {
     }
 }
 
-fn refused(name: &str, reason: String) -> TemplateError {
+fn call_error(name: &str, reason: String) -> TemplateError {
     TemplateError::Call { name: name.to_owned(), reason }
 }
 
@@ -231,11 +232,11 @@ fn index(value: Value, key: &Value) -> Value {
 }
 
 /// Normalizes a name, so that Go's `.HostNetwork` matches the JSON key `host_network`.
-fn letters(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
-fn truth(value: &Value) -> bool {
+fn is_truthy(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Bool(value) => *value,

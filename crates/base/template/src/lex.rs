@@ -11,7 +11,9 @@ pub(crate) enum Segment {
 
 /// Splits a template, applies `{{-` and `-}}`, and drops comments.
 pub(crate) fn segments(template: &str) -> Result<Vec<Segment>, TemplateError> {
-    let (mut segments, mut rest, mut trims) = (Vec::new(), template, false);
+    let mut segments = Vec::new();
+    let mut rest = template;
+    let mut trims = false;
     loop {
         let (text, after) = rest.split_once("{{").map_or((rest, None), |(text, after)| (text, Some(after)));
         let text = if trims { text.trim_start() } else { text };
@@ -39,10 +41,10 @@ fn trim_mark(action: &str) -> Option<&str> {
 
 /// Returns the offset of the `}}` that closes the action, skipping comments and quotes.
 fn action_end(text: &str) -> Option<usize> {
-    let begin = text.trim_start();
-    if begin.starts_with("/*") {
-        let skipped = text.len() - begin.len();
-        let comment = begin.find("*/")? + skipped + 2;
+    let trimmed = text.trim_start();
+    if trimmed.starts_with("/*") {
+        let skipped = text.len() - trimmed.len();
+        let comment = trimmed.find("*/")? + skipped + 2;
         return text[comment..].find("}}").map(|at| comment + at);
     }
     let mut at = 0;
@@ -95,7 +97,8 @@ pub(crate) enum Token {
 /// The tokens of an action.
 pub(crate) fn tokens(action: &str) -> Result<Vec<Token>, TemplateError> {
     let mut tokens = Vec::new();
-    let (mut at, mut gap) = (0, true);
+    let mut at = 0;
+    let mut gap = true;
     while let Some(first) = action[at..].chars().next() {
         let rest = &action[at..];
         if first.is_whitespace() {

@@ -112,8 +112,8 @@ impl Template {
     /// # Errors
     /// Fails if the syntax is invalid, or a function is neither built in nor in `scope`.
     pub fn parse(text: &str, scope: &Scope) -> Result<Self, TemplateError> {
-        let known = |name: &str| eval::BUILT_IN.contains(&name) || scope.functions.contains_key(name);
-        parse::parse(text, &known).map(|nodes| Self { nodes })
+        let has_function = |name: &str| eval::BUILT_IN.contains(&name) || scope.functions.contains_key(name);
+        parse::parse(text, &has_function).map(|nodes| Self { nodes })
     }
 
     /// Renders the template with `data` as its dot. `scope` must have the functions that it was parsed with.

@@ -58,9 +58,9 @@ enum Closing {
 /// Whether a function of a name exists.
 type FunctionLookup<'a> = &'a dyn Fn(&str) -> bool;
 
-pub(crate) fn parse(template: &str, known: FunctionLookup) -> Result<Vec<Node>, TemplateError> {
+pub(crate) fn parse(template: &str, has_function: FunctionLookup) -> Result<Vec<Node>, TemplateError> {
     let mut segments = segments(template)?.into_iter();
-    match list(&mut segments, known, 0)? {
+    match list(&mut segments, has_function, 0)? {
         (nodes, Closing::Template) => Ok(nodes),
         (_, Closing::End) => Err(unexpected("end", "end")),
         (_, Closing::Else(_)) => Err(unexpected("else", "else")),
@@ -73,7 +73,11 @@ fn unexpected(found: &str, action: &str) -> TemplateError {
 
 type Segments = std::vec::IntoIter<Segment>;
 
-fn list(segments: &mut Segments, known: FunctionLookup, depth: usize) -> Result<(Vec<Node>, Closing), TemplateError> {
+fn list(
+    segments: &mut Segments,
+    has_function: FunctionLookup,
+    depth: usize,
+) -> Result<(Vec<Node>, Closing), TemplateError> {
     if depth > MAX_DEPTH {
         return Err(TemplateError::Depth);
     }
@@ -90,9 +94,9 @@ fn list(segments: &mut Segments, known: FunctionLookup, depth: usize) -> Result<
         match word {
             "end" if rest.is_empty() => return Ok((nodes, Closing::End)),
             "else" => return Ok((nodes, Closing::Else(rest.trim().to_owned()))),
-            "if" | "with" | "range" => nodes.push(block(word, rest, &action, segments, known, depth + 1)?),
+            "if" | "with" | "range" => nodes.push(block(word, rest, &action, segments, has_function, depth + 1)?),
             "define" | "template" | "block" | "break" | "continue" => return Err(unexpected(word, &action)),
-            _ => nodes.push(Node::Action(Parser::new(&action, known)?.whole(0)?)),
+            _ => nodes.push(Node::Action(Parser::new(&action, has_function)?.whole(0)?)),
         }
     }
     Ok((nodes, Closing::Template))
@@ -103,15 +107,15 @@ fn block(
     rest: &str,
     action: &str,
     segments: &mut Segments,
-    known: FunctionLookup,
+    has_function: FunctionLookup,
     depth: usize,
 ) -> Result<Node, TemplateError> {
-    let pipeline = Parser::new(rest, known)?.whole(0)?;
-    let (body, end) = list(segments, known, depth)?;
+    let pipeline = Parser::new(rest, has_function)?.whole(0)?;
+    let (body, end) = list(segments, has_function, depth)?;
     let otherwise = match end {
         Closing::Template => return Err(TemplateError::NoEnd(action.to_owned())),
         Closing::End => Vec::new(),
-        Closing::Else(rest) if rest.is_empty() => match list(segments, known, depth)? {
+        Closing::Else(rest) if rest.is_empty() => match list(segments, has_function, depth)? {
             (nodes, Closing::End) => nodes,
             (_, Closing::Else(_)) => return Err(unexpected("else", action)),
             (_, Closing::Template) => return Err(TemplateError::NoEnd(action.to_owned())),
@@ -122,7 +126,7 @@ fn block(
             if inner != word || word == "range" {
                 return Err(unexpected(inner, &format!("else {rest}")));
             }
-            vec![block(inner, condition, action, segments, known, depth + 1)?]
+            vec![block(inner, condition, action, segments, has_function, depth + 1)?]
         }
     };
     Ok(match word {
@@ -134,13 +138,13 @@ fn block(
 
 struct Parser<'a> {
     action: &'a str,
-    known: FunctionLookup<'a>,
+    has_function: FunctionLookup<'a>,
     tokens: std::iter::Peekable<std::vec::IntoIter<Token>>,
 }
 
 impl<'a> Parser<'a> {
-    fn new(action: &'a str, known: FunctionLookup<'a>) -> Result<Self, TemplateError> {
-        Ok(Self { action, known, tokens: tokens(action)?.into_iter().peekable() })
+    fn new(action: &'a str, has_function: FunctionLookup<'a>) -> Result<Self, TemplateError> {
+        Ok(Self { action, has_function, tokens: tokens(action)?.into_iter().peekable() })
     }
 
     fn unexpected(&self, token: &Token) -> TemplateError {
@@ -220,7 +224,7 @@ impl<'a> Parser<'a> {
                 "true" => Base::Literal(true.into()),
                 "false" => Base::Literal(false.into()),
                 "nil" => Base::Literal(Value::Null),
-                name if (self.known)(name) => Base::Function(word),
+                name if (self.has_function)(name) => Base::Function(word),
                 _ => return Err(TemplateError::Function(word)),
             },
             Token::Open => {

@@ -63,7 +63,7 @@ fn templates_print_what_go_prints() {
 }
 
 #[test]
-fn what_is_no_template_is_refused_with_its_reason() {
+fn invalid_templates_are_rejected_with_a_reason() {
     for bad in [
         "{{.ID",
         "{{}}",
@@ -132,7 +132,7 @@ fn depth_and_output_are_bounded() {
 
 proptest! {
     #[test]
-    fn no_text_is_too_much(text in r#"(\{\{|\}\}|-| |[.$(|)=:,"`a1]|if|range|end|else|with|index){0,24}"#) {
+    fn no_template_causes_a_panic(text in r#"(\{\{|\}\}|-| |[.$(|)=:,"`a1]|if|range|end|else|with|index){0,24}"#) {
         if let Ok(template) = Template::parse(&text, &scope()) {
             let _ = template.render(&data(), &scope());
         }

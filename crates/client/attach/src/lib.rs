@@ -24,12 +24,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-pub use terminal::{Happening, Happenings, Raw, Size, is_interactive, size};
+pub use terminal::{RawMode, Size, TerminalEvent, TerminalEvents, is_interactive, size};
 
 /// Bytes read at once.
-const CHUNK: usize = 64 * 1024;
+const CHUNK_SIZE: usize = 64 * 1024;
 /// Capacity of the channels between the I/O threads and the connection.
-const CHUNKS: usize = 8;
+const MAX_QUEUED_CHUNKS: usize = 8;
 
 /// Ctrl-C as a key.
 const INTERRUPT_KEY: u8 = 3;
@@ -45,28 +45,28 @@ pub type Source = Box<dyn io::Read + Send>;
 pub type Sink = Box<dyn Write + Send>;
 
 /// The local end of an attached job. It outlives reconnects.
-pub struct Side {
+pub struct LocalIo {
     pub input: Source,
     pub output: Sink,
     /// Whether the job controls the terminal.
     pub interactive: bool,
     /// Registered before the job starts, so that no signal is lost.
-    pub happenings: Happenings,
+    pub events: TerminalEvents,
     /// Delay between a forwarded signal and SIGKILL.
     pub kill_after: Duration,
     /// Prints a message that is not part of the job's output.
-    pub say: fn(&str),
+    pub message: fn(&str),
 }
 
 /// Why an attachment ended without the job's exit status.
 #[derive(Debug, thiserror::Error)]
-pub enum Parted {
+pub enum AttachError {
     /// The user interrupted while the job was starting or unreachable.
     #[error("the job was given up")]
-    GivenUp(Happening),
+    Interrupted(TerminalEvent),
     /// The reader of the output closed the pipe.
     #[error("nobody reads the job's output")]
-    Unread,
+    OutputClosed,
     /// An error reported by the job's host.
     #[error("{0}")]
     Host(String),
@@ -79,21 +79,21 @@ pub enum Parted {
 }
 
 /// Waits until a job has started or the user interrupts. After an interrupt, the cluster has to stop the job.
-pub async fn begin<T>(job: impl Future<Output = T>) -> Result<(T, Happenings), Parted> {
-    let mut happenings = Happenings::watch().map_err(Parted::Terminal)?;
+pub async fn wait_until_started<T>(job: impl Future<Output = T>) -> Result<(T, TerminalEvents), AttachError> {
+    let mut events = TerminalEvents::watch().map_err(AttachError::Terminal)?;
     tokio::select! {
-        job = job => Ok((job, happenings)),
-        happening = happenings.end() => Err(Parted::GivenUp(happening)),
+        job = job => Ok((job, events)),
+        event = events.wait_for_interrupt() => Err(AttachError::Interrupted(event)),
     }
 }
 
-impl Parted {
+impl AttachError {
     /// Returns the conventional exit status for errors that need no message.
     pub fn status(&self) -> Option<u8> {
         match self {
-            Self::GivenUp(Happening::Terminate) => Some(143),
-            Self::GivenUp(_) => Some(130),
-            Self::Unread => Some(141),
+            Self::Interrupted(TerminalEvent::Terminate) => Some(143),
+            Self::Interrupted(_) => Some(130),
+            Self::OutputClosed => Some(141),
             Self::Host(_) | Self::Detached(_) | Self::Write(_) | Self::Terminal(_) => None,
         }
     }
@@ -108,26 +108,26 @@ struct Chunk {
 }
 
 /// Relays I/O and signals until the job exits, and returns its exit status.
-pub async fn join<S>(mut job: Attachment<S>, side: Side) -> Result<u8, Parted>
+pub async fn join<S>(mut job: Attachment<S>, local: LocalIo) -> Result<u8, AttachError>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let Side { input, output, interactive, mut happenings, kill_after, say } = side;
-    let _raw = if interactive { Some(Raw::enter().map_err(Parted::Terminal)?) } else { None };
-    let mut input = read(input, say);
-    let Writer { chunks, mut written, ended } = Writer::start(output);
+    let LocalIo { input, output, interactive, mut events, kill_after, message } = local;
+    let _raw = if interactive { Some(RawMode::enter().map_err(AttachError::Terminal)?) } else { None };
+    let mut input = read(input, message);
+    let Writer { chunks, mut written, task } = Writer::start(output);
     let notice = |text: &str| match (io::stderr().is_terminal(), interactive) {
         // Scripts get no notices.
         (false, _) => {}
-        (true, false) => say(text),
+        (true, false) => message(text),
         // The job controls the terminal, so the cursor may be in any column.
-        (true, true) => say(&format!("\r\n{text}\r")),
+        (true, true) => message(&format!("\r\n{text}\r")),
     };
     // Bounded, because the host limits how much unacknowledged output it sends.
-    let mut waiting = VecDeque::new();
+    let mut pending_output = VecDeque::new();
     let mut kill_at: Option<Instant> = None;
-    let mut is_away = false;
-    let end = loop {
+    let mut is_disconnected = false;
+    let outcome = loop {
         let kill = async {
             match kill_at {
                 Some(at) => tokio::time::sleep_until(at).await,
@@ -135,14 +135,14 @@ where
             }
         };
         tokio::select! {
-            happening = happenings.next() => match happening {
-                Happening::Resized if interactive => resize(&mut job),
-                Happening::Resized => {}
-                happening if is_away => break Err(Parted::GivenUp(happening)),
-                happening => {
+            event = events.next() => match event {
+                TerminalEvent::Resized if interactive => resize(&mut job),
+                TerminalEvent::Resized => {}
+                event if is_disconnected => break Err(AttachError::Interrupted(event)),
+                event => {
                     // The first signal starts the job's grace period.
                     kill_at.get_or_insert_with(|| Instant::now() + kill_after);
-                    job.send(&Frame::Signal(if happening == Happening::Interrupt { SIGINT } else { SIGTERM }));
+                    job.send(&Frame::Signal(if event == TerminalEvent::Interrupt { SIGINT } else { SIGTERM }));
                 }
             },
             () = kill => {
@@ -150,32 +150,32 @@ where
                 job.send(&Frame::Signal(SIGKILL));
             }
             Some(payload) = input.recv(), if job.has_room() => {
-                if interactive && is_away && payload.contains(&INTERRUPT_KEY) {
-                    break Err(Parted::GivenUp(Happening::Interrupt));
+                if interactive && is_disconnected && payload.contains(&INTERRUPT_KEY) {
+                    break Err(AttachError::Interrupted(TerminalEvent::Interrupt));
                 }
                 job.send_data(STREAM_STDIN, &payload);
             }
-            room = chunks.reserve(), if !waiting.is_empty() => match (room, waiting.pop_front()) {
-                (Ok(room), Some(chunk)) => room.send(chunk),
-                _ => break Err(Parted::Unread),
+            permit = chunks.reserve(), if !pending_output.is_empty() => match (permit, pending_output.pop_front()) {
+                (Ok(permit), Some(chunk)) => permit.send(chunk),
+                _ => break Err(AttachError::OutputClosed),
             },
             Ok(()) = written.changed() => job.finish(*written.borrow_and_update()),
-            happened = job.next() => match happened {
+            update = job.next() => match update {
                 Ok(Attached::Frame(Frame::Data { stream, payload })) => {
-                    waiting.push_back(Chunk { number: job.received(), stream, payload });
+                    pending_output.push_back(Chunk { number: job.received(), stream, payload });
                 }
                 Ok(Attached::Frame(Frame::Exit(status))) => break Ok(status),
-                Ok(Attached::Frame(Frame::Error(reason))) => break Err(Parted::Host(reason)),
+                Ok(Attached::Frame(Frame::Error(reason))) => break Err(AttachError::Host(reason)),
                 Ok(Attached::Frame(_) | Attached::Room) => {}
                 Ok(Attached::Away) => {
-                    is_away = true;
+                    is_disconnected = true;
                     notice("The connection to the job is lost; trying to get it back. Ctrl-C gives up.");
                 }
                 Ok(Attached::Back) => {
-                    is_away = false;
+                    is_disconnected = false;
                     notice("The job is there again.");
                     if interactive {
-                        resize(&mut job); // also has programs draw their screen again
+                        resize(&mut job); // also makes programs redraw their screen
                     }
                 }
                 Err(err) => break Err(err.into()),
@@ -184,17 +184,17 @@ where
     };
     job.leave().await;
     // Write the remaining output before returning.
-    for chunk in waiting {
+    for chunk in pending_output {
         if chunks.send(chunk).await.is_err() {
             break;
         }
     }
     drop(chunks);
-    match ended.await.unwrap_or(Ok(())) {
-        Err(err) if err.kind() != io::ErrorKind::BrokenPipe => return Err(Parted::Write(err)),
+    match task.await.unwrap_or(Ok(())) {
+        Err(err) if err.kind() != io::ErrorKind::BrokenPipe => return Err(AttachError::Write(err)),
         _ => {}
     }
-    Ok(u8::try_from(end? & 0xff).unwrap_or(1))
+    Ok(u8::try_from(outcome? & 0xff).unwrap_or(1))
 }
 
 fn resize<S>(job: &mut Attachment<S>)
@@ -207,16 +207,16 @@ where
 }
 
 /// Reads in a separate thread, because a blocking read cannot be cancelled. An empty chunk marks EOF.
-fn read(mut source: Source, say: fn(&str)) -> mpsc::Receiver<Vec<u8>> {
-    let (chunks, receiver) = mpsc::channel(CHUNKS);
+fn read(mut source: Source, message: fn(&str)) -> mpsc::Receiver<Vec<u8>> {
+    let (chunks, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     std::thread::spawn(move || {
-        let mut buffer = vec![0; CHUNK];
+        let mut buffer = vec![0; CHUNK_SIZE];
         loop {
             let length = match source.read(&mut buffer) {
                 Ok(length) => length,
                 Err(err) if err.kind() == io::ErrorKind::Interrupted => continue,
                 Err(err) => {
-                    say(&format!("read the input: {err}"));
+                    message(&format!("read the input: {err}"));
                     0
                 }
             };
@@ -233,14 +233,14 @@ struct Writer {
     chunks: mpsc::Sender<Chunk>,
     /// Number of the last chunk that was written.
     written: watch::Receiver<u64>,
-    ended: JoinHandle<io::Result<()>>,
+    task: JoinHandle<io::Result<()>>,
 }
 
 impl Writer {
     fn start(mut sink: Sink) -> Self {
-        let (chunks, mut receiver) = mpsc::channel::<Chunk>(CHUNKS);
+        let (chunks, mut receiver) = mpsc::channel::<Chunk>(MAX_QUEUED_CHUNKS);
         let (progress, written) = watch::channel(0);
-        let ended = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             while let Some(Chunk { number, stream, payload }) = receiver.blocking_recv() {
                 if stream == STREAM_STDOUT {
                     sink.write_all(&payload)?;
@@ -252,7 +252,7 @@ impl Writer {
             }
             Ok(())
         });
-        Self { chunks, written, ended }
+        Self { chunks, written, task }
     }
 }
 
@@ -264,20 +264,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_ends_without_an_exit_status_is_a_failure() {
-        let ended = async |frames: &[Frame], cut: usize| {
+        let attach = async |frames: &[Frame], cut: usize| {
             let (connection, mut server) = duplex(1 << 10);
             let bytes: Vec<u8> = frames.iter().flat_map(Frame::encode).collect();
             server.write_all(&bytes[..bytes.len() - cut]).await.unwrap();
             drop(server);
-            let (input, output) = (Box::new(io::empty()), Box::new(io::sink()));
-            let happenings = Happenings::watch().unwrap();
-            let side = Side { input, output, interactive: false, happenings, kill_after: Duration::MAX, say: |_| {} };
-            join(Attachment::plain(connection), side).await
+            let input = Box::new(io::empty());
+            let output = Box::new(io::sink());
+            let events = TerminalEvents::watch().unwrap();
+            let local =
+                LocalIo { input, output, interactive: false, events, kill_after: Duration::MAX, message: |_| {} };
+            join(Attachment::plain(connection), local).await
         };
         let frames = [Frame::Waiting, Frame::Success, Frame::Data { stream: 1, payload: vec![] }, Frame::Exit(42)];
-        assert!(matches!(ended(&frames, 0).await, Ok(42)));
-        assert!(matches!(ended(&frames, 1).await, Err(Parted::Detached(Detached::Ended))));
-        let refused = ended(&[Frame::Error("no".into())], 0).await;
-        assert!(matches!(refused, Err(Parted::Host(reason)) if reason == "no"));
+        assert!(matches!(attach(&frames, 0).await, Ok(42)));
+        assert!(matches!(attach(&frames, 1).await, Err(AttachError::Detached(Detached::Ended))));
+        let refused = attach(&[Frame::Error("no".into())], 0).await;
+        assert!(matches!(refused, Err(AttachError::Host(reason)) if reason == "no"));
     }
 }

@@ -23,15 +23,15 @@ pub fn size() -> Size {
 
 /// Keeps the terminal in raw mode until it is dropped.
 #[derive(Debug)]
-pub struct Raw(());
+pub struct RawMode(());
 
-impl Raw {
+impl RawMode {
     pub fn enter() -> io::Result<Self> {
         crossterm::terminal::enable_raw_mode().map(|()| Self(()))
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawMode {
     fn drop(&mut self) {
         let _ = crossterm::terminal::disable_raw_mode(); // nothing else can be done
     }
@@ -39,19 +39,19 @@ impl Drop for Raw {
 
 /// A signal or a change of the window size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Happening {
+pub enum TerminalEvent {
     Interrupt,
     Terminate,
     Resized,
 }
 
-impl Happenings {
+impl TerminalEvents {
     /// Waits for an interrupt or termination signal.
-    pub async fn end(&mut self) -> Happening {
+    pub async fn wait_for_interrupt(&mut self) -> TerminalEvent {
         loop {
-            let happening = self.next().await;
-            if happening != Happening::Resized {
-                return happening;
+            let event = self.next().await;
+            if event != TerminalEvent::Resized {
+                return event;
             }
         }
     }
@@ -59,14 +59,14 @@ impl Happenings {
 
 /// Listens for the signals that the operating system supports.
 #[cfg(unix)]
-pub struct Happenings {
+pub struct TerminalEvents {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
     resized: tokio::signal::unix::Signal,
 }
 
 #[cfg(unix)]
-impl Happenings {
+impl TerminalEvents {
     pub fn watch() -> io::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
         Ok(Self {
@@ -77,37 +77,37 @@ impl Happenings {
     }
 
     /// Waits for the next event. Cancel safe.
-    pub async fn next(&mut self) -> Happening {
+    pub async fn next(&mut self) -> TerminalEvent {
         tokio::select! {
-            Some(()) = self.interrupt.recv() => Happening::Interrupt,
-            Some(()) = self.terminate.recv() => Happening::Terminate,
-            Some(()) = self.resized.recv() => Happening::Resized,
+            Some(()) = self.interrupt.recv() => TerminalEvent::Interrupt,
+            Some(()) = self.terminate.recv() => TerminalEvent::Terminate,
+            Some(()) = self.resized.recv() => TerminalEvent::Resized,
             else => std::future::pending().await,
         }
     }
 }
 
 #[cfg(not(unix))]
-pub struct Happenings {
+pub struct TerminalEvents {
     size: Size,
 }
 
 #[cfg(not(unix))]
-impl Happenings {
+impl TerminalEvents {
     pub fn watch() -> io::Result<Self> {
         Ok(Self { size: size() })
     }
 
     /// Waits for the next event. Cancel safe. Polls the window size, because no signal reports a change.
-    pub async fn next(&mut self) -> Happening {
+    pub async fn next(&mut self) -> TerminalEvent {
         loop {
             tokio::select! {
-                Ok(()) = tokio::signal::ctrl_c() => return Happening::Interrupt,
+                Ok(()) = tokio::signal::ctrl_c() => return TerminalEvent::Interrupt,
                 () = tokio::time::sleep(std::time::Duration::from_millis(500)) => {}
             }
             let now = size();
             if std::mem::replace(&mut self.size, now) != now {
-                return Happening::Resized;
+                return TerminalEvent::Resized;
             }
         }
     }

@@ -17,12 +17,12 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         config.default.clone_from(&cluster.name);
     }
     if !cluster.git_url.is_empty() || !cluster.docker_push_url.is_empty() {
-        let authority = context::controller(&cluster).await?.ca_cert().await?;
-        git::set_up(context, &cluster, &authority)?;
+        let ca_cert = context::controller(&cluster).await?.ca_cert().await?;
+        git::set_up(context, &cluster, &ca_cert)?;
     }
     context.save(&config)?;
     let name = &cluster.name;
-    output::say(&if is_default {
+    output::message(&if is_default {
         format!("Cluster {name:?} added and set as default.")
     } else {
         format!("Cluster {name:?} added.")

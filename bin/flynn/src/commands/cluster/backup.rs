@@ -12,7 +12,7 @@ use flynn_types::controller::ExpandedFormation;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::progress::Counted;
+use crate::progress::ProgressIo;
 use crate::target::Target;
 use crate::usage::Arguments;
 use crate::{attach, output};
@@ -20,15 +20,15 @@ use crate::{attach, output};
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let controller = context.controller().await?;
     let target = Target::open(arguments.value("--file"))?;
-    output::say("Creating cluster backup...");
+    output::message("Creating cluster backup...");
     let mut archive = Writer::new(target.writer(true)?, &backup::folder(Utc::now()))?;
     let apps = apps(&controller).await?;
     archive.json(backup::APPS, &apps)?;
     for dump in &DUMPS {
         let Some(job) = dump.job(&apps) else { continue };
-        let file = target.scratch()?;
-        let counted = Counted::new(file.try_clone()?, arguments.has("--quiet"));
-        let dumped = attach::pipe(&controller, dump.app, job, Box::new(io::empty()), Box::new(counted)).await;
+        let file = target.temporary_file()?;
+        let progress = ProgressIo::new(file.try_clone()?, arguments.has("--quiet"));
+        let dumped = attach::pipe(&controller, dump.app, job, Box::new(io::empty()), Box::new(progress)).await;
         let dumped = dumped.and_then(|()| check_complete(dump, &file));
         dumped.map_err(|failure| failed(dump.what, failure))?;
         archive.file(dump.member, &file)?;
@@ -37,8 +37,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     if let Some(file) = target.written()? {
         Archive::open(file)?.check(&written)?;
     }
-    target.keep()?;
-    output::say("Backup complete.");
+    target.commit()?;
+    output::message("Backup complete.");
     Ok(())
 }
 
@@ -46,16 +46,17 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 async fn apps(controller: &Client) -> Result<BTreeMap<&'static str, ExpandedFormation>, Failure> {
     let mut apps = BTreeMap::new();
     for (at, name) in backup::DESCRIBED.into_iter().enumerate() {
-        let wrong = |what: &str, reason: String| Failure::new(format!("error getting {name} app {what}: {reason}"));
-        let app = controller.app(name).await.map_err(|err| wrong("details", err.to_string()))?;
+        let to_error = |what: &str, reason: String| Failure::new(format!("error getting {name} app {what}: {reason}"));
+        let app = controller.app(name).await.map_err(|err| to_error("details", err.to_string()))?;
         let Some(app) = app else {
             if at < backup::REQUIRED {
-                return Err(wrong("details", "controller: resource not found".into()));
+                return Err(to_error("details", "controller: resource not found".into()));
             }
             continue;
         };
-        let release = controller.current_release(name).await.map_err(|err| wrong("release", err.to_string()))?;
-        let counts = controller.counts(name, &release.id).await.map_err(|err| wrong("formation", err.to_string()))?;
+        let release = controller.current_release(name).await.map_err(|err| to_error("release", err.to_string()))?;
+        let counts =
+            controller.counts(name, &release.id).await.map_err(|err| to_error("formation", err.to_string()))?;
         apps.insert(name, backup::described(app, release, counts.unwrap_or_default().processes));
     }
     Ok(apps)
@@ -64,7 +65,7 @@ async fn apps(controller: &Client) -> Result<BTreeMap<&'static str, ExpandedForm
 fn failed(what: &str, failure: Failure) -> Failure {
     let reason = match failure {
         Failure::Exit(status) => format!("error running {what} export: unexpected command exit status {status}"),
-        Failure::Said { text, .. } => text,
+        Failure::Message { text, .. } => text,
     };
     Failure::new(format!("error dumping {what} database: {reason}"))
 }

@@ -15,28 +15,29 @@ const MIGRATION_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
-    let (controller, cluster) = (context.controller().await?, context.cluster()?.clone());
+    let controller = context.controller().await?;
+    let cluster = context.cluster()?.clone();
     let domain = arguments.value("<domain>").unwrap_or_default();
     let release = controller.current_release("controller").await?;
     let old = release.env.get("DEFAULT_ROUTE_DOMAIN").cloned().unwrap_or_default();
     let question = format!("Migrate cluster domain from {old:?} to {domain:?}?");
     if !arguments.has("--yes") && !prompt::confirm(&question)? {
-        output::say("Aborted");
+        output::message("Aborted");
         return Ok(());
     }
     output::print_line("Migrating cluster domain (this can take up to 2m0s)...")?;
     let newest = controller.newest_event().await?;
-    let wanted = DomainMigration { old_domain: old.clone(), domain: domain.to_owned(), ..DomainMigration::default() };
-    let id = controller.migrate_domain(&wanted).await?.id;
-    let migrated = tokio::time::timeout(MIGRATION_TIMEOUT, end(&controller, newest, &id)).await;
+    let request = DomainMigration { old_domain: old.clone(), domain: domain.to_owned(), ..DomainMigration::default() };
+    let id = controller.migrate_domain(&request).await?.id;
+    let migrated = tokio::time::timeout(MIGRATION_TIMEOUT, wait_until_migrated(&controller, newest, &id)).await;
     let migrated = migrated.map_err(|_| Failure::new("timed out waiting for domain migration to complete"))??;
     output::print_line(&format!("Changed cluster domain from {old:?} to {domain:?}"))?;
 
     let mut changed = cluster.clone();
     for url in [&mut changed.controller_url, &mut changed.git_url, &mut changed.image_url, &mut changed.docker_push_url]
     {
-        if let Some(begin) = url.strip_suffix(&old) {
-            *url = format!("{begin}{domain}");
+        if let Some(prefix) = url.strip_suffix(&old) {
+            *url = format!("{prefix}{domain}");
         }
     }
     let certificate = migrated.tls_cert.unwrap_or_default();
@@ -44,20 +45,20 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         changed.tls_pin = certificate.pin;
     }
     let mut config = context.config()?;
-    if let Some(known) = config.clusters.iter_mut().find(|known| known.name == cluster.name) {
-        known.clone_from(&changed);
+    if let Some(stored) = config.clusters.iter_mut().find(|stored| stored.name == cluster.name) {
+        stored.clone_from(&changed);
     }
     // Save first: the client cannot reach the cluster with the old URLs any more.
     context.save(&config)?;
     if !cluster.git_url.is_empty() {
-        git::forget(context, &cluster);
+        git::remove_config(context, &cluster);
         git::set_up(context, &changed, &certificate.ca_cert)?;
     }
     output::print_line("Updated local CLI configuration")
 }
 
 /// Waits until the migration has finished. The cluster retries failed attempts.
-async fn end(controller: &Client, mut after: i64, id: &str) -> Result<DomainMigration, Failure> {
+async fn wait_until_migrated(controller: &Client, mut after: i64, id: &str) -> Result<DomainMigration, Failure> {
     loop {
         for event in controller.events_since("object_types=domain_migration", after).await? {
             after = event.id;

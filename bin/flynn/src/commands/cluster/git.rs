@@ -7,18 +7,18 @@ use crate::failure::Failure;
 use crate::local::Cluster;
 
 /// Returns where the cluster's CA certificate is stored for git.
-fn authority_path(name: &str) -> PathBuf {
-    Context::folder().join("ca-certs").join(format!("{name}.pem"))
+fn ca_cert_path(name: &str) -> PathBuf {
+    Context::directory().join("ca-certs").join(format!("{name}.pem"))
 }
 
 /// Makes git trust the cluster and use this program as its credential helper. With an empty `ca_cert`, git relies on
 /// the system's certificate authorities.
-pub(in crate::commands) fn set_up(context: &Context, cluster: &Cluster, authority: &str) -> Result<(), Failure> {
-    let path = authority_path(&cluster.name);
-    let has_own = !authority.trim().is_empty();
-    if has_own {
+pub(in crate::commands) fn set_up(context: &Context, cluster: &Cluster, ca_cert: &str) -> Result<(), Failure> {
+    let path = ca_cert_path(&cluster.name);
+    let has_ca_cert = !ca_cert.trim().is_empty();
+    if has_ca_cert {
         let written =
-            std::fs::create_dir_all(path.parent().unwrap_or(&path)).and_then(|()| std::fs::write(&path, authority));
+            std::fs::create_dir_all(path.parent().unwrap_or(&path)).and_then(|()| std::fs::write(&path, ca_cert));
         written.map_err(|err| Failure::new(format!("Error writing CA certificate: {}: {err}", path.display())))?;
     }
     if cluster.git_url.is_empty() {
@@ -35,10 +35,10 @@ pub(in crate::commands) fn set_up(context: &Context, cluster: &Cluster, authorit
             }
         })
     };
-    if has_own {
+    if has_ca_cert {
         set(format!("http.{url}.sslCAInfo"), &path.to_string_lossy().replace('\\', "/"))?;
     }
-    context.git.forget_credentials(url);
+    context.git.erase_credentials(url);
     set(format!("credential.{url}.helper"), &helper()?)
 }
 
@@ -56,7 +56,7 @@ fn helper() -> Result<String, Failure> {
 }
 
 /// Undoes [`set_up`]. Missing settings are ignored.
-pub(super) fn forget(context: &Context, cluster: &Cluster) {
+pub(super) fn remove_config(context: &Context, cluster: &Cluster) {
     if cluster.git_url.is_empty() {
         return;
     }
@@ -64,5 +64,5 @@ pub(super) fn forget(context: &Context, cluster: &Cluster) {
         let section = format!("{part}.{}", cluster.git_url);
         let _ = context.git.run(["config", "--global", "--remove-section", &section]);
     }
-    context.git.forget_credentials(&cluster.git_url);
+    context.git.erase_credentials(&cluster.git_url);
 }

@@ -16,7 +16,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     match arguments.command()[..] {
         [_, "add", ..] => {
             let sink = syslog(arguments)?;
-            output::say(&format!("Created sink {}.", controller.create_sink(&sink).await?.id));
+            output::message(&format!("Created sink {}.", controller.create_sink(&sink).await?.id));
             Ok(())
         }
         [_, "remove"] => {
@@ -24,7 +24,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             if !controller.delete_sink(id).await? {
                 return Err(Failure::new("controller: resource not found"));
             }
-            output::say(&format!("Deleted sink {id}."));
+            output::message(&format!("Deleted sink {id}."));
             Ok(())
         }
         _ => {

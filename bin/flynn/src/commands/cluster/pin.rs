@@ -6,17 +6,18 @@ use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::git;
-use crate::context::{self, Context, Limits};
+use crate::context::{self, Context, Timeouts};
 use crate::failure::Failure;
 use crate::output;
 
 pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
-    let (name, url) = (&context.cluster()?.name, &context.cluster()?.controller_url);
+    let name = &context.cluster()?.name;
+    let url = &context.cluster()?.controller_url;
     let pin = if clear { String::new() } else { current(url).await? };
     let mut config = context.config()?;
     let Some(cluster) = config.clusters.iter_mut().find(|cluster| cluster.name == *name) else { return Ok(()) };
     let before = std::mem::replace(&mut cluster.tls_pin, pin.clone());
-    let said = match (before.is_empty(), clear) {
+    let message = match (before.is_empty(), clear) {
         (true, true) => format!("Cluster {name:?} already has no TLS pin configured."),
         (false, true) => {
             format!("Cleared TLS pin for cluster {name:?}. Standard TLS verification will be used.")
@@ -29,19 +30,19 @@ pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
     if before != pin {
         context.save(&config)?;
     }
-    output::say(&said);
+    output::message(&message);
     if !clear && !changed.git_url.is_empty() {
         // Git verifies the certificate by its CA, which may have changed too.
-        let authority = context::controller(&changed).await?.ca_cert().await?;
-        git::forget(context, &changed);
-        git::set_up(context, &changed, &authority)?;
+        let ca_cert = context::controller(&changed).await?.ca_cert().await?;
+        git::remove_config(context, &changed);
+        git::set_up(context, &changed, &ca_cert)?;
     }
     Ok(())
 }
 
 /// Returns the pin of the cluster's current certificate, and prints its details for the user to check.
 async fn current(url: &str) -> Result<String, Failure> {
-    let limit = Limits::wanted()?.answer;
+    let limit = Timeouts::from_env()?.response;
     let certificate = tokio::time::timeout(limit, flynn_http_client::certificate_of(url)).await;
     let certificate = certificate.map_err(|_| ClientError::Timeout { url: url.to_owned(), after: limit })??;
     let pin = base64::prelude::BASE64_STANDARD.encode(Sha256::digest(&certificate));

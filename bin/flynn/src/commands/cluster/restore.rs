@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::attach::{self, Source};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::progress::Counted;
+use crate::progress::ProgressIo;
 use crate::usage::Arguments;
 use crate::{output, prompt};
 
@@ -27,57 +27,58 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let path = arguments.value("--file");
     let backup = Backup::open(path)?;
     if arguments.has("--check") {
-        return backup.tell(path);
+        return backup.print_summary(path);
     }
     let controller = context.controller().await?;
     let order = backup.order(&controller).await?;
     let dump = backup.archive.member(DUMPS[0].member).ok_or_else(|| missing(DUMPS[0].member))?;
     let mut first = serde_json::to_vec(&order).map_err(|err| Failure::new(err.to_string()))?;
     first.push(b'\n');
-    output::say(&format!("Reading the backup of the cluster {}...", order.domain));
-    let (answers, answer) = mpsc::channel();
+    output::message(&format!("Reading the backup of the cluster {}...", order.domain));
+    let (confirmation_sender, confirmation) = mpsc::channel();
     let length = dump.length();
-    let dump = Counted::new(dump, arguments.has("--quiet")).of(length);
-    let input: Source = Box::new(io::Cursor::new(first).chain(dump).chain(Answer { answer, rest: Vec::new() }));
-    let outcome = Arc::new(Mutex::new(Outcome::Unasked));
-    let told = RestoreOutput {
+    let dump = ProgressIo::new(dump, arguments.has("--quiet")).with_total(length);
+    let input: Source =
+        Box::new(io::Cursor::new(first).chain(dump).chain(ConfirmationReader { confirmation, rest: Vec::new() }));
+    let outcome = Arc::new(Mutex::new(Outcome::NoPlanYet));
+    let job_output = RestoreOutput {
         line: Vec::new(),
-        answers: Some(answers),
-        agreed: arguments.has("--yes"),
+        confirmation_sender: Some(confirmation_sender),
+        assume_yes: arguments.has("--yes"),
         // The user cannot be prompted if the backup was read from stdin.
-        can_ask: path.is_some(),
+        can_prompt: path.is_some(),
         outcome: Arc::clone(&outcome),
     };
     let release = controller.current_release(APPLIANCE).await?;
-    let ended = attach::pipe(&controller, APPLIANCE, job(&release), input, Box::new(told)).await;
+    let result = attach::pipe(&controller, APPLIANCE, job(&release), input, Box::new(job_output)).await;
     let outcome = *outcome.lock();
     match outcome {
         Outcome::Unanswered => {
             Err(Failure::new("nothing was changed: there was no answer; -y agrees without being asked"))
         }
         Outcome::Declined => {
-            output::say("Nothing was changed.");
+            output::message("Nothing was changed.");
             Ok(())
         }
-        Outcome::Agreed => {
-            if let Err(Failure::Said { text, .. }) = &ended {
-                output::say(text);
+        Outcome::Confirmed => {
+            if let Err(Failure::Message { text, .. }) = &result {
+                output::message(text);
             }
             Err(Failure::new(
                 "the restore was interrupted, perhaps in the middle of an app: type the same command again to finish it",
             ))
         }
-        Outcome::Unasked | Outcome::Finished => ended,
+        Outcome::NoPlanYet | Outcome::Finished => result,
     }
 }
 
 /// How far the restore got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    Unasked,
+    NoPlanYet,
     Unanswered,
     Declined,
-    Agreed,
+    Confirmed,
     Finished,
 }
 
@@ -126,11 +127,11 @@ impl Backup {
     }
 
     /// Reports that the backup is complete and how to bootstrap a cluster from it.
-    fn tell(&self, path: Option<&str>) -> Result<(), Failure> {
-        output::say(&format!("This is a complete backup of the cluster {}.", self.domain()));
+    fn print_summary(&self, path: Option<&str>) -> Result<(), Failure> {
+        output::message(&format!("This is a complete backup of the cluster {}.", self.domain()));
         let path = path.unwrap_or("FILE");
         let file = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
-        output::say(&format!(
+        output::message(&format!(
             "To make new hosts that cluster, with its domain and keys, type\n\n  scp {path} root@HOST:\n  \
              ssh root@HOST flynn-host bootstrap --from-backup {file}\n\n\
              and for several hosts add --peer-ips with their addresses, separated by commas."
@@ -141,8 +142,8 @@ impl Backup {
     async fn order(&self, controller: &Client) -> Result<Order, Failure> {
         let database = self.controller.get("PGDATABASE").ok_or_else(|| missing("the controller's database"))?;
         // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
-        let own = controller.current_release("controller").await?;
-        let key = own.env.get("AUTH_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default();
+        let release = controller.current_release("controller").await?;
+        let key = release.env.get("AUTH_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default();
         Ok(Order {
             dump: self.archive.member(DUMPS[0].member).map_or(0, |dump| dump.length()),
             database: database.clone(),
@@ -155,9 +156,9 @@ impl Backup {
 /// Parses the job's output line by line. The first line is the plan; the user's confirmation goes to the job's input.
 struct RestoreOutput {
     line: Vec<u8>,
-    answers: Option<mpsc::Sender<bool>>,
-    agreed: bool,
-    can_ask: bool,
+    confirmation_sender: Option<mpsc::Sender<bool>>,
+    assume_yes: bool,
+    can_prompt: bool,
     outcome: Arc<Mutex<Outcome>>,
 }
 
@@ -166,7 +167,7 @@ impl Write for RestoreOutput {
         self.line.extend_from_slice(bytes);
         while let Some(end) = self.line.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = self.line.drain(..=end).collect();
-            self.hear(&line)?;
+            self.handle_line(&line)?;
         }
         Ok(bytes.len())
     }
@@ -177,33 +178,33 @@ impl Write for RestoreOutput {
 }
 
 impl RestoreOutput {
-    fn hear(&mut self, line: &[u8]) -> io::Result<()> {
-        let outcome = match self.answers.take() {
-            Some(answers) => {
-                let outcome = self.ask(&serde_json::from_slice(line).map_err(io::Error::other)?);
-                let _ = answers.send(outcome == Outcome::Agreed); // the job has ended
+    fn handle_line(&mut self, line: &[u8]) -> io::Result<()> {
+        let outcome = match self.confirmation_sender.take() {
+            Some(confirmation_sender) => {
+                let outcome = self.confirm(&serde_json::from_slice(line).map_err(io::Error::other)?);
+                let _ = confirmation_sender.send(outcome == Outcome::Confirmed); // the job may have exited
                 outcome
             }
             None if line.trim_ascii() == FINISHED.as_bytes() => Outcome::Finished,
             None => return Ok(()),
         };
-        let mut known = self.outcome.lock();
-        if outcome != Outcome::Finished || *known == Outcome::Agreed {
-            *known = outcome;
+        let mut current = self.outcome.lock();
+        if outcome != Outcome::Finished || *current == Outcome::Confirmed {
+            *current = outcome;
         }
         Ok(())
     }
 
-    fn ask(&self, plan: &Plan) -> Outcome {
-        output::say(&shown(plan));
-        if self.agreed {
-            return Outcome::Agreed;
+    fn confirm(&self, plan: &Plan) -> Outcome {
+        output::message(&describe_plan(plan));
+        if self.assume_yes {
+            return Outcome::Confirmed;
         }
-        if !self.can_ask {
+        if !self.can_prompt {
             return Outcome::Unanswered;
         }
         match prompt::confirm("Restore these apps?") {
-            Ok(true) => Outcome::Agreed,
+            Ok(true) => Outcome::Confirmed,
             Ok(false) => Outcome::Declined,
             Err(_) => Outcome::Unanswered,
         }
@@ -211,14 +212,14 @@ impl RestoreOutput {
 }
 
 /// The last part of the job's input. Reading blocks until the user has confirmed or declined.
-struct Answer {
-    answer: mpsc::Receiver<bool>,
+struct ConfirmationReader {
+    confirmation: mpsc::Receiver<bool>,
     rest: Vec<u8>,
 }
 
-impl Read for Answer {
+impl Read for ConfirmationReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.rest.is_empty() && self.answer.recv().unwrap_or(false) {
+        if self.rest.is_empty() && self.confirmation.recv().unwrap_or(false) {
             self.rest = format!("{AGREED}\n").into_bytes();
         }
         let length = buffer.len().min(self.rest.len());
@@ -229,7 +230,7 @@ impl Read for Answer {
 }
 
 /// Describes what the restore will do to each app.
-fn shown(plan: &Plan) -> String {
+fn describe_plan(plan: &Plan) -> String {
     let mut text = String::new();
     for app in &plan.apps {
         let data = match app.databases {
@@ -237,13 +238,13 @@ fn shown(plan: &Plan) -> String {
             1 => " and its database",
             _ => " and its databases",
         };
-        let fate = match app.fate {
+        let description = match app.fate {
             Fate::Created => "is new here".to_owned(),
             Fate::Replaced => format!("REPLACES the app{data}"),
             Fate::Finished => format!("REPLACES the app{data}, which an earlier restore has left unfinished"),
             Fate::LeftOut => "is left out: the cluster itself has an app of this name".to_owned(),
         };
-        text.push_str(&format!("  {} {fate}\n", app.name));
+        text.push_str(&format!("  {} {description}\n", app.name));
     }
     text.push_str("All other apps stay, and so do the cluster's own domain, keys and certificate.");
     text

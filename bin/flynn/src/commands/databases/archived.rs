@@ -20,24 +20,29 @@ pub(in crate::commands) struct ArchivedDatabase {
     /// The environment variable that names the app that runs the database.
     variable: &'static str,
     /// The environment variables with the database's address, name and credentials.
-    passed: [&'static str; 4],
+    tool_env: [&'static str; 4],
 }
 
 /// In the order of the archive.
-pub(in crate::commands) const KEPT: [ArchivedDatabase; 2] = [
+pub(in crate::commands) const ARCHIVED_DATABASES: [ArchivedDatabase; 2] = [
     ArchivedDatabase {
         member: "postgres.dump",
         provider: "postgres",
         variable: "FLYNN_POSTGRES",
-        passed: postgres::PASSED,
+        tool_env: postgres::ENV_NAMES,
     },
-    ArchivedDatabase { member: "mysql.dump", provider: "mysql", variable: "FLYNN_MYSQL", passed: super::MYSQL_PASSED },
+    ArchivedDatabase {
+        member: "mysql.dump",
+        provider: "mysql",
+        variable: "FLYNN_MYSQL",
+        tool_env: super::MYSQL_ENV_NAMES,
+    },
 ];
 
 impl ArchivedDatabase {
     /// Whether an app with this environment has such a database.
     pub(in crate::commands) fn is_in(&self, env: &BTreeMap<String, String>) -> bool {
-        std::iter::once(&self.variable).chain(&self.passed).all(|name| env.contains_key(*name))
+        std::iter::once(&self.variable).chain(&self.tool_env).all(|name| env.contains_key(*name))
     }
 
     async fn of<'a>(
@@ -46,7 +51,7 @@ impl ArchivedDatabase {
         app: &'a str,
         env: &BTreeMap<String, String>,
     ) -> Result<Database<'a>, Failure> {
-        Database::of(controller.clone(), app, env.clone(), self.variable, self.provider, &self.passed).await
+        Database::of(controller.clone(), app, env.clone(), self.variable, self.provider, &self.tool_env).await
     }
 
     /// Dumps the database that `env` points to.
@@ -85,7 +90,7 @@ impl ArchivedDatabase {
     ) -> Result<(), Failure> {
         let database = self.of(controller, app, env).await?;
         let job = if self.provider == "postgres" {
-            NewJob { data: true, ..database.job(["bash", "-c", &postgres::filling(jobs)]) }
+            NewJob { data: true, ..database.job(["bash", "-c", &postgres::restore_command(jobs)]) }
         } else {
             database.job(["mysql", "-u", database.value("MYSQL_USER")?, "-D", database.value("MYSQL_DATABASE")?])
         };
@@ -96,7 +101,7 @@ impl ArchivedDatabase {
     fn failed(&self, doing: &str, what: &str, failure: Failure) -> Failure {
         let reason = match failure {
             Failure::Exit(status) => format!("unexpected command exit status {status}"),
-            Failure::Said { text, .. } => text,
+            Failure::Message { text, .. } => text,
         };
         Failure::new(format!("error {doing} {} {what}: {reason}", self.provider))
     }

@@ -8,7 +8,7 @@ use flynn_types::controller::NewJob;
 
 use crate::attach::{self, Source};
 use crate::failure::Failure;
-use crate::progress::Counted;
+use crate::progress::ProgressIo;
 use crate::target::Target;
 
 /// A file, or standard input.
@@ -17,9 +17,9 @@ pub(super) fn source(path: Option<&str>, quiet: bool) -> Result<Source, Failure>
         Some(path) => {
             let opened = File::open(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
             let length = opened.metadata().map_or(0, |file| file.len());
-            Ok(Box::new(Counted::new(opened, quiet).of(length)))
+            Ok(Box::new(ProgressIo::new(opened, quiet).with_total(length)))
         }
-        None => Ok(Box::new(Counted::new(io::stdin(), quiet))),
+        None => Ok(Box::new(ProgressIo::new(io::stdin(), quiet))),
     }
 }
 
@@ -37,5 +37,5 @@ pub(super) async fn dump(
 ) -> Result<(), Failure> {
     let target = Target::open(path)?;
     attach::pipe(controller, app, job, Box::new(io::empty()), target.writer(quiet)?).await?;
-    target.keep()
+    target.commit()
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use flynn_archive::postgres::{DUMP_SQL, RESTORE, environment};
 use flynn_types::controller::NewJob;
 
-use super::{Database, files, with};
+use super::{Database, files, with_arguments};
 use crate::attach::Source;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -14,7 +14,7 @@ use crate::output;
 use crate::usage::Arguments;
 
 /// Environment variables that PostgreSQL's tools need.
-pub(super) const PASSED: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
+pub(super) const ENV_NAMES: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
@@ -26,9 +26,9 @@ enum Format {
 impl Format {
     /// Returns the requested format, or infers it from the file name. The default is custom, because scripts pipe
     /// stdout to `pg_restore`.
-    fn choose(asked: Option<&str>, file: Option<&str>) -> Result<Self, Failure> {
+    fn choose(requested: Option<&str>, file: Option<&str>) -> Result<Self, Failure> {
         let extension = file.and_then(|file| Path::new(file).extension());
-        match asked {
+        match requested {
             Some("custom") => Ok(Self::Custom),
             Some("plain") => Ok(Self::Sql),
             Some(other) => Err(Failure::new(format!("there is no format {other:?}: it is custom or plain"))),
@@ -41,16 +41,17 @@ impl Format {
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     match arguments.command()[..] {
         ["dump"] => {
-            let (asked, file) = (arguments.value("--format"), arguments.value("--file"));
-            let format = Format::choose(asked, file)?;
-            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &PASSED).await?;
+            let requested = arguments.value("--format");
+            let file = arguments.value("--file");
+            let format = Format::choose(requested, file)?;
+            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await?;
             let job = match format {
                 Format::Custom => database.job(["pg_dump", "--format=custom", "--no-owner", "--no-acl"]),
                 Format::Sql => script(&database, DUMP_SQL, 1),
             };
             database.dump(job, arguments).await?;
-            if let (Some(file), None, Format::Sql) = (file, asked, format) {
-                output::say(&format!("{file} is SQL. For pg_restore's format, add --format custom."));
+            if let (Some(file), None, Format::Sql) = (file, requested, format) {
+                output::message(&format!("{file} is SQL. For pg_restore's format, add --format custom."));
             }
             Ok(())
         }
@@ -58,14 +59,14 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             let jobs = arguments.value("--jobs").unwrap_or("1");
             let jobs = jobs.parse::<u16>().ok().filter(|jobs| *jobs > 0);
             let jobs = jobs.ok_or_else(|| Failure::new("--jobs must be a number from 1"))?;
-            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &PASSED).await?;
+            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await?;
             let input = not_empty(files::source(arguments.value("--file"), arguments.has("--quiet"))?)?;
             let job = script(&database, RESTORE, jobs);
             files::restore(&database.controller, database.app, job, input).await
         }
         _ => {
-            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &PASSED).await?;
-            database.console(with(&["psql"], arguments)).await
+            let database = Database::find(context, "FLYNN_POSTGRES", "postgres", &ENV_NAMES).await?;
+            database.console(with_arguments(&["psql"], arguments)).await
         }
     }
 }
@@ -89,11 +90,11 @@ fn not_empty(mut input: Source) -> Result<Source, Failure> {
 
 /// Returns a shell command that restores a dump from stdin into a new database. It skips existing objects that only the
 /// server's owner may create or comment on; all other errors are fatal.
-pub(super) fn filling(jobs: u16) -> String {
-    let made = "(COMMENT - (EXTENSION|SCHEMA)|SCHEMA - public|EXTENSION - plpgsql)( |$)";
+pub(super) fn restore_command(jobs: u16) -> String {
+    let server_owned = "(COMMENT - (EXTENSION|SCHEMA)|SCHEMA - public|EXTENSION - plpgsql)( |$)";
     format!(
         "set -eo pipefail; cat > /data/dump; \
-         pg_restore --list /data/dump | grep -vE '^[0-9]+; [0-9]+ [0-9]+ {made}' > /data/list; \
+         pg_restore --list /data/dump | grep -vE '^[0-9]+; [0-9]+ [0-9]+ {server_owned}' > /data/list; \
          pg_restore -d \"$PGDATABASE\" --no-owner --no-acl --use-list /data/list --jobs {jobs} /data/dump"
     )
 }
@@ -103,8 +104,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_file_says_its_format_unless_it_is_asked_for() {
-        for (asked, file, expected) in [
+    fn the_format_defaults_to_that_of_the_file_extension() {
+        for (requested, file, expected) in [
             (None, None, Some(Format::Custom)),
             (None, Some("fish.dump"), Some(Format::Custom)),
             (None, Some("backups.sql/fish"), Some(Format::Custom)),
@@ -114,12 +115,12 @@ mod tests {
             (Some("plain"), None, Some(Format::Sql)),
             (Some("tar"), None, None),
         ] {
-            assert_eq!(Format::choose(asked, file).ok(), expected, "{asked:?} {file:?}");
+            assert_eq!(Format::choose(requested, file).ok(), expected, "{requested:?} {file:?}");
         }
     }
 
     #[test]
-    fn an_empty_dump_is_none() {
+    fn an_empty_dump_is_rejected() {
         assert!(not_empty(Box::new(io::empty())).is_err());
         let mut read = Vec::new();
         not_empty(Box::new(&b"SELECT 1"[..])).ok().unwrap().read_to_end(&mut read).unwrap();

@@ -23,14 +23,15 @@ use crate::output;
 use crate::progress::Progress;
 
 /// One layer is uploaded while the cluster converts another.
-const LAYERS: usize = 2;
+const MAX_CONCURRENT_UPLOADS: usize = 2;
 /// Upload attempts per layer.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
-    let (app, controller, images) =
-        (context.app()?, context.controller().await?, context::images(context.cluster()?).await?);
-    output::say(&format!("deploying Docker image: {name}"));
+    let app = context.app()?;
+    let controller = context.controller().await?;
+    let images = context::images(context.cluster()?).await?;
+    output::message(&format!("deploying Docker image: {name}"));
     let previous = deploy::base(&controller, app).await?;
     let found = source::find(name).await?;
     let settings = &found.image.config.config;
@@ -41,14 +42,14 @@ pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let layers = futures_util::stream::iter(&found.image.layers);
     let progress = Arc::new(Mutex::new(Progress::new(false)));
     let layers = layers.map(|layer| send(&images, &found.image, layer, &progress));
-    let layers = layers.buffered(LAYERS).try_collect().await?;
+    let layers = layers.buffered(MAX_CONCURRENT_UPLOADS).try_collect().await?;
     drop(progress);
     let artifact = create(&images, &found.image.config, layers).await?;
     let before = variables(&controller, &previous).await?;
     let name = controller.app(app).await?.map_or_else(|| app.to_owned(), |app| app.name);
     let next = release::next(previous, &before, settings, &ArtifactId::new(artifact.id), &name);
     deploy::create(&controller, app, next).await?;
-    output::say("Docker image deployed, scale it with 'flynn scale app=N'");
+    output::message("Docker image deployed, scale it with 'flynn scale app=N'");
     Ok(())
 }
 
@@ -70,21 +71,21 @@ async fn send(
     let path = format!("/layer/{id}");
     match images.get_json(&path).await {
         Err(err) if err.is_not_found() => {}
-        known => return Ok(known?),
+        existing => return Ok(existing?),
     }
-    output::say(&format!("uploading layer {id}"));
+    output::message(&format!("uploading layer {id}"));
     let mut attempt = 1;
     loop {
-        progress.lock().expect(layer.size);
-        let passing = Arc::clone(progress);
+        progress.lock().add_total(layer.size);
+        let progress = Arc::clone(progress);
         let content = image.open(layer).await?.inspect_ok(move |bytes| {
-            passing.lock().pass(bytes.len());
+            progress.lock().advance(bytes.len());
         });
         match images.upload_for_json(Method::POST, &path, content).await {
             Ok(stored) => return Ok(stored),
-            Err(err) if err.is_retryable() && attempt < ATTEMPTS => {
+            Err(err) if err.is_retryable() && attempt < MAX_ATTEMPTS => {
                 attempt += 1;
-                output::say(&format!("uploading layer {id} again: {err}"));
+                output::message(&format!("uploading layer {id} again: {err}"));
             }
             Err(err) => return Err(err.into()),
         }

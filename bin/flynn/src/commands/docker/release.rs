@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_release_runs_what_the_image_says() {
+    fn the_first_release_runs_the_images_command() {
         let image = settings(json!({"Entrypoint": ["a"], "Cmd": ["b"], "Env": ["TAB=1\t2"], "WorkingDir": "/srv"}));
         let release = next(Release::default(), &BTreeMap::new(), &image, &ArtifactId::new("id"), "shop");
         let app = json!({"args": ["a", "b"], "service": "shop-web",
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_have_set_survives_a_push_and_what_the_old_image_said_does_not() {
+    fn a_push_keeps_user_settings_and_drops_those_of_the_old_image() {
         let old =
             settings(json!({"Cmd": ["a"], "Env": ["SET=image", "NEW=1\t", "GONE=1"], "ExposedPorts": {"80/tcp": {}}}));
         let mut release = next(Release::default(), &BTreeMap::new(), &old, &ArtifactId::new("old"), "shop");

@@ -27,7 +27,7 @@ pub(super) async fn find(name: &str) -> Result<OpenedImage, Failure> {
     }
     for engine in ENGINES {
         if has(engine, name) {
-            output::say(&format!("exporting image with '{engine} save {name}'"));
+            output::message(&format!("exporting image with '{engine} save {name}'"));
             let saved = save(engine, name)?;
             return Ok(OpenedImage { image: Image::from_archive(&saved, ARCHITECTURE)?, _saved: Some(saved) });
         }
@@ -35,7 +35,7 @@ pub(super) async fn find(name: &str) -> Result<OpenedImage, Failure> {
     let reference: Reference = name.parse().map_err(|err: flynn_oci::InvalidReference| {
         Failure::new(err.to_string()).hint("an image is an archive, or the name of one in docker or in a registry")
     })?;
-    output::say(&format!("fetching image {reference}"));
+    output::message(&format!("fetching image {reference}"));
     let login = Logins::read(login_files())?.of(reference.registry());
     let image = Image::from_registry(&reference, login, ARCHITECTURE).await;
     let image = image.map_err(|err| match err {
@@ -73,13 +73,13 @@ fn save(engine: &str, name: &str) -> Result<tempfile::TempPath, Failure> {
 
 /// Returns the files in which `docker login` and `podman login` store credentials.
 fn login_files() -> Vec<PathBuf> {
-    let folder = |name: &str| variable(name).map(PathBuf::from);
-    let home = folder(if cfg!(windows) { "USERPROFILE" } else { "HOME" });
-    let docker = folder("DOCKER_CONFIG").or_else(|| home.as_ref().map(|home| home.join(".docker")));
+    let directory = |name: &str| variable(name).map(PathBuf::from);
+    let home = directory(if cfg!(windows) { "USERPROFILE" } else { "HOME" });
+    let docker = directory("DOCKER_CONFIG").or_else(|| home.as_ref().map(|home| home.join(".docker")));
     let podman = [
-        folder("REGISTRY_AUTH_FILE"),
-        folder("XDG_RUNTIME_DIR").map(|folder| folder.join("containers/auth.json")),
+        directory("REGISTRY_AUTH_FILE"),
+        directory("XDG_RUNTIME_DIR").map(|directory| directory.join("containers/auth.json")),
         home.map(|home| home.join(".config/containers/auth.json")),
     ];
-    docker.map(|folder| folder.join("config.json")).into_iter().chain(podman.into_iter().flatten()).collect()
+    docker.map(|directory| directory.join("config.json")).into_iter().chain(podman.into_iter().flatten()).collect()
 }

@@ -16,7 +16,7 @@ pub(super) async fn find(controller: &Client, release: &Release) -> Result<Strin
     let (id, is_own) = choose(&receiver.env, stack)
         .ok_or_else(|| Failure::new(format!("gitreceive env missing slugrunner image for stack {stack:?}")))?;
     if !is_own {
-        output::say(&format!("WARNING: the cluster has no image for stack {stack:?}; the app gets the usual one"));
+        output::message(&format!("WARNING: the cluster has no image for stack {stack:?}; the app gets the usual one"));
     }
     Ok(id.to_owned())
 }

@@ -6,37 +6,37 @@ use serde_json::{Map, Value};
 use crate::failure::Failure;
 
 /// Fields of a process type that are merged key by key. All others are replaced.
-const BY_NAME: [&str; 2] = ["env", "resources"];
+const MERGED_BY_KEY: [&str; 2] = ["env", "resources"];
 
 /// Returns the release with the changes applied. With `clean`, only its image is retained.
 pub(super) fn merged(base: Release, changes: &Value, clean: bool) -> Result<Release, Failure> {
-    let wrong = |reason: String| Failure::new(format!("the file is no release: {reason}"));
-    let Value::Object(changes) = changes else { return Err(wrong("it must be an object".into())) };
+    let invalid = |reason: String| Failure::new(format!("the file is no release: {reason}"));
+    let Value::Object(changes) = changes else { return Err(invalid("it must be an object".into())) };
     // Parse the file alone first, so that its errors are not attributed to the release.
     let alone: Release =
-        serde_json::from_value(Value::Object(changes.clone())).map_err(|err| wrong(err.to_string()))?;
+        serde_json::from_value(Value::Object(changes.clone())).map_err(|err| invalid(err.to_string()))?;
     if clean {
         return Ok(Release { app_id: base.app_id, artifact_ids: base.artifact_ids, ..alone });
     }
     let Ok(Value::Object(mut release)) = serde_json::to_value(&base) else { return Ok(base) };
     for part in ["env", "meta"] {
-        take_over(&mut release, part, changes.get(part));
+        merge_keys(&mut release, part, changes.get(part));
     }
     for (kind, process) in changes.get("processes").and_then(Value::as_object).into_iter().flatten() {
         let processes = object(&mut release, "processes");
-        let known = object(processes, kind);
+        let existing = object(processes, kind);
         for (part, value) in process.as_object().into_iter().flatten() {
-            if BY_NAME.contains(&part.as_str()) {
-                take_over(known, part, Some(value));
+            if MERGED_BY_KEY.contains(&part.as_str()) {
+                merge_keys(existing, part, Some(value));
             } else if !value.is_null() {
-                known.insert(part.clone(), value.clone());
+                existing.insert(part.clone(), value.clone());
             }
         }
     }
-    serde_json::from_value(Value::Object(release)).map_err(|err| wrong(err.to_string()))
+    serde_json::from_value(Value::Object(release)).map_err(|err| invalid(err.to_string()))
 }
 
-fn take_over(into: &mut Map<String, Value>, part: &str, changes: Option<&Value>) {
+fn merge_keys(into: &mut Map<String, Value>, part: &str, changes: Option<&Value>) {
     if let Some(Value::Object(changes)) = changes {
         object(into, part).extend(changes.clone());
     }
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_file_names_is_changed_and_nothing_else() {
+    fn only_fields_in_the_file_change() {
         let changes = json!({
             "env": {"B": "2"},
             "processes": {"web": {"env": {"Q": "2"}, "omni": false}, "new": {"args": ["x"]}}
@@ -89,9 +89,9 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_release_is_named() {
+    fn an_invalid_release_file_is_rejected() {
         for changes in [json!([]), json!({"env": 3}), json!({"processes": {"web": {"args": "x"}}})] {
-            let Err(Failure::Said { text, .. }) = merged(base(), &changes, false) else { panic!("{changes}") };
+            let Err(Failure::Message { text, .. }) = merged(base(), &changes, false) else { panic!("{changes}") };
             assert!(text.starts_with("the file is no release: "), "{text}");
         }
     }

@@ -60,9 +60,11 @@ mod tests {
     use super::blocks;
 
     #[test]
-    fn certificates_and_keys_are_told_apart() {
+    fn certificates_and_keys_are_separated() {
         let block = |kind: &str, text: &str| format!("-----BEGIN {kind}-----\n{text}\n-----END {kind}-----\n");
-        let (leaf, key, root) = (block("CERTIFICATE", "a"), block("EC PRIVATE KEY", "k"), block("CERTIFICATE", "b"));
+        let leaf = block("CERTIFICATE", "a");
+        let key = block("EC PRIVATE KEY", "k");
+        let root = block("CERTIFICATE", "b");
         let all = format!("notes\n{leaf}{key}{root}");
         assert_eq!(blocks(&all, "CERTIFICATE"), format!("{leaf}{root}"));
         assert_eq!(blocks(&all, "PRIVATE KEY"), key);

@@ -4,7 +4,7 @@ use flynn_types::router::{Route, RouteKind};
 use url::Host;
 
 /// Returns the Unicode form.
-pub(super) fn readable(domain: &str) -> String {
+pub(super) fn to_unicode(domain: &str) -> String {
     if !domain.contains("xn--") {
         return domain.to_owned();
     }
@@ -29,12 +29,12 @@ fn canonical(domain: &str) -> String {
 pub(super) fn find<'a>(routes: &'a [Route], text: &str) -> Vec<&'a Route> {
     let (domain, path) = text.split_once('/').map_or((text, None), |(domain, path)| (domain, Some(path)));
     let domain = canonical(domain);
-    let is_meant = |route: &&Route| {
+    let is_match = |route: &&Route| {
         route.kind == RouteKind::Http
             && canonical(&route.domain) == domain
             && path.is_none_or(|path| route.path.trim_matches('/') == path.trim_matches('/'))
     };
-    routes.iter().filter(is_meant).collect()
+    routes.iter().filter(is_match).collect()
 }
 
 #[cfg(test)]
@@ -64,7 +64,7 @@ mod tests {
             let expected: Vec<_> = expected.iter().map(|index: &usize| &routes[*index]).collect();
             assert_eq!(find(&routes, text), expected, "{text}");
         }
-        assert_eq!(readable("*.xn--bcher-kva.example"), "*.bücher.example");
-        assert_eq!(readable("shop.example"), "shop.example");
+        assert_eq!(to_unicode("*.xn--bcher-kva.example"), "*.bücher.example");
+        assert_eq!(to_unicode("shop.example"), "shop.example");
     }
 }

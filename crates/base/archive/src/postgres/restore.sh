@@ -18,7 +18,7 @@ if [ "$(head -c 5 $dump | tr -d '\0')" != PGDMP ]; then
     echo "the dump is not complete: its last line is missing" >&2
     exit 1
   fi
-  # What `flynn pg dump` writes begins a transaction itself, so that any client restores all of it or nothing.
+  # The output of `flynn pg dump` starts its own transaction, so that any client restores all of it or nothing.
   set +e
   psql --quiet --set=ON_ERROR_STOP=1 --echo-errors --single-transaction --no-align --tuples-only \
     --command="\o $FOLDER/transaction" --command='SELECT txid_current()' --command='\o /dev/null' \

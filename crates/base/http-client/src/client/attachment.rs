@@ -16,11 +16,11 @@ use super::ClientError;
 use crate::Backoff;
 
 /// Bytes that are read at once.
-const CHUNK: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 /// How long the connection may be down before [`Attached::Away`] is reported.
 const DISCONNECT_NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// A connection that cannot resume stops reading when the caller has this many unfinished frames.
-const UNFINISHED: u64 = 64;
+const MAX_UNFINISHED_FRAMES: u64 = 64;
 /// How long a clean detach may take.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -57,13 +57,13 @@ type Opening<S> = Pin<Box<dyn Future<Output = Result<S, ClientError>> + Send>>;
 /// It makes progress only while [`Attachment::next`] is polled.
 pub struct Attachment<S> {
     link: Link,
-    line: Line<S>,
+    state: ConnectionState<S>,
     /// Reconnects to the same job; `None` if the server cannot resume.
     open: Option<Box<dyn Fn() -> Opening<S> + Send>>,
     backoff: Backoff,
     /// When the last working connection was lost.
     lost_since: Option<Instant>,
-    is_away: bool,
+    is_outage_reported: bool,
     /// The send window was full at the last check.
     is_full: bool,
     /// The final frame has arrived.
@@ -71,7 +71,7 @@ pub struct Attachment<S> {
     buffer: Vec<u8>,
 }
 
-enum Line<S> {
+enum ConnectionState<S> {
     Open(S),
     Opening(Opening<S>),
 }
@@ -92,14 +92,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
     fn new(link: Link, connection: S, open: Option<Box<dyn Fn() -> Opening<S> + Send>>) -> Self {
         Self {
             link,
-            line: Line::Open(connection),
+            state: ConnectionState::Open(connection),
             open,
             backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(2)),
             lost_since: None,
-            is_away: false,
+            is_outage_reported: false,
             is_full: false,
             has_ended: false,
-            buffer: vec![0; CHUNK],
+            buffer: vec![0; CHUNK_SIZE],
         }
     }
 
@@ -140,37 +140,37 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
                     return Ok(Attached::Frame(frame));
                 }
                 Ok(_) => {}
-                Err(err) => self.lose(err.into())?,
+                Err(err) => self.reconnect(err.into())?,
             }
             if self.link.is_met() && self.lost_since.take().is_some() {
                 self.backoff.reset();
-                if std::mem::take(&mut self.is_away) {
+                if std::mem::take(&mut self.is_outage_reported) {
                     return Ok(Attached::Back);
                 }
             }
             if std::mem::replace(&mut self.is_full, !self.link.has_room()) && !self.is_full {
                 return Ok(Attached::Room);
             }
-            match &mut self.line {
-                Line::Open(connection) => {
-                    let reads = self.open.is_some() || self.link.unfinished() < UNFINISHED;
+            match &mut self.state {
+                ConnectionState::Open(connection) => {
+                    let reads = self.open.is_some() || self.link.unfinished() < MAX_UNFINISHED_FRAMES;
                     let exchanged = poll_fn(|cx| exchange(connection, &mut self.link, &mut self.buffer, reads, cx));
                     match exchanged.await {
                         Ok(None) => {}
-                        Ok(Some(0)) => self.lose(Detached::Ended)?,
+                        Ok(Some(0)) => self.reconnect(Detached::Ended)?,
                         Ok(Some(length)) => self.link.arrived(self.buffer.get(..length).unwrap_or_default()),
-                        Err(err) => self.lose(Detached::Broken(err))?,
+                        Err(err) => self.reconnect(Detached::Broken(err))?,
                     }
                 }
-                Line::Opening(opening) => {
+                ConnectionState::Opening(opening) => {
                     let notice_at = self.lost_since.map_or_else(Instant::now, |since| since + DISCONNECT_NOTICE_DELAY);
                     tokio::select! {
                         opened = opening => match opened {
-                            Ok(connection) => self.line = Line::Open(connection),
-                            Err(err) => self.lose(Detached::Gone(err))?,
+                            Ok(connection) => self.state = ConnectionState::Open(connection),
+                            Err(err) => self.reconnect(Detached::Gone(err))?,
                         },
-                        () = tokio::time::sleep_until(notice_at), if !self.is_away => {
-                            self.is_away = true;
+                        () = tokio::time::sleep_until(notice_at), if !self.is_outage_reported => {
+                            self.is_outage_reported = true;
                             return Ok(Attached::Away);
                         }
                     }
@@ -180,19 +180,20 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
     }
 
     /// Starts reconnecting, or returns `reason` if that cannot help.
-    fn lose(&mut self, reason: Detached) -> Result<(), Detached> {
+    fn reconnect(&mut self, reason: Detached) -> Result<(), Detached> {
         let since = *self.lost_since.get_or_insert_with(Instant::now);
-        let passes = match &reason {
+        let is_transient = match &reason {
             Detached::Gone(err) => err.is_retryable(),
             Detached::Ended | Detached::Broken(_) | Detached::Unsound(_) => true,
         };
-        let Some(open) = self.open.as_ref().filter(|_| passes && since.elapsed() < ABSENCE) else {
+        let Some(open) = self.open.as_ref().filter(|_| is_transient && since.elapsed() < ABSENCE) else {
             return Err(reason);
         };
         debug!(%reason, "the connection to the job is lost, opening another");
         self.link.connect();
-        let (pause, opening) = (self.backoff.pause(), open());
-        self.line = Line::Opening(Box::pin(async move {
+        let pause = self.backoff.pause();
+        let opening = open();
+        self.state = ConnectionState::Opening(Box::pin(async move {
             tokio::time::sleep(pause).await;
             opening.await
         }));
@@ -201,17 +202,17 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
 
     /// Notifies the host of the detach, so that it does not wait for a reconnect. Best effort, with a short timeout.
     pub async fn leave(self) {
-        let hears_more = self.open.is_some() && !self.has_ended;
-        let Self { mut link, line: Line::Open(mut connection), mut buffer, .. } = self else { return };
+        let expects_more = self.open.is_some() && !self.has_ended;
+        let Self { mut link, state: ConnectionState::Open(mut connection), mut buffer, .. } = self else { return };
         link.leave();
-        let parting = async {
+        let detach = async {
             poll_fn(|cx| write(&mut connection, &mut link, cx)).await?;
             connection.shutdown().await?;
             // Closing with unread data sends a reset, which may discard our last frames.
-            while hears_more && connection.read(&mut buffer).await? > 0 {}
+            while expects_more && connection.read(&mut buffer).await? > 0 {}
             io::Result::Ok(())
         };
-        if let Ok(Err(err)) = tokio::time::timeout(DETACH_TIMEOUT, parting).await {
+        if let Ok(Err(err)) = tokio::time::timeout(DETACH_TIMEOUT, detach).await {
             debug!(%err, "the job's host could not be told that its client leaves");
         }
     }
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn people_are_told_when_another_connection_takes_long() {
+    async fn a_slow_reconnect_is_reported() {
         let (connections, opened) = mpsc::channel::<DuplexStream>(1);
         let opened = Arc::new(Mutex::new(opened));
         let open = move || -> Opening<DuplexStream> {
@@ -287,7 +288,7 @@ mod tests {
             Box::pin(async move { Ok(opened.lock().await.recv().await.expect("another connection")) })
         };
         let mut job = Attachment::lasting(duplex(1).0, open);
-        job.lose(Detached::Ended).unwrap();
+        job.reconnect(Detached::Ended).unwrap();
         job.lost_since = Instant::now().checked_sub(DISCONNECT_NOTICE_DELAY);
         assert_eq!(job.next().await.unwrap(), Attached::Away);
         let (connection, mut server) = duplex(1 << 16);
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_job_that_is_gone_is_not_waited_for() {
+    async fn reconnecting_stops_when_the_job_is_not_found() {
         let open = || -> Opening<DuplexStream> {
             Box::pin(async {
                 Err(ClientError::Status { status: 404, error: ApiError::object_not_found("it is over") })

@@ -19,8 +19,8 @@ use tokio_util::either::Either;
 use tower_service::Service;
 
 use super::dial;
-use super::names::Names;
-use super::trust::{Refused, Trust};
+use super::resolver::Resolver;
+use super::trust::{TlsRejection, Trust};
 
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -28,15 +28,15 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Connector {
-    names: Names,
+    resolver: Resolver,
     trust: Trust,
     /// Built lazily, because few clients use TLS.
     tls: Arc<OnceLock<Arc<ClientConfig>>>,
 }
 
 impl Connector {
-    pub(super) fn new(names: Names, trust: Trust) -> Self {
-        Self { names, trust, tls: Arc::default() }
+    pub(super) fn new(resolver: Resolver, trust: Trust) -> Self {
+        Self { resolver, trust, tls: Arc::default() }
     }
 }
 
@@ -50,11 +50,13 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (names, trust, tls) = (self.names.clone(), self.trust.clone(), Arc::clone(&self.tls));
+        let resolver = self.resolver.clone();
+        let trust = self.trust.clone();
+        let tls = Arc::clone(&self.tls);
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
             let is_https = uri.scheme_str() == Some("https");
-            let stream = dial::connect(names.addresses(host, uri.port_u16(), is_https).await?).await?;
+            let stream = dial::connect(resolver.addresses(host, uri.port_u16(), is_https).await?).await?;
             if !is_https {
                 return Ok(Io(TokioIo::new(Either::Left(stream))));
             }
@@ -63,15 +65,15 @@ impl Service<Uri> for Connector {
                 Some(config) => Arc::clone(config),
                 None => {
                     let trust = trust.clone();
-                    let made = flynn_tasks::blocking(move || trust.configuration()).await??;
-                    Arc::clone(tls.get_or_init(|| made))
+                    let config = flynn_tasks::blocking(move || trust.configuration()).await??;
+                    Arc::clone(tls.get_or_init(|| config))
                 }
             };
             let handshake = TlsConnector::from(config).connect(name, stream);
             let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)
                 .await
                 .map_err(|_| format!("no TLS handshake within {} s", HANDSHAKE_TIMEOUT.as_secs()))?
-                .map_err(Refused::of_handshake)?;
+                .map_err(TlsRejection::of_handshake)?;
             trust.check(stream.get_ref().1)?;
             Ok(Io(TokioIo::new(Either::Right(Box::new(stream)))))
         })

@@ -22,8 +22,10 @@ const MAX_ADDRESSES: usize = 16;
 /// # Errors
 /// Fails if no address accepts the connection, with the first error.
 pub(super) async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut waiting = in_turn(addresses).into_iter().take(MAX_ADDRESSES).peekable();
-    let (mut attempts, mut next, mut first_error) = (FuturesUnordered::new(), Instant::now(), None);
+    let mut waiting = interleave_families(addresses).into_iter().take(MAX_ADDRESSES).peekable();
+    let mut attempts = FuturesUnordered::new();
+    let mut next = Instant::now();
+    let mut first_error = None;
     loop {
         tokio::select! {
             biased;
@@ -44,11 +46,12 @@ pub(super) async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream>
 }
 
 /// Interleaves IPv4 and IPv6 addresses, starting with the family of the first. Each family keeps its order.
-fn in_turn(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let first_is_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == first_is_ipv6);
-    let (mut first, mut second) = (first.into_iter(), second.into_iter());
+    let mut first = first.into_iter();
+    let mut second = second.into_iter();
     std::iter::from_fn(|| Some([first.next(), second.next()]))
         .take_while(|pair| pair.iter().any(Option::is_some))
         .flatten()
@@ -62,7 +65,7 @@ async fn attempt(address: SocketAddr) -> io::Result<TcpStream> {
         let seconds = ATTEMPT_TIMEOUT.as_secs();
         Err(io::Error::new(io::ErrorKind::TimedOut, format!("{address} takes no connection within {seconds} s")))
     })?;
-    let _ = stream.set_nodelay(true); // only slower without
+    let _ = stream.set_nodelay(true); // only an optimization
     // Detects a dead peer after 4 + 3 × 2 s, also on streams. Its service registrations expire at about the same time.
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(4)).with_interval(Duration::from_secs(2));
     SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(3))?;
@@ -74,8 +77,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_families_are_tried_by_turns() {
-        for (given, expected) in [
+    fn address_families_are_interleaved() {
+        for (input, expected) in [
             ("", ""),
             ("1.1.1.1 2.2.2.2", "1.1.1.1 2.2.2.2"),
             ("::1 ::2 1.1.1.1", "::1 1.1.1.1 ::2"),
@@ -84,7 +87,7 @@ mod tests {
             let addresses = |text: &str| -> Vec<SocketAddr> {
                 text.split_whitespace().map(|address| SocketAddr::new(address.parse().unwrap(), 80)).collect()
             };
-            assert_eq!(in_turn(addresses(given)), addresses(expected), "{given}");
+            assert_eq!(interleave_families(addresses(input)), addresses(expected), "{input}");
         }
     }
 }

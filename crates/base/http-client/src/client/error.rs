@@ -41,7 +41,7 @@ impl ClientError {
 
     /// Whether an immediate retry is safe and may succeed: the server did nothing and requests a retry, or the response
     /// to a read-only request was cut off. In all other cases the request may have taken effect.
-    pub(super) fn may_be_repeated(&self, method: &Method) -> bool {
+    pub(super) fn is_safe_to_retry(&self, method: &Method) -> bool {
         match self {
             Self::Status { status, error } => {
                 error.retry && (*status == 503 || *method != Method::POST || error.code != ErrorCode::Unknown)
@@ -74,12 +74,16 @@ pub(super) fn reason(err: &(dyn Error + 'static)) -> String {
 }
 
 pub(super) fn connect_error(url: &str, err: &legacy::Error) -> ClientError {
-    let (url, reason) = (url.to_owned(), reason(err));
+    let url = url.to_owned();
+    let reason = reason(err);
     if err.is_connect() { ClientError::Connect { url, reason } } else { ClientError::Broken { url, reason } }
 }
 
 /// Returns a 2xx response unchanged, and converts any other into an error with the server's message.
-pub(super) async fn success(response: Response<Incoming>, url: &str) -> Result<Response<Incoming>, ClientError> {
+pub(super) async fn error_for_status(
+    response: Response<Incoming>,
+    url: &str,
+) -> Result<Response<Incoming>, ClientError> {
     let status = response.status();
     if status.is_success() {
         return Ok(response);
@@ -90,8 +94,8 @@ pub(super) async fn success(response: Response<Incoming>, url: &str) -> Result<R
         let text = if text.trim().is_empty() { format!("{url} answered {status}") } else { text.trim().to_owned() };
         let code = if status == StatusCode::NOT_FOUND { ErrorCode::NotFound } else { ErrorCode::Unknown };
         // Such a response comes from a proxy or a server that is shutting down, so a retry may reach another instance.
-        let passes = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-        ApiError { retry: passes, ..ApiError::new(code, text) }
+        let is_transient = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        ApiError { retry: is_transient, ..ApiError::new(code, text) }
     });
     Err(ClientError::Status { status: status.as_u16(), error })
 }

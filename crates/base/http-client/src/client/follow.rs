@@ -53,7 +53,8 @@ impl Client {
 }
 
 fn opening(client: &Client, url: &str, last_id: Option<String>, pause: Duration) -> Opening {
-    let (client, url) = (client.clone(), url.to_owned());
+    let client = client.clone();
+    let url = url.to_owned();
     Box::pin(async move {
         tokio::time::sleep(pause).await;
         client.raw_events(&url, last_id.as_deref()).await

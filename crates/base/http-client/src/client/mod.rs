@@ -6,7 +6,7 @@ mod dial;
 mod error;
 mod follow;
 mod hijacked;
-mod names;
+mod resolver;
 mod streams;
 mod trust;
 mod upload;
@@ -27,16 +27,16 @@ use tokio::time::Instant;
 
 use crate::Backoff;
 use connector::Connector;
-use error::{connect_error, read, success};
-use names::Names;
-use trust::{Refused, Trust};
-use upload::{Sent, whole};
+use error::{connect_error, error_for_status, read};
+use resolver::Resolver;
+use trust::{TlsRejection, Trust};
+use upload::{RequestBody, buffered};
 
 pub use attachment::{Attached, Attachment, Detached};
 pub use error::ClientError;
 pub use follow::{Follow, Followed};
 pub use hijacked::Hijacked;
-pub use names::Addresses;
+pub use resolver::Addresses;
 pub use streams::Download;
 pub use trust::{AnyCertificate, certificate_of};
 
@@ -45,21 +45,21 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default idle timeout of downloads and uploads.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-const REDIRECTS: u32 = 10;
+const MAX_REDIRECTS: u32 = 10;
 /// Limits responses that are read into memory.
-const MAX_ANSWER: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// A client of one server. Cheap to clone; clones share the connections.
 #[derive(Clone, Debug)]
 pub struct Client {
     base: String,
-    inner: legacy::Client<Connector, Sent>,
+    inner: legacy::Client<Connector, RequestBody>,
     authorization: Option<HeaderValue>,
     headers: HeaderMap,
     timeout: Duration,
     stall_limit: Duration,
-    connect_patience: Duration,
-    retry_patience: Duration,
+    connect_retry_period: Duration,
+    retry_period: Duration,
 }
 
 /// An id as a segment of a path: everything but letters, digits and `-._~:` is escaped (RFC 3986 section 3.3).
@@ -71,7 +71,7 @@ pub fn path_segment(text: &str) -> String {
             b'-' | b'.' | b'_' | b'~' | b':' => out.push(byte.into()),
             _ if byte.is_ascii_alphanumeric() => out.push(byte.into()),
             _ => {
-                let _ = write!(out, "%{byte:02X}"); // into memory
+                let _ = write!(out, "%{byte:02X}"); // writing to a string cannot fail
             }
         }
     }
@@ -83,22 +83,22 @@ impl Client {
     /// A client of the server at `base`, such as `http://10.0.0.1:1113`. Servers of `https` need a certificate that
     /// the system trusts.
     pub fn new(base: &str) -> Self {
-        Self::with_connector(base, Connector::new(Names::default(), Trust::System))
+        Self::with_connector(base, Connector::new(Resolver::default(), Trust::System))
     }
 
     /// Like [`Client::new`], trusting these authorities and no others.
     pub fn with_roots(base: &str, roots: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
-        Self::with_connector(base, Connector::new(Names::default(), Trust::Roots(roots.into_iter().collect())))
+        Self::with_connector(base, Connector::new(Resolver::default(), Trust::Roots(roots.into_iter().collect())))
     }
 
     /// Like [`Client::new`], trusting only the certificate with this SHA-256, regardless of its names and issuer.
     pub fn with_pin(base: &str, pin: [u8; 32]) -> Self {
-        Self::with_connector(base, Connector::new(Names::default(), Trust::Pin(pin)))
+        Self::with_connector(base, Connector::new(Resolver::default(), Trust::Pin(pin)))
     }
 
     /// Like [`Client::new`], with a custom resolver. The system's resolver is used if `lookup` returns `None`.
     pub fn with_lookup(base: &str, lookup: impl Fn(&str) -> Option<Addresses> + Send + Sync + 'static) -> Self {
-        Self::with_connector(base, Connector::new(Names::with(lookup), Trust::System))
+        Self::with_connector(base, Connector::new(Resolver::with(lookup), Trust::System))
     }
 
     fn with_connector(base: &str, connector: Connector) -> Self {
@@ -113,8 +113,8 @@ impl Client {
             headers: HeaderMap::new(),
             timeout: REQUEST_TIMEOUT,
             stall_limit: STALL_TIMEOUT,
-            connect_patience: Duration::ZERO,
-            retry_patience: Duration::ZERO,
+            connect_retry_period: Duration::ZERO,
+            retry_period: Duration::ZERO,
         }
     }
 
@@ -167,16 +167,16 @@ impl Client {
 
     /// Retries connecting for this long, with back-off, for example while a daemon starts. Counts towards the timeout.
     #[must_use]
-    pub fn with_connect_patience(mut self, patience: Duration) -> Self {
-        self.connect_patience = patience;
+    pub fn with_connect_patience(mut self, period: Duration) -> Self {
+        self.connect_retry_period = period;
         self
     }
 
     /// Retries every 100 ms for this long after retryable error responses, and after truncated responses to read-only
     /// requests.
     #[must_use]
-    pub fn with_retry_patience(mut self, patience: Duration) -> Self {
-        self.retry_patience = patience;
+    pub fn with_retry_patience(mut self, period: Duration) -> Self {
+        self.retry_period = period;
         self
     }
 
@@ -227,18 +227,19 @@ impl Client {
     ///
     /// # Errors
     /// Fails if no response arrives in time, or it exceeds `max_bytes`.
-    pub async fn send_as_is(&self, request: Request<Bytes>, max_answer: usize) -> Result<Response<Bytes>, ClientError> {
+    pub async fn send_as_is(&self, request: Request<Bytes>, max_bytes: usize) -> Result<Response<Bytes>, ClientError> {
         let url = request.uri().to_string();
         let work = async {
-            let sent = self.inner.request(request.map(whole)).await;
+            let sent = self.inner.request(request.map(buffered)).await;
             let response = sent.map_err(|err| connect_error(&url, &err))?;
             let status = response.status();
             let headers = response.headers().clone();
-            let mut answer = Response::new(read(response, &url, max_answer).await?);
-            (*answer.status_mut(), *answer.headers_mut()) = (status, headers);
-            Ok(answer)
+            let mut collected = Response::new(read(response, &url, max_bytes).await?);
+            *collected.status_mut() = status;
+            *collected.headers_mut() = headers;
+            Ok(collected)
         };
-        self.in_time(&url, work).await
+        self.within_timeout(&url, work).await
     }
 
     fn encode<B: Serialize + ?Sized>(&self, body: &B) -> Result<Bytes, ClientError> {
@@ -257,19 +258,19 @@ impl Client {
     }
 
     async fn collect(&self, method: Method, path: &str, body: Option<Bytes>) -> Result<(String, Bytes), ClientError> {
-        self.patiently(&method, || self.collect_once(method.clone(), path, body.clone())).await
+        self.with_retries(&method, || self.collect_once(method.clone(), path, body.clone())).await
     }
 
     /// Retries a request while that is safe, until the retry period is over.
-    async fn patiently<T, F>(&self, method: &Method, mut request: impl FnMut() -> F) -> Result<T, ClientError>
+    async fn with_retries<T, F>(&self, method: &Method, mut request: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let deadline = Instant::now() + self.retry_patience;
+        let deadline = Instant::now() + self.retry_period;
         loop {
             match request().await {
-                Err(err) if err.may_be_repeated(method) && Instant::now() + RETRY_DELAY < deadline => {}
-                answer => return answer,
+                Err(err) if err.is_safe_to_retry(method) && Instant::now() + RETRY_DELAY < deadline => {}
+                response => return response,
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -284,8 +285,8 @@ impl Client {
         let url = self.url(path);
         let work = async {
             let response = self.request(method, &url, body, &HeaderMap::new()).await?;
-            let response = success(response, &url).await?;
-            read(response, &url, MAX_ANSWER).await
+            let response = error_for_status(response, &url).await?;
+            read(response, &url, MAX_RESPONSE_BYTES).await
         };
         match tokio::time::timeout(self.timeout, work).await {
             Ok(bytes) => Ok((url.clone(), bytes?)),
@@ -313,7 +314,7 @@ impl Client {
     ) -> Result<Response<Incoming>, ClientError> {
         let mut target = url.to_owned();
         let mut trusted = self.is_below_base(url);
-        for _ in 0..=REDIRECTS {
+        for _ in 0..=MAX_REDIRECTS {
             let response = self.connect_and_send(&method, &target, body.as_ref(), extra, trusted).await?;
             let redirects = match response.status() {
                 StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
@@ -330,7 +331,7 @@ impl Client {
                 _ => return Ok(response),
             }
         }
-        Err(ClientError::Decode { url: url.to_owned(), reason: format!("more than {REDIRECTS} redirects") })
+        Err(ClientError::Decode { url: url.to_owned(), reason: format!("more than {MAX_REDIRECTS} redirects") })
     }
 
     async fn connect_and_send(
@@ -341,15 +342,16 @@ impl Client {
         extra: &HeaderMap,
         trusted: bool,
     ) -> Result<Response<Incoming>, ClientError> {
-        let deadline = Instant::now() + self.connect_patience;
+        let deadline = Instant::now() + self.connect_retry_period;
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
         loop {
-            let request = self.build(method.clone(), url, whole(body.cloned().unwrap_or_default()), extra, trusted)?;
+            let request =
+                self.build(method.clone(), url, buffered(body.cloned().unwrap_or_default()), extra, trusted)?;
             match self.inner.request(request).await {
                 Ok(response) => return Ok(response),
                 Err(err) => {
                     let pause = backoff.pause();
-                    if !err.is_connect() || Refused::is_in(&err) || Instant::now() + pause >= deadline {
+                    if !err.is_connect() || TlsRejection::is_in(&err) || Instant::now() + pause >= deadline {
                         return Err(connect_error(url, &err));
                     }
                     tokio::time::sleep(pause).await;
@@ -362,10 +364,10 @@ impl Client {
         &self,
         method: Method,
         url: &str,
-        body: Sent,
+        body: RequestBody,
         extra: &HeaderMap,
         trusted: bool,
-    ) -> Result<Request<Sent>, ClientError> {
+    ) -> Result<Request<RequestBody>, ClientError> {
         let invalid = || ClientError::Url(url.to_owned());
         let uri: Uri = url.parse().map_err(|_| invalid())?;
         if uri.host().is_none() {
@@ -384,7 +386,7 @@ impl Client {
         Ok(request)
     }
 
-    async fn in_time<T>(
+    async fn within_timeout<T>(
         &self,
         url: &str,
         work: impl Future<Output = Result<T, ClientError>>,

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::error::{reason, success};
+use super::error::{error_for_status, reason};
 use super::{Client, ClientError, Hijacked};
 use crate::Item;
 use crate::parser::{EventParser, RawEvent};
@@ -76,8 +76,8 @@ impl Client {
         if let Some(id) = last_id.and_then(|id| HeaderValue::from_str(id).ok()) {
             headers.insert("last-event-id", id);
         }
-        let opened = async { success(self.request(method, url, None, &headers).await?, url).await };
-        let response = self.in_time(url, opened).await?;
+        let opened = async { error_for_status(self.request(method, url, None, &headers).await?, url).await };
+        let response = self.within_timeout(url, opened).await?;
         let kind = response.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
         if !kind.starts_with("text/event-stream") {
             let reason = format!("content type {kind:?} where an event stream was expected");
@@ -104,10 +104,11 @@ impl Client {
 
     async fn download(&self, url: String, headers: &HeaderMap, sent: Option<Bytes>) -> Result<Download, ClientError> {
         let open = || async {
-            let opened = async { success(self.request(Method::GET, &url, sent.clone(), headers).await?, &url).await };
-            self.in_time(&url, opened).await
+            let opened =
+                async { error_for_status(self.request(Method::GET, &url, sent.clone(), headers).await?, &url).await };
+            self.within_timeout(&url, opened).await
         };
-        let response = self.patiently(&Method::GET, open).await?;
+        let response = self.with_retries(&Method::GET, open).await?;
         let status = response.status().as_u16();
         let length = response.headers().get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
         Ok(Download { status, length, bytes: body(response, &url, self.stall_limit) })
@@ -121,26 +122,27 @@ impl Client {
         body: &B,
         protocol: &'static str,
     ) -> Result<Hijacked, ClientError> {
-        let (url, body) = (self.url(path), self.encode(body)?);
+        let url = self.url(path);
+        let body = self.encode(body)?;
         let mut headers = HeaderMap::new();
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
         headers.insert(header::UPGRADE, HeaderValue::from_static(protocol));
         let switch = || async {
             let response = self.request(Method::POST, &url, Some(body.clone()), &headers).await?;
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                success(response, &url).await?;
+                error_for_status(response, &url).await?;
                 return Err(ClientError::Decode {
                     url: url.clone(),
                     reason: "the server did not switch protocols".into(),
                 });
             }
-            let answer = response.headers().clone();
+            let response_headers = response.headers().clone();
             match hyper::upgrade::on(response).await {
-                Ok(switched) => Ok(Hijacked::new(TokioIo::new(switched), answer)),
+                Ok(switched) => Ok(Hijacked::new(TokioIo::new(switched), response_headers)),
                 Err(err) => Err(ClientError::Broken { url: url.clone(), reason: err.to_string() }),
             }
         };
-        self.patiently(&Method::POST, || self.in_time(&url, switch())).await
+        self.with_retries(&Method::POST, || self.within_timeout(&url, switch())).await
     }
 }
 

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use tokio_rustls::TlsConnector;
 
 use super::ClientError;
-use super::names::Names;
+use super::resolver::Resolver;
 
 /// How a server's certificate is verified.
 #[derive(Clone, Debug)]
@@ -51,16 +51,16 @@ impl Trust {
     }
 
     /// Verifies the pin. Call it after the handshake and before sending anything.
-    pub(super) fn check(&self, connection: &ClientConnection) -> Result<(), Refused> {
+    pub(super) fn check(&self, connection: &ClientConnection) -> Result<(), TlsRejection> {
         let Self::Pin(pin) = self else { return Ok(()) };
         let leaf = connection.peer_certificates().and_then(|chain| chain.first());
-        if leaf.is_some_and(|leaf| Sha256::digest(leaf)[..] == pin[..]) { Ok(()) } else { Err(Refused::Pin) }
+        if leaf.is_some_and(|leaf| Sha256::digest(leaf)[..] == pin[..]) { Ok(()) } else { Err(TlsRejection::Pin) }
     }
 }
 
 /// Why a server was rejected during TLS setup. Retrying does not help.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refused {
+pub(super) enum TlsRejection {
     /// The message matches existing clients.
     #[error("pinned: the peer leaf certificate did not match the provided pin")]
     Pin,
@@ -68,7 +68,7 @@ pub(super) enum Refused {
     Tls(rustls::Error),
 }
 
-impl Refused {
+impl TlsRejection {
     /// Separates TLS errors from I/O errors of the connection.
     pub(super) fn of_handshake(err: io::Error) -> Box<dyn std::error::Error + Send + Sync> {
         match err.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
@@ -92,18 +92,18 @@ pub async fn certificate_of(url: &str) -> Result<Vec<u8>, ClientError> {
     let parsed = url::Url::parse(url).map_err(|_| invalid())?;
     let (host, port) = parsed.host_str().zip(parsed.port_or_known_default()).ok_or_else(invalid)?;
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| invalid())?;
-    let asked = async {
-        let wrong = |err: rustls::Error| io::Error::other(err);
-        let config = Trust::Pin([0; 32]).configuration().map_err(wrong)?;
-        let addresses = Names::default().addresses(host.trim_matches(['[', ']']), Some(port), true).await?;
+    let handshake = async {
+        let to_error = |err: rustls::Error| io::Error::other(err);
+        let config = Trust::Pin([0; 32]).configuration().map_err(to_error)?;
+        let addresses = Resolver::default().addresses(host.trim_matches(['[', ']']), Some(port), true).await?;
         let stream = super::dial::connect(addresses).await?;
         TlsConnector::from(config).connect(name, stream).await
     };
     let failed = |reason: String| ClientError::Connect { url: url.to_owned(), reason };
     let limit = super::connector::HANDSHAKE_TIMEOUT;
-    let asked = tokio::time::timeout(limit, asked).await;
-    let asked = asked.map_err(|_| ClientError::Timeout { url: url.to_owned(), after: limit })?;
-    let stream = asked.map_err(|err| failed(err.to_string()))?;
+    let handshake = tokio::time::timeout(limit, handshake).await;
+    let handshake = handshake.map_err(|_| ClientError::Timeout { url: url.to_owned(), after: limit })?;
+    let stream = handshake.map_err(|err| failed(err.to_string()))?;
     let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     leaf.map(|leaf| leaf.to_vec()).ok_or_else(|| failed("the server has no certificate".to_owned()))
 }

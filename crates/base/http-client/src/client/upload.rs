@@ -13,13 +13,13 @@ use http_body_util::{BodyExt as _, Either, Full, StreamBody};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
-use super::error::{connect_error, read, success};
-use super::{Client, ClientError, MAX_ANSWER};
+use super::error::{connect_error, error_for_status, read};
+use super::{Client, ClientError, MAX_RESPONSE_BYTES};
 
 /// A buffered body, which can be resent, or a stream.
-pub(super) type Sent = Either<Full<Bytes>, UnsyncBoxBody<Bytes, io::Error>>;
+pub(super) type RequestBody = Either<Full<Bytes>, UnsyncBoxBody<Bytes, io::Error>>;
 
-pub(super) fn whole(bytes: Bytes) -> Sent {
+pub(super) fn buffered(bytes: Bytes) -> RequestBody {
     Either::Left(Full::new(bytes))
 }
 
@@ -36,23 +36,23 @@ impl Client {
         body: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<Bytes, ClientError> {
         let url = self.url(path);
-        let moved = Arc::new(Notify::new());
-        let moves = Arc::clone(&moved);
+        let progress = Arc::new(Notify::new());
+        let notifier = Arc::clone(&progress);
         let frames = body.map(move |bytes| {
-            moves.notify_one();
+            notifier.notify_one();
             bytes.map(Frame::data)
         });
         let body = Either::Right(StreamBody::new(frames).boxed_unsync());
         let request = self.build(method, &url, body, headers, self.is_below_base(&url))?;
         let exchange = async {
             let response = self.inner.request(request).await.map_err(|err| connect_error(&url, &err))?;
-            read(success(response, &url).await?, &url, MAX_ANSWER).await
+            read(error_for_status(response, &url).await?, &url, MAX_RESPONSE_BYTES).await
         };
         let mut exchange = std::pin::pin!(exchange);
         loop {
             tokio::select! {
-                answer = &mut exchange => return answer,
-                moved = tokio::time::timeout(self.stall_limit, moved.notified()) => if moved.is_err() {
+                response = &mut exchange => return response,
+                progress = tokio::time::timeout(self.stall_limit, progress.notified()) => if progress.is_err() {
                     return Err(ClientError::Timeout { url: url.clone(), after: self.stall_limit });
                 }
             }
@@ -66,8 +66,8 @@ impl Client {
         path: &str,
         body: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<T, ClientError> {
-        let answer = self.upload(method, path, &HeaderMap::new(), body).await?;
-        serde_json::from_slice(&answer)
+        let response = self.upload(method, path, &HeaderMap::new(), body).await?;
+        serde_json::from_slice(&response)
             .map_err(|err| ClientError::Decode { url: self.url(path), reason: err.to_string() })
     }
 
@@ -75,9 +75,11 @@ impl Client {
     pub async fn head(&self, path: &str) -> Result<HeaderMap, ClientError> {
         let url = self.url(path);
         let head = || async {
-            let asked = async { success(self.request(Method::HEAD, &url, None, &HeaderMap::new()).await?, &url).await };
-            self.in_time(&url, asked).await
+            let request = async {
+                error_for_status(self.request(Method::HEAD, &url, None, &HeaderMap::new()).await?, &url).await
+            };
+            self.within_timeout(&url, request).await
         };
-        Ok(self.patiently(&Method::HEAD, head).await?.headers().clone())
+        Ok(self.with_retries(&Method::HEAD, head).await?.headers().clone())
     }
 }

@@ -18,7 +18,8 @@ async fn busy(ip: IpAddr) -> Busy {
     socket.listen(0).unwrap();
     socket.set_nonblocking(true).unwrap();
     let listener = TcpListener::from_std(socket.into()).unwrap();
-    let (address, mut queue) = (listener.local_addr().unwrap(), Vec::new());
+    let address = listener.local_addr().unwrap();
+    let mut queue = Vec::new();
     while let Ok(waiting) = tokio::time::timeout(Duration::from_millis(300), TcpStream::connect(address)).await {
         queue.push(waiting.unwrap());
     }
@@ -34,18 +35,18 @@ async fn each_of_eight_addresses_has_time_to_answer() {
     let servers = (1..=8).map(|last| busy(Ipv4Addr::new(127, 0, 0, last).into()));
     let servers = futures_util::future::join_all(servers).await;
     let client = client(servers.iter().map(|server| server.address).collect());
-    let asking = tokio::spawn(async move { client.get_json::<u8>("/").await });
+    let request = tokio::spawn(async move { client.get_json::<u8>("/").await });
     // Simulates a slow network: the kernel retransmits the SYN after a second.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let router = Router::new().route("/", get(|| async { axum::Json(1) }));
     for server in servers {
         tokio::spawn(serve(server.listener, router.clone(), CancellationToken::new(), ServerOptions::default()));
     }
-    assert_eq!(asking.await.unwrap().unwrap(), 1);
+    assert_eq!(request.await.unwrap().unwrap(), 1);
 }
 
 #[tokio::test]
-async fn addresses_that_do_not_answer_hold_up_nobody() {
+async fn unresponsive_addresses_do_not_delay_the_others() {
     let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let silent = busy(Ipv4Addr::LOCALHOST.into()).await;
     let server = start(Router::new().route("/", get(|| async { axum::Json(1) }))).await;
@@ -53,16 +54,16 @@ async fn addresses_that_do_not_answer_hold_up_nobody() {
     let ipv6 = listener.local_addr().unwrap();
     let router = Router::new().route("/", get(|| async { axum::Json(6) }));
     tokio::spawn(serve(listener, router, CancellationToken::new(), ServerOptions::default()));
-    for (addresses, answer) in [
+    for (addresses, response) in [
         (vec![refusing, refusing, server.address], 1),
         (vec![silent.address, refusing, server.address], 1),
         (vec![silent.address, silent.address, ipv6], 6),
     ] {
         let begin = std::time::Instant::now();
-        assert_eq!(client(addresses.clone()).get_json::<u8>("/").await.unwrap(), answer, "{addresses:?}");
+        assert_eq!(client(addresses.clone()).get_json::<u8>("/").await.unwrap(), response, "{addresses:?}");
         // Less than the connect timeout of one address.
         assert!(begin.elapsed() < Duration::from_secs(2), "{addresses:?} took {:?}", begin.elapsed());
     }
-    let nobody = client(vec![refusing, refusing]).get_json::<u8>("/").await.unwrap_err();
-    assert!(matches!(&nobody, ClientError::Connect { reason, .. } if reason.contains("refused")), "{nobody}");
+    let error = client(vec![refusing, refusing]).get_json::<u8>("/").await.unwrap_err();
+    assert!(matches!(&error, ClientError::Connect { reason, .. } if reason.contains("refused")), "{error}");
 }

@@ -25,7 +25,7 @@ async fn fixed(bytes: &'static [u8], closes: bool) -> (Client, tokio::task::Join
 }
 
 #[tokio::test]
-async fn answers_that_break_off_are_retryable_errors_and_never_short_results() {
+async fn truncated_responses_are_retryable_errors() {
     for bytes in [
         b"".as_slice(),
         b"HTTP/1.1 200 O",
@@ -64,7 +64,7 @@ async fn a_server_that_hangs_is_given_up_after_the_timeout() {
 }
 
 #[tokio::test]
-async fn errors_that_are_no_json_keep_their_status_and_those_of_a_server_in_trouble_may_pass() {
+async fn plain_text_errors_keep_their_status_and_5xx_is_retryable() {
     for (bytes, status, text, passes) in [
         (b"HTTP/1.1 503 No\r\nContent-Length: 5\r\n\r\nlater".as_slice(), 503, "later", true),
         (b"HTTP/1.1 404 No\r\nContent-Length: 19\r\n\r\n404 page not found\n", 404, "404 page not found", false),
@@ -79,8 +79,8 @@ async fn errors_that_are_no_json_keep_their_status_and_those_of_a_server_in_trou
 
 #[tokio::test]
 async fn a_reader_that_stops_is_cut_off_and_others_do_not_notice() {
-    let gone = CancellationToken::new();
-    let guarded = gone.clone();
+    let dropped = CancellationToken::new();
+    let guarded = dropped.clone();
     let endless = move || {
         let guard = guarded.clone().drop_guard(); // cancels when the stream is dropped
         let items = futures_util::stream::repeat("x".repeat(1 << 16)).map(move |text| {
@@ -96,9 +96,9 @@ async fn a_reader_that_stops_is_cut_off_and_others_do_not_notice() {
     stream.read_exact(&mut begin).await.unwrap();
     assert_eq!(&begin, b"HTTP/1.1 200");
     assert_eq!(server.client.get_json::<u8>("/ok").await.unwrap(), 1);
-    assert!(!gone.is_cancelled());
+    assert!(!dropped.is_cancelled());
     // The server drops the stream although the client keeps the connection open.
-    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(10), gone.cancelled()).await;
+    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(10), dropped.cancelled()).await;
     assert!(ended.is_ok(), "the stream is still alive");
     drop(stream);
 }
@@ -106,11 +106,11 @@ async fn a_reader_that_stops_is_cut_off_and_others_do_not_notice() {
 #[tokio::test]
 async fn unknown_paths_and_wrong_methods_are_answered_as_text() {
     let server = start(with_text_fallbacks(Router::new().route("/a", get(|| async {})))).await;
-    let answer = raw(&server, b"GET /b HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 404") && answer.ends_with("\r\n\r\n404 page not found\n"), "{answer}");
-    assert!(answer.contains("content-type: text/plain; charset=utf-8\r\n"), "{answer}");
-    let answer = raw(&server, b"PUT /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 405"), "{answer}");
+    let response = raw(&server, b"GET /b HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 404") && response.ends_with("\r\n\r\n404 page not found\n"), "{response}");
+    assert!(response.contains("content-type: text/plain; charset=utf-8\r\n"), "{response}");
+    let response = raw(&server, b"PUT /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 405"), "{response}");
 }
 
 #[tokio::test]
@@ -124,18 +124,18 @@ async fn request_ids_come_back_or_are_made() {
 }
 
 #[tokio::test]
-async fn a_patient_client_waits_for_a_server_that_starts() {
+async fn connect_retries_wait_for_a_starting_server() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
     let client = Client::new(&format!("http://{address}")).with_connect_patience(Duration::from_secs(20));
-    let asking = tokio::spawn(async move { client.get_json::<u8>("/").await });
-    let impatient = Client::new(&format!("http://{address}")).get_json::<u8>("/").await;
-    assert!(matches!(impatient, Err(ClientError::Connect { .. })));
+    let request = tokio::spawn(async move { client.get_json::<u8>("/").await });
+    let without_retries = Client::new(&format!("http://{address}")).get_json::<u8>("/").await;
+    assert!(matches!(without_retries, Err(ClientError::Connect { .. })));
     let listener = TcpListener::bind(address).await.unwrap();
     let router = Router::new().route("/", get(|| async { axum::Json(1) }));
     let _server = tokio::spawn(serve(listener, router, CancellationToken::new(), ServerOptions::default()));
-    assert_eq!(asking.await.unwrap().unwrap(), 1);
+    assert_eq!(request.await.unwrap().unwrap(), 1);
 }
 
 #[tokio::test]
@@ -146,33 +146,34 @@ async fn keys_are_for_one_host_wherever_requests_lead() {
     let other = start(Router::new().route("/", get(header))).await;
     let target = format!("http://localhost:{}/", other.address.port());
     let redirect = target.clone();
-    let away = move || {
+    let cross_host = move || {
         let target = redirect.clone();
         async move { Redirect::to(&target) }
     };
-    let router = Router::new().route("/own", get(header)).route("/away", get(away));
+    let router = Router::new().route("/own", get(header)).route("/away", get(cross_host));
     let server = start(router.route("/near", get(|| async { Redirect::temporary("/own") }))).await;
     let client = server.client.clone().with_basic_auth("key");
-    let (own, key) = (format!("{}/own", client.base()), Some("Basic OmtleQ=="));
+    let own = format!("{}/own", client.base());
+    let key = Some("Basic OmtleQ==");
     for (path, sent) in [("/own", key), (&own, key), ("/near", key), ("/away", None), (&target, None)] {
         assert_eq!(client.get_json::<Option<String>>(path).await.unwrap().as_deref(), sent, "{path}");
     }
 }
 
 #[tokio::test]
-async fn a_refusal_arrives_although_the_body_was_not_wanted() {
+async fn a_rejection_arrives_although_the_handler_ignored_the_body() {
     async fn refuse() -> Failure {
         ApiError::conflict("not now").into()
     }
     let server = start(Router::new().route("/", put(refuse))).await;
     let body = vec![b'x'; 3 << 20];
     let head = format!("PUT / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
-    let answer = raw(&server, &[head.as_bytes(), &body].concat()).await;
-    assert!(answer.starts_with("HTTP/1.1 409") && answer.contains("not now"), "{answer}");
+    let response = raw(&server, &[head.as_bytes(), &body].concat()).await;
+    assert!(response.starts_with("HTTP/1.1 409") && response.contains("not now"), "{response}");
 }
 
 #[tokio::test]
-async fn a_connection_that_was_just_made_gets_its_first_answer_though_the_server_ends() {
+async fn a_new_connection_gets_its_first_response_during_shutdown() {
     let server = start(Router::new().route("/", get(|| async { "hello" }))).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     // Accepted in order: when this response is there, the server has the other connection too.
@@ -180,12 +181,12 @@ async fn a_connection_that_was_just_made_gets_its_first_answer_though_the_server
     server.shutdown.cancel();
     tokio::task::yield_now().await;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    tokio::time::timeout(flynn_test_support::timeout::seconds(10), stream.read_to_end(&mut answer))
+    let mut response = Vec::new();
+    tokio::time::timeout(flynn_test_support::timeout::seconds(10), stream.read_to_end(&mut response))
         .await
         .unwrap()
         .unwrap();
-    let answer = String::from_utf8_lossy(&answer);
-    assert!(answer.ends_with("hello") && answer.contains("connection: close"), "{answer}");
+    let response = String::from_utf8_lossy(&response);
+    assert!(response.ends_with("hello") && response.contains("connection: close"), "{response}");
     server.task.await.unwrap().unwrap();
 }

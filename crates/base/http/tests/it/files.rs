@@ -18,7 +18,7 @@ use super::*;
 const SIZE: usize = 3_000_000;
 
 /// Returns pseudo-random bytes, so that a wrong offset shows.
-fn noise() -> Vec<u8> {
+fn random_bytes() -> Vec<u8> {
     (0..SIZE as u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect()
 }
 
@@ -26,39 +26,52 @@ fn noise() -> Vec<u8> {
 fn pieces(file: &Arc<File>) -> Vec<Piece> {
     let text = |text: &'static str| Piece::Bytes(Bytes::from_static(text.as_bytes()));
     let part = |offset, length| Piece::File(FilePart { file: Arc::clone(file), offset, length });
-    let (max, last) = (FilePart::MAX, SIZE as u64 - 1);
+    let max = FilePart::MAX;
+    let last = SIZE as u64 - 1;
     let all = [part(0, max), part(max as u64, max), part(2 * max as u64, SIZE - 2 * max)];
     let mixed = [text("begin"), part(1000, 5), part(0, 700_001), text("a"), text("b"), part(last, 1)];
     mixed.into_iter().chain(all).chain([text("end")]).collect()
 }
 
 fn expected() -> Vec<u8> {
-    let noise = noise();
-    [b"begin", &noise[1000..1005], &noise[..700_001], b"ab", &noise[SIZE - 1..], &noise, b"end"].concat()
+    let random_bytes = random_bytes();
+    [
+        b"begin",
+        &random_bytes[1000..1005],
+        &random_bytes[..700_001],
+        b"ab",
+        &random_bytes[SIZE - 1..],
+        &random_bytes,
+        b"end",
+    ]
+    .concat()
 }
 
 async fn start_with(content: &[u8]) -> Server {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(content).unwrap();
-    let (file, length) = (Arc::new(file), expected().len() as u64);
-    let answer = async move |request: Request| {
+    let file = Arc::new(file);
+    let length = expected().len() as u64;
+    let response = async move |request: Request| {
         let send_file: &SendFile = request.extensions().get().expect("every request has it");
         let pieces = pieces(&file).into_iter().map(Ok::<_, std::io::Error>);
         Response::new(send_file.body(length, stream::iter(pieces)))
     };
-    start(Router::new().route("/file", get(answer)).route("/text", get(async || "text"))).await
+    start(Router::new().route("/file", get(response)).route("/text", get(async || "text"))).await
 }
 
 #[tokio::test]
 async fn requests_that_come_at_once_on_one_connection_get_text_and_files_in_order() {
-    let (server, expected) = (start_with(&noise()).await, expected());
+    let server = start_with(&random_bytes()).await;
+    let expected = expected();
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     let paths = ["/file", "/text", "/file", "/file", "/text"];
     let requests = paths.map(|path| format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n"));
     stream.write_all(requests.concat().as_bytes()).await.unwrap();
     let mut reader = tokio::io::BufReader::new(stream);
     for path in paths {
-        let (mut head, mut line) = (String::new(), String::new());
+        let mut head = String::new();
+        let mut line = String::new();
         while line != "\r\n" {
             line.clear();
             tokio::io::AsyncBufReadExt::read_line(&mut reader, &mut line).await.unwrap();
@@ -75,7 +88,8 @@ async fn requests_that_come_at_once_on_one_connection_get_text_and_files_in_orde
 
 #[tokio::test]
 async fn both_versions_of_http_get_files() {
-    let (server, expected) = (start_with(&noise()).await, expected());
+    let server = start_with(&random_bytes()).await;
+    let expected = expected();
     for version in [Version::HTTP_11, Version::HTTP_2] {
         let mut builder = legacy::Client::builder(TokioExecutor::new());
         let client = builder.http2_only(version == Version::HTTP_2).build_http::<Body>();
@@ -88,13 +102,14 @@ async fn both_versions_of_http_get_files() {
 }
 
 #[tokio::test]
-async fn of_a_file_that_is_shorter_than_told_nothing_else_is_sent() {
-    let (server, expected) = (start_with(&noise()[..900_000]).await, expected());
+async fn a_truncated_file_aborts_the_response() {
+    let server = start_with(&random_bytes()[..900_000]).await;
+    let expected = expected();
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(b"GET /file HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await; // may be reset at the end
-    let body = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await; // may be reset at the end
+    let body = response.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
     // The body ends before the first part that lies beyond the end of the file.
-    assert!(answer[body..] == expected[..700_013], "{} bytes", answer.len() - body);
+    assert!(response[body..] == expected[..700_013], "{} bytes", response.len() - body);
 }

@@ -66,23 +66,23 @@ async fn upgrade(mut request: Request) -> Response {
 async fn raw(server: &Server, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(request).await.unwrap();
-    let mut answer = Vec::new();
-    tokio::time::timeout(flynn_test_support::timeout::seconds(10), stream.read_to_end(&mut answer))
+    let mut response = Vec::new();
+    tokio::time::timeout(flynn_test_support::timeout::seconds(10), stream.read_to_end(&mut response))
         .await
         .unwrap()
         .unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
-async fn bodies_that_are_no_json_get_the_answers_that_clients_know() {
+async fn invalid_json_gets_the_errors_that_clients_expect() {
     let server = start(Router::new().route("/", put(echo))).await;
     let put = |kind: &str, length: usize, body: &str| {
         format!(
             "PUT / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\r\n{body}"
         )
     };
-    for (kind, body, wanted) in [
+    for (kind, body, expected) in [
         ("application/json", "{\"a\":1}", "{\"a\":1}"),
         (
             "application/json",
@@ -100,11 +100,11 @@ async fn bodies_that_are_no_json_get_the_answers_that_clients_know() {
             r#"{"code":"validation_error","message":"Content-Type must be application/json","retry":false}"#,
         ),
     ] {
-        let answer = raw(&server, put(kind, body.len(), body).as_bytes()).await;
-        assert!(answer.ends_with(wanted), "{answer}");
+        let response = raw(&server, put(kind, body.len(), body).as_bytes()).await;
+        assert!(response.ends_with(expected), "{response}");
     }
-    let answer = raw(&server, put("application/json", 1 << 30, "{").as_bytes()).await;
-    assert!(answer.contains("request_body_too_big"), "{answer}");
+    let response = raw(&server, put("application/json", 1 << 30, "{").as_bytes()).await;
+    assert!(response.contains("request_body_too_big"), "{response}");
     assert!(
         raw(&server, b"GET /none HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.starts_with("HTTP/1.1 404")
     );
@@ -131,8 +131,8 @@ async fn the_client_reports_errors_in_the_servers_words_and_follows_redirects() 
     assert_eq!((error.status(), error.to_string()), (Some(409), "job already exists".into()));
     assert_eq!(server.client.get_json::<Value>("/panics").await.unwrap_err().status(), Some(500));
     assert!(matches!(server.client.get_json::<Value>("/loop").await, Err(ClientError::Decode { .. })));
-    let gone = Client::new("http://127.0.0.1:1").get_json::<Value>("/").await.unwrap_err();
-    assert!(matches!(gone, ClientError::Connect { .. }) && gone.is_retryable(), "{gone}");
+    let refused = Client::new("http://127.0.0.1:1").get_json::<Value>("/").await.unwrap_err();
+    assert!(matches!(refused, ClientError::Connect { .. }) && refused.is_retryable(), "{refused}");
 }
 
 #[tokio::test]
@@ -189,7 +189,8 @@ async fn shutdown_lets_requests_finish_but_not_for_ever() {
     let router =
         Router::new().route("/slow", get(slow)).route("/never", get(|| async { std::future::pending::<()>().await }));
     let server = start(router).await;
-    let (slow, never) = (format!("http://{}/slow", server.address), format!("http://{}/never", server.address));
+    let slow = format!("http://{}/slow", server.address);
+    let never = format!("http://{}/never", server.address);
     let one = tokio::spawn(async move { Client::new("").open(&slow, &http::HeaderMap::new()).await.map(|d| d.status) });
     let other =
         tokio::spawn(async move { Client::new("").open(&never, &http::HeaderMap::new()).await.map(|d| d.status) });

@@ -21,17 +21,18 @@ async fn shutdown_ends_event_streams_at_once_and_without_an_error() {
 #[tokio::test]
 async fn a_followed_stream_resumes_after_the_last_event_it_saw() {
     /// Sends the three events after `Last-Event-ID`, then closes.
-    async fn three(State(seen): State<mpsc::Sender<Option<String>>>, headers: HeaderMap) -> Response {
+    async fn three(State(sender): State<mpsc::Sender<Option<String>>>, headers: HeaderMap) -> Response {
         let last = headers.get("last-event-id").map(|id| id.to_str().unwrap().to_owned());
         let from = last.as_ref().map_or(0, |id| id.parse::<u32>().unwrap() + 1);
-        seen.send(last).await.unwrap();
+        sender.send(last).await.unwrap();
         let items = (from..from + 3).map(|n| Ok::<_, String>(Item { id: Some(n.to_string()), data: n }));
         sse_items(futures_util::stream::iter(items))
     }
-    let (seen, mut asked) = mpsc::channel(16);
-    let server = start(Router::new().route("/", get(three)).with_state(seen)).await;
+    let (sender, mut last_ids) = mpsc::channel(16);
+    let server = start(Router::new().route("/", get(three)).with_state(sender)).await;
     let mut follow = server.client.follow::<u32>("/");
-    let (mut items, mut opened) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut opened = 0;
     while items.len() < 8 {
         // The short timeout cancels calls, which must lose nothing.
         match tokio::time::timeout(Duration::from_millis(1), follow.next()).await {
@@ -42,11 +43,11 @@ async fn a_followed_stream_resumes_after_the_last_event_it_saw() {
         }
     }
     assert_eq!((items, opened), ((0..8).collect(), 3));
-    assert_eq!([asked.recv().await.unwrap(), asked.recv().await.unwrap()], [None, Some("2".to_owned())]);
+    assert_eq!([last_ids.recv().await.unwrap(), last_ids.recv().await.unwrap()], [None, Some("2".to_owned())]);
 }
 
 #[tokio::test]
-async fn a_followed_stream_outlives_its_server_but_tells_of_errors_that_stay() {
+async fn a_followed_stream_reconnects_but_reports_permanent_errors() {
     let one = || async {
         sse(futures_util::stream::iter([Ok(1)]).chain(futures_util::stream::pending::<Result<u8, String>>()))
     };
@@ -65,7 +66,7 @@ async fn a_followed_stream_outlives_its_server_but_tells_of_errors_that_stay() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_event_stream_is_an_error() {
+async fn an_event_stream_requires_its_content_type() {
     let server = start(Router::new().route("/", get(|| async { "hello" }))).await;
     assert!(matches!(server.client.events::<u8>("/").await.err(), Some(ClientError::Decode { .. })));
 }

@@ -9,9 +9,9 @@ use super::*;
 
 #[tokio::test]
 async fn servers_are_trusted_by_their_certificates_alone() {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let certificate = made.cert.der().clone();
-    let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let certificate = generated.cert.der().clone();
+    let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -34,14 +34,14 @@ async fn servers_are_trusted_by_their_certificates_alone() {
             stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n7").await.unwrap();
         }
     });
-    let ask = async |host: &str, trusts: bool| {
+    let fetch = async |host: &str, trusts: bool| {
         let base = format!("https://{host}:{port}");
         let client = if trusts { Client::with_roots(&base, [certificate.clone()]) } else { Client::new(&base) };
         client.get_json::<u8>("/").await
     };
-    assert_eq!(ask("localhost", true).await.unwrap(), 7);
-    assert!(matches!(ask("localhost", false).await, Err(ClientError::Connect { .. })), "an unknown authority");
-    assert!(matches!(ask("127.0.0.1", true).await, Err(ClientError::Connect { .. })), "another name");
+    assert_eq!(fetch("localhost", true).await.unwrap(), 7);
+    assert!(matches!(fetch("localhost", false).await, Err(ClientError::Connect { .. })), "an unknown authority");
+    assert!(matches!(fetch("127.0.0.1", true).await, Err(ClientError::Connect { .. })), "another name");
     // With a pin, name and issuer are ignored, and a different certificate is rejected without a retry.
     let pin = <[u8; 32]>::from(Sha256::digest(&certificate));
     let pinned = async |pin: [u8; 32]| {

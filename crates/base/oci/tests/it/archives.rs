@@ -4,7 +4,7 @@ use flynn_oci::{Digest, Image};
 use serde_json::json;
 use tar::{Builder, EntryType, Header};
 
-use crate::made::TestImage;
+use crate::fixture::TestImage;
 
 fn tar(files: &[(&str, &[u8])], links: &[(&str, &str)]) -> Vec<u8> {
     let mut tar = Builder::new(Vec::new());
@@ -36,34 +36,38 @@ fn read(bytes: &[u8]) -> Result<Image, String> {
 
 #[tokio::test]
 async fn archives_of_old_and_new_engines_are_read() {
-    let made = TestImage::new();
-    let [below, above] = &made.layers;
+    let fixture = TestImage::new();
+    let [below, above] = &fixture.layers;
     let saved = json!([{"Config": "c.json", "RepoTags": null, "Layers": ["a/layer.tar", "b/layer.tar"]}]).to_string();
-    let files: [(&str, &[u8]); 4] =
-        [("manifest.json", saved.as_bytes()), ("c.json", &made.config), ("x/layer.tar", below), ("b/layer.tar", above)];
+    let files: [(&str, &[u8]); 4] = [
+        ("manifest.json", saved.as_bytes()),
+        ("c.json", &fixture.config),
+        ("x/layer.tar", below),
+        ("b/layer.tar", above),
+    ];
     let old = tar(&files, &[("a/layer.tar", "../x/layer.tar")]);
-    made.is(&read(&old).unwrap()).await;
+    fixture.assert_matches(&read(&old).unwrap()).await;
     let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     packed.write_all(&old).unwrap();
-    made.is(&read(&packed.finish().unwrap()).unwrap()).await;
+    fixture.assert_matches(&read(&packed.finish().unwrap()).unwrap()).await;
 
-    let manifest = made.manifest().to_string();
+    let manifest = fixture.manifest().to_string();
     let descriptor = json!({"digest": Digest::of(manifest.as_bytes()), "size": manifest.len()});
     let index = json!({"schemaVersion": 2, "manifests": [descriptor]}).to_string();
-    let blobs = [manifest.as_bytes(), &made.config, below, above].map(|bytes| (blob(bytes), bytes));
+    let blobs = [manifest.as_bytes(), &fixture.config, below, above].map(|bytes| (blob(bytes), bytes));
     let mut files: Vec<_> = blobs.iter().map(|(name, bytes)| (name.as_str(), *bytes)).collect();
     files.push(("index.json", index.as_bytes()));
-    made.is(&read(&tar(&files, &[])).unwrap()).await;
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::create_dir_all(folder.path().join("blobs/sha256")).unwrap();
-    files.iter().for_each(|(name, bytes)| std::fs::write(folder.path().join(name), bytes).unwrap());
-    made.is(&Image::from_archive(folder.path(), "amd64").unwrap()).await;
-    let found = Image::from_archive(folder.path(), "arm64").unwrap_err().to_string();
+    fixture.assert_matches(&read(&tar(&files, &[])).unwrap()).await;
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(directory.path().join("blobs/sha256")).unwrap();
+    files.iter().for_each(|(name, bytes)| std::fs::write(directory.path().join(name), bytes).unwrap());
+    fixture.assert_matches(&Image::from_archive(directory.path(), "amd64").unwrap()).await;
+    let found = Image::from_archive(directory.path(), "arm64").unwrap_err().to_string();
     assert_eq!(found, "there is no image for linux/arm64, only for linux/amd64");
 }
 
 #[test]
-fn what_is_no_image_is_told() {
+fn invalid_archives_are_rejected_with_a_reason() {
     let one = |text: &str| tar(&[("manifest.json", text.as_bytes())], &[]);
     let two = r#"[{"Config":"a","Layers":[]},{"Config":"a","Layers":[]}]"#;
     for (bytes, reason) in [
@@ -75,7 +79,7 @@ fn what_is_no_image_is_told() {
         (b"text".repeat(1000), "read "),
         (tar(&[("a", &[1; 5000])], &[])[..3000].to_vec(), "it breaks off within a"),
     ] {
-        let said = read(&bytes).unwrap_err();
-        assert!(said.contains(reason), "{said}");
+        let message = read(&bytes).unwrap_err();
+        assert!(message.contains(reason), "{message}");
     }
 }

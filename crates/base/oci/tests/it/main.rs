@@ -1,5 +1,5 @@
 //! Images as other tools write and serve them.
 
 mod archives;
-mod made;
+mod fixture;
 mod registry;

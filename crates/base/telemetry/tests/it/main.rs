@@ -20,11 +20,11 @@ impl Error for Outer {
 
 #[test]
 fn events_spans_errors_and_panics_arrive_as_lines_that_readers_know() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("flynn-host.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("flynn-host.log");
     let config = LogConfig { file: Some(LogFile::new(&path)), stderr: false, ..LogConfig::new("host") };
     let logs = init(config.clone()).unwrap();
-    assert!(matches!(init(config), Err(InitError::Twice)));
+    assert!(matches!(init(config), Err(InitError::AlreadyInitialized)));
 
     let span = tracing::info_span!("request", req_id = "r1", status = tracing::field::Empty);
     span.in_scope(|| {
@@ -40,7 +40,7 @@ fn events_spans_errors_and_panics_arrive_as_lines_that_readers_know() {
     let text = std::fs::read_to_string(&path).unwrap();
     let lines: Vec<&str> = text.lines().collect();
     let pid = std::process::id();
-    let wanted = [
+    let expected = [
         format!(
             r#" lvl=info msg="request completed" app=host pid={pid} component=it req_id=r1 status=200 method=GET path=/host/jobs"#
         ),
@@ -48,11 +48,11 @@ fn events_spans_errors_and_panics_arrive_as_lines_that_readers_know() {
         format!(r#" lvl=dbug msg="asked for" app=host pid={pid} component=it"#),
         format!(r#" lvl=eror msg=panic app=host pid={pid} component=telemetry panic="as the test wants" place="#),
     ];
-    assert_eq!(lines.len(), wanted.len(), "{text}");
-    for (line, wanted) in lines.iter().zip(&wanted) {
-        assert!(line.starts_with("t=20") && line.contains(wanted.as_str()), "{line}\nlacks\n{wanted}");
+    assert_eq!(lines.len(), expected.len(), "{text}");
+    for (line, expected) in lines.iter().zip(&expected) {
+        assert!(line.starts_with("t=20") && line.contains(expected.as_str()), "{line}\nlacks\n{expected}");
     }
-    std::fs::rename(&path, folder.path().join("rotated")).unwrap();
+    std::fs::rename(&path, directory.path().join("rotated")).unwrap();
     logs.reopen();
     tracing::info!("after rotation");
     assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 1);

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::rig::listen;
 
 /// A TLS proxy with a self-signed certificate.
-pub(crate) struct Front {
+pub(crate) struct TlsProxy {
     pub(crate) port: u16,
     pub(crate) pin: String,
     /// The certificate, which is its own authority, in PEM.
@@ -22,14 +22,14 @@ pub(crate) struct Front {
     _serving: AbortOnDropHandle<()>,
 }
 
-impl Front {
+impl TlsProxy {
     /// Starts a proxy for the server at `url`, with a certificate for `name`.
-    pub(crate) async fn before(url: &str, name: &str) -> Self {
-        let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-        let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    pub(crate) async fn start(url: &str, name: &str) -> Self {
+        let generated = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-        let config = config.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key).unwrap();
+        let config = config.with_no_client_auth().with_single_cert(vec![generated.cert.der().clone()], key).unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let (listener, _) = listen().await;
         let port = listener.local_addr().unwrap().port();
@@ -37,15 +37,16 @@ impl Front {
         let serving = tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                let (acceptor, server) = (acceptor.clone(), server.clone());
+                let acceptor = acceptor.clone();
+                let server = server.clone();
                 tokio::spawn(async move {
                     let Ok(mut stream) = acceptor.accept(stream).await else { return };
-                    let mut behind = TcpStream::connect(server).await.unwrap();
-                    let _ = copy_bidirectional(&mut stream, &mut behind).await;
+                    let mut backend = TcpStream::connect(server).await.unwrap();
+                    let _ = copy_bidirectional(&mut stream, &mut backend).await;
                 });
             }
         });
-        let pin = base64::prelude::BASE64_STANDARD.encode(Sha256::digest(made.cert.der()));
-        Self { port, pin, certificate: made.cert.pem(), _serving: AbortOnDropHandle::new(serving) }
+        let pin = base64::prelude::BASE64_STANDARD.encode(Sha256::digest(generated.cert.der()));
+        Self { port, pin, certificate: generated.cert.pem(), _serving: AbortOnDropHandle::new(serving) }
     }
 }

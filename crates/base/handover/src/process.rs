@@ -12,28 +12,28 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Sends a signal to a process. Does nothing if it has exited.
 pub fn signal_to(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
-        let _ = kill_process(pid, signal); // ended meanwhile
+        let _ = kill_process(pid, signal); // it may have exited meanwhile
     }
 }
 
 /// Sends SIGTERM, and SIGKILL after ten seconds. Blocks until the child exits, and describes its exit status.
 pub fn end(child: &mut Child) -> String {
     if let Ok(Some(status)) = child.try_wait() {
-        return described(status);
+        return describe(status);
     }
     signal_to(child.id(), Signal::TERM);
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while Instant::now() < deadline {
         match child.try_wait() {
-            Ok(Some(status)) => return described(status),
+            Ok(Some(status)) => return describe(status),
             Ok(None) => std::thread::sleep(POLL_INTERVAL),
             Err(err) => return format!("cannot be waited for: {err}"),
         }
     }
-    let _ = child.kill(); // ended meanwhile
-    child.wait().map_or_else(|err| format!("cannot be waited for: {err}"), described)
+    let _ = child.kill(); // it may have exited meanwhile
+    child.wait().map_or_else(|err| format!("cannot be waited for: {err}"), describe)
 }
 
-fn described(status: ExitStatus) -> String {
+fn describe(status: ExitStatus) -> String {
     format!("ended with {status}")
 }

@@ -1,12 +1,12 @@
 //! The protocol between the old process and the new one.
 //!
 //! ```text
-//! new ── take ──────────────► old   goes on serving
+//! new ── take ──────────────► old   keeps serving
 //! new ◄── sockets… ── end ─── old
-//! new ── serving ───────────► old   stops taking connections
-//! new ◄── yours ───────────── old   ends what it has
-//! new ◄── released… ── done ─ old   what it has ended, one by one
-//! new ── passed on ─────────► old   when the new one is replaced in its turn
+//! new ── serving ───────────► old   stops accepting connections
+//! new ◄── yours ───────────── old   drains its connections
+//! new ◄── released… ── done ─ old   reports each released resource
+//! new ── passed on ─────────► old   when the new one is itself replaced
 //! ```
 //!
 //! If either process exits before `serving`, the other is unaffected.
@@ -30,7 +30,7 @@ const DONE: &[u8] = b"done";
 /// How long the new process may take until it serves.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the other process may take to respond.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why sockets were not handed over.
 #[derive(Debug, thiserror::Error)]
@@ -39,8 +39,8 @@ pub enum HandoverError {
     Ended(&'static str),
     #[error("the other process did not say `{0}` within {1:?}")]
     Slow(&'static str, Duration),
-    #[error("the other process said {said:?} instead of `{wanted}`")]
-    Unexpected { said: String, wanted: &'static str },
+    #[error("the other process said {message:?} instead of `{expected}`")]
+    Unexpected { message: String, expected: &'static str },
     #[error("talk to the other process")]
     Talk(#[from] io::Error),
 }
@@ -54,9 +54,9 @@ pub enum HandoverError {
 /// Fails if the new process exits or times out. Nothing has changed then.
 pub async fn offer(control: &Control, sockets: &[OwnedFd]) -> Result<(), HandoverError> {
     expect(control, "take", TAKE, SERVE_TIMEOUT).await?;
-    for some in sockets.chunks(MAX_DESCRIPTORS) {
-        let some: Vec<BorrowedFd<'_>> = some.iter().map(OwnedFd::as_fd).collect();
-        control.send(SOCKETS, &some).await?;
+    for batch in sockets.chunks(MAX_DESCRIPTORS) {
+        let batch: Vec<BorrowedFd<'_>> = batch.iter().map(OwnedFd::as_fd).collect();
+        control.send(SOCKETS, &batch).await?;
     }
     control.send(END, &[]).await?;
     expect(control, "serving", SERVING, SERVE_TIMEOUT).await?;
@@ -85,8 +85,8 @@ impl Control {
     ///
     /// # Errors
     /// Fails if the new process has exited.
-    pub async fn release(&self, what: &str) -> Result<(), HandoverError> {
-        Ok(self.send(&[RELEASED, what.as_bytes()].concat(), &[]).await?)
+    pub async fn release(&self, name: &str) -> Result<(), HandoverError> {
+        Ok(self.send(&[RELEASED, name.as_bytes()].concat(), &[]).await?)
     }
 
     /// Notifies the new process that the old one has released everything.
@@ -99,12 +99,12 @@ impl Control {
 
     /// Waits for the next resource that the old process releases. Returns `None` once it is done or has exited.
     pub async fn released(&self) -> Option<String> {
-        while let Ok(Some((said, _))) = self.receive().await {
-            if said == DONE {
+        while let Ok(Some((message, _))) = self.receive().await {
+            if message == DONE {
                 break;
             }
-            if let Some(what) = said.strip_prefix(RELEASED) {
-                return Some(String::from_utf8_lossy(what).into_owned());
+            if let Some(name) = message.strip_prefix(RELEASED) {
+                return Some(String::from_utf8_lossy(name).into_owned());
             }
         }
         None
@@ -112,8 +112,8 @@ impl Control {
 
     /// Waits until the new process exits without having passed the sockets on, which leaves them unserved.
     pub async fn abandoned(&self) {
-        while let Ok(Some((said, _))) = self.receive().await {
-            if said == PASSED_ON {
+        while let Ok(Some((message, _))) = self.receive().await {
+            if message == PASSED_ON {
                 std::future::pending::<()>().await;
             }
         }
@@ -132,8 +132,8 @@ pub async fn take(control: Control) -> Result<(Vec<OwnedFd>, Predecessor), Hando
     control.send(TAKE, &[]).await?;
     let mut sockets = Vec::new();
     loop {
-        let (said, mut passed) = hear(&control, "sockets", ANSWER_TIMEOUT).await?;
-        match said.as_slice() {
+        let (message, mut passed) = receive(&control, "sockets", RESPONSE_TIMEOUT).await?;
+        match message.as_slice() {
             SOCKETS => sockets.append(&mut passed),
             END => return Ok((sockets, Predecessor(control))),
             other => return Err(unexpected(other, "sockets")),
@@ -148,33 +148,33 @@ impl Predecessor {
     /// # Errors
     /// Fails if the old process has exited meanwhile. This one serves either way.
     pub async fn serving(self) -> (Control, Result<(), HandoverError>) {
-        let told = async {
+        let result = async {
             self.0.send(SERVING, &[]).await?;
-            expect(&self.0, "yours", YOURS, ANSWER_TIMEOUT).await
+            expect(&self.0, "yours", YOURS, RESPONSE_TIMEOUT).await
         };
-        let told = told.await;
-        (self.0, told)
+        let result = result.await;
+        (self.0, result)
     }
 }
 
-async fn expect(control: &Control, wanted: &'static str, word: &[u8], limit: Duration) -> Result<(), HandoverError> {
-    match hear(control, wanted, limit).await? {
-        (said, _) if said == word => Ok(()),
-        (said, _) => Err(unexpected(&said, wanted)),
+async fn expect(control: &Control, expected: &'static str, word: &[u8], limit: Duration) -> Result<(), HandoverError> {
+    match receive(control, expected, limit).await? {
+        (message, _) if message == word => Ok(()),
+        (message, _) => Err(unexpected(&message, expected)),
     }
 }
 
-async fn hear(
+async fn receive(
     control: &Control,
-    wanted: &'static str,
+    expected: &'static str,
     limit: Duration,
 ) -> Result<(Vec<u8>, Vec<OwnedFd>), HandoverError> {
-    let heard = tokio::time::timeout(limit, control.receive()).await;
-    heard.map_err(|_| HandoverError::Slow(wanted, limit))??.ok_or(HandoverError::Ended(wanted))
+    let result = tokio::time::timeout(limit, control.receive()).await;
+    result.map_err(|_| HandoverError::Slow(expected, limit))??.ok_or(HandoverError::Ended(expected))
 }
 
-fn unexpected(said: &[u8], wanted: &'static str) -> HandoverError {
-    HandoverError::Unexpected { said: String::from_utf8_lossy(said).into_owned(), wanted }
+fn unexpected(message: &[u8], expected: &'static str) -> HandoverError {
+    HandoverError::Unexpected { message: String::from_utf8_lossy(message).into_owned(), expected }
 }
 
 #[cfg(test)]
@@ -197,28 +197,28 @@ mod tests {
         let mut waiting = TcpStream::connect(listeners[100].local_addr().unwrap()).unwrap();
         waiting.write_all(b"x").unwrap();
         let sockets: Vec<OwnedFd> = listeners.into_iter().map(OwnedFd::from).collect();
-        let giving = tokio::spawn(async move {
+        let old_process = tokio::spawn(async move {
             offer(&old, &sockets).await.unwrap();
             drop(sockets);
             old.yielded().await.unwrap();
         });
-        let (taken, predecessor) = take(new).await.unwrap();
-        let (_control, told) = predecessor.serving().await;
-        told.unwrap();
-        giving.await.unwrap();
-        assert_eq!(taken.len(), 2 * MAX_DESCRIPTORS + 1);
-        let listener = TcpListener::from(taken.into_iter().nth(100).unwrap());
+        let (received, predecessor) = take(new).await.unwrap();
+        let (_control, result) = predecessor.serving().await;
+        result.unwrap();
+        old_process.await.unwrap();
+        assert_eq!(received.len(), 2 * MAX_DESCRIPTORS + 1);
+        let listener = TcpListener::from(received.into_iter().nth(100).unwrap());
         let mut byte = [0];
         listener.accept().unwrap().0.read_exact(&mut byte).unwrap();
         assert_eq!(byte, *b"x");
     }
 
     #[tokio::test]
-    async fn what_the_old_process_ends_is_told_one_by_one() {
+    async fn released_resources_are_reported_one_by_one() {
         let (old, new) = pair();
-        for what in ["10.0.0.1:80 job", ""] {
-            old.release(what).await.unwrap();
-            assert_eq!(new.released().await.as_deref(), Some(what));
+        for name in ["10.0.0.1:80 job", ""] {
+            old.release(name).await.unwrap();
+            assert_eq!(new.released().await.as_deref(), Some(name));
         }
         old.done().await.unwrap();
         assert_eq!(new.released().await, None);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_ends_early_is_noticed() {
+    async fn an_early_exit_of_either_process_is_detected() {
         let (old, new) = pair();
         drop(new);
         assert!(matches!(offer(&old, &[]).await, Err(HandoverError::Ended("take"))));
@@ -235,13 +235,13 @@ mod tests {
         drop(old);
         assert!(take(new).await.is_err());
         let (old, new) = pair();
-        let taking = async move {
+        let new_process = async move {
             drop(take(new).await.unwrap());
         };
-        let (offered, ()) = tokio::join!(offer(&old, &[]), taking);
+        let (offered, ()) = tokio::join!(offer(&old, &[]), new_process);
         assert!(matches!(offered, Err(HandoverError::Ended("serving"))));
         let (old, new) = pair();
         new.send(b"nonsense", &[]).await.unwrap();
-        assert!(matches!(offer(&old, &[]).await, Err(HandoverError::Unexpected { wanted: "take", .. })));
+        assert!(matches!(offer(&old, &[]).await, Err(HandoverError::Unexpected { expected: "take", .. })));
     }
 }

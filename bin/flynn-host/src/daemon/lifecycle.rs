@@ -13,17 +13,17 @@ use tracing::{info, warn};
 use super::machine::machine_is_stopping;
 use super::node::Node;
 use super::options::OnExit;
-use super::replace::{self, Order, Orders, Successor};
-use super::setup::Setup;
+use super::replace::{self, ReplaceRequest, ReplaceSender, Successor};
+use super::settings::Settings;
 use super::sockets::{self, Sockets};
 
 /// How long a replaced daemon keeps running to finish responses in flight.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
 
-enum End {
+enum StopReason {
     Signal,
     Discovery,
-    Replace(Order),
+    Replace(ReplaceRequest),
 }
 
 struct Signals {
@@ -33,75 +33,76 @@ struct Signals {
 }
 
 /// Runs the node until a signal stops the daemon or another daemon has replaced it.
-pub(super) async fn run(setup: Setup, logs: Logs) -> anyhow::Result<()> {
-    let setup = Arc::new(setup);
+pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
+    let settings = Arc::new(settings);
     let mut signals = Signals {
         terminate: signal(SignalKind::terminate())?,
         interrupt: signal(SignalKind::interrupt())?,
         hang_up: signal(SignalKind::hangup())?,
     };
     overcommit_memory();
-    let (orders, mut inbox) = mpsc::channel(1);
-    let orders = Arc::new(Orders(orders));
+    let (replacer, mut requests) = mpsc::channel(1);
+    let replacer = Arc::new(ReplaceSender(replacer));
     let inherited = sockets::inherited()?;
     let mut predecessor = None;
     let sockets = match inherited {
         Some(inherited) => {
             let control = Arc::new(inherited.control);
-            replace::wait_for_turn(&control).await.context("wait for the daemon that is being replaced")?;
+            replace::wait_for_predecessor(&control).await.context("wait for the daemon that is being replaced")?;
             predecessor = Some(control);
             inherited.sockets
         }
-        None => Sockets::bind(&setup)?,
+        None => Sockets::bind(&settings)?,
     };
-    let mut forced = setup.options.force;
+    let mut forced = settings.options.force;
     loop {
-        let node = Node::start(&setup, sockets.try_clone()?, Arc::clone(&orders) as _).await?;
+        let node = Node::start(&settings, sockets.try_clone()?, Arc::clone(&replacer) as _).await?;
         if std::mem::take(&mut forced) {
             node.host.stop_jobs().await;
         }
         if let Some(control) = predecessor.take() {
-            replace::say_serving(&control).context("tell the old daemon that this one serves")?;
+            replace::notify_serving(&control).context("tell the old daemon that this one serves")?;
             notify(&format!("MAINPID={}\nREADY=1", std::process::id()));
         } else {
             notify("READY=1");
         }
         let ended = loop {
-            match wait_for_end(&node, &mut signals, &mut inbox, &logs).await {
-                End::Discovery => {
+            match wait_for_stop(&node, &mut signals, &mut requests, &logs).await {
+                StopReason::Discovery => {
                     warn!("discoverd was shut down by a client, starting the node anew");
                     break None;
                 }
-                End::Signal => return end(node, setup.options.on_exit).await,
-                End::Replace(order) => {
-                    let (status, key) = (node.host.status(), setup.auth_key.as_ref());
-                    match Successor::spawn(&order.command, &sockets, &status, key) {
-                        Ok(successor) => break Some((order, successor)),
-                        Err(reason) => drop(order.outcome.send(Err(reason))), // nothing was given up
+                StopReason::Signal => return shut_down(node, settings.options.on_exit).await,
+                StopReason::Replace(request) => {
+                    let status = node.host.status();
+                    let key = settings.auth_key.as_ref();
+                    match Successor::spawn(&request.command, &sockets, &status, key) {
+                        Ok(successor) => break Some((request, successor)),
+                        Err(reason) => drop(request.outcome.send(Err(reason))), // the node keeps running
                     }
                 }
             }
         };
-        node.leave().await;
-        let Some((Order { command, outcome }, successor)) = ended else { continue };
+        node.shut_down().await;
+        let Some((ReplaceRequest { command, outcome }, successor)) = ended else { continue };
         match successor.take_over().await {
             Ok(pid) => {
                 let delay = command.shutdown_delay.unwrap_or(SHUTDOWN_DELAY);
-                let _ = outcome.send(Ok(flynn_types::host::Command { pid, ..command })); // the client left
+                let _ = outcome.send(Ok(flynn_types::host::Command { pid, ..command })); // the client may have disconnected
                 tokio::time::sleep(delay).await;
                 info!(pid, "another daemon has taken over");
                 return Ok(());
             }
             Err(reason) => {
                 warn!(reason, "the replacement failed, this daemon goes on");
-                let _ = outcome.send(Err(reason)); // the client left
+                let _ = outcome.send(Err(reason)); // the client may have disconnected
             }
         }
     }
 }
 
 /// Shuts the node down. `on_exit` decides whether its jobs are stopped.
-async fn end(node: Node, on_exit: OnExit) -> anyhow::Result<()> {
+async fn shut_down(node: Node, on_exit: OnExit) -> anyhow::Result<()> {
     notify("STOPPING=1");
     let stop_jobs = match on_exit {
         OnExit::Keep => false,
@@ -110,21 +111,26 @@ async fn end(node: Node, on_exit: OnExit) -> anyhow::Result<()> {
     };
     info!(stop_jobs, "the daemon ends");
     if stop_jobs {
-        node.retire().await
+        node.stop_jobs_and_shut_down().await
     } else {
-        node.leave().await
+        node.shut_down().await
     }
     Ok(())
 }
 
-async fn wait_for_end(node: &Node, signals: &mut Signals, inbox: &mut mpsc::Receiver<Order>, logs: &Logs) -> End {
+async fn wait_for_stop(
+    node: &Node,
+    signals: &mut Signals,
+    requests: &mut mpsc::Receiver<ReplaceRequest>,
+    logs: &Logs,
+) -> StopReason {
     loop {
         tokio::select! {
-            _ = signals.terminate.recv() => return End::Signal,
-            _ = signals.interrupt.recv() => return End::Signal,
+            _ = signals.terminate.recv() => return StopReason::Signal,
+            _ = signals.interrupt.recv() => return StopReason::Signal,
             _ = signals.hang_up.recv() => logs.reopen(),
-            Some(order) = inbox.recv() => return End::Replace(order),
-            () = node.lost_discovery() => return End::Discovery,
+            Some(request) = requests.recv() => return StopReason::Replace(request),
+            () = node.wait_until_discoverd_stops() => return StopReason::Discovery,
         }
     }
 }

@@ -17,7 +17,7 @@ use super::options::{self, Options, Partition};
 pub(super) const DISCOVERD_PORT: u16 = 1111;
 
 /// Has no `Debug`, because `arguments` may contain the key.
-pub(super) struct Setup {
+pub(super) struct Settings {
     pub(super) options: Options,
     /// The command line after `daemon`, for status and replacement.
     pub(super) arguments: Vec<String>,
@@ -38,7 +38,7 @@ pub(super) struct Setup {
     pub(super) auth_key: Option<Secret>,
 }
 
-impl Setup {
+impl Settings {
     pub(super) fn new(options: Options, arguments: Vec<String>) -> anyhow::Result<Self> {
         let id = match &options.id {
             Some(id) => id.clone(),

@@ -18,13 +18,13 @@ const GC_INTERVAL: Duration = Duration::from_secs(600);
 const AGGREGATOR_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs both tasks until `stop` is cancelled.
-pub(super) fn begin(client: &Client, logs: &LogMux, volumes: &VolumeManager, stop: &CancellationToken) {
-    tokio::spawn(stop.clone().run_until_cancelled_owned(feed_aggregators(client.clone(), logs.clone())));
+pub(super) fn start(client: &Client, logs: &LogMux, volumes: &VolumeManager, stop: &CancellationToken) {
+    tokio::spawn(stop.clone().run_until_cancelled_owned(sync_aggregator_sinks(client.clone(), logs.clone())));
     tokio::spawn(stop.clone().run_until_cancelled_owned(collect_garbage(volumes.clone())));
 }
 
 /// Keeps one host-managed sink for each registered log aggregator.
-async fn feed_aggregators(client: Client, logs: LogMux) {
+async fn sync_aggregator_sinks(client: Client, logs: LogMux) {
     let mut watch = client.watch(AGGREGATOR);
     let mut complete = false;
     loop {
@@ -34,19 +34,19 @@ async fn feed_aggregators(client: Client, logs: LogMux) {
             continue;
         }
         while let Ok(event) = tokio::time::timeout(AGGREGATOR_GRACE_PERIOD, watch.next()).await {
-            drop(event); // only what is there in the end counts
+            drop(event); // only the final state matters
         }
-        let wanted: BTreeSet<String> = watch.view().instances.values().map(|instance| instance.addr.clone()).collect();
-        let present: BTreeSet<String> = logs
+        let desired: BTreeSet<String> = watch.view().instances.values().map(|instance| instance.addr.clone()).collect();
+        let current: BTreeSet<String> = logs
             .sinks()
             .into_iter()
             .filter(|sink| sink.host_managed && sink.kind == SinkKind::LogAggregator)
             .map(|sink| sink.id)
             .collect();
-        for addr in present.difference(&wanted) {
+        for addr in current.difference(&desired) {
             logs.remove_sink(addr).await;
         }
-        for addr in wanted.difference(&present) {
+        for addr in desired.difference(&current) {
             let config = serde_json::value::to_raw_value(&serde_json::json!({ "addr": addr })).ok();
             let sink = SinkInfo {
                 id: addr.clone(),

@@ -19,10 +19,10 @@ const JOB_ID: &str = "FLYNN_JOB_ID";
 /// Delay after a job exits. It lets the job deregister itself, and batches jobs that exit together.
 const DEREGISTER_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// The periodic scan covers missed events and times when discoverd had no leader.
-const INTERVAL: Duration = Duration::from_secs(5);
+const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Deregisters the instances of this host's exited jobs. Never returns.
-pub(super) async fn withdraw(
+pub(super) async fn deregister(
     mut events: broadcast::Receiver<Arc<JobEvent>>,
     host: Arc<Host>,
     registry: RegistryHandle,
@@ -39,12 +39,12 @@ pub(super) async fn withdraw(
                 }
             }
         };
-        if tokio::time::timeout(INTERVAL, ended).await.is_ok() {
+        if tokio::time::timeout(SCAN_INTERVAL, ended).await.is_ok() {
             tokio::time::sleep(DEREGISTER_GRACE_PERIOD).await;
             // The scan below also covers the jobs that have exited meanwhile.
             events = events.resubscribe();
         }
-        for (service, id, job) in left(&host, &registry) {
+        for (service, id, job) in find_stale(&host, &registry) {
             match client.remove_instance(&service, &id).await {
                 Ok(()) => info!(service, %job, "withdrew an instance of a job that has ended"),
                 Err(err) => debug!(service, %job, err = with_causes(&err), "an instance of an ended job stays for now"),
@@ -54,18 +54,18 @@ pub(super) async fn withdraw(
 }
 
 /// Returns service, instance id and job id of the instances whose job has exited on this host.
-fn left(host: &Host, registry: &RegistryHandle) -> Vec<(String, String, JobId)> {
+fn find_stale(host: &Host, registry: &RegistryHandle) -> Vec<(String, String, JobId)> {
     if !registry.is_filled() {
         return Vec::new();
     }
-    let mut left = Vec::new();
+    let mut stale = Vec::new();
     for service in registry.service_names() {
         for instance in registry.instances(&service) {
             let job = instance.meta.get(JOB_ID).and_then(|id| id.parse::<JobId>().ok());
             if let Some(job) = job.filter(|job| host.has_ended(job)) {
-                left.push((service.clone(), instance.id.clone(), job));
+                stale.push((service.clone(), instance.id.clone(), job));
             }
         }
     }
-    left
+    stale
 }

@@ -31,7 +31,7 @@ impl TestImage {
     }
 
     /// Checks that an image is this one, to the last byte.
-    pub(crate) async fn is(&self, image: &Image) {
+    pub(crate) async fn assert_matches(&self, image: &Image) {
         assert_eq!(
             (&image.config.config.cmd[..], &image.config.config.env[..]),
             (&["run".into()][..], &["A=1".into()][..])

@@ -17,14 +17,14 @@ use crate::terminal::in_terminal;
 /// The response body for `flynn apps`.
 const APPS: &str = r#"[{"id":"1","name":"shop"}]"#;
 /// The commands mostly wait, so many can run at once.
-const AT_ONCE: usize = 24;
+const MAX_CONCURRENT_COMMANDS: usize = 24;
 
 /// How the server responds.
 #[derive(Clone, Copy)]
-enum Manner {
+enum Behaviour {
     Silent,
     /// Truncates this many responses.
-    Cut(usize),
+    Truncated(usize),
     /// Sends one byte at a time with this delay.
     Slow(Duration),
 }
@@ -36,7 +36,7 @@ struct Server {
 }
 
 impl Server {
-    async fn start(manner: Manner) -> Self {
+    async fn start(behaviour: Behaviour) -> Self {
         let (listener, url) = listen().await;
         let connections = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&connections);
@@ -44,7 +44,7 @@ impl Server {
             let mut open = tokio::task::JoinSet::new();
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                open.spawn(answer(stream, manner, count.fetch_add(1, Ordering::Relaxed)));
+                open.spawn(respond(stream, behaviour, count.fetch_add(1, Ordering::Relaxed)));
             }
         });
         Self { url, connections, _serving: AbortOnDropHandle::new(serving) }
@@ -52,7 +52,8 @@ impl Server {
 
     /// Returns a home in which this server is configured as the cluster.
     fn home(&self) -> Home {
-        let (home, url) = (Home::new(), &self.url);
+        let home = Home::new();
+        let url = &self.url;
         let text = format!(
             "[[cluster]]\nName = \"default\"\nKey = \"{KEY}\"\nControllerURL = \"{url}\"\nGitURL = \"{url}\"\nImageURL = \"{url}\"\n"
         );
@@ -60,26 +61,26 @@ impl Server {
         home
     }
 
-    async fn wait_asked(&self) {
+    async fn wait_for_connection(&self) {
         while self.connections.load(Ordering::Relaxed) == 0 {
-            tokio::time::sleep(Duration::from_millis(5)).await; // between two looks
+            tokio::time::sleep(Duration::from_millis(5)).await; // poll interval
         }
     }
 }
 
-async fn answer(mut stream: TcpStream, manner: Manner, number: usize) {
+async fn respond(mut stream: TcpStream, behaviour: Behaviour, number: usize) {
     let mut request = [0; 4096];
     let _ = stream.read(&mut request).await; // its head fits
     let head = format!("HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n", APPS.len());
     let all = format!("{head}{APPS}").into_bytes();
     // Write errors are ignored, because the client may have disconnected.
-    match manner {
-        Manner::Silent => std::future::pending().await,
-        Manner::Cut(times) => {
+    match behaviour {
+        Behaviour::Silent => std::future::pending().await,
+        Behaviour::Truncated(times) => {
             let part = if number < times { &all[..head.len() + 5] } else { &all[..] };
             let _ = stream.write_all(part).await;
         }
-        Manner::Slow(pause) => {
+        Behaviour::Slow(pause) => {
             for byte in all {
                 let _ = stream.write_all(&[byte]).await;
                 tokio::time::sleep(pause).await;
@@ -96,70 +97,72 @@ fn all_calls() -> BTreeSet<Vec<String>> {
 }
 
 #[tokio::test]
-async fn every_command_ends_when_a_cluster_says_nothing() {
-    let ended = stream::iter(all_calls()).map(|words| async move {
-        let server = Server::start(Manner::Silent).await;
+async fn every_command_times_out_on_an_unresponsive_cluster() {
+    let result = stream::iter(all_calls()).map(|words| async move {
+        let server = Server::start(Behaviour::Silent).await;
         let home = server.home();
         let call: Vec<_> = words.iter().map(String::as_str).collect();
-        let said = home.flynn_with(&call, &[("FLYNN_TIMEOUT", "1"), ("FLYNN_APP", "shop")], "").await;
-        let asked = server.connections.load(Ordering::Relaxed) > 0;
-        (words.join(" "), asked, said)
+        let output = home.flynn_with(&call, &[("FLYNN_TIMEOUT", "1"), ("FLYNN_APP", "shop")], "").await;
+        let connected = server.connections.load(Ordering::Relaxed) > 0;
+        (words.join(" "), connected, output)
     });
-    let ended: Vec<_> = ended.buffer_unordered(AT_ONCE).collect().await;
-    let told = |said: &CommandOutput| said.status == 1 && said.stderr.contains("no answer from http://127.0.0.1:");
-    let wrong: Vec<_> = ended.iter().filter(|(_, asked, said)| *asked && !told(said)).collect();
+    let result: Vec<_> = result.buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
+    let reports_timeout =
+        |output: &CommandOutput| output.status == 1 && output.stderr.contains("no answer from http://127.0.0.1:");
+    let wrong: Vec<_> = result.iter().filter(|(_, connected, output)| *connected && !reports_timeout(output)).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
-    let asked = ended.iter().filter(|(_, asked, _)| *asked).count();
-    assert!(asked > 60, "only {asked} of {} commands asked the cluster", ended.len());
+    let connected = result.iter().filter(|(_, connected, _)| *connected).count();
+    assert!(connected > 60, "only {connected} of {} commands asked the cluster", result.len());
 }
 
 #[tokio::test]
-async fn an_answer_that_breaks_off_is_asked_for_again() {
+async fn a_truncated_response_is_retried() {
     let apps = "ID  NAME\n1   shop\n";
-    Server::start(Manner::Cut(2)).await.home().flynn(&["apps"]).await.is(0, apps, "");
-    let home = Server::start(Manner::Cut(usize::MAX)).await;
-    let said = home.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "1")], "").await;
+    Server::start(Behaviour::Truncated(2)).await.home().flynn(&["apps"]).await.assert_eq(0, apps, "");
+    let home = Server::start(Behaviour::Truncated(usize::MAX)).await;
+    let output = home.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "1")], "").await;
     let broke = format!("connection to {}/apps broke: end of file before message length reached\n", home.url);
-    said.is(1, "", &broke);
+    output.assert_eq(1, "", &broke);
 }
 
 #[tokio::test]
-async fn an_answer_may_come_slowly() {
-    let server = Server::start(Manner::Slow(Duration::from_millis(20))).await;
-    server.home().flynn(&["apps"]).await.is(0, "ID  NAME\n1   shop\n", "");
-    let said = server.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "1")], "").await;
-    said.is(1, "", &format!("no answer from {}/apps within 1 s\n", server.url));
-    let said = server.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "soon")], "").await;
-    said.is(1, "", "FLYNN_TIMEOUT is \"soon\", and no number of seconds\n");
+async fn a_slow_response_succeeds_within_the_timeout() {
+    let server = Server::start(Behaviour::Slow(Duration::from_millis(20))).await;
+    server.home().flynn(&["apps"]).await.assert_eq(0, "ID  NAME\n1   shop\n", "");
+    let output = server.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "1")], "").await;
+    output.assert_eq(1, "", &format!("no answer from {}/apps within 1 s\n", server.url));
+    let output = server.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "soon")], "").await;
+    output.assert_eq(1, "", "FLYNN_TIMEOUT is \"soon\", and no number of seconds\n");
 }
 
 #[tokio::test]
-async fn people_are_told_of_the_silence_and_can_end_it() {
-    let server = Server::start(Manner::Silent).await;
+async fn an_unresponsive_cluster_is_reported_and_ctrl_c_exits() {
+    let server = Server::start(Behaviour::Silent).await;
     let home = server.home();
     let mut apps = in_terminal(&home, "apps").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let (mut keys, mut screen) = (apps.stdin.take().unwrap(), apps.stdout.take().unwrap());
+    let mut keys = apps.stdin.take().unwrap();
+    let mut screen = apps.stdout.take().unwrap();
     let address = server.url.trim_start_matches("http://");
-    let told = format!("{address} does not answer; waiting for 120 s\r\n");
-    let mut seen = vec![0; told.len()];
-    screen.read_exact(&mut seen).await.unwrap();
-    assert_eq!(String::from_utf8(seen).unwrap(), told);
+    let notice = format!("{address} does not answer; waiting for 120 s\r\n");
+    let mut screen_text = vec![0; notice.len()];
+    screen.read_exact(&mut screen_text).await.unwrap();
+    assert_eq!(String::from_utf8(screen_text).unwrap(), notice);
     keys.write_all(b"\x03").await.unwrap();
-    let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(10), apps.wait()).await;
-    assert!(!ended.expect("Ctrl-C ends it").unwrap().success());
+    let result = tokio::time::timeout(flynn_test_support::timeout::seconds(10), apps.wait()).await;
+    assert!(!result.expect("Ctrl-C ends it").unwrap().success());
 }
 
 #[tokio::test]
 async fn an_interrupted_backup_leaves_nothing() {
-    let server = Server::start(Manner::Silent).await;
+    let server = Server::start(Behaviour::Silent).await;
     let home = server.home();
     let mut backup = home.command(&["cluster", "backup", "--file", "all.tar"]);
     let mut backup = backup.stderr(Stdio::null()).spawn().unwrap();
-    server.wait_asked().await;
-    let begin = Instant::now();
+    server.wait_for_connection().await;
+    let start = Instant::now();
     let id = backup.id().unwrap().to_string();
     assert!(tokio::process::Command::new("kill").args(["-INT", &id]).status().await.unwrap().success());
     assert_eq!(backup.wait().await.unwrap().code(), Some(130));
-    assert!(begin.elapsed() < flynn_test_support::timeout::seconds(10));
+    assert!(start.elapsed() < flynn_test_support::timeout::seconds(10));
     assert!(std::fs::read_dir(&home.work).unwrap().next().is_none());
 }

@@ -31,25 +31,25 @@ fn local(name: &str) -> Option<Vec<SocketAddr>> {
 
 /// An optional custom lookup that falls back to the system's resolver.
 #[derive(Clone, Default)]
-pub(super) struct Names {
+pub(super) struct Resolver {
     lookup: Option<Lookup>,
 }
 
-impl Names {
+impl Resolver {
     pub(super) fn with(lookup: impl Fn(&str) -> Option<Addresses> + Send + Sync + 'static) -> Self {
         Self { lookup: Some(Arc::new(lookup)) }
     }
 
     /// Returns the addresses of a URL's host. The URL's port takes precedence over ports from the lookup.
     pub(super) async fn addresses(&self, host: &str, port: Option<u16>, is_https: bool) -> io::Result<Vec<SocketAddr>> {
-        let usual = if is_https { 443 } else { 80 };
+        let default_port = if is_https { 443 } else { 80 };
         let mut found = match host.parse::<IpAddr>() {
             Ok(address) => vec![SocketAddr::new(address, 0)],
             Err(_) => self.look_up(host).await?,
         };
         for address in &mut found {
             if port.is_some() || address.port() == 0 {
-                address.set_port(port.unwrap_or(usual));
+                address.set_port(port.unwrap_or(default_port));
             }
         }
         Ok(found)
@@ -66,7 +66,7 @@ impl Names {
     }
 }
 
-impl std::fmt::Debug for Names {
+impl std::fmt::Debug for Resolver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Names").field("lookup", &self.lookup.is_some()).finish_non_exhaustive()
     }

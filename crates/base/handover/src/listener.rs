@@ -26,7 +26,7 @@ impl MeetingPoint {
         let mut new = path.as_os_str().to_owned();
         new.push(format!(".{}", std::process::id()));
         let new = PathBuf::from(new);
-        let _ = std::fs::remove_file(&new); // of a former process with our number
+        let _ = std::fs::remove_file(&new); // left by an earlier process with the same pid
         let socket = socket()?;
         bind(&socket, &SocketAddrUnix::new(&new)?)?;
         // There is no race: connecting fails until `listen`.
@@ -70,19 +70,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_opens_last_is_found() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("socket");
+    async fn the_latest_listener_gets_the_connections() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
         assert!(MeetingPoint::connect(&path).unwrap().is_none());
         let first = MeetingPoint::open(&path).unwrap();
-        let _met = MeetingPoint::connect(&path).unwrap().expect("somebody is there");
+        let _connection = MeetingPoint::connect(&path).unwrap().expect("a process listens");
         first.accept().await.unwrap();
         let second = MeetingPoint::open(&path).unwrap();
-        let met = MeetingPoint::connect(&path).unwrap().expect("somebody is there");
-        met.send(b"hello", &[]).await.unwrap();
+        let connection = MeetingPoint::connect(&path).unwrap().expect("a process listens");
+        connection.send(b"hello", &[]).await.unwrap();
         assert_eq!(second.accept().await.unwrap().receive().await.unwrap().unwrap().0, b"hello");
         drop((first, second));
         assert!(MeetingPoint::connect(&path).unwrap().is_none(), "its process is gone, only the file is left");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

@@ -7,11 +7,11 @@ use crate::usage::Usage;
 pub(crate) fn explain(usage: &Usage, command: &str, words: &[String]) -> Option<String> {
     let options: Vec<_> = usage.options().collect();
     let is_unknown = |word: &&str| word.starts_with("--") && !options.iter().any(|option| option.starts_with(word));
-    let mut given = words.iter().take_while(|word| *word != "--").filter_map(|word| word.split('=').next());
-    if let Some(unknown) = given.find(is_unknown) {
+    let mut names = words.iter().take_while(|word| *word != "--").filter_map(|word| word.split('=').next());
+    if let Some(unknown) = names.find(is_unknown) {
         let close = closest(unknown, options.iter().map(String::as_str));
-        let meant = close.map(|close| format!("; did you mean {close}?")).unwrap_or_default();
-        return Some(format!("`{command}` has no option {unknown}{meant}"));
+        let suggestion = close.map(|close| format!("; did you mean {close}?")).unwrap_or_default();
+        return Some(format!("`{command}` has no option {unknown}{suggestion}"));
     }
     for (at, word) in words.iter().enumerate() {
         let before = &words[..at];
@@ -51,7 +51,7 @@ Options:
   -s, --service=<service>  who
 ";
         let usage = Usage::of("route", text);
-        for (line, said) in [
+        for (line, expected) in [
             ("add htpp d.com", Some("did you mean `flynn route add http`?")),
             ("bogus", Some("`flynn route` can be followed by add, remove")),
             ("-s x ad http d.com", Some("did you mean `flynn route -s x add`?")),
@@ -63,7 +63,7 @@ Options:
             ("-x remove one", None),
         ] {
             let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-            assert_eq!(explain(&usage, "flynn route", &words).as_deref(), said, "{line}");
+            assert_eq!(explain(&usage, "flynn route", &words).as_deref(), expected, "{line}");
         }
     }
 }

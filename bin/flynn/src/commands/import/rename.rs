@@ -15,9 +15,9 @@ pub(super) fn service(service: &str, old: &str, new: &str) -> String {
 
 /// Renames the services of a release, and converts the deprecated `cmd` of slugs into `args`.
 pub(super) fn release(release: &mut Release, old: &str, new: &str) {
-    let by_git = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
+    let is_slug = release.meta.get(release_meta::GIT).is_some_and(|value| value == "true");
     for process in release.processes.values_mut() {
-        if by_git && process.args.is_empty() && !process.deprecated_cmd.is_empty() {
+        if is_slug && process.args.is_empty() && !process.deprecated_cmd.is_empty() {
             process.deprecated_entrypoint.clear();
             let command = std::mem::take(&mut process.deprecated_cmd);
             process.args = std::iter::once(RUNNER.to_owned()).chain(command).collect();
