@@ -81,8 +81,8 @@ impl From<AttachError> for Failure {
             // The message matches existing clients.
             AttachError::Detached(Detached::Ended) => Self::new("EOF").hint("the connection ended before the job did"),
             AttachError::Detached(Detached::Gone(err)) => {
-                Self::new(format!("the connection to the job was lost, and it cannot be had back: {err}"))
-                    .hint("`flynn ps -a` tells whether the job still runs")
+                Self::new(format!("the connection to the job was lost and cannot be restored: {err}"))
+                    .hint("`flynn ps -a` shows whether the job still runs")
             }
             error => Self::new(error.to_string()),
         }

@@ -39,8 +39,9 @@ impl Timeouts {
     pub(crate) fn from_env() -> Result<Self, Failure> {
         let Some(text) = variable(TIMEOUT_VARIABLE) else { return Ok(Self::DEFAULT) };
         let seconds = text.parse::<u32>().ok().filter(|seconds| *seconds > 0);
-        let seconds =
-            seconds.ok_or_else(|| Failure::new(format!("{TIMEOUT_VARIABLE} is {text:?}, and no number of seconds")))?;
+        let seconds = seconds.ok_or_else(|| {
+            Failure::new(format!("{TIMEOUT_VARIABLE} is {text:?}, which is not a positive number of seconds"))
+        })?;
         let limit = Duration::from_secs(seconds.into());
         Ok(Self { connect: limit, retry: limit.min(Self::DEFAULT.retry), response: limit })
     }
@@ -141,7 +142,7 @@ pub(crate) async fn controller(cluster: &Cluster) -> Result<Client, Failure> {
 /// Returns a client of the cluster's git receiver.
 pub(crate) async fn receiver(cluster: &Cluster) -> Result<flynn_http_client::Client, Failure> {
     if cluster.git_url.is_empty() {
-        let text = format!("cluster {:?} takes no pushes, as far as its configuration says", cluster.name);
+        let text = format!("cluster {:?} has no git URL in its configuration", cluster.name);
         return Err(Failure::new(text).hint("add the cluster again, with `--git-url`"));
     }
     client(cluster, &cluster.git_url).await

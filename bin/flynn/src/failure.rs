@@ -48,7 +48,7 @@ impl From<ClientError> for Failure {
                 "the cluster has another certificate than the one you trusted; if that is right, run `flynn cluster update-pin`",
             ),
             ClientError::Connect { ref reason, .. } if reason.contains("certificate") => Self::new(error.to_string()).hint(
-                "nobody whom this machine trusts vouches for the cluster: `flynn-host cli-add-command` on one of its hosts prints the line with its pin",
+                "the cluster's certificate is not trusted: `flynn-host cli-add-command` on one of its hosts prints the line with its pin",
             ),
             error => Self::new(error.to_string()),
         }
@@ -95,7 +95,7 @@ impl From<ClusterSelectionError> for Failure {
     fn from(error: ClusterSelectionError) -> Self {
         let hint = match error {
             ClusterSelectionError::None => "`flynn-host bootstrap` ends with the line that adds its cluster here",
-            ClusterSelectionError::Unknown(_) => "`flynn cluster` lists those that are known here",
+            ClusterSelectionError::Unknown(_) => "`flynn cluster` lists the configured clusters",
         };
         Self::new(error.to_string()).hint(hint)
     }

@@ -44,7 +44,7 @@ pub(crate) fn confirm(question: &str) -> Result<bool, Failure> {
         let mut line = String::new();
         if input.read_line(&mut line)? == 0 {
             output::print("\n")?;
-            return Err(Failure::new("nothing was done: there was no answer; -y agrees without being asked"));
+            return Err(Failure::new("nothing was done: no confirmation was entered; use -y to skip the prompt"));
         }
         for word in line.split_whitespace() {
             match word.to_ascii_lowercase().as_str() {

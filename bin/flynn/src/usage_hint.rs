@@ -32,7 +32,7 @@ pub(crate) fn explain(usage: &Usage, command: &str, words: &[String]) -> Option<
         });
     }
     let missing: Vec<_> = usage.next(words).into_iter().filter(|next| !next.starts_with('-')).collect();
-    if missing.is_empty() { None } else { Some(format!("this lacks {}", missing.join(" or "))) }
+    if missing.is_empty() { None } else { Some(format!("missing {}", missing.join(" or "))) }
 }
 
 #[cfg(test)]
@@ -57,8 +57,8 @@ Options:
             ("-s x ad http d.com", Some("did you mean `flynn route -s x add`?")),
             ("add http --stiky d.com", Some("`flynn route` has no option --stiky; did you mean --sticky?")),
             ("add http --colour=red d.com", Some("`flynn route` has no option --colour")),
-            ("add http", Some("this lacks <domain>")),
-            ("remove", Some("this lacks <id>")),
+            ("add http", Some("missing <domain>")),
+            ("remove", Some("missing <id>")),
             ("remove one two", Some("nothing can follow `flynn route remove one`")),
             ("-x remove one", None),
         ] {

@@ -85,7 +85,7 @@ impl Acme {
 impl Configure {
     fn config(self) -> anyhow::Result<Bound<AcmeConfig>> {
         if !self.agree_tos {
-            bail!("the authority issues certificates only to who agrees to its terms of service: --agree-tos");
+            bail!("accept the certificate authority's terms of service with --agree-tos");
         }
         let standard = if self.staging { STAGING } else { LETS_ENCRYPT };
         let directory_url = self.directory_url.unwrap_or_else(|| standard.to_owned());
@@ -125,7 +125,7 @@ async fn configuration(controller: &Client) -> anyhow::Result<AcmeConfig> {
 async fn switch(controller: &Client, enabled: bool) -> anyhow::Result<()> {
     let config = configuration(controller).await?;
     if enabled && !config.terms_of_service_agreed {
-        bail!("nobody has said yet how certificates are ordered: flynn-host acme configure");
+        bail!("ACME is not configured yet: run flynn-host acme configure");
     }
     let config = AcmeConfig { enabled, ..config };
     let config = controller.set_acme_config(&config).await.context("configure the controller")?;
@@ -172,7 +172,7 @@ async fn switch_route(controller: &Client, app: &str, route: &Route, enabled: bo
     } else if route.path != "/" {
         Some("the route of the whole domain has the certificate")
     } else if enabled != route.managed_certificate_domain.is_empty() {
-        Some("it is so already")
+        Some("no change needed")
     } else {
         None
     };

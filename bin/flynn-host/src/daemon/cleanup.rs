@@ -30,6 +30,6 @@ pub(super) async fn clean_up(settings: &Settings) -> anyhow::Result<ExitCode> {
     }
     Network::clean_up(&settings.network_config()).await.context("remove the network")?;
     super::mounts::unmount_below(&[&settings.run_root, &settings.options.volpath])?;
-    runtime.remove_partitions().context("remove the control groups")?;
+    runtime.remove_partitions().context("remove the cgroups")?;
     Ok(ExitCode::SUCCESS)
 }

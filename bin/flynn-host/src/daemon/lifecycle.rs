@@ -61,7 +61,7 @@ pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
             node.host.stop_jobs().await;
         }
         if let Some(control) = predecessor.take() {
-            replace::notify_serving(&control).context("tell the old daemon that this one serves")?;
+            replace::notify_serving(&control).context("notify the old daemon that this one serves")?;
             notify(&format!("MAINPID={}\nREADY=1", std::process::id()));
         } else {
             notify("READY=1");
@@ -69,7 +69,7 @@ pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
         let ended = loop {
             match wait_for_stop(&node, &mut signals, &mut requests, &logs).await {
                 StopReason::Discovery => {
-                    warn!("discoverd was shut down by a client, starting the node anew");
+                    warn!("discoverd was shut down by a client, restarting the node");
                     break None;
                 }
                 StopReason::Signal => return shut_down(node, settings.options.on_exit).await,
@@ -94,7 +94,7 @@ pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
                 return Ok(());
             }
             Err(reason) => {
-                warn!(reason, "the replacement failed, this daemon goes on");
+                warn!(reason, "the replacement failed, restarting the node in this process");
                 let _ = outcome.send(Err(reason)); // the client may have disconnected
             }
         }
@@ -109,7 +109,7 @@ async fn shut_down(node: Node, on_exit: OnExit) -> anyhow::Result<()> {
         OnExit::Stop => true,
         OnExit::Auto => machine_is_stopping().await,
     };
-    info!(stop_jobs, "the daemon ends");
+    info!(stop_jobs, "the daemon is shutting down");
     if stop_jobs {
         node.stop_jobs_and_shut_down().await
     } else {

@@ -32,7 +32,7 @@ pub(crate) use options::{CONFIG_FILE, ConfigFile, Options, public_flags, read_co
 /// Runs the daemon until it is stopped or replaced. `arguments` is the command line after `daemon`.
 pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<ExitCode> {
     // The parent may have blocked signals. Without SIGCHLD, every exited job would leave a zombie.
-    nix::sys::signal::SigSet::empty().thread_set_mask().context("let signals in")?;
+    nix::sys::signal::SigSet::empty().thread_set_mask().context("unblock signals")?;
     with_configured_environment()?;
     let settings = settings::Settings::new(options, arguments)?;
     anyhow::ensure!(rustix::process::geteuid().is_root(), "the daemon needs root: it builds containers and networks");
@@ -51,7 +51,7 @@ pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<E
     }
     let ended = runtime.block_on(lifecycle::run(settings, logs));
     if let Err(err) = &ended {
-        tracing::error!(err = %format!("{err:#}"), "the daemon ends");
+        tracing::error!(err = %format!("{err:#}"), "the daemon failed");
     }
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     ended.map(|()| ExitCode::SUCCESS)

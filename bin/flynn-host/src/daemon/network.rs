@@ -127,7 +127,7 @@ impl NetworkStarter {
                     let path = path.clone();
                     let written = flynn_tasks::blocking(move || write_lease(&path, &current)).await;
                     if let Ok(Err(err)) = written {
-                        warn!(%err, "the network lease cannot be written down, trying again");
+                        warn!(%err, "cannot save the network lease, retrying");
                         tokio::time::sleep(Duration::from_secs(5)).await;
                         lease.mark_changed();
                     }
@@ -169,12 +169,12 @@ pub(super) fn load_lease(settings: &Settings) -> Option<Lease> {
         Ok(text) => text,
         Err(err) if err.kind() == io::ErrorKind::NotFound => return None,
         Err(err) => {
-            warn!(path = %path.display(), %err, "the remembered network lease cannot be read");
+            warn!(path = %path.display(), %err, "the saved network lease cannot be read");
             return None;
         }
     };
     serde_json::from_slice(&text)
-        .map_err(|err| warn!(path = %path.display(), %err, "the remembered network lease is damaged"))
+        .map_err(|err| warn!(path = %path.display(), %err, "the saved network lease is damaged"))
         .ok()
 }
 

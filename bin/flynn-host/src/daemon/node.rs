@@ -58,7 +58,7 @@ impl Node {
         let stop_on_error = stop.clone().drop_guard();
         let runtime = runtime(settings)?;
         std::fs::create_dir_all(&settings.state_dir)
-            .with_context(|| format!("make the state folder {}", settings.state_dir.display()))?;
+            .with_context(|| format!("create the state directory {}", settings.state_dir.display()))?;
         let state = settings.options.state.clone();
         let database = flynn_tasks::blocking(move || Database::open(&state)).await?.context("open the node's state")?;
         let volumes = VolumeConfig {
@@ -104,7 +104,7 @@ impl Node {
             let mut up = network_sender.subscribe();
             let waited = tokio::time::timeout(SHUTDOWN_TIMEOUT, up.wait_for(Option::is_some)).await;
             if waited.is_err() {
-                warn!("the network is not up yet, going on without");
+                warn!("the network is not up yet, starting without it");
             }
         }
         let deregister =
@@ -147,7 +147,7 @@ impl Node {
         let volumes = self.volumes.close();
         let all = async { tokio::join!(network, discoverd, volumes) };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await.is_err() {
-            warn!("parts of the node did not end in time");
+            warn!("components of the node did not stop within the shutdown timeout");
         }
         self.database.close();
     }
@@ -182,7 +182,7 @@ fn runtime(settings: &Settings) -> anyhow::Result<Runtime> {
         ..RuntimeConfig::new(&settings.options.flynn_init)
     };
     let runtime = Runtime::new(config)?;
-    runtime.ensure_partitions(&settings.partitions).context("make the partitions' control groups")?;
+    runtime.ensure_partitions(&settings.partitions).context("create the partitions' cgroups")?;
     Ok(runtime)
 }
 

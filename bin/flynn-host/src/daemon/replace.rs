@@ -41,7 +41,7 @@ impl Replacer for ReplaceSender {
         let (outcome, response) = oneshot::channel();
         let request = ReplaceRequest { command, outcome };
         self.0.try_send(request).map_err(|_| "the daemon is being replaced already".to_owned())?;
-        response.await.unwrap_or_else(|_| Err("the daemon ends".to_owned()))
+        response.await.unwrap_or_else(|_| Err("the daemon is shutting down".to_owned()))
     }
 }
 
@@ -118,7 +118,7 @@ pub(super) async fn wait_for_predecessor(control: &Arc<UnixStream>) -> anyhow::R
         control.set_nonblocking(false)?;
         let mut byte = [0xff];
         (&*control).read_exact(&mut byte)?;
-        anyhow::ensure!(byte == [GO], "the old daemon said {byte:?} instead of [{GO}]");
+        anyhow::ensure!(byte == [GO], "the old daemon sent {byte:?} instead of [{GO}]");
         Ok(())
     })
     .await?

@@ -46,8 +46,10 @@ pub(super) async fn deregister(
         }
         for (service, id, job) in find_stale(&host, &registry) {
             match client.remove_instance(&service, &id).await {
-                Ok(()) => info!(service, %job, "withdrew an instance of a job that has ended"),
-                Err(err) => debug!(service, %job, err = with_causes(&err), "an instance of an ended job stays for now"),
+                Ok(()) => info!(service, %job, "deregistered the instance of an exited job"),
+                Err(err) => {
+                    debug!(service, %job, err = with_causes(&err), "cannot deregister the instance, will retry")
+                }
             }
         }
     }

@@ -16,7 +16,7 @@ pub(super) const HELP: &str = "usage: flynn build [--json]
        flynn build log [<id>]
        flynn build again
 
-Show what builds of pushed code said, or build once more
+List builds, show their logs, or rebuild the current commit
 
 `log` shows the last build, or the one with this id. `again` builds and deploys the commit that
 runs: after a change of the environment that the build reads, or with newer buildpacks.

@@ -32,7 +32,7 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster restore [-y] [-q] [--file <file>]
        flynn cluster restore --check [--file <file>]
 
-Manage the clusters that this machine knows, in ~/.flynnrc
+Manage the clusters configured in ~/.flynnrc
 
 `flynn-host bootstrap` ends with the `flynn cluster add` line of its cluster, and `flynn-host
 cli-add-command` prints it again. `update-pin` trusts the certificate that the cluster has now.
@@ -44,8 +44,8 @@ how new hosts become the old cluster.
 
 Options:
   -f, --force              replace a cluster of this name or address
-  -d, --default            use this cluster unless told
-  -y, --yes                do it without asking
+  -d, --default            make this the default cluster
+  -y, --yes                skip the confirmation prompt
   -p, --tls-pin=<tlspin>   SHA-256 of the cluster's certificate, base64
   --no-git                 do not set git up for this cluster
   --git-url=<giturl>       where apps are pushed to, if not at https://git.<domain>

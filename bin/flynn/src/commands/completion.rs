@@ -12,16 +12,16 @@ pub(super) const HELP: &str = "usage: flynn completion bash
        flynn completion fish
        flynn completion words [-d] [--] [<word>...]
 
-Print what makes a shell complete commands, apps, process types and routes
+Print a shell completion script for commands, apps, process types and routes
 
 bash:  echo 'source <(flynn completion bash)' >> ~/.bashrc
 zsh:   echo 'source <(flynn completion zsh)' >> ~/.zshrc
 fish:  flynn completion fish > ~/.config/fish/completions/flynn.fish
 
-`words` prints what may stand where the last <word> is.
+`words` prints the completions of the last <word>.
 
 Options:
-  -d, --describe  and, behind a tab, what it is for
+  -d, --describe  add a description after a tab
 ";
 
 // Falls back to file names if there are no candidates.

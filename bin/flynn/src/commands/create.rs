@@ -12,11 +12,11 @@ pub(super) const HELP: &str = "usage: flynn create [-r <remote>] [-y] [<name>]
 
 Create an app
 
-Without a name, the cluster makes one up. In a git repository the app also becomes a
+Without a name, the cluster generates one. In a git repository the app also becomes a
 remote, to which the code is pushed: `git push flynn main`.
 
 Options:
-  -r, --remote=<remote>  name of the remote, `flynn` unless told; \"\" for none
+  -r, --remote=<remote>  name of the remote, `flynn` by default; \"\" for none
   -y, --yes              replace a remote of this name without asking
 ";
 

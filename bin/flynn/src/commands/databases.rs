@@ -22,14 +22,14 @@ pub(super) const POSTGRES: &str = "usage: flynn pg psql [--] [<argument>...]
 
 Use the PostgreSQL database of an app
 
-`psql` takes its own options behind `--`. `dump` writes the database to standard output or a
+`psql` takes its own options after `--`. `dump` writes the database to standard output or a
 file: SQL if the file's name ends in .sql, else PostgreSQL's custom format. `restore` reads both,
 also gzipped, and replaces the tables of the dump; when something fails, nothing is changed.
 
 Options:
   -f, --file=<file>      instead of standard output or input
   -q, --quiet            without progress
-  -j, --jobs=<jobs>      restore with so many connections at once; what fails is left out
+  -j, --jobs=<jobs>      restore with this many parallel connections; what fails is left out
   --format=<format>      `custom`, which pg_restore reads, or `plain`, which is SQL
 ";
 

@@ -16,8 +16,8 @@ pub(super) const HELP: &str = "usage: flynn delete [-y] [-r <remote>]
 Delete an app with its releases, routes and databases
 
 Options:
-  -r, --remote=<remote>  git remote that goes with it, `flynn` unless told; \"\" for none
-  -y, --yes              do it without asking
+  -r, --remote=<remote>  git remote to remove, `flynn` by default; \"\" for none
+  -y, --yes              skip the confirmation prompt
 ";
 
 /// A progress message is printed after this long without an event.

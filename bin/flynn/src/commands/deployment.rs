@@ -17,10 +17,10 @@ pub(super) const HELP: &str = "usage: flynn deployment [--json]
        flynn deployment batch-size [<size>]
        flynn deployment cancel [<id>]
 
-Show and control how an app gets new releases
+List, configure and cancel the deployments of an app
 
 `timeout` is how many seconds a step of a deployment may take, `batch-size` how many jobs the
-strategy in-batches replaces at once. `cancel` takes a deployment back that is under way.
+strategy in-batches replaces at once. `cancel` rolls back the deployment in progress.
 
 Options:
   --json  as JSON

@@ -24,10 +24,10 @@ pub(super) const HELP: &str = "usage: flynn docker push <image>
 
 Deploy container images
 
-`push` deploys an image as process type `app`, which runs what the image says.
+`push` deploys an image as process type `app`, which runs the image's command.
 <image> is one of
 
-	a file of `docker save`, or an OCI layout: a file or a folder
+	a file of `docker save`, or an OCI layout: a file or a directory
 	an image that docker or podman has on this machine
 	an image in a registry, such as `ghcr.io/acme/shop:v2`: fetched with the login
 	that `docker login` or `podman login` has kept; with `http://` before it,

@@ -21,7 +21,7 @@ pub(super) const HELP: &str = "usage: flynn export [-f <file>] [-q]
 Write an app with its data into a file
 
 The archive has the app's settings and current release with its image, its routes with their
-keys, and its PostgreSQL and MySQL databases: keep it where nobody else can read it. `flynn
+keys, and its PostgreSQL and MySQL databases: store it where only you can read it. `flynn
 import` makes an app of it, here or in another cluster. The file appears when it is complete.
 
 Options:

@@ -10,7 +10,7 @@ use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn git-credentials <operation>
 
-Answer git's question for the key of a cluster
+Provide a cluster's credentials to git
 
 See gitcredentials(7). `flynn cluster add` sets it up.
 ";

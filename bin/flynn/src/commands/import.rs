@@ -33,7 +33,7 @@ Options:
   -n, --name=<name>  name of the new app instead of that of the old one
   -q, --quiet        without progress
   -r, --routes       with the routes of the old app
-  -j, --jobs=<jobs>  fill databases with so many connections at once [default: 4]
+  -j, --jobs=<jobs>  fill databases with this many parallel connections [default: 4]
 ";
 
 const JOBS: &str = "4";

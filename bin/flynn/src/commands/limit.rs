@@ -12,7 +12,7 @@ use crate::{deploy, output};
 pub(super) const HELP: &str = "usage: flynn limit [-t <proc>] [--json]
        flynn limit set <proc> <var>=<val>...
 
-Show and change what the jobs of an app may use
+Show and change the resource limits of an app
 
 memory and temp_disk are sizes (512MB, 2G), cpu is in thousandths of a core, max_fd is a
 number of open files. Changes make a new release and deploy it.

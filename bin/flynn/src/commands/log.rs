@@ -21,18 +21,18 @@ use deduplicate::Deduplicator;
 
 pub(super) const HELP: &str = "usage: flynn log [-f] [-j <id>] [-n <lines>] [-r] [-s] [-t <type>] [-i]
 
-Show what the jobs of an app have written
+Show the logs of an app
 
 A terminal shows times and jobs in short; `flynn ps` has the whole ids.
 
 Options:
-  -f, --follow               go on with new lines; also after a lost connection
+  -f, --follow               stream new lines, and reconnect if necessary
   -j, --job=<id>             of this job only
-  -n, --number=<lines>       only so many of the last lines
+  -n, --number=<lines>       only this many of the last lines
   -r, --raw-output           without time and job
   -s, --split-stderr         errors of jobs on standard error
   -t, --process-type=<type>  of this process type only; \"\" for one-off jobs
-  -i, --init                 also what the platform says in the jobs' containers
+  -i, --init                 include the logs of the containers' init processes
 ";
 
 /// The cluster retains at most this many lines per app.

@@ -13,17 +13,17 @@ use crate::{browser, output};
 pub(super) const HELP: &str = "usage: flynn login [-p] [-n <cluster-name>] [-c <controller-url>] [--oob-code] [-f]
          [<issuer-or-cluster>]
 
-Log in at a cluster that asks who you are, instead of for a key
+Log in to a cluster that uses OAuth instead of a key
 
 With the address of a login server, `https://login.example.com`, this adds a cluster; with the
-name of a cluster that is known here, or without anything, it renews the login there.
+name of a cluster that is configured, or without an argument, it renews the login there.
 
 Options:
   -p, --prompt                 choose among the clusters that you may use
-  -n, --cluster-name=<cluster-name>  what the cluster is called here
+  -n, --cluster-name=<cluster-name>  local name of the cluster
   -c, --controller-url=<controller-url>  the cluster, if the login server has several:
                                https://controller.<domain>
-  --oob-code                   type the code instead of having a browser bring it
+  --oob-code                   type the code instead of using a browser redirect
   -f, --force                  replace a cluster of this name or address
 ";
 
@@ -135,7 +135,7 @@ fn prompt_line(question: &str) -> Result<String, Failure> {
 /// Lets the user choose a cluster. A single one is chosen without a prompt unless `always` is set.
 fn choose(mut audiences: Vec<Audience>, always: bool) -> Result<Audience, Failure> {
     if audiences.is_empty() {
-        return Err(Failure::new("there is no cluster that you may use").hint("an administrator gives you the right"));
+        return Err(Failure::new("there is no cluster that you may use").hint("ask an administrator for access"));
     }
     if audiences.len() == 1 && !always {
         return Ok(audiences.remove(0));
@@ -147,14 +147,16 @@ fn choose(mut audiences: Vec<Audience>, always: bool) -> Result<Audience, Failur
     let is_match =
         |(at, it): &(usize, Audience)| answer == (at + 1).to_string() || [&it.name, &it.url].contains(&&answer);
     let found = audiences.into_iter().enumerate().find(is_match);
-    found.map(|(_, audience)| audience).ok_or_else(|| Failure::new(format!("{answer:?} is none of them")))
+    found
+        .map(|(_, audience)| audience)
+        .ok_or_else(|| Failure::new(format!("{answer:?} is not one of the listed clusters")))
 }
 
 fn check(url: &str) -> Result<(), Failure> {
     if url.starts_with(CONTROLLER_URL_PREFIX) {
         return Ok(());
     }
-    Err(Failure::new(format!("{url:?} is not the address of a cluster: that begins with {CONTROLLER_URL_PREFIX}")))
+    Err(Failure::new(format!("{url:?} is not a controller URL: it must start with {CONTROLLER_URL_PREFIX}")))
 }
 
 fn cluster(issuer: &Issuer, audience: Audience, arguments: &Arguments) -> Result<Cluster, Failure> {

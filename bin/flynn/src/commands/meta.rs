@@ -12,7 +12,7 @@ pub(super) const HELP: &str = "usage: flynn meta [--json]
        flynn meta set <var>=<val>...
        flynn meta unset <var>...
 
-Show and change notes on an app, some of which the cluster follows
+Show and change the metadata of an app
 
 Options:
   --json  as JSON

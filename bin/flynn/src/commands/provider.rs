@@ -11,7 +11,7 @@ use crate::usage::Arguments;
 pub(super) const HELP: &str = "usage: flynn provider [--json]
        flynn provider add <name> <url>
 
-Show and add what makes databases and other resources for apps
+Show and add providers of databases and other resources
 
 Options:
   --json  as JSON

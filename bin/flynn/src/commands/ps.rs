@@ -12,7 +12,7 @@ use crate::usage::Arguments;
 
 pub(super) const HELP: &str = "usage: flynn ps [-a] [-c] [-q] [-t <type>] [--json]
 
-List the jobs of an app, oldest first, with what keeps those that do not run
+List the jobs of an app, oldest first, with the reason for those that do not run
 
 Options:
   -a, --all          also those that have ended or do not run yet

@@ -29,13 +29,13 @@ Show and change the releases of an app
 A release is an image with its environment and process types; it never changes. `add` makes a new
 one of another <image>, a file with its artifact as JSON, and `update` one of the current one and
 a <file> with the differences as JSON; both deploy it.
-`rollback` deploys an older one, the one before the current one unless told.
+`rollback` deploys an older one, by default the one before the current one.
 
 Options:
   -f, --file=<file>  environment and process types as JSON, on top of what the app has
   -q, --quiet        only ids
-  -y, --yes          do it without asking
-  --clean            take over only the image, the file says all else
+  -y, --yes          skip the confirmation prompt
+  --clean            keep only the image, and take all else from the file
   --json             as JSON
 ";
 

@@ -17,7 +17,7 @@ pub(super) const HELP: &str = "usage: flynn resource [--json]
 
 Show, add and remove databases and other resources of an app
 
-`flynn resource add postgres` makes a database and tells the app of it by its environment.
+`flynn resource add postgres` provisions a database and adds it to the app's environment.
 Removing a database deletes its data.
 
 Options:

@@ -32,16 +32,16 @@ its domain and path, too. Certificate and key are files in PEM,
 or `-` to read both from standard input.
 
 Options:
-  -s, --service=<service>  service that gets the requests, `<app>-web` unless told
+  -s, --service=<service>  service that gets the requests, `<app>-web` by default
   -p, --port=<port>        port of the cluster, if it is not a usual one
   -c, --tls-cert=<tls-cert>  file with the certificate
   -k, --tls-key=<tls-key>    file with its key
   --certificate=<file>     the same as --tls-cert
   --key=<file>             the same as --tls-key
   --auto-tls               the cluster gets a certificate by itself, and renews it
-  --no-auto-tls            it no longer does
-  --sticky                 a browser always comes to the same job
-  --no-sticky              it comes to any
+  --no-auto-tls            turn automatic certificates off
+  --sticky                 send each browser to the same job
+  --no-sticky              turn sticky sessions off
   --leader                 only the service's leader gets requests
   --no-leader              all jobs do
   --no-drain-backends      do not wait for open requests when a job ends

@@ -17,12 +17,12 @@ Run a command in a new container of an app
 Input, output, signals and exit status are those of the command, and so is the terminal.
 
 Options:
-  -d, --detached             leave it alone; prints the job's id
+  -d, --detached             run in the background and print the job's id
   -r, --release=<release>    of this release instead of the current one
   -e, --entrypoint=<entrypoint>  before the command; no longer needed
   -l, --enable-log           keep its output in the app's log, too
-  --limits=<limits>          what it may use, such as memory=2GB,cpu=500
-  --profiles=<profiles>      what it may do more, of zfs, kvm, loop
+  --limits=<limits>          resource limits, such as memory=2GB,cpu=500
+  --profiles=<profiles>      extra privileges, any of zfs, kvm, loop
   --mounts-from=<proc>       mounts of this process type
 ";
 

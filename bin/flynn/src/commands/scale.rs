@@ -22,7 +22,7 @@ pub(super) const HELP: &str = "usage: flynn scale [-n] [-r <id>] [-a] [--json] [
 Show and change how many jobs of an app run
 
 Changes are waited for. When jobs keep crashing, or no host can take them, the command
-fails with the reason, and the cluster goes on trying.
+fails with the reason, and the cluster keeps trying.
 
 A <spec> is a number of jobs, and tags that their hosts must have:
 `flynn scale web=3 worker=1,disk=ssd`.
@@ -32,7 +32,7 @@ Options:
   -r, --release=<id>       of this release instead of the current one
   -a, --all                show the jobs of all releases
   --json                   show it as JSON
-  --timeout=<seconds>      how long to wait without news, the app's deploy timeout unless told
+  --timeout=<seconds>      wait this long for progress; the app's deploy timeout by default
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
@@ -176,7 +176,7 @@ fn print_changes(request: &ScaleRequest) -> Result<(), Failure> {
 /// Prints job events until the scale request is complete.
 async fn wait_until_complete(mut events: Follow<Event>, request: &ScaleRequest, limit: u64) -> Result<(), Failure> {
     const STILL_TRYING_HINT: &str =
-        "the cluster goes on trying: `flynn ps -a` shows the jobs, and `flynn log` what they say";
+        "the cluster keeps trying: `flynn ps -a` shows the jobs, and `flynn log` their output";
     let limit_from_now = || tokio::time::Instant::now() + Duration::from_secs(limit);
     let mut deadline = limit_from_now();
     loop {

@@ -12,7 +12,7 @@ use super::Config;
 pub(crate) enum FileError {
     #[error("read {}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("{} cannot be understood: {}", path.display(), source.to_string().trim_end())]
+    #[error("{} cannot be parsed: {}", path.display(), source.to_string().trim_end())]
     Parse { path: PathBuf, source: toml::de::Error },
     #[error("write {}: {source}", path.display())]
     Write { path: PathBuf, source: io::Error },

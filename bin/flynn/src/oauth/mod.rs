@@ -24,7 +24,7 @@ pub(crate) use tokens::AccessToken;
 /// Why there is no token.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OauthError {
-    #[error("{0:?} is not the address of a login: that begins with https://")]
+    #[error("{0:?} is not a valid login URL: it must start with https://")]
     InvalidUrl(String),
     #[error(transparent)]
     Request(#[from] ClientError),
@@ -33,9 +33,9 @@ pub(crate) enum OauthError {
     Refused(String),
     #[error("you are not logged in at {0}")]
     NotLoggedIn(String),
-    #[error("the login's answer cannot be used: {0}")]
+    #[error("invalid response from the login server: {0}")]
     InvalidResponse(String),
-    #[error("keep the login in {path}: {source}")]
+    #[error("access the token file {path}: {source}")]
     File { path: String, source: std::io::Error },
 }
 

@@ -29,7 +29,7 @@ pub(crate) enum Order {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ParseError {
     /// Not an error: the user requested help.
-    #[error("help is asked for")]
+    #[error("help was requested")]
     Help,
     #[error("{0}")]
     Option(String),

@@ -25,7 +25,7 @@ async fn apps_are_created_and_deleted_with_their_remotes() {
     answer("no\n").await.assert_eq(0, question, declared);
     let again = format!("{question}Please type 'yes' or 'no': ");
     answer("what\nn\n").await.assert_eq(0, &again, declared);
-    let unanswered = "nothing was done: there was no answer; -y agrees without being asked\n";
+    let unanswered = "nothing was done: no confirmation was entered; use -y to skip the prompt\n";
     answer("").await.assert_eq(1, &format!("{question}\n"), unanswered);
     assert!(!rig.flynn(&["apps"]).await.data().contains("other"));
 

@@ -65,7 +65,7 @@ async fn git_gets_the_key_of_its_cluster_and_no_other() {
     std::fs::write(home.config_path(), "no TOML").unwrap();
     ask("get", request).await.assert_eq(0, "", "");
     let broken = home.flynn(&["apps"]).await;
-    assert!(broken.status == 1 && broken.stderr.contains(".flynnrc cannot be understood: "), "{broken:?}");
+    assert!(broken.status == 1 && broken.stderr.contains(".flynnrc cannot be parsed: "), "{broken:?}");
 }
 
 #[tokio::test]

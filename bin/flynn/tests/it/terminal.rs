@@ -78,7 +78,7 @@ async fn terminals_get_colours_and_hints() {
     let mistyped = typed(&rig, "sclae web=1", &[]).await;
     assert_eq!(mistyped, "sclae is not a flynn command. See 'flynn help'\nhint: did you mean `flynn scale`?\n");
     let wrong = typed(&rig, "kill", &[]).await;
-    assert_eq!(wrong, "usage: flynn kill <job>...\nhint: this lacks <job>\n");
+    assert_eq!(wrong, "usage: flynn kill <job>...\nhint: missing <job>\n");
     let app = typed(&rig, "-a shpo meta", &[]).await;
     assert_eq!(app, "controller: resource not found\nhint: there is no app \"shpo\"; did you mean \"shop\"?\n");
     let hint = "hint: there is no app \"shpo\"; did you mean \"shop\"?\n";

@@ -132,7 +132,7 @@ async fn a_slow_response_succeeds_within_the_timeout() {
     let output = server.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "1")], "").await;
     output.assert_eq(1, "", &format!("no answer from {}/apps within 1 s\n", server.url));
     let output = server.home().flynn_with(&["apps"], &[("FLYNN_TIMEOUT", "soon")], "").await;
-    output.assert_eq(1, "", "FLYNN_TIMEOUT is \"soon\", and no number of seconds\n");
+    output.assert_eq(1, "", "FLYNN_TIMEOUT is \"soon\", which is not a positive number of seconds\n");
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ pub enum ArchiveError {
     Read(#[source] std::io::Error),
     #[error("the archive is not complete: it ends {0}")]
     Incomplete(String),
-    #[error("{name} in the archive cannot be understood: {source}")]
+    #[error("{name} in the archive cannot be parsed: {source}")]
     Json { name: String, source: serde_json::Error },
     #[error("{0} is not in the archive as it was written")]
     Changed(String),

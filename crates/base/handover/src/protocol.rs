@@ -37,9 +37,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum HandoverError {
     #[error("the other process ended before `{0}`")]
     Ended(&'static str),
-    #[error("the other process did not say `{0}` within {1:?}")]
+    #[error("the other process did not send `{0}` within {1:?}")]
     Slow(&'static str, Duration),
-    #[error("the other process said {message:?} instead of `{expected}`")]
+    #[error("the other process sent {message:?} instead of `{expected}`")]
     Unexpected { message: String, expected: &'static str },
     #[error("talk to the other process")]
     Talk(#[from] io::Error),

@@ -29,7 +29,7 @@ pub(crate) fn read(files: &Files, path: &Path, architecture: &str) -> Result<(Co
     } else if let Some(bytes) = files.read(LAYOUT)? {
         layout(files, &bytes, architecture)?
     } else {
-        let text = format!("{} is no image: it has neither {DOCKER} nor {LAYOUT}", path.display());
+        let text = format!("{} is not an image: it has neither {DOCKER} nor {LAYOUT}", path.display());
         return Err(Error::InvalidImage(text));
     };
     let locations = names.into_iter().map(|name| {

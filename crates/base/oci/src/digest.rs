@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 pub struct Digest([u8; 32]);
 
 #[derive(Debug, thiserror::Error)]
-#[error("{0:?} is no digest of the form sha256:…")]
+#[error("{0:?} is not a digest of the form sha256:…")]
 pub struct InvalidDigest(String);
 
 const PREFIX: &str = "sha256:";

@@ -122,7 +122,7 @@ fn members(file: &File) -> io::Result<BTreeMap<String, Member>> {
             _ if kind.is_file() => {
                 let offset = entry.raw_file_position();
                 if offset.saturating_add(entry.size()) > length {
-                    return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("it breaks off within {name}")));
+                    return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("it is truncated within {name}")));
                 }
                 Some(Member::File { offset, length: entry.size() })
             }

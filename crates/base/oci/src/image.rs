@@ -110,7 +110,7 @@ impl Image {
         match (&layer.location, &self.source) {
             (LayerLocation::Blob(digest), Source::Registry(registry)) => registry.open(*digest).await,
             (LayerLocation::Blob(digest), Source::Archive { .. }) => {
-                Err(Error::InvalidImage(format!("{digest} is no layer of this image")))
+                Err(Error::InvalidImage(format!("{digest} is not a layer of this image")))
             }
             (LayerLocation::File { path, offset }, _) => {
                 let io = |err| Error::Read { path: path.clone(), err };

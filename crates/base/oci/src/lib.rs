@@ -43,7 +43,7 @@ pub enum Error {
     /// The texts of Go's client, where it has one.
     #[error("{0}")]
     InvalidImage(String),
-    #[error("{what} cannot be understood")]
+    #[error("{what} cannot be parsed")]
     Json {
         what: String,
         #[source]

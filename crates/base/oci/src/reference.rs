@@ -21,7 +21,7 @@ pub struct Reference {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{text:?} is no name of an image: {reason}")]
+#[error("{text:?} is not a valid image name: {reason}")]
 pub struct InvalidReference {
     text: String,
     reason: &'static str,
@@ -104,7 +104,7 @@ impl FromStr for Reference {
         let registry = if registry == "index.docker.io" { DOCKER_HUB } else { registry };
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');
         if !registry.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '[') || !registry.chars().all(allowed) {
-            return Err(invalid("its registry has no name that a server can have"));
+            return Err(invalid("its registry is not a valid host name"));
         }
         let version = digest.map_or_else(|| tag.unwrap_or("latest").to_owned(), |digest| digest.to_string());
         Ok(Self { registry: registry.to_owned(), repository, version, insecure })

@@ -73,7 +73,7 @@ pub struct LogConfig {
 pub enum InvalidLogConfig {
     #[error("FLYNN_LOG_FORMAT is {0:?}, it must be logfmt, json or text")]
     Format(String),
-    #[error("FLYNN_LOG is {filter:?}, which is no log filter: {reason}")]
+    #[error("FLYNN_LOG is {filter:?}, which is not a valid log filter: {reason}")]
     Filter { filter: String, reason: String },
 }
 

@@ -73,7 +73,7 @@ impl Evaluator<'_> {
             Value::Array(items) => items.into_iter().enumerate().map(|(at, item)| (at.into(), item)).collect(),
             Value::Object(items) => items.into_iter().map(|(key, item)| (key.into(), item)).collect(),
             Value::Null => Vec::new(),
-            other => return Err(call_error("range", format!("cannot go over {other}"))),
+            other => return Err(call_error("range", format!("cannot iterate over {other}"))),
         };
         if items.is_empty() {
             return self.nodes(otherwise, dot);

@@ -206,7 +206,7 @@ impl<'a> Parser<'a> {
                 Ok(Command::Call(name, operands.collect()))
             }
             first if operands.len() == 0 => Ok(Command::Operand(first)),
-            _ => Err(unexpected("argument of what is no function", self.action)),
+            _ => Err(unexpected("argument to a non-function", self.action)),
         }
     }
 

@@ -62,10 +62,10 @@ pub struct LocalIo {
 #[derive(Debug, thiserror::Error)]
 pub enum AttachError {
     /// The user interrupted while the job was starting or unreachable.
-    #[error("the job was given up")]
+    #[error("interrupted while waiting for the job")]
     Interrupted(TerminalEvent),
     /// The reader of the output closed the pipe.
-    #[error("nobody reads the job's output")]
+    #[error("the reader of the job's output closed the pipe")]
     OutputClosed,
     /// An error reported by the job's host.
     #[error("{0}")]
@@ -74,7 +74,7 @@ pub enum AttachError {
     Detached(#[from] Detached),
     #[error("write the job's output: {0}")]
     Write(#[source] io::Error),
-    #[error("take over the terminal: {0}")]
+    #[error("set up the terminal: {0}")]
     Terminal(#[source] io::Error),
 }
 
@@ -169,11 +169,11 @@ where
                 Ok(Attached::Frame(_) | Attached::Room) => {}
                 Ok(Attached::Away) => {
                     is_disconnected = true;
-                    notice("The connection to the job is lost; trying to get it back. Ctrl-C gives up.");
+                    notice("The connection to the job is lost; reconnecting. Press Ctrl-C to give up.");
                 }
                 Ok(Attached::Back) => {
                     is_disconnected = false;
-                    notice("The job is there again.");
+                    notice("Reconnected to the job.");
                     if interactive {
                         resize(&mut job); // also makes programs redraw their screen
                     }

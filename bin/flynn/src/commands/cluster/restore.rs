@@ -54,7 +54,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let outcome = *outcome.lock();
     match outcome {
         Outcome::Unanswered => {
-            Err(Failure::new("nothing was changed: there was no answer; -y agrees without being asked"))
+            Err(Failure::new("nothing was changed: no confirmation was entered; use -y to skip the prompt"))
         }
         Outcome::Declined => {
             output::message("Nothing was changed.");

@@ -10,8 +10,8 @@ use crate::output;
 /// Returns the id of the cluster's runner image for a release.
 pub(super) async fn find(controller: &Client, release: &Release) -> Result<String, Failure> {
     let receiver = controller.app_release(RECEIVER).await?;
-    let receiver =
-        receiver.ok_or_else(|| Failure::new("the app came by `git push`, which this cluster does not take"))?;
+    let receiver = receiver
+        .ok_or_else(|| Failure::new("the app was built by `git push`, but this cluster has no git receiver"))?;
     let stack = release.meta.get(STACK).map_or("", String::as_str);
     let (id, is_own) = choose(&receiver.env, stack)
         .ok_or_else(|| Failure::new(format!("gitreceive env missing slugrunner image for stack {stack:?}")))?;

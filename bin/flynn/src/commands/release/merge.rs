@@ -10,7 +10,7 @@ const MERGED_BY_KEY: [&str; 2] = ["env", "resources"];
 
 /// Returns the release with the changes applied. With `clean`, only its image is retained.
 pub(super) fn merged(base: Release, changes: &Value, clean: bool) -> Result<Release, Failure> {
-    let invalid = |reason: String| Failure::new(format!("the file is no release: {reason}"));
+    let invalid = |reason: String| Failure::new(format!("the file is not a valid release: {reason}"));
     let Value::Object(changes) = changes else { return Err(invalid("it must be an object".into())) };
     // Parse the file alone first, so that its errors are not attributed to the release.
     let alone: Release =
@@ -92,7 +92,7 @@ mod tests {
     fn an_invalid_release_file_is_rejected() {
         for changes in [json!([]), json!({"env": 3}), json!({"processes": {"web": {"args": "x"}}})] {
             let Err(Failure::Message { text, .. }) = merged(base(), &changes, false) else { panic!("{changes}") };
-            assert!(text.starts_with("the file is no release: "), "{text}");
+            assert!(text.starts_with("the file is not a valid release: "), "{text}");
         }
     }
 }

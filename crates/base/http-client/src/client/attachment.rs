@@ -213,7 +213,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
             io::Result::Ok(())
         };
         if let Ok(Err(err)) = tokio::time::timeout(DETACH_TIMEOUT, detach).await {
-            debug!(%err, "the job's host could not be told that its client leaves");
+            debug!(%err, "cannot notify the job's host of the detach");
         }
     }
 }

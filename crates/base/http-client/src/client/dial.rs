@@ -63,7 +63,10 @@ async fn attempt(address: SocketAddr) -> io::Result<TcpStream> {
     let connecting = timeout(ATTEMPT_TIMEOUT, TcpStream::connect(address)).await;
     let stream = connecting.unwrap_or_else(|_| {
         let seconds = ATTEMPT_TIMEOUT.as_secs();
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("{address} takes no connection within {seconds} s")))
+        Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("{address} did not accept the connection within {seconds} s"),
+        ))
     })?;
     let _ = stream.set_nodelay(true); // only an optimization
     // Detects a dead peer after 4 + 3 × 2 s, also on streams. Its service registrations expire at about the same time.

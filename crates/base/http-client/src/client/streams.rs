@@ -159,7 +159,7 @@ fn body(
             Ok(Some(Ok(bytes))) => return Some((Ok(bytes), Some((body, url)))),
             Ok(None) => return None,
             Ok(Some(Err(err))) => reason(&err),
-            Err(_) => format!("nothing came for {} s", limit.as_secs()),
+            Err(_) => format!("no data received for {} s", limit.as_secs()),
         };
         Some((Err(ClientError::Broken { url, reason }), None))
     }))

@@ -71,13 +71,13 @@ fn invalid_archives_are_rejected_with_a_reason() {
     let one = |text: &str| tar(&[("manifest.json", text.as_bytes())], &[]);
     let two = r#"[{"Config":"a","Layers":[]},{"Config":"a","Layers":[]}]"#;
     for (bytes, reason) in [
-        (tar(&[("a", b"b")], &[]), "is no image: it has neither manifest.json nor index.json"),
+        (tar(&[("a", b"b")], &[]), "is not an image: it has neither manifest.json nor index.json"),
         (one(two), "expected 1 docker manifest, got 2"),
         (one("[]"), "expected 1 docker manifest, got 0"),
         (one(r#"[{"Config":"../a","Layers":[]}]"#), "the archive is not complete: it lacks ../a"),
-        (one(r#"[{}]"#), "manifest.json in the archive cannot be understood: missing field `Config`"),
+        (one(r#"[{}]"#), "manifest.json in the archive cannot be parsed: missing field `Config`"),
         (b"text".repeat(1000), "read "),
-        (tar(&[("a", &[1; 5000])], &[])[..3000].to_vec(), "it breaks off within a"),
+        (tar(&[("a", &[1; 5000])], &[])[..3000].to_vec(), "it is truncated within a"),
     ] {
         let message = read(&bytes).unwrap_err();
         assert!(message.contains(reason), "{message}");
