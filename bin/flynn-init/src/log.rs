@@ -1,10 +1,9 @@
-//! Lines for the init log, or for whatever standard error is.
+//! Logging to standard error, which in a container is the init log.
 
 use std::fmt::Display;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// How important a line is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     Debug,
@@ -23,8 +22,8 @@ impl Level {
         }
     }
 
-    /// The level of that name; names that are not known, and none, mean `Info`.
-    fn named(name: &str) -> Self {
+    /// Parses a level. Unknown and empty names mean `Info`.
+    fn parse(name: &str) -> Self {
         match name.to_ascii_lowercase().as_str() {
             "debug" | "trace" => Self::Debug,
             "warn" | "warning" => Self::Warn,
@@ -34,17 +33,17 @@ impl Level {
     }
 }
 
-static LEAST: AtomicU8 = AtomicU8::new(Level::Info as u8);
+static MIN_LEVEL: AtomicU8 = AtomicU8::new(Level::Info as u8);
 
 /// Lines below this level are left out from now on.
 pub(crate) fn set_level(name: &str) {
-    LEAST.store(Level::named(name) as u8, Ordering::Relaxed);
+    MIN_LEVEL.store(Level::parse(name) as u8, Ordering::Relaxed);
 }
 
 /// Writes one line in the format of the daemon's own lines in the init log.
 pub(crate) fn write(level: Level, message: impl Display) {
-    if level as u8 >= LEAST.load(Ordering::Relaxed) {
-        say(line(level, &message.to_string()));
+    if level as u8 >= MIN_LEVEL.load(Ordering::Relaxed) {
+        write_raw(line(level, &message.to_string()));
     }
 }
 
@@ -52,8 +51,8 @@ fn line(level: Level, message: &str) -> String {
     format!("lvl={} msg={message:?} component=flynn-init", level.name())
 }
 
-/// Writes one line as it is. Nobody is told when that fails: there is no other place.
-pub(crate) fn say(line: impl Display) {
+/// Writes one unformatted line. Errors are ignored, because there is nowhere to report them.
+pub(crate) fn write_raw(line: impl Display) {
     let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
@@ -70,7 +69,7 @@ mod tests {
     fn levels_are_known_by_the_names_of_the_daemon() {
         for (name, level) in [("debug", Level::Debug), ("", Level::Info), ("WARN", Level::Warn), ("crit", Level::Error)]
         {
-            assert_eq!(Level::named(name), level, "{name}");
+            assert_eq!(Level::parse(name), level, "{name}");
         }
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn inherited<const N: usize>(first: i32) -> io::Result<[OwnedFd; N]> 
         let fd = unsafe { BorrowedFd::borrow_raw(number) };
         rustix::io::fcntl_setfd(fd, FdFlags::CLOEXEC)
             .map_err(|err| io::Error::other(format!("descriptor {number} was not handed over: {err}")))?;
-        // SAFETY: it is open, as the call above has shown, and by our contract with whoever started us it is ours.
+        // SAFETY: the call above showed that it is open, and the supervisor passed its ownership to this program.
         fds.push(unsafe { OwnedFd::from_raw_fd(number) });
     }
     fds.try_into().map_err(|_| io::Error::other("too few descriptors"))
@@ -39,7 +39,7 @@ pub(crate) fn set_nonblocking(fd: BorrowedFd<'_>) -> io::Result<()> {
     Ok(rustix::fs::fcntl_setfl(fd, flags | OFlags::NONBLOCK)?)
 }
 
-/// What to poll a connection for.
+/// Returns the poll flags for a connection.
 pub(crate) fn interest(input: bool, output: bool) -> PollFlags {
     let mut flags = PollFlags::empty();
     flags.set(PollFlags::IN, input);
@@ -62,7 +62,7 @@ pub(crate) fn wait(fds: &mut [PollFd<'_>], limit: Option<Duration>) -> io::Resul
     }
 }
 
-/// Ignores the signals that ordinary programs end by, and that a terminal or a service manager sends to everybody.
+/// Ignores the terminating signals that a terminal or a service manager may send to a whole group of processes.
 pub(crate) fn ignore_signals() -> io::Result<()> {
     use Signal::{SIGALRM, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGPIPE, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM] {
@@ -72,11 +72,11 @@ pub(crate) fn ignore_signals() -> io::Result<()> {
     Ok(())
 }
 
-/// Makes all signals arrive on a descriptor instead of interrupting us. Holds for threads that are made later.
+/// Blocks signals and returns a signalfd that receives them. Threads that are spawned later inherit the mask.
 pub(crate) fn signals() -> io::Result<SignalFd> {
     let mut all = SigSet::all();
     for fault in [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGABRT] {
-        all.remove(fault); // caused by this very process: blocked, it would go on with nonsense
+        all.remove(fault); // a fault of this process must stay fatal
     }
     all.thread_block()?;
     Ok(SignalFd::with_flags(&all, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?)
@@ -93,7 +93,7 @@ pub(crate) struct Setup {
     pub(crate) limits: Vec<(Resource, Rlimit)>,
 }
 
-/// What failed on the way to the job's process.
+/// The step between fork and exec that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Session = 1,
@@ -115,13 +115,13 @@ impl Step {
     }
 }
 
-/// What is executed: all that execve(2) needs, made before the fork.
+/// The arguments of execve(2), allocated before the fork.
 #[derive(Debug)]
 pub(crate) struct Program {
     path: CString,
     arguments: Vec<*const libc::c_char>,
     environment: Vec<*const libc::c_char>,
-    /// What the pointers point to; never changed.
+    /// Owns the strings behind the pointers; never modified.
     _texts: Vec<CString>,
 }
 
@@ -131,7 +131,7 @@ unsafe impl Send for Program {}
 unsafe impl Sync for Program {}
 
 impl Program {
-    /// Fails for texts with a NUL.
+    /// Fails if a string contains a NUL byte.
     pub(crate) fn new<'a>(
         path: &Path,
         arguments: impl Iterator<Item = &'a str>,
@@ -152,8 +152,8 @@ impl Program {
         Ok(Self { path: CString::new(path.as_os_str().as_bytes())?, arguments, environment, _texts: texts })
     }
 
-    /// Returns only when that failed. `Command` would use execvp(3), which gives what the kernel does not understand to
-    /// the shell: people whose program is for another machine would read about syntax errors.
+    /// Returns only on failure. `Command` would use execvp(3), which passes unknown formats to the shell: a binary for
+    /// another architecture would fail with confusing syntax errors.
     fn execute(&self) -> Errno {
         // SAFETY: both arrays end with a null pointer, and their texts are owned by `self`.
         unsafe { libc::execve(self.path.as_ptr(), self.arguments.as_ptr(), self.environment.as_ptr()) };
@@ -164,7 +164,7 @@ impl Program {
 /// Starts a program in a session of its own; returns its process id, or what failed. `command` has the streams and the
 /// working directory.
 pub(crate) fn spawn(mut command: Command, setup: Setup) -> Result<i32, (Step, io::Error)> {
-    // The error that `Command` gives does not say which step it is of.
+    // The child reports the failed step through this pipe, because the error of `Command` does not identify it.
     let (read, write) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(|err| (Step::Exec, err.into()))?;
     let prepare = move || {
@@ -203,7 +203,7 @@ fn set_up(setup: &Setup) -> Result<(), (Step, Errno)> {
     Err((Step::Exec, setup.program.execute()))
 }
 
-/// What is blocked here, or ignored by whoever started the daemon, would be so in the job.
+/// Otherwise the job would inherit the signals that init blocks or that the daemon's parent ignored.
 fn reset_signals() {
     for signal in 1..=libc::SIGRTMAX() {
         // SAFETY: installs no function. Fails for the numbers that cannot be changed.
@@ -212,22 +212,23 @@ fn reset_signals() {
     let _ = SigSet::empty().thread_set_mask();
 }
 
-/// The system calls of one thread are enough: there is no other one in a new process.
+/// Per-thread system calls are enough, because a forked process has one thread.
 fn become_user(uid: u32, gid: u32) -> rustix::io::Result<()> {
     use rustix::process::{Gid, Uid, getgid, getuid};
-    let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
+    let uid = Uid::from_raw(uid);
+    let gid = Gid::from_raw(gid);
     let same = (getuid(), getgid()) == (uid, gid);
     let changed = rustix::thread::set_thread_groups(&[])
         .and_then(|()| rustix::thread::set_thread_res_gid(gid, gid, gid))
         .and_then(|()| rustix::thread::set_thread_res_uid(uid, uid, uid));
-    // A container without the capabilities for it can still run what needs no change.
+    // A container without `CAP_SETUID` and `CAP_SETGID` can still run a job as the current user.
     if same { Ok(()) } else { changed }
 }
 
-/// Forwarding and stopping.
+/// Sends a signal to one process.
 pub(crate) fn kill(pid: i32, signal: i32) -> io::Result<()> {
     if pid <= 1 {
-        return Err(io::ErrorKind::InvalidInput.into()); // other numbers mean groups of processes, or everybody
+        return Err(io::ErrorKind::InvalidInput.into()); // these mean init itself, a process group or all processes
     }
     // SAFETY: takes no pointers. Real-time signals, which typed wrappers do not know, can be sent like this.
     if unsafe { libc::kill(pid, signal) } < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }

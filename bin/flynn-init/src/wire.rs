@@ -13,12 +13,12 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Most descriptors that one frame brings.
+/// Maximum number of descriptors per frame.
 const MAX_FDS: usize = 8;
 /// A peer that leaves this many frames unread gets nothing new until it has read some.
-const MAX_WAITING: usize = 64;
+const MAX_QUEUED_FRAMES: usize = 64;
 
-/// One end of a connection, with what has arrived of the next frame and what could not be sent yet.
+/// One end of a connection, with its input and output buffers.
 #[derive(Debug)]
 pub(crate) struct Peer {
     socket: OwnedFd,
@@ -48,12 +48,12 @@ impl Peer {
         !self.output.is_empty()
     }
 
-    /// Whether so many frames wait that nothing should be done that makes more.
+    /// Whether the output queue is full. Callers then stop work that produces more frames.
     pub(crate) fn is_congested(&self) -> bool {
-        self.output.len() >= MAX_WAITING
+        self.output.len() >= MAX_QUEUED_FRAMES
     }
 
-    /// Takes in what has arrived. False when the other side has hung up.
+    /// Reads available bytes and descriptors. Returns false if the other side has disconnected.
     pub(crate) fn receive(&mut self) -> io::Result<bool> {
         let mut chunk = [0; 4096];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
@@ -106,7 +106,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Sends as much as goes without waiting.
+    /// Sends as much as possible without blocking.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         while let Some(frame) = self.output.front_mut() {
             let rest = frame.bytes.get(frame.sent..).unwrap_or_default();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_does_not_read_costs_no_frame() {
+    fn no_frame_is_lost_while_the_peer_does_not_read() {
         let (mut one, mut other) = pair();
         let error = "e".repeat(100_000);
         let frame = Report::Reply { id: 1, error: Some(error) };
@@ -180,12 +180,12 @@ mod tests {
             one.flush().unwrap();
         }
         assert!(one.has_output(), "the socket buffer is smaller than that");
-        let mut got = 0;
-        while got < 20 {
+        let mut received = 0;
+        while received < 20 {
             assert!(other.receive().unwrap());
             while let Some(next) = other.next::<Report>().unwrap() {
                 assert_eq!(next, frame);
-                got += 1;
+                received += 1;
             }
             one.flush().unwrap();
         }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_an_error() {
+    fn an_invalid_frame_is_an_error() {
         for bytes in [b"\xff\xff\xff\xff".as_slice(), b"\0\0\0\x02{]"] {
             let (one, mut other) = pair();
             rustix::io::write(one.fd(), bytes).unwrap();

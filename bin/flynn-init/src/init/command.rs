@@ -1,27 +1,27 @@
-//! Finding the job's program, and saying what is wrong with it.
+//! Finds the job's program and explains why it cannot be executed.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// The program that `name` means: with a slash a path, relative to `work_dir`; without, searched in `path`, then in
-/// `work_dir`. Errors are for the job's owner, in the words of Go's `os/exec` that clients know.
+/// Resolves `name` to a program. A name with a slash is a path relative to `work_dir`; other names are searched in
+/// `path`, then in `work_dir`. Errors are shown to the user, worded like those of Go's `os/exec`, which clients know.
 pub(super) fn find(name: &str, path: &str, work_dir: &Path) -> Result<PathBuf, String> {
     if name.is_empty() {
         return Err("no command given: the job's args are empty".into());
     }
     if name.contains('/') {
         let program = work_dir.join(name);
-        return match check(&program) {
+        return match check_executable(&program) {
             Ok(()) => Ok(program),
             Err(err) => Err(message(name, &describe(&err))),
         };
     }
-    let folders = path.split(':').filter(|_| !path.is_empty()).map(|folder| work_dir.join(folder));
+    let directories = path.split(':').filter(|_| !path.is_empty()).map(|directory| work_dir.join(directory));
     let mut denied = false;
-    for folder in folders.chain([work_dir.to_owned()]) {
-        let program = folder.join(name);
-        match check(&program) {
+    for directory in directories.chain([work_dir.to_owned()]) {
+        let program = directory.join(name);
+        match check_executable(&program) {
             Ok(()) => return Ok(program),
             Err(err) => denied |= err.kind() == io::ErrorKind::PermissionDenied,
         }
@@ -35,8 +35,8 @@ fn message(name: &str, problem: &str) -> String {
     format!("exec: {name:?}: {problem}")
 }
 
-/// Whether a file can be executed at all.
-fn check(program: &Path) -> io::Result<()> {
+/// Fails unless `program` is an executable file.
+fn check_executable(program: &Path) -> io::Result<()> {
     let metadata = std::fs::metadata(program)?;
     if metadata.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
@@ -56,7 +56,7 @@ fn describe(err: &io::Error) -> String {
     }
 }
 
-/// Why a program that was found was not executed.
+/// Explains why executing an existing program failed.
 pub(super) fn explain(name: &str, program: &Path, err: &io::Error) -> String {
     let problem = match err.kind() {
         io::ErrorKind::NotFound => match interpreter(program) {
@@ -75,14 +75,14 @@ pub(super) fn explain(name: &str, program: &Path, err: &io::Error) -> String {
     message(name, &problem)
 }
 
-/// What a script's first line names.
+/// Returns the interpreter in a script's `#!` line.
 fn interpreter(program: &Path) -> Option<String> {
     use std::io::Read as _;
     let mut start = Vec::new();
     std::fs::File::open(program).ok()?.take(256).read_to_end(&mut start).ok()?;
     let line = start.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
     let line = String::from_utf8_lossy(line);
-    // A carriage return, of a file from Windows, is shown: it is the reason then.
+    // Show the carriage return of a file from Windows, because it causes the failure.
     let name = line.trim_matches([' ', '\t']).split([' ', '\t']).next()?;
     Some(name.replace('\r', "\\r"))
 }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
     use std::fs;
 
-    /// A folder with `bin/run` (executable), `bin/data` (not), `here` (executable) and the folder `bin/folder`.
+    /// A directory with `bin/run` (executable), `bin/data` (not), `here` (executable) and the directory `bin/folder`.
     fn image() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("bin/folder")).unwrap();
@@ -121,9 +121,9 @@ mod tests {
             ("./bin", Err("exec: \"./bin\": is a directory")),
             ("", Err("no command given: the job's args are empty")),
         ] {
-            let found = find(name, &path, root).map(|path| fs::canonicalize(path).unwrap());
+            let program = find(name, &path, root).map(|path| fs::canonicalize(path).unwrap());
             let expected = expected.map(|path| root.join(path)).map_err(str::to_owned);
-            assert_eq!(found, expected, "{name}");
+            assert_eq!(program, expected, "{name}");
         }
         assert_eq!(find("run", "", root).unwrap_err(), "exec: \"run\": executable file not found in $PATH");
         assert_eq!(find("run", "bin", root).unwrap(), root.join("bin/run"), "relative to the working directory");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 const PATH: &str = "/etc/hosts";
 
-/// Writes the container's own name. A file that the job mounts there is the job's.
+/// Writes the container's host name, unless the job mounts its own file there.
 pub(super) fn write(hostname: &str) -> io::Result<()> {
     if is_mount_point(&std::fs::read_to_string("/proc/self/mountinfo")?, PATH) {
         return Ok(());
@@ -13,7 +13,7 @@ pub(super) fn write(hostname: &str) -> io::Result<()> {
     if let Some(directory) = Path::new(PATH).parent() {
         std::fs::create_dir_all(directory)?;
     }
-    // Replaced, not followed: a link may lead to a volume.
+    // Remove the file first: it may be a symbolic link into a volume.
     match std::fs::remove_file(PATH) {
         Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
         _ => {}

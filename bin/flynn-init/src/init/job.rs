@@ -1,4 +1,4 @@
-//! The job's main process and what it is connected to.
+//! The job's main process, its pipes and its terminal.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -22,9 +22,8 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    /// Lets the job's user open its streams again, as `/dev/stdout`. A container without the capability for it goes
-    /// without.
-    pub(super) fn belong_to(&self, uid: u32, gid: u32) {
+    /// Lets the job's user reopen its streams, for example as `/dev/stdout`. Does nothing without `CAP_CHOWN`.
+    pub(super) fn chown(&self, uid: u32, gid: u32) {
         for stream in [&self.stdin, &self.stdout, &self.stderr] {
             let _ = rustix::fs::fchown(stream, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
         }
@@ -55,7 +54,7 @@ impl Terminal {
         Ok(rustix::termios::tcsetwinsize(&self.master, size)?)
     }
 
-    /// The job's side. Readers of the master see the end when all of these are closed.
+    /// Opens the job's side. Readers of the master get EOF once all such descriptors are closed.
     fn slave(&self, uid: u32) -> io::Result<OwnedFd> {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let slave = rustix::pty::ioctl_tiocgptpeer(&self.master, flags)?;
@@ -71,7 +70,7 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Starts the job; errors are for its owner.
+    /// Starts the job. Errors are shown to the user.
     pub(super) fn start(
         config: &InitConfig,
         streams: Option<Streams>,
@@ -80,12 +79,12 @@ impl Job {
         let work_dir = work_dir(config)?;
         let name = config.args.first().map_or("", String::as_str);
         let path = config.env.get("PATH").map_or("", String::as_str);
-        let found = command::find(name, path, &work_dir)?;
+        let executable = command::find(name, path, &work_dir)?;
         let environment = config.env.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        let program = Program::new(&found, config.args.iter().map(String::as_str), environment)
+        let program = Program::new(&executable, config.args.iter().map(String::as_str), environment)
             .map_err(|_| "the job's arguments or its environment contain a NUL byte".to_owned())?;
 
-        let mut command = Command::new(&found);
+        let mut command = Command::new(&executable);
         command.current_dir(&work_dir);
         if let Some(terminal) = terminal {
             let slave = || terminal.slave(config.uid).map_err(|err| format!("open the terminal: {err}"));
@@ -98,7 +97,7 @@ impl Job {
         let setup = Setup { program, terminal: config.tty, uid: config.uid, gid: config.gid, limits };
         match sys::spawn(command, setup) {
             Ok(pid) => Ok(Self { pid }),
-            Err((step, err)) => Err(explain(config, name, &found, step, &err)),
+            Err((step, err)) => Err(explain(config, name, &executable, step, &err)),
         }
     }
 
@@ -110,7 +109,7 @@ impl Job {
 fn work_dir(config: &InitConfig) -> Result<PathBuf, String> {
     let work_dir = Path::new("/").join(&config.work_dir);
     match std::fs::metadata(&work_dir) {
-        Ok(found) if found.is_dir() => Ok(work_dir),
+        Ok(metadata) if metadata.is_dir() => Ok(work_dir),
         Ok(_) => Err(format!("working directory {:?} is not a directory", config.work_dir)),
         Err(err) if err.kind() == io::ErrorKind::NotFound => {
             Err(format!("working directory {:?} does not exist", config.work_dir))
@@ -121,7 +120,7 @@ fn work_dir(config: &InitConfig) -> Result<PathBuf, String> {
 
 fn explain(config: &InitConfig, name: &str, program: &Path, step: Step, err: &io::Error) -> String {
     match step {
-        Step::Session => format!("begin a session for the job: {err}"),
+        Step::Session => format!("start a session for the job: {err}"),
         Step::Terminal => format!("give the job its terminal: {err}"),
         Step::Limits => format!("set the job's resource limits {:?}: {err}", config.rlimits),
         Step::User => format!("become user {} of group {}: {err}", config.uid, config.gid),
@@ -148,16 +147,18 @@ const RESOURCES: [(&str, Resource); 15] = [
     ("stack", Resource::Stack),
 ];
 
-fn limits(wanted: &[(String, u64, u64)]) -> Result<Vec<(Resource, Rlimit)>, String> {
+fn limits(requested: &[(String, u64, u64)]) -> Result<Vec<(Resource, Rlimit)>, String> {
     let limit = |(name, soft, hard): &(String, u64, u64)| {
-        let (_, resource) =
-            RESOURCES.iter().find(|(known, _)| known == name).ok_or(format!("unknown resource limit {name:?}"))?;
+        let (_, resource) = RESOURCES
+            .iter()
+            .find(|(candidate, _)| candidate == name)
+            .ok_or(format!("unknown resource limit {name:?}"))?;
         Ok((*resource, Rlimit { current: Some(*soft), maximum: Some(*hard) }))
     };
-    wanted.iter().map(limit).collect()
+    requested.iter().map(limit).collect()
 }
 
-/// In the host's process namespace we are not process 1, to which orphans go by themselves.
+/// Becomes a subreaper in the host's PID namespace, where init is not process 1 and would not inherit orphans.
 pub(super) fn adopt_orphans() {
     if rustix::process::getpid().as_raw_nonzero().get() != 1 {
         let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
@@ -170,8 +171,8 @@ mod tests {
 
     #[test]
     fn limits_are_known_by_name() {
-        let known = limits(&[("nofile".into(), 100, 200)]).unwrap();
-        assert_eq!(known, [(Resource::Nofile, Rlimit { current: Some(100), maximum: Some(200) })]);
+        let parsed = limits(&[("nofile".into(), 100, 200)]).unwrap();
+        assert_eq!(parsed, [(Resource::Nofile, Rlimit { current: Some(100), maximum: Some(200) })]);
         assert_eq!(limits(&[("files".into(), 1, 1)]).unwrap_err(), "unknown resource limit \"files\"");
     }
 

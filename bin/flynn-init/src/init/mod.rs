@@ -1,4 +1,4 @@
-//! Process 1 of a container: starts the job when told to, passes on what is asked, reaps, and tells how it ended.
+//! Process 1 of a container: starts the job on request, forwards signals, reaps children and reports the exit status.
 //!
 //! ```text
 //!   monitor ──calls──►  ┌──────┐ ──signals──► job's main process
@@ -6,8 +6,8 @@
 //!   kernel ──signals──► └──────┘ ◄─events──── services (a thread, only for jobs that have some)
 //! ```
 //!
-//! One thread, one `poll`; signals arrive on a descriptor. Whatever must wait for the services to be withdrawn waits in
-//! a list, so that a kill is always carried out at once.
+//! One thread, one `poll`; signals arrive on a descriptor. Actions that must wait for the services to be deregistered
+//! are queued, so that a kill always takes effect immediately.
 
 mod command;
 mod hosts;
@@ -29,9 +29,9 @@ use crate::sys;
 use crate::wire::Peer;
 use job::{Job, Streams};
 
-/// How long withdrawing the services may take before we go on without.
+/// How long init waits for the services to be deregistered before it continues anyway.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the monitor may take to read our last words.
+/// How long the monitor may take to read the final messages.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 const SIGINT: i32 = 2;
@@ -59,18 +59,18 @@ pub(crate) fn run() -> ExitCode {
 
 struct Init {
     config: InitConfig,
-    /// The monitor.
+    /// The connection to the monitor.
     control: Peer,
     signals: SignalFd,
-    /// Until the job starts.
+    /// Held until the job starts.
     streams: Option<Streams>,
     terminal: Option<job::Terminal>,
     job: Phase,
     services: Option<Services>,
-    /// When we stop waiting for the services to be withdrawn; set when that was begun.
-    withdraw_until: Option<Instant>,
-    /// What happens when they are.
-    then: Vec<Then>,
+    /// Set when deregistration of the services starts.
+    deregister_deadline: Option<Instant>,
+    /// Runs once the services are deregistered.
+    deferred: Vec<DeferredAction>,
     stop_requested: bool,
 }
 
@@ -78,13 +78,13 @@ struct Init {
 enum Phase {
     Initial,
     Running(Job),
-    /// The main process is gone; services may still have to be withdrawn.
-    Ending(InitState),
+    /// The main process has exited; services may still have to be deregistered.
+    Exiting(InitState),
 }
 
-/// What waits for the services to be withdrawn.
+/// An action that waits until the services are deregistered.
 #[derive(Debug)]
-enum Then {
+enum DeferredAction {
     Reply(u64),
     Stop(u64),
     Forward(i32),
@@ -102,19 +102,19 @@ impl Init {
             terminal: None,
             job: Phase::Initial,
             services: None,
-            withdraw_until: None,
-            then: Vec::new(),
+            deregister_deadline: None,
+            deferred: Vec::new(),
             stop_requested: false,
         };
         if let Err(error) = init.prepare(Streams { stdin, stdout, stderr }) {
             init.fail(error);
         } else {
-            init.tell(&FromInit::State(InitState::Initial));
+            init.report(&FromInit::State(InitState::Initial));
         }
         Ok(init)
     }
 
-    /// Everything before the job may start; errors are for the job's owner.
+    /// Prepares the container for the job's start. Errors are shown to the user.
     fn prepare(&mut self, streams: Streams) -> Result<(), String> {
         let config = std::fs::read(CONFIG_PATH).map_err(|err| format!("read {CONFIG_PATH}: {err}"))?;
         self.config = serde_json::from_slice(&config).map_err(|err| format!("read {CONFIG_PATH}: {err}"))?;
@@ -132,7 +132,7 @@ impl Init {
             self.control.queue(&FromInit::Pty, vec![master]).map_err(|err| err.to_string())?;
             self.terminal = Some(terminal);
         } else {
-            streams.belong_to(self.config.uid, self.config.gid);
+            streams.chown(self.config.uid, self.config.gid);
             self.streams = Some(streams);
         }
         Ok(())
@@ -142,33 +142,33 @@ impl Init {
     fn serve(&mut self) -> io::Result<i32> {
         loop {
             if self.control.flush().is_err() {
-                return Ok(self.abandoned());
+                return Ok(self.handle_lost_monitor());
             }
-            if let Phase::Ending(state) = &self.job
-                && self.is_withdrawn()
+            if let Phase::Exiting(state) = &self.job
+                && self.is_deregistered()
             {
                 let state = state.clone();
-                return Ok(self.end(state));
+                return Ok(self.finish(state));
             }
             let (signals, control, services) = self.wait()?;
             if signals {
-                self.take_signals()?;
+                self.handle_signals()?;
             }
             if services {
-                self.take_events();
+                self.handle_service_events();
             }
             if control {
                 let connected = self.control.receive()?;
                 while let Some(call) = self.control.next::<ToInit>()? {
-                    self.carry_out(call);
+                    self.handle_call(call);
                 }
                 if !connected {
-                    return Ok(self.abandoned());
+                    return Ok(self.handle_lost_monitor());
                 }
             }
-            if self.is_withdrawn() {
-                for then in std::mem::take(&mut self.then) {
-                    self.go_on(then);
+            if self.is_deregistered() {
+                for action in std::mem::take(&mut self.deferred) {
+                    self.run_deferred(action);
                 }
             }
         }
@@ -182,30 +182,33 @@ impl Init {
         if let Some(services) = &self.services {
             fds.push(PollFd::from_borrowed_fd(services.events(), PollFlags::IN));
         }
-        let waits = !self.then.is_empty() || matches!(self.job, Phase::Ending(_));
-        let limit = self.withdraw_until.filter(|_| waits).map(|until| until.saturating_duration_since(Instant::now()));
-        sys::wait(&mut fds, limit)?;
+        let is_waiting = !self.deferred.is_empty() || matches!(self.job, Phase::Exiting(_));
+        let timeout = self
+            .deregister_deadline
+            .filter(|_| is_waiting)
+            .map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        sys::wait(&mut fds, timeout)?;
         let ready = |index: usize| fds.get(index).is_some_and(|fd| !fd.revents().is_empty());
         Ok((ready(0), ready(1), ready(2)))
     }
 
-    fn tell(&mut self, event: &FromInit) {
+    fn report(&mut self, event: &FromInit) {
         if let Err(err) = self.control.queue(event, Vec::new()) {
             log::write(Level::Error, format_args!("a message to the monitor was lost: {err}"));
         }
     }
 
     fn reply(&mut self, id: u64, error: Option<String>) {
-        self.tell(&FromInit::Reply { id, error });
+        self.report(&FromInit::Reply { id, error });
     }
 
     fn fail(&mut self, error: String) {
         log::write(Level::Error, &error);
-        self.job = Phase::Ending(InitState::Failed { error });
-        self.withdraw();
+        self.job = Phase::Exiting(InitState::Failed { error });
+        self.deregister();
     }
 
-    fn carry_out(&mut self, call: ToInit) {
+    fn handle_call(&mut self, call: ToInit) {
         match call {
             ToInit::Resume { id } => {
                 let error = self.resume().err();
@@ -215,18 +218,18 @@ impl Init {
                 let result = match &self.job {
                     Phase::Running(job) => job.signal(signal).map_err(|err| format!("signal {signal}: {err}")),
                     Phase::Initial => Err("the job has not started yet".into()),
-                    Phase::Ending(_) => Err("the job has ended".into()),
+                    Phase::Exiting(_) => Err("the job has ended".into()),
                 };
                 self.reply(id, result.err());
             }
             ToInit::Deregister { id } => {
-                self.withdraw();
-                self.then.push(Then::Reply(id));
+                self.deregister();
+                self.deferred.push(DeferredAction::Reply(id));
             }
             ToInit::Stop { id } => {
                 self.request_stop();
-                self.withdraw();
-                self.then.push(Then::Stop(id));
+                self.deregister();
+                self.deferred.push(DeferredAction::Stop(id));
             }
             ToInit::Kill { id } => {
                 self.request_stop();
@@ -246,15 +249,15 @@ impl Init {
     fn resume(&mut self) -> Result<(), String> {
         if !matches!(self.job, Phase::Initial) {
             return match &self.job {
-                Phase::Ending(InitState::Failed { error }) => Err(error.clone()),
+                Phase::Exiting(InitState::Failed { error }) => Err(error.clone()),
                 _ => Err("the job was started already".into()),
             };
         }
         match Job::start(&self.config, self.streams.take(), self.terminal.as_ref()) {
             Ok(job) => {
                 self.job = Phase::Running(job);
-                self.tell(&FromInit::State(InitState::Running));
-                if self.withdraw_until.is_none() {
+                self.report(&FromInit::State(InitState::Running));
+                if self.deregister_deadline.is_none() {
                     self.services =
                         services::start(&self.config).map_err(|err| err.to_string()).unwrap_or_else(|err| {
                             log::write(Level::Error, format_args!("the job's services cannot be registered: {err}"));
@@ -270,12 +273,12 @@ impl Init {
         }
     }
 
-    /// A job that was not started yet ends without having been.
+    /// Records the stop request. A job that has not started yet exits with status 0 without running.
     fn request_stop(&mut self) {
         self.stop_requested = true;
         if matches!(self.job, Phase::Initial) {
-            self.job = Phase::Ending(InitState::Exited { status: 0 });
-            self.withdraw();
+            self.job = Phase::Exiting(InitState::Exited { status: 0 });
+            self.deregister();
         }
     }
 
@@ -287,17 +290,17 @@ impl Init {
         }
     }
 
-    fn go_on(&mut self, then: Then) {
-        match then {
-            Then::Reply(id) => self.reply(id, None),
-            Then::Stop(id) => {
+    fn run_deferred(&mut self, action: DeferredAction) {
+        match action {
+            DeferredAction::Reply(id) => self.reply(id, None),
+            DeferredAction::Stop(id) => {
                 let error = match &self.job {
                     Phase::Running(job) => job.signal(SIGTERM).err().map(|err| format!("stop: {err}")),
-                    Phase::Initial | Phase::Ending(_) => None,
+                    Phase::Initial | Phase::Exiting(_) => None,
                 };
                 self.reply(id, error);
             }
-            Then::Forward(signal) => self.forward(signal),
+            DeferredAction::Forward(signal) => self.forward(signal),
         }
     }
 
@@ -309,31 +312,31 @@ impl Init {
         }
     }
 
-    /// Begins to withdraw the services, for good.
-    fn withdraw(&mut self) {
-        if self.withdraw_until.is_none() {
-            self.withdraw_until = Some(Instant::now() + DEREGISTER_TIMEOUT);
+    /// Starts deregistering the services. They are never registered again.
+    fn deregister(&mut self) {
+        if self.deregister_deadline.is_none() {
+            self.deregister_deadline = Some(Instant::now() + DEREGISTER_TIMEOUT);
             if let Some(services) = &self.services {
-                services.withdraw();
+                services.deregister();
             }
         }
     }
 
-    fn is_withdrawn(&self) -> bool {
-        let Some(until) = self.withdraw_until else { return false };
-        self.services.as_ref().is_none_or(Services::are_withdrawn) || until <= Instant::now()
+    fn is_deregistered(&self) -> bool {
+        let Some(deadline) = self.deregister_deadline else { return false };
+        self.services.as_ref().is_none_or(Services::are_deregistered) || deadline <= Instant::now()
     }
 
-    fn take_signals(&mut self) -> io::Result<()> {
+    fn handle_signals(&mut self) -> io::Result<()> {
         while let Some(info) = self.signals.read_signal()? {
             match i32::try_from(info.ssi_signo).unwrap_or(0) {
                 SIGCHLD => self.reap(),
-                SIGUSR2 => self.dump(),
+                SIGUSR2 => self.log_diagnostics(),
                 SIGURG => {}
                 SIGTERM | SIGINT if matches!(self.job, Phase::Initial) => self.request_stop(),
                 signal @ (SIGTERM | SIGINT) => {
-                    self.withdraw();
-                    self.then.push(Then::Forward(signal));
+                    self.deregister();
+                    self.deferred.push(DeferredAction::Forward(signal));
                 }
                 signal => self.forward(signal),
             }
@@ -341,7 +344,7 @@ impl Init {
         Ok(())
     }
 
-    /// Takes note of children that have ended, ours and those that others left behind.
+    /// Reaps exited children, including adopted orphans.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let Phase::Running(job) = &self.job else { continue };
@@ -353,61 +356,61 @@ impl Init {
                 (None, Some(signal)) => signal_status(signal, self.stop_requested),
                 (None, None) => continue,
             };
-            self.job = Phase::Ending(InitState::Exited { status });
-            self.withdraw();
+            self.job = Phase::Exiting(InitState::Exited { status });
+            self.deregister();
         }
     }
 
-    fn take_events(&mut self) {
+    fn handle_service_events(&mut self) {
         let Some(services) = &mut self.services else { return };
-        if services.take_kill_request() && self.withdraw_until.is_none() {
+        if services.take_kill_request() && self.deregister_deadline.is_none() {
             log::write(Level::Warn, "the job is killed: its health check says that it is down");
             self.kill();
         }
     }
 
-    /// Tells the end. All other processes of the container end with us, which the monitor sees to.
-    fn end(&mut self, state: InitState) -> i32 {
-        for then in std::mem::take(&mut self.then) {
-            self.go_on(then);
+    /// Reports the final state. The monitor ensures that the container's other processes exit with init.
+    fn finish(&mut self, state: InitState) -> i32 {
+        for action in std::mem::take(&mut self.deferred) {
+            self.run_deferred(action);
         }
         let status = match &state {
             InitState::Exited { status } => *status,
             _ => EXIT_INTERNAL,
         };
-        self.tell(&FromInit::State(state));
-        let until = Instant::now() + FLUSH_TIMEOUT;
+        self.report(&FromInit::State(state));
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
         while self.control.flush().is_ok() && self.control.has_output() {
-            let left = until.saturating_duration_since(Instant::now());
+            let remaining = deadline.saturating_duration_since(Instant::now());
             let mut fds = [PollFd::from_borrowed_fd(self.control.fd(), PollFlags::OUT)];
-            if left.is_zero() || sys::wait(&mut fds, Some(left)).is_err() {
+            if remaining.is_zero() || sys::wait(&mut fds, Some(remaining)).is_err() {
                 break;
             }
         }
         status
     }
 
-    /// Without a monitor nobody would learn how the job ends: the container is at its end.
-    fn abandoned(&mut self) -> i32 {
-        log::write(Level::Error, "the job's monitor is gone; the container ends");
+    /// Kills the job, because without a monitor its exit status cannot be reported.
+    fn handle_lost_monitor(&mut self) -> i32 {
+        log::write(Level::Error, "lost the connection to the job's monitor: killing the job");
         self.kill();
         EXIT_INTERNAL
     }
 
-    fn dump(&self) {
-        log::say(format_args!(
+    fn log_diagnostics(&self) {
+        log::write_raw(format_args!(
             "lvl=info msg=diagnostics component=flynn-init state={:?} stop_requested={} withdrawing={} waiting={:?} \
              monitor_congested={}",
             self.job,
             self.stop_requested,
-            self.withdraw_until.is_some(),
-            self.then,
+            self.deregister_deadline.is_some(),
+            self.deferred,
             self.control.has_output(),
         ));
     }
 }
 
-/// What is reported for a job that ended by a signal: it did what it was told, or it crashed.
+/// Returns the exit status for a job that a signal killed: 0 if it was asked to stop, else 128 + signal.
 fn signal_status(signal: i32, stop_requested: bool) -> i32 {
     if stop_requested || matches!(signal, SIGTERM | SIGINT) { 0 } else { 128 + signal }
 }
@@ -417,7 +420,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_that_was_told_to_end_has_not_crashed() {
+    fn a_job_that_was_asked_to_stop_has_not_crashed() {
         for (name, signal, requested, status) in [
             ("stopped", SIGTERM, true, 0),
             ("killed after a stop", SIGKILL, true, 0),

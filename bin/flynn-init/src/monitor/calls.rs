@@ -1,13 +1,13 @@
-//! Whose call is it that init answers.
+//! Matches init's replies to the daemons' calls.
 //!
-//! Each daemon numbers its calls from 1, so after a change of daemons the same number means two things. Towards init
-//! the monitor therefore uses numbers of its own.
+//! Each daemon numbers its calls from 1, so ids repeat after a daemon restart. The monitor therefore gives calls to
+//! init its own ids.
 
 use std::collections::BTreeMap;
 
 use flynn_types::init::ToInit;
 
-/// A call as the daemon knows it: which daemon, and its number.
+/// The daemon's generation, and the id that the daemon gave the call.
 pub(super) type Caller = (u64, u64);
 
 #[derive(Debug, Default)]
@@ -21,33 +21,33 @@ pub(super) struct Calls {
 impl Calls {
     pub(super) fn next_generation(&mut self) -> u64 {
         self.generation += 1;
-        self.pty.clear(); // nobody is there to take it
+        self.pty.clear(); // the daemon that requested it has disconnected
         self.generation
     }
 
-    /// The call with a number of our own.
-    pub(super) fn begin(&mut self, generation: u64, mut call: ToInit) -> ToInit {
+    /// Records the caller and returns the call with the monitor's own id.
+    pub(super) fn register(&mut self, generation: u64, mut call: ToInit) -> ToInit {
         self.last += 1;
         let id = std::mem::replace(id_mut(&mut call), self.last);
         self.waiting.insert(self.last, (generation, id));
         call
     }
 
-    pub(super) fn end(&mut self, id: u64) -> Option<Caller> {
+    pub(super) fn complete(&mut self, id: u64) -> Option<Caller> {
         self.waiting.remove(&id)
     }
 
-    /// All calls that wait for init.
-    pub(super) fn end_all(&mut self) -> Vec<Caller> {
+    /// Removes and returns all calls that wait for init.
+    pub(super) fn take_pending(&mut self) -> Vec<Caller> {
         std::mem::take(&mut self.waiting).into_values().collect()
     }
 
-    pub(super) fn await_pty(&mut self, generation: u64, id: u64) {
+    pub(super) fn add_pty_request(&mut self, generation: u64, id: u64) {
         self.pty.push((generation, id));
     }
 
-    /// All calls that wait for the terminal.
-    pub(super) fn pty_awaited(&mut self) -> Vec<Caller> {
+    /// Removes and returns all calls that wait for the terminal.
+    pub(super) fn take_pty_requests(&mut self) -> Vec<Caller> {
         std::mem::take(&mut self.pty)
     }
 }
@@ -73,15 +73,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_numbers_of_two_daemons_are_not_confused() {
+    fn equal_call_ids_of_two_daemons_are_not_confused() {
         let mut calls = Calls::default();
         let first = calls.next_generation();
-        let stop = calls.begin(first, ToInit::Stop { id: 5 });
+        let stop = calls.register(first, ToInit::Stop { id: 5 });
         let second = calls.next_generation();
-        let resume = calls.begin(second, ToInit::Resume { id: 5 });
+        let resume = calls.register(second, ToInit::Resume { id: 5 });
         assert_ne!(id(&stop), id(&resume));
-        assert_eq!(calls.end(id(&resume)), Some((second, 5)));
-        assert_eq!(calls.end(id(&resume)), None);
-        assert_eq!(calls.end_all(), [(first, 5)]);
+        assert_eq!(calls.complete(id(&resume)), Some((second, 5)));
+        assert_eq!(calls.complete(id(&resume)), None);
+        assert_eq!(calls.take_pending(), [(first, 5)]);
     }
 }

@@ -1,4 +1,4 @@
-//! A job's own client, whose streams outlive its connections (protocol: `flynn_types::host::lasting`).
+//! The job's attached client, whose streams outlive its connections (protocol: `flynn_types::host::lasting`).
 //!
 //! ```text
 //!  job ──pipes or terminal──► frames, kept until the client is done with them ──► daemon ──► client
@@ -17,36 +17,35 @@ use flynn_types::init::{InitState, ToInit};
 use rustix::event::PollFlags;
 use rustix::io::Errno;
 
-use super::{Monitor, READS_PER_TURN};
+use super::{MAX_READS_PER_POLL, Monitor};
 use crate::{log, sys};
 
-/// Stands for us among the daemons that call init. Their generations begin with 1.
-const OURSELVES: u64 = 0;
+/// The generation of the monitor's own calls to init. Generations of daemons start at 1.
+const MONITOR_GENERATION: u64 = 0;
 /// Between SIGTERM and SIGKILL for a job whose client is gone.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// How long the first connection may take. Whoever does not come by then never heard of the job.
+/// How long the first connection may take. A client that has not connected by then probably never learned of the job.
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a job may go on that has let go of its terminal: mostly it is ending.
+/// How long a job may keep running after it closed its terminal. Usually it is about to exit.
 const HANG_UP_GRACE_PERIOD: Duration = Duration::from_secs(1);
-/// Bytes that are read at once.
-const CHUNK: usize = 64 << 10;
+const READ_BUFFER_SIZE: usize = 64 << 10;
 
-/// Who works with the job, here or away.
+/// The attached client's session, whether or not the client is currently connected.
 #[derive(Debug)]
 pub(super) struct Client {
     link: Link,
-    /// To the daemon, which passes on what is said.
+    /// The socket to the daemon, which relays the bytes.
     connection: Option<OwnedFd>,
-    /// How long it may be away.
-    absence: Duration,
-    /// `None` while there is a connection, and before the job could begin.
-    away_since: Option<Instant>,
-    /// It has been here.
-    has_come: bool,
+    /// How long the client may stay disconnected.
+    reconnect_timeout: Duration,
+    /// `None` while connected, and before the job is ready to start.
+    disconnected_since: Option<Instant>,
+    /// The client has connected at least once.
+    has_connected: bool,
     has_left: bool,
-    /// It was told how the job ended, or will be.
-    is_told: bool,
-    /// Where its input goes when the job has no terminal; `None` when nobody reads or all was written.
+    /// The job's exit status was queued for the client.
+    exit_queued: bool,
+    /// The stdin of a job without a terminal; `None` after either side closed it.
     stdin: Option<OwnedFd>,
     input: VecDeque<Input>,
     buffer: Vec<u8>,
@@ -55,76 +54,76 @@ pub(super) struct Client {
 /// Input on its way to the job.
 #[derive(Debug)]
 struct Input {
-    /// How many frames there were before it.
-    before: u64,
-    /// Empty for the end.
+    /// The number of frames received before this one.
+    sequence: u64,
+    /// Empty for EOF.
     payload: Vec<u8>,
     written: usize,
 }
 
 impl Client {
-    pub(super) fn new(absence: Duration, stdin: Option<OwnedFd>) -> io::Result<Self> {
+    pub(super) fn new(reconnect_timeout: Duration, stdin: Option<OwnedFd>) -> io::Result<Self> {
         if let Some(stdin) = &stdin {
             sys::set_nonblocking(stdin.as_fd())?;
         }
         Ok(Self {
             link: Link::default(),
             connection: None,
-            absence,
-            away_since: None,
-            has_come: false,
+            reconnect_timeout,
+            disconnected_since: None,
+            has_connected: false,
             has_left: false,
-            is_told: false,
+            exit_queued: false,
             stdin,
             input: VecDeque::new(),
-            buffer: vec![0; CHUNK],
+            buffer: vec![0; READ_BUFFER_SIZE],
         })
     }
 
-    /// The job could begin: from now on, its client is late.
-    pub(super) fn expect(&mut self) {
+    /// Starts the timeout for the first connection. Called when the job is ready to start.
+    pub(super) fn start_connect_timeout(&mut self) {
         if self.connection.is_none() {
-            self.away_since.get_or_insert_with(Instant::now);
+            self.disconnected_since.get_or_insert_with(Instant::now);
         }
     }
 
-    /// Makes a connection in place of the one before, and gives the other end of it.
+    /// Replaces the connection with a new socket pair and returns the other end.
     pub(super) fn connect(&mut self) -> io::Result<OwnedFd> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         self.connection = Some(ours.into());
-        self.away_since = None;
+        self.disconnected_since = None;
         self.link.connect();
         Ok(theirs.into())
     }
 
     fn disconnect(&mut self) {
         self.connection = None;
-        self.away_since.get_or_insert_with(Instant::now);
+        self.disconnected_since.get_or_insert_with(Instant::now);
     }
 
-    pub(super) fn has_come(&self) -> bool {
-        self.has_come
+    pub(super) fn has_connected(&self) -> bool {
+        self.has_connected
     }
 
-    /// Whether there is nothing more to do for it.
-    fn is_gone(&self) -> bool {
+    /// Whether the client has left, has received everything, or has timed out.
+    fn is_finished(&self) -> bool {
         self.has_left
-            || (self.is_told && self.link.is_settled())
-            || self.away_since.is_some_and(|since| since.elapsed() >= self.patience())
+            || (self.exit_queued && self.link.is_settled())
+            || self.disconnected_since.is_some_and(|since| since.elapsed() >= self.connect_timeout())
     }
 
-    /// How long it may be away now.
-    fn patience(&self) -> Duration {
-        if self.has_come { self.absence } else { self.absence.min(FIRST_CONNECT_TIMEOUT) }
+    /// Returns the timeout that applies to the next connection.
+    fn connect_timeout(&self) -> Duration {
+        if self.has_connected { self.reconnect_timeout } else { self.reconnect_timeout.min(FIRST_CONNECT_TIMEOUT) }
     }
 
-    /// When it will have been away for too long.
+    /// Returns the time at which a disconnected client times out.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.away_since.and_then(|since| since.checked_add(self.patience()))
+        self.disconnected_since.and_then(|since| since.checked_add(self.connect_timeout()))
     }
 
-    /// The connection, and what to wait for there.
+    /// Returns the connection and the events to poll it for.
     pub(super) fn source(&self) -> Option<(BorrowedFd<'_>, PollFlags)> {
         Some((self.connection.as_ref()?.as_fd(), sys::interest(true, self.link.has_output())))
     }
@@ -134,27 +133,27 @@ impl Client {
         !self.input.is_empty()
     }
 
-    /// Where input waits for the job to read; not for jobs with a terminal.
+    /// Returns the job's stdin if input is waiting for it. `None` for jobs with a terminal.
     pub(super) fn stdin(&self) -> Option<BorrowedFd<'_>> {
         self.stdin.as_ref().filter(|_| self.has_input()).map(OwnedFd::as_fd)
     }
 
-    pub(super) fn say(&mut self, stream: u8, payload: &[u8]) {
+    pub(super) fn queue_output(&mut self, stream: u8, payload: &[u8]) {
         self.link.send_data(stream, payload);
     }
 
-    /// Tells how the job ended; nothing follows.
-    pub(super) fn tell(&mut self, end: &InitState) {
-        let frame = match end {
+    /// Queues the last frame, which reports how the job exited.
+    pub(super) fn queue_exit(&mut self, state: &InitState) {
+        let frame = match state {
             InitState::Exited { status } => Frame::Exit(*status),
             InitState::Failed { error } => Frame::Error(error.clone()),
             InitState::Initial | InitState::Running => Frame::Error("the job ended without a status".into()),
         };
         self.link.send(&frame);
-        self.is_told = true;
+        self.exit_queued = true;
     }
 
-    /// Sends what there is, as far as the connection takes it.
+    /// Sends as much queued output as the connection accepts.
     fn send(&mut self) {
         while let Some(connection) = &self.connection {
             let output = self.link.output();
@@ -164,22 +163,25 @@ impl Client {
             match rustix::io::write(connection, output) {
                 Ok(written) => self.link.wrote(written),
                 Err(Errno::INTR) => {}
-                // Of a connection that has ended, reading tells; something may have been said before.
+                // The read side detects a closed connection, after it has read the remaining data.
                 Err(_) => return,
             }
         }
     }
 
-    /// Takes in what has come. Returns the frames that are not for the job's input.
+    /// Reads from the connection and queues the job's input. Returns all other frames.
     fn receive(&mut self) -> Vec<Frame> {
-        let mut orders = Vec::new();
-        for _ in 0..READS_PER_TURN {
+        let mut commands = Vec::new();
+        for _ in 0..MAX_READS_PER_POLL {
             let Some(connection) = &self.connection else { break };
             match rustix::io::read(connection, self.buffer.as_mut_slice()) {
                 Ok(length @ 1..) => {
                     self.link.arrived(self.buffer.get(..length).unwrap_or_default());
-                    if let Err(err) = self.understand(&mut orders) {
-                        log::write(log::Level::Warn, format_args!("the job's client speaks nonsense: {err}"));
+                    if let Err(err) = self.decode_frames(&mut commands) {
+                        log::write(
+                            log::Level::Warn,
+                            format_args!("invalid frame from the job's client, disconnecting it: {err}"),
+                        );
                         self.disconnect();
                     }
                 }
@@ -188,31 +190,31 @@ impl Client {
                 Ok(_) | Err(_) => self.disconnect(),
             }
         }
-        orders
+        commands
     }
 
-    fn understand(&mut self, orders: &mut Vec<Frame>) -> Result<(), Unsound> {
+    fn decode_frames(&mut self, commands: &mut Vec<Frame>) -> Result<(), Unsound> {
         while let Some(arrival) = self.link.arrival()? {
             match arrival {
                 Arrival::Leave => self.has_left = true,
                 Arrival::Frame(Frame::Data { stream: STREAM_STDIN, payload }) => {
-                    self.input.push_back(Input { before: self.link.received() - 1, payload, written: 0 });
+                    self.input.push_back(Input { sequence: self.link.received() - 1, payload, written: 0 });
                 }
-                Arrival::Frame(frame) => orders.push(frame),
+                Arrival::Frame(frame) => commands.push(frame),
             }
         }
-        self.has_come |= self.link.is_met();
-        // Who keeps to the window never comes near this.
+        self.has_connected |= self.link.is_met();
+        // A client that respects the window stays far below this limit.
         let waiting: usize = self.input.iter().map(|input| input.payload.len()).sum();
         if waiting > 2 * WINDOW { Err(Unsound::Overrun) } else { Ok(()) }
     }
 
-    /// Writes input as far as the job takes it: to its terminal if it has one, else to its stdin.
-    fn feed(&mut self, terminal: Option<BorrowedFd<'_>>) {
+    /// Writes as much input as the job accepts: to its terminal if it has one, else to its stdin.
+    fn write_input(&mut self, terminal: Option<BorrowedFd<'_>>) {
         while let Some(input) = self.input.front_mut() {
             let rest = input.payload.get(input.written..).unwrap_or_default();
             if input.payload.is_empty() {
-                self.stdin = None; // a terminal has no end: there it is a key
+                self.stdin = None; // a terminal gets EOF as a key press instead
             } else if let Some(target) = terminal.or(self.stdin.as_ref().map(OwnedFd::as_fd)) {
                 match rustix::io::write(target, rest) {
                     Ok(0) | Err(Errno::AGAIN) => break,
@@ -222,114 +224,117 @@ impl Client {
                     }
                     Ok(_) => {}
                     Err(Errno::INTR) => continue,
-                    Err(_) => self.stdin = None, // nobody reads it any more
+                    Err(_) => self.stdin = None, // the job has closed its stdin
                 }
             }
             self.input.pop_front();
         }
-        self.link.finish(self.input.front().map_or(self.link.received(), |input| input.before));
+        self.link.finish(self.input.front().map_or(self.link.received(), |input| input.sequence));
     }
 }
 
 impl Monitor {
-    /// Whether the job's output is to be read now. Who reads slowly slows the job down; once that has ended, there is no
-    /// more than what its pipes hold.
-    pub(super) fn takes_output(&self) -> bool {
-        self.process.ended().is_some() || self.client.as_ref().is_none_or(|client| client.link.has_room())
+    /// Whether to read the job's output now. A slow client slows the job down. After the job's exit, the output is
+    /// bounded by the size of its pipes.
+    pub(super) fn can_read_output(&self) -> bool {
+        self.process.exit().is_some() || self.client.as_ref().is_none_or(|client| client.link.has_room())
     }
 
-    /// A terminal that the job has not opened yet takes nothing.
-    fn takes_input(&self) -> bool {
+    /// A terminal accepts no input before the job has opened it.
+    fn can_write_input(&self) -> bool {
         !self.config.tty || self.state != InitState::Initial
     }
 
-    /// The job's terminal as long as we are the one who reads it, and what to wait for there.
+    /// Returns the job's terminal and the events to poll it for, if the monitor is its reader.
     pub(super) fn terminal(&self) -> Option<(BorrowedFd<'_>, PollFlags)> {
         let terminal = self.pty.as_ref().filter(|_| self.reads_terminal)?;
         let has_input = self.client.as_ref().is_some_and(Client::has_input);
-        let (input, output) = (self.takes_output(), has_input && self.takes_input());
+        let input = self.can_read_output();
+        let output = has_input && self.can_write_input();
         (input || output).then(|| (terminal.as_fd(), sys::interest(input, output)))
     }
 
-    /// Carries out what the client says, and feeds the job.
+    /// Handles the client's frames and writes its input to the job.
     pub(super) fn serve_client(&mut self) {
         let Some(client) = &mut self.client else { return };
-        let (orders, has_come) = (client.receive(), client.has_come());
-        self.feed_job();
-        if has_come && std::mem::take(&mut self.start_waits) {
-            self.call_init(OURSELVES, ToInit::Resume { id: 0 });
+        let commands = client.receive();
+        let has_connected = client.has_connected();
+        self.write_job_input();
+        if has_connected && std::mem::take(&mut self.awaiting_client) {
+            self.call_init(MONITOR_GENERATION, ToInit::Resume { id: 0 });
         }
-        for order in orders {
-            match order {
+        for command in commands {
+            match command {
                 Frame::Signal(signal) => {
                     let signal = i32::try_from(signal).unwrap_or_default(); // 0 changes nothing
-                    self.call_init(OURSELVES, ToInit::Signal { id: 0, signal });
+                    self.call_init(MONITOR_GENERATION, ToInit::Signal { id: 0, signal });
                 }
                 Frame::Resize { height, width } => {
-                    self.call_init(OURSELVES, ToInit::Resize { id: 0, height, width });
+                    self.call_init(MONITOR_GENERATION, ToInit::Resize { id: 0, height, width });
                 }
                 _ => {}
             }
         }
     }
 
-    /// Gives the job what it has room for of its client's input.
-    pub(super) fn feed_job(&mut self) {
-        let takes_input = self.takes_input();
-        if let Some(client) = self.client.as_mut().filter(|_| takes_input) {
-            client.feed(self.pty.as_ref().map(OwnedFd::as_fd));
+    /// Writes as much of the client's input as the job accepts.
+    pub(super) fn write_job_input(&mut self) {
+        let can_write_input = self.can_write_input();
+        if let Some(client) = self.client.as_mut().filter(|_| can_write_input) {
+            client.write_input(self.pty.as_ref().map(OwnedFd::as_fd));
         }
     }
 
-    /// Sends the client what there is for it. Lets go of one that has everything, or does not come back.
-    pub(super) fn mind_client(&mut self) {
+    /// Sends queued output to the client, and drops the client once its session is finished.
+    pub(super) fn flush_client(&mut self) {
         let Some(client) = &mut self.client else { return };
         client.send();
-        if !client.is_gone() {
+        if !client.is_finished() {
             return;
         }
-        let has_come = client.has_come();
+        let has_connected = client.has_connected();
         self.client = None;
-        if self.process.ended().is_some() {
+        if self.process.exit().is_some() {
             return;
         }
-        if !has_come {
-            self.start_waits = true;
-            self.call_init(OURSELVES, ToInit::Kill { id: 0 });
+        if !has_connected {
+            self.awaiting_client = true;
+            self.call_init(MONITOR_GENERATION, ToInit::Kill { id: 0 });
         } else if self.config.tty {
             self.stop_job();
         } else if self.config.disable_log {
-            self.streams = Default::default(); // as when any reader of a pipe ends
+            self.streams = Default::default(); // the job gets a broken pipe
         }
     }
 
-    /// Reads the terminal of a job with a client. What nobody is there for is dropped, so that the job can end.
+    /// Reads the terminal of a job with a client. After the client has left, output is discarded so that the job can
+    /// exit.
     pub(super) fn read_terminal(&mut self) {
-        for _ in 0..READS_PER_TURN {
-            let Some(terminal) = self.pty.as_ref().filter(|_| self.takes_output()) else { return };
+        for _ in 0..MAX_READS_PER_POLL {
+            let Some(terminal) = self.pty.as_ref().filter(|_| self.can_read_output()) else { return };
             match self.record.fill(|buffer| rustix::io::read(terminal, buffer)) {
                 Ok(1..) => {
                     if let Some(client) = &mut self.client {
-                        client.say(STREAM_STDOUT, self.record.payload());
+                        client.queue_output(STREAM_STDOUT, self.record.payload());
                     }
                 }
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return,
-                // The last process that had it is gone, or has closed it.
+                // No process has the terminal open any more.
                 Ok(0) | Err(_) => {
                     self.reads_terminal = false;
-                    self.stop_at = Some(Instant::now() + HANG_UP_GRACE_PERIOD);
+                    self.stop_deadline = Some(Instant::now() + HANG_UP_GRACE_PERIOD);
                     return;
                 }
             }
         }
     }
 
-    /// Stops a job that has lost its terminal, on one side or the other.
+    /// Stops a job whose terminal was closed by the job or by the client.
     pub(super) fn stop_job(&mut self) {
-        self.stop_at = None;
-        if self.process.ended().is_none() {
-            self.call_init(OURSELVES, ToInit::Stop { id: 0 });
+        self.stop_deadline = None;
+        if self.process.exit().is_none() {
+            self.call_init(MONITOR_GENERATION, ToInit::Stop { id: 0 });
             self.kill_requested = true;
             self.kill_no_later_than(STOP_GRACE_PERIOD);
         }
@@ -340,12 +345,12 @@ impl Monitor {
 mod tests {
     use super::*;
 
-    /// What a client has heard, by one connection or more.
+    /// The client's side, with the frames that it received over all connections.
     #[derive(Default)]
     struct Peer {
         link: Link,
         connection: Option<OwnedFd>,
-        heard: Vec<Frame>,
+        received: Vec<Frame>,
     }
 
     impl Peer {
@@ -356,7 +361,7 @@ mod tests {
             self.link.connect();
         }
 
-        fn talk(&mut self, client: &mut Client) {
+        fn exchange(&mut self, client: &mut Client) {
             for _ in 0..4 {
                 let connection = self.connection.as_ref().unwrap();
                 while self.link.has_output() {
@@ -364,23 +369,23 @@ mod tests {
                     self.link.wrote(written);
                 }
                 client.receive();
-                client.feed(None);
+                client.write_input(None);
                 client.send();
                 let mut buffer = vec![0; 1 << 20];
                 if let Ok(length) = rustix::io::read(connection, buffer.as_mut_slice()) {
                     self.link.arrived(&buffer[..length]);
                 }
                 while let Some(Arrival::Frame(frame)) = self.link.arrival().unwrap() {
-                    self.heard.push(frame);
+                    self.received.push(frame);
                 }
                 self.link.finish(self.link.received());
             }
         }
     }
 
-    fn client(absence: Duration) -> (Client, io::PipeReader) {
+    fn client(reconnect_timeout: Duration) -> (Client, io::PipeReader) {
         let (reader, writer) = io::pipe().unwrap();
-        (Client::new(absence, Some(writer.into())).unwrap(), reader)
+        (Client::new(reconnect_timeout, Some(writer.into())).unwrap(), reader)
     }
 
     #[test]
@@ -388,8 +393,8 @@ mod tests {
         let (mut client, reader) = client(Duration::from_secs(60));
         let mut peer = Peer::default();
         peer.connect(&mut client);
-        peer.talk(&mut client);
-        assert!(client.has_come());
+        peer.exchange(&mut client);
+        assert!(client.has_connected());
         // More than a pipe holds.
         for _ in 0..3 {
             peer.link.send_data(STREAM_STDIN, &[7; 30 << 10]);
@@ -400,7 +405,7 @@ mod tests {
             peer.link.wrote(written);
         }
         assert_eq!(client.receive(), [Frame::Signal(2)]);
-        client.feed(None);
+        client.write_input(None);
         assert_eq!(
             (client.link.received(), client.link.unfinished()),
             (4, 2),
@@ -408,46 +413,46 @@ mod tests {
         );
         let mut buffer = vec![0; 64 << 10];
         rustix::io::read(&reader, buffer.as_mut_slice()).unwrap();
-        client.feed(None);
+        client.write_input(None);
         assert_eq!(client.link.unfinished(), 0);
     }
 
     #[test]
-    fn who_comes_back_gets_the_rest_and_how_it_ended() {
+    fn a_reconnected_client_gets_the_remaining_output_and_the_exit_status() {
         let (mut client, reader) = client(Duration::from_secs(60));
-        assert_eq!(client.patience(), FIRST_CONNECT_TIMEOUT);
+        assert_eq!(client.connect_timeout(), FIRST_CONNECT_TIMEOUT);
         let mut peer = Peer::default();
         peer.connect(&mut client);
-        peer.talk(&mut client);
-        assert_eq!(client.patience(), Duration::from_secs(60));
-        client.say(1, b"one");
-        peer.talk(&mut client);
-        client.say(1, b"two");
-        client.send(); // nobody reads it
+        peer.exchange(&mut client);
+        assert_eq!(client.connect_timeout(), Duration::from_secs(60));
+        client.queue_output(1, b"one");
+        peer.exchange(&mut client);
+        client.queue_output(1, b"two");
+        client.send(); // lost with the connection
         peer.connection = None;
-        assert!(client.receive().is_empty() && client.away_since.is_some());
-        client.tell(&InitState::Exited { status: 3 });
-        assert!(!client.is_gone());
+        assert!(client.receive().is_empty() && client.disconnected_since.is_some());
+        client.queue_exit(&InitState::Exited { status: 3 });
+        assert!(!client.is_finished());
         peer.connect(&mut client);
-        peer.talk(&mut client);
+        peer.exchange(&mut client);
         let data = |text: &str| Frame::Data { stream: 1, payload: text.into() };
-        assert_eq!(peer.heard, [data("one"), data("two"), Frame::Exit(3)]);
-        assert!(client.is_gone());
+        assert_eq!(peer.received, [data("one"), data("two"), Frame::Exit(3)]);
+        assert!(client.is_finished());
         drop(reader);
     }
 
     #[test]
-    fn who_stays_away_is_gone() {
+    fn a_session_finishes_when_the_client_times_out_or_leaves() {
         let (mut client, _reader) = client(Duration::ZERO);
-        assert!(!client.is_gone(), "the job could not begin yet");
-        client.expect();
-        assert!(client.is_gone());
+        assert!(!client.is_finished(), "the job could not begin yet");
+        client.start_connect_timeout();
+        assert!(client.is_finished());
         let mut peer = Peer::default();
         peer.connect(&mut client);
-        peer.talk(&mut client);
-        assert!(!client.is_gone());
+        peer.exchange(&mut client);
+        assert!(!client.is_finished());
         peer.link.leave();
-        peer.talk(&mut client);
-        assert!(client.is_gone());
+        peer.exchange(&mut client);
+        assert!(client.is_finished());
     }
 }

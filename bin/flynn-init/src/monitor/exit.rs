@@ -1,4 +1,4 @@
-//! How a container ended, and where that is written down.
+//! Determines and saves a container's exit record.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -8,22 +8,27 @@ use std::path::{Path, PathBuf};
 use flynn_types::init::{ExitRecord, InitState, files};
 use rustix::fs::FallocateFlags;
 
-use super::process::Ending;
+use super::process::ExitStatus;
 
 const SIGKILL: i32 = 9;
-/// Room that is kept for a record, in bytes. Those of jobs that failed may be longer.
-const RESERVED: u64 = 4096;
+/// Disk space reserved for the record. Records of failed jobs may be longer.
+const RESERVED_BYTES: u64 = 4096;
 
-/// What became of the job: what init said, else what its end tells.
-pub(super) fn judge(said: &InitState, ending: Ending, oom_kills: u64, kill_requested: bool) -> InitState {
-    match (said, ending) {
-        (InitState::Exited { .. } | InitState::Failed { .. }, _) => said.clone(),
-        (_, Ending::Signaled(SIGKILL)) if kill_requested => InitState::Exited { status: 0 },
-        (_, Ending::Signaled(SIGKILL)) if oom_kills > 0 => InitState::Exited { status: 128 + SIGKILL },
-        (_, Ending::Signaled(signal)) => {
+/// Returns the job's final state: the one that init reported, or else one derived from init's own exit status.
+pub(super) fn final_state(
+    reported: &InitState,
+    exit_status: ExitStatus,
+    oom_kills: u64,
+    kill_requested: bool,
+) -> InitState {
+    match (reported, exit_status) {
+        (InitState::Exited { .. } | InitState::Failed { .. }, _) => reported.clone(),
+        (_, ExitStatus::Signaled(SIGKILL)) if kill_requested => InitState::Exited { status: 0 },
+        (_, ExitStatus::Signaled(SIGKILL)) if oom_kills > 0 => InitState::Exited { status: 128 + SIGKILL },
+        (_, ExitStatus::Signaled(signal)) => {
             InitState::Failed { error: format!("unknown failure: the container was killed by signal {signal}") }
         }
-        (_, Ending::Exited(status)) => {
+        (_, ExitStatus::Exited(status)) => {
             let error = format!("unknown failure: the container's init process ended with status {status}");
             InitState::Failed { error }
         }
@@ -38,14 +43,14 @@ fn open(run_dir: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(temporary(run_dir))
 }
 
-/// Keeps room for the record, so that it can be saved also when the disk is full. Does its best.
+/// Tries to reserve space for the record, so that it can be saved on a full disk.
 pub(super) fn reserve(run_dir: &Path) {
     if let Ok(file) = open(run_dir) {
-        let _ = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, RESERVED);
+        let _ = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, RESERVED_BYTES);
     }
 }
 
-/// Saves the record for good: whoever finds it finds all of it.
+/// Saves the record atomically and durably. `flynn_durable::AtomicFile` would discard the reserved space.
 pub(super) fn save(run_dir: &Path, record: &ExitRecord) -> io::Result<()> {
     let json = serde_json::to_vec(record)?;
     let mut file = open(run_dir)?;
@@ -62,19 +67,19 @@ mod tests {
     use flynn_types::init::SpoolProgress;
 
     #[test]
-    fn what_init_said_counts_most() {
+    fn the_state_reported_by_init_takes_precedence() {
         let exited = |status| InitState::Exited { status };
         let failed = |error: &str| InitState::Failed { error: error.into() };
-        for (name, said, ending, oom, kill, expected) in [
-            ("an ordinary end", exited(3), Ending::Exited(3), 0, false, exited(3)),
-            ("killed after its word", exited(3), Ending::Signaled(9), 1, true, exited(3)),
-            ("not started", failed("exec"), Ending::Exited(70), 0, false, failed("exec")),
-            ("killed as asked, init was stuck", InitState::Running, Ending::Signaled(9), 0, true, exited(0)),
-            ("init itself ran out of memory", InitState::Running, Ending::Signaled(9), 1, false, exited(137)),
+        for (name, reported, exit_status, oom, kill, expected) in [
+            ("an ordinary end", exited(3), ExitStatus::Exited(3), 0, false, exited(3)),
+            ("killed after its word", exited(3), ExitStatus::Signaled(9), 1, true, exited(3)),
+            ("not started", failed("exec"), ExitStatus::Exited(70), 0, false, failed("exec")),
+            ("killed as asked, init was stuck", InitState::Running, ExitStatus::Signaled(9), 0, true, exited(0)),
+            ("init itself ran out of memory", InitState::Running, ExitStatus::Signaled(9), 1, false, exited(137)),
             (
                 "killed by a stranger",
                 InitState::Running,
-                Ending::Signaled(9),
+                ExitStatus::Signaled(9),
                 0,
                 false,
                 failed("unknown failure: the container was killed by signal 9"),
@@ -82,21 +87,21 @@ mod tests {
             (
                 "init gave up",
                 InitState::Initial,
-                Ending::Exited(70),
+                ExitStatus::Exited(70),
                 0,
                 false,
                 failed("unknown failure: the container's init process ended with status 70"),
             ),
         ] {
-            assert_eq!(judge(&said, ending, oom, kill), expected, "{name}");
+            assert_eq!(final_state(&reported, exit_status, oom, kill), expected, "{name}");
         }
     }
 
     #[test]
-    fn a_record_replaces_the_room_that_was_kept_for_it() {
+    fn a_record_uses_the_reserved_space() {
         let dir = tempfile::tempdir().unwrap();
         reserve(dir.path());
-        assert_eq!(std::fs::metadata(temporary(dir.path())).unwrap().len(), RESERVED);
+        assert_eq!(std::fs::metadata(temporary(dir.path())).unwrap().len(), RESERVED_BYTES);
         let record = ExitRecord {
             state: InitState::Exited { status: 3 },
             at_micros: 1,

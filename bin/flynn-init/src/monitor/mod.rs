@@ -1,13 +1,13 @@
-//! The monitor: parent of a container's process 1, and keeper of its output and exit status.
+//! The monitor: the parent of a container's process 1. It stores the job's output and exit status.
 //!
 //! ```text
 //!   pipes ──► spool segments        process 1 ends ──► exit.json
-//!   init  ◄─► control.sock ◄─► whichever daemon came last
-//!   pipes ◄─► the job's own client, if it has one, through the daemon
+//!   init  ◄─► control.sock ◄─► the daemon that connected last
+//!   pipes ◄─► the attached client, if there is one, through the daemon
 //! ```
 //!
-//! One thread, one `poll`. It ends when a daemon has released it, and otherwise only by SIGKILL: the daemon may end and
-//! come back as it likes.
+//! One thread, one `poll`. It exits only after a daemon has released it, or by SIGKILL, so the daemon may restart at
+//! any time.
 
 mod calls;
 mod client;
@@ -40,22 +40,22 @@ use spool::{Record, Spool};
 
 /// Set by the supervisor: the container's process 1.
 const CONTAINER_PID_VARIABLE: &str = "FLYNN_CONTAINER_PID";
-/// How long init may take to end after it said that the job did.
+/// How long init may take to exit after it reported the job's exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long init may take to end after it was told to kill the job.
+/// How long init may take to exit after a request to kill the job.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long streams may stay open after the container's end: somebody else holds them then.
+/// How long to wait for the streams to close after the container's exit. Another process may hold them open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often is looked again at what gives no notice.
+/// How often conditions without a pollable descriptor are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often in a row a stream is read before others have their turn.
-const READS_PER_TURN: usize = 8;
-/// In the spool's numbering, by place in [`Monitor::streams`].
+/// Limits consecutive reads of one stream, so that it cannot starve the others.
+const MAX_READS_PER_POLL: usize = 8;
+/// The spool's stream numbers, by index in [`Monitor::streams`].
 const STREAMS: [u8; 3] = [STDOUT, STDERR, INIT];
 
 /// Runs the monitor of the container in `run_dir`, until it is released.
 pub(crate) fn run(run_dir: &Path) -> ExitCode {
-    match Monitor::new(run_dir).and_then(|mut monitor| monitor.watch()) {
+    match Monitor::new(run_dir).and_then(|mut monitor| monitor.run()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(err) => {
             log::write(log::Level::Error, format_args!("the job's monitor failed: {err}"));
@@ -68,41 +68,43 @@ struct Monitor {
     run_dir: PathBuf,
     config: MonitorConfig,
     process: Process,
-    /// `None` when it has hung up.
+    /// `None` after init has disconnected.
     init: Option<Peer>,
-    /// Read ends of stdout, stderr and init log, as long as they are open and ours.
+    /// Read ends of stdout, stderr and init log; `None` once closed or passed to a daemon.
     streams: [Option<OwnedFd>; 3],
     stdin: Option<OwnedFd>,
     pty: Option<OwnedFd>,
     listener: OwnedFd,
     daemon: Option<Daemon>,
     calls: Calls,
-    /// Who is joined with the job's streams through us, until it needs nothing more.
+    /// The attached client, until its session is finished.
     client: Option<Client>,
-    /// The job is to start when its client has come, or was not started because that did not come in time.
-    start_waits: bool,
-    /// Init was told to start the job.
-    is_started: bool,
+    /// The job starts when its client connects. Stays set if the client timed out.
+    awaiting_client: bool,
+    /// Init was asked to start the job.
+    resume_sent: bool,
     /// The terminal is read for the job's client.
     reads_terminal: bool,
     state: InitState,
-    /// Init has said something: before that a daemon learns nothing that it could rely on.
-    heard: bool,
+    /// Init has reported a state. Until then `state` is only a default, which must not be sent to a daemon.
+    init_reported: bool,
     spool: Spool,
     record: Record,
     oom: OomWatch,
-    /// When a job is stopped that has let go of its terminal.
-    stop_at: Option<Instant>,
-    /// When the container's processes are killed if they are still there.
-    kill_at: Option<Instant>,
-    /// The job was to be killed, or to end.
+    /// When to stop a job that has closed its terminal.
+    stop_deadline: Option<Instant>,
+    /// When to kill the container's remaining processes.
+    kill_deadline: Option<Instant>,
+    /// A kill was requested, or the monitor itself is stopping the job.
     kill_requested: bool,
     exit: Option<ExitRecord>,
+    /// `exit` is on disk. Saving is retried until it is.
     exit_saved: bool,
+    /// A daemon has processed the exit record, so the monitor may exit.
     released: bool,
 }
 
-/// What a descriptor in the poll set stands for.
+/// Identifies a descriptor in the poll set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Process,
@@ -121,7 +123,7 @@ impl Monitor {
         sys::ignore_signals()?;
         let config: MonitorConfig = serde_json::from_slice(&std::fs::read(run_dir.join(files::MONITOR_CONFIG))?)?;
         let pid = std::env::var(CONTAINER_PID_VARIABLE).ok().and_then(|pid| pid.parse().ok()).and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| io::Error::other("the container's process is not known"))?;
+        let pid = pid.ok_or_else(|| io::Error::other("FLYNN_CONTAINER_PID is missing or invalid"))?;
         let [init, stdin, stdout, stderr, init_log, listener, oom_events] = sys::inherited(3)?;
         for fd in [&stdout, &stderr, &init_log, &listener, &oom_events] {
             sys::set_nonblocking(fd.as_fd())?;
@@ -129,7 +131,7 @@ impl Monitor {
         exit::reserve(run_dir);
         let mut stdin = Some(stdin);
         let client = match config.client_absence {
-            Some(absence) => Some(Client::new(absence, stdin.take().filter(|_| !config.tty))?),
+            Some(reconnect_timeout) => Some(Client::new(reconnect_timeout, stdin.take().filter(|_| !config.tty))?),
             None => None,
         };
         Ok(Self {
@@ -142,17 +144,17 @@ impl Monitor {
             listener,
             daemon: None,
             calls: Calls::default(),
-            start_waits: false,
-            is_started: false,
+            awaiting_client: false,
+            resume_sent: false,
             reads_terminal: config.tty && client.is_some(),
             client,
             state: InitState::Initial,
-            heard: false,
+            init_reported: false,
             spool: Spool::new(run_dir.join(files::SPOOL), config.spool_limit_bytes),
             record: Record::new(),
             oom: OomWatch::new(&config.oom_file, oom_events),
-            stop_at: None,
-            kill_at: None,
+            stop_deadline: None,
+            kill_deadline: None,
             kill_requested: false,
             exit: None,
             exit_saved: false,
@@ -161,43 +163,43 @@ impl Monitor {
         })
     }
 
-    /// Whether the job's output is for whoever attaches, and for nobody else.
+    /// Whether the job's output goes only to an attached client, not to the spool.
     fn is_unlogged(&self) -> bool {
         self.config.disable_log && !self.config.tty
     }
 
-    fn watch(&mut self) -> io::Result<()> {
+    fn run(&mut self) -> io::Result<()> {
         loop {
             self.flush();
-            self.mind_client();
+            self.flush_client();
             let busy = self.daemon.as_ref().is_some_and(|daemon| daemon.peer.has_output());
             if self.released && !busy && self.client.is_none() {
                 return Ok(());
             }
             for source in self.wait()? {
                 match source {
-                    Source::Process => self.process_ended(),
+                    Source::Process => self.handle_process_exit(),
                     Source::Init => self.serve_init(),
                     Source::Stream(index) => self.read_stream(index),
                     Source::Terminal => {
-                        self.feed_job();
+                        self.write_job_input();
                         self.read_terminal();
                     }
-                    Source::Stdin => self.feed_job(),
+                    Source::Stdin => self.write_job_input(),
                     Source::Client => self.serve_client(),
                     Source::Listener => self.accept(),
                     Source::Daemon => self.serve_daemon(),
-                    Source::Oom => self.oom.noticed(),
+                    Source::Oom => self.oom.handle_event(),
                 }
             }
             self.spool.retry();
-            self.note_out_of_memory();
-            self.insist();
+            self.check_out_of_memory();
+            self.enforce_deadlines();
             self.finish();
         }
     }
 
-    /// Sources that have something for us; none when it is time to look around.
+    /// Waits until sources are ready and returns them. Returns an empty list on timeout.
     fn wait(&self) -> io::Result<Vec<Source>> {
         let mut sources = Vec::with_capacity(8);
         let mut fds = Vec::with_capacity(8);
@@ -206,7 +208,7 @@ impl Monitor {
             fds.push(PollFd::from_borrowed_fd(fd, flags));
         };
         watch(Source::Listener, self.listener.as_fd(), PollFlags::IN);
-        if let Some(pidfd) = self.process.running() {
+        if let Some(pidfd) = self.process.pidfd() {
             watch(Source::Process, pidfd, PollFlags::IN);
         }
         if let Some(init) = &self.init {
@@ -214,13 +216,13 @@ impl Monitor {
         }
         if let Some(daemon) = &self.daemon {
             let congested = daemon.peer.is_congested() || self.init.as_ref().is_some_and(Peer::is_congested);
-            let input = daemon.greeted && !congested;
+            let input = daemon.hello_sent && !congested;
             watch(Source::Daemon, daemon.peer.fd(), sys::interest(input, daemon.peer.has_output()));
         }
         if let Some((fd, flags)) = self.oom.source() {
             watch(Source::Oom, fd, flags);
         }
-        let reads = (!self.is_unlogged() || self.client.is_some()) && self.takes_output();
+        let reads = (!self.is_unlogged() || self.client.is_some()) && self.can_read_output();
         for (index, stream) in self.streams.iter().enumerate().filter(|_| reads) {
             if let Some(stream) = stream {
                 watch(Source::Stream(index), stream.as_fd(), PollFlags::IN);
@@ -233,31 +235,36 @@ impl Monitor {
             if let Some(stdin) = client.stdin() {
                 watch(Source::Stdin, stdin, PollFlags::OUT);
             }
-            // Not while init is slow to take signals.
+            // Apply backpressure: the client's signals would pile up in the queue to init.
             let congested = self.init.as_ref().is_some_and(Peer::is_congested);
             if let Some((fd, flags)) = client.source().filter(|_| !congested) {
                 watch(Source::Client, fd, flags);
             }
         }
-        sys::wait(&mut fds, self.next_look())?;
+        sys::wait(&mut fds, self.poll_timeout())?;
         let ready = fds.iter().zip(sources).filter(|(fd, _)| !fd.revents().is_empty());
         Ok(ready.map(|(_, source)| source).collect())
     }
 
-    /// How long nothing may happen before we look around by ourselves.
-    fn next_look(&self) -> Option<Duration> {
-        let ending = self.process.ended().is_some() && !self.exit_saved;
-        let impatient = ending || self.oom.is_looking() || self.spool.is_behind();
-        let next = [self.kill_at, self.stop_at, self.client.as_ref().and_then(Client::deadline)];
-        let left = next.into_iter().flatten().min().map(|at| at.saturating_duration_since(Instant::now()));
-        if impatient { Some(left.map_or(POLL_INTERVAL, |left| left.min(POLL_INTERVAL))) } else { left }
+    /// Returns the time until the next deadline or periodic check.
+    fn poll_timeout(&self) -> Option<Duration> {
+        let exiting = self.process.exit().is_some() && !self.exit_saved;
+        let needs_polling = exiting || self.oom.is_polling() || self.spool.has_pending();
+        let next = [self.kill_deadline, self.stop_deadline, self.client.as_ref().and_then(Client::deadline)];
+        let remaining = next.into_iter().flatten().min().map(|at| at.saturating_duration_since(Instant::now()));
+        if needs_polling {
+            Some(remaining.map_or(POLL_INTERVAL, |remaining| remaining.min(POLL_INTERVAL)))
+        } else {
+            remaining
+        }
     }
 
-    fn process_ended(&mut self) {
+    fn handle_process_exit(&mut self) {
         if self.process.reap() {
-            (self.stop_at, self.kill_at) = (None, None);
-            self.serve_init(); // its last words are in the socket already
-            self.init_gone();
+            self.stop_deadline = None;
+            self.kill_deadline = None;
+            self.serve_init(); // read its final messages
+            self.disconnect_init();
         }
     }
 
@@ -268,7 +275,7 @@ impl Monitor {
             let parsed = loop {
                 match init.next::<FromInit>() {
                     Ok(Some(FromInit::Pty)) => {
-                        // Nobody who reads it may wait, neither we nor a daemon.
+                        // Neither the monitor nor a daemon may block on it.
                         self.pty = init.take_fd().filter(|pty| sys::set_nonblocking(pty.as_fd()).is_ok());
                         events.push(FromInit::Pty);
                     }
@@ -279,47 +286,50 @@ impl Monitor {
             };
             let quiet = events.is_empty();
             for event in events {
-                self.note(event);
+                self.handle_init_event(event);
             }
             if let Err(err) = &parsed {
-                log::write(log::Level::Error, format_args!("the job's init speaks nonsense: {err}"));
+                log::write(
+                    log::Level::Error,
+                    format_args!("invalid message from the job's init, disconnecting it: {err}"),
+                );
             }
             if !matches!((connected, parsed), (Ok(true), Ok(()))) {
-                self.init_gone();
+                self.disconnect_init();
             } else if quiet {
                 return;
             }
         }
     }
 
-    fn note(&mut self, event: FromInit) {
+    fn handle_init_event(&mut self, event: FromInit) {
         match event {
             FromInit::State(state) => {
                 if matches!(state, InitState::Exited { .. } | InitState::Failed { .. }) {
                     self.kill_no_later_than(EXIT_TIMEOUT);
                 }
-                self.heard = true;
+                self.init_reported = true;
                 self.state = state.clone();
                 if let Some(daemon) = &mut self.daemon {
-                    daemon.say(Report::State { state });
+                    daemon.report(Report::State { state });
                 }
             }
             FromInit::Reply { id, error } => {
-                if let Some((generation, id)) = self.calls.end(id) {
+                if let Some((generation, id)) = self.calls.complete(id) {
                     self.report_to(generation, Report::Reply { id, error });
                 }
             }
-            FromInit::Pty => self.hand_out_pty(),
+            FromInit::Pty => self.reply_to_pty_requests(),
         }
     }
 
-    /// Answers the calls that init will not answer any more.
-    fn init_gone(&mut self) {
+    /// Drops the connection to init and fails its pending calls.
+    fn disconnect_init(&mut self) {
         self.init = None;
-        for (generation, id) in self.calls.end_all() {
-            self.report_to(generation, Report::Reply { id, error: Some(ENDED.into()) });
+        for (generation, id) in self.calls.take_pending() {
+            self.report_to(generation, Report::Reply { id, error: Some(EXITED_ERROR.into()) });
         }
-        self.hand_out_pty();
+        self.reply_to_pty_requests();
     }
 
     fn call_init(&mut self, generation: u64, call: ToInit) {
@@ -329,49 +339,49 @@ impl Monitor {
         }
         let id = calls::id(&call);
         let Some(init) = &mut self.init else {
-            return self.report_to(generation, Report::Reply { id, error: Some(ENDED.into()) });
+            return self.report_to(generation, Report::Reply { id, error: Some(EXITED_ERROR.into()) });
         };
         if matches!(call, ToInit::Resume { .. }) {
-            if let Some(client) = self.client.as_mut().filter(|client| !client.has_come()) {
-                client.expect();
-                self.start_waits = true;
+            if let Some(client) = self.client.as_mut().filter(|client| !client.has_connected()) {
+                client.start_connect_timeout();
+                self.awaiting_client = true;
             }
-            // A daemon that has just come may not have heard yet that the job was started.
-            if self.start_waits || std::mem::replace(&mut self.is_started, true) {
+            // A daemon that has just connected may not know that the job was already started.
+            if self.awaiting_client || std::mem::replace(&mut self.resume_sent, true) {
                 return self.report_to(generation, Report::Reply { id, error: None });
             }
         }
-        let call = self.calls.begin(generation, call);
+        let call = self.calls.register(generation, call);
         if init.queue(&call, Vec::new()).and_then(|()| init.flush()).is_err() {
-            self.serve_init(); // it may have said something before it hung up
-            self.init_gone();
+            self.serve_init(); // read the messages that it sent before it disconnected
+            self.disconnect_init();
         }
     }
 
-    fn kill_no_later_than(&mut self, patience: Duration) {
-        if self.process.ended().is_none() {
-            let at = Instant::now() + patience;
-            self.kill_at = Some(self.kill_at.map_or(at, |planned| planned.min(at)));
+    fn kill_no_later_than(&mut self, timeout: Duration) {
+        if self.process.exit().is_none() {
+            let at = Instant::now() + timeout;
+            self.kill_deadline = Some(self.kill_deadline.map_or(at, |planned| planned.min(at)));
         }
     }
 
-    /// Kills a container that should have ended by now.
-    fn insist(&mut self) {
-        if self.stop_at.is_some_and(|at| at <= Instant::now()) {
+    /// Stops or kills the job if the deadline for that has passed.
+    fn enforce_deadlines(&mut self) {
+        if self.stop_deadline.is_some_and(|at| at <= Instant::now()) {
             self.stop_job();
         }
-        if self.kill_at.is_some_and(|at| at <= Instant::now()) {
+        if self.kill_deadline.is_some_and(|at| at <= Instant::now()) {
             self.process.kill();
-            self.kill_at = Some(Instant::now() + POLL_INTERVAL);
+            self.kill_deadline = Some(Instant::now() + POLL_INTERVAL);
         }
     }
 
     fn read_stream(&mut self, index: usize) {
-        for _ in 0..READS_PER_TURN {
-            let stream = self.streams.get(index).and_then(Option::as_ref).filter(|_| self.takes_output());
+        for _ in 0..MAX_READS_PER_POLL {
+            let stream = self.streams.get(index).and_then(Option::as_ref).filter(|_| self.can_read_output());
             let Some(stream) = stream else { return };
             match self.record.fill(|buffer| rustix::io::read(stream, buffer)) {
-                Ok(1..) => self.pass_on(STREAMS.get(index).copied().unwrap_or(INIT)),
+                Ok(1..) => self.forward_output(STREAMS.get(index).copied().unwrap_or(INIT)),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return,
                 Ok(0) | Err(_) => {
@@ -384,18 +394,18 @@ impl Monitor {
         }
     }
 
-    /// Passes the record on to all who want it.
-    fn pass_on(&mut self, stream: u8) {
+    /// Writes the record to the spool and to the client.
+    fn forward_output(&mut self, stream: u8) {
         if !self.is_unlogged() {
-            self.spool.append(&mut self.record, stream, micros());
+            self.spool.append(&mut self.record, stream, now_micros());
         }
         if let Some(client) = self.client.as_mut().filter(|_| stream != INIT) {
-            client.say(stream, self.record.payload());
+            client.queue_output(stream, self.record.payload());
         }
     }
 
-    fn note_out_of_memory(&mut self) {
-        self.oom.look();
+    fn check_out_of_memory(&mut self) {
+        self.oom.poll_counter();
         self.report_out_of_memory();
     }
 
@@ -403,7 +413,7 @@ impl Monitor {
         for _ in 0..self.oom.take_new() {
             if !self.is_unlogged() {
                 self.record.set(oom::LINE.as_bytes());
-                self.spool.append(&mut self.record, INIT, micros());
+                self.spool.append(&mut self.record, INIT, now_micros());
             }
         }
     }
@@ -416,28 +426,28 @@ impl Monitor {
             }
             return;
         }
-        let Some((at, ending)) = self.process.ended() else { return };
+        let Some((at, exit_status)) = self.process.exit() else { return };
         let terminal = self.pty.as_ref().filter(|_| self.reads_terminal);
-        let silent = self.streams.iter().all(Option::is_none) && terminal.is_none();
-        let drained = (self.is_unlogged() && self.client.is_none()) || (silent && !self.spool.is_behind());
-        let alone = self.process.kill_rest();
-        if !(drained && alone) && at.elapsed() < DRAIN_TIMEOUT {
+        let streams_closed = self.streams.iter().all(Option::is_none) && terminal.is_none();
+        let drained = (self.is_unlogged() && self.client.is_none()) || (streams_closed && !self.spool.has_pending());
+        let cgroup_empty = self.process.kill_cgroup();
+        if !(drained && cgroup_empty) && at.elapsed() < DRAIN_TIMEOUT {
             return;
         }
-        self.oom.look_now();
+        self.oom.read_counter();
         self.report_out_of_memory();
         self.spool.close();
         let oom_kills = self.oom.kills();
-        let state = if self.start_waits {
+        let state = if self.awaiting_client {
             InitState::Failed { error: "the job was not started: its client did not come".into() }
         } else {
-            exit::judge(&self.state, ending, oom_kills, self.kill_requested)
+            exit::final_state(&self.state, exit_status, oom_kills, self.kill_requested)
         };
         self.state = state.clone();
         if let Some(client) = &mut self.client {
-            client.tell(&state);
+            client.queue_exit(&state);
         }
-        let at_micros = i64::try_from(micros()).unwrap_or(i64::MAX);
+        let at_micros = i64::try_from(now_micros()).unwrap_or(i64::MAX);
         let record = ExitRecord { state, at_micros, oom_kills, spool: self.spool.progress() };
         match exit::save(&self.run_dir, &record) {
             Ok(()) => self.exit_saved = true,
@@ -447,10 +457,10 @@ impl Monitor {
     }
 }
 
-/// Why a call has no effect any more.
-const ENDED: &str = "the container has ended";
+/// The error for calls that arrive after init has exited.
+const EXITED_ERROR: &str = "the container has ended";
 
-fn micros() -> u64 {
+fn now_micros() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }

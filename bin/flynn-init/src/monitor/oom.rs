@@ -1,7 +1,7 @@
-//! Noticing that the kernel killed a process of the container for lack of memory.
+//! Detects OOM kills in the container.
 //!
-//! Version 1 announces lack of memory through an event descriptor, before it kills; the count follows a little later.
-//! Version 2 makes the file with the count poll as exceptional when it changes.
+//! Cgroup v1 signals an eventfd before the kill and updates the counter a little later. Cgroup v2 raises `POLLPRI` on
+//! the counter's file when it changes.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _};
@@ -15,32 +15,33 @@ use rustix::fs::FileType;
 pub(super) const LINE: &str =
     "lvl=crit msg=\"FATAL: a container process was killed due to lack of available memory\" component=flynn-host\n";
 
-/// How long after an announcement the count may lag behind.
+/// How long the counter may lag behind a notification.
 const COUNTER_UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct OomWatch {
     file: Option<File>,
-    /// Event descriptor of version 1.
+    /// The eventfd of cgroup v1.
     events: Option<OwnedFd>,
     kills: u64,
     /// How many of them were reported.
     reported: u64,
-    look_until: Option<Instant>,
+    poll_deadline: Option<Instant>,
 }
 
 impl OomWatch {
-    /// `path` is the file with the count, empty for none; `events` an event descriptor or something else.
+    /// `path` is the counter's file, or empty. `events` is an eventfd or `/dev/null`.
     pub(super) fn new(path: &str, events: OwnedFd) -> Self {
         let kind = rustix::fs::fstat(&events).map(|stat| FileType::from_raw_mode(stat.st_mode));
         let is_device = matches!(kind, Ok(FileType::CharacterDevice) | Err(_));
         let file = File::open(path).ok();
-        let mut watch = Self { file, events: (!is_device).then_some(events), kills: 0, reported: 0, look_until: None };
-        watch.look_now();
+        let mut watch =
+            Self { file, events: (!is_device).then_some(events), kills: 0, reported: 0, poll_deadline: None };
+        watch.read_counter();
         watch
     }
 
-    /// What to poll for news.
+    /// Returns the descriptor and the events to poll it for.
     pub(super) fn source(&self) -> Option<(BorrowedFd<'_>, PollFlags)> {
         match (&self.events, &self.file) {
             (Some(events), _) => Some((events.as_fd(), PollFlags::IN)),
@@ -49,34 +50,34 @@ impl OomWatch {
         }
     }
 
-    /// The source has news.
-    pub(super) fn noticed(&mut self) {
+    /// Handles a notification from [`Self::source`].
+    pub(super) fn handle_event(&mut self) {
         if let Some(events) = &self.events {
             let mut count = [0; 8];
             if rustix::io::read(events, &mut count).unwrap_or(0) == 0 {
                 self.events = None;
             }
         }
-        self.look_until = Some(Instant::now() + COUNTER_UPDATE_TIMEOUT);
-        self.look_now();
+        self.poll_deadline = Some(Instant::now() + COUNTER_UPDATE_TIMEOUT);
+        self.read_counter();
     }
 
-    /// Whether the count is worth another look soon.
-    pub(super) fn is_looking(&self) -> bool {
-        self.look_until.is_some()
+    /// Whether the counter must be read again soon.
+    pub(super) fn is_polling(&self) -> bool {
+        self.poll_deadline.is_some()
     }
 
-    pub(super) fn look(&mut self) {
-        if self.is_looking() {
-            self.look_now();
+    pub(super) fn poll_counter(&mut self) {
+        if self.is_polling() {
+            self.read_counter();
         }
-        if self.look_until.is_some_and(|until| until <= Instant::now()) {
-            self.look_until = None;
+        if self.poll_deadline.is_some_and(|until| until <= Instant::now()) {
+            self.poll_deadline = None;
         }
     }
 
-    /// Reads the count. A file that is gone, with its cgroup, is not asked again.
-    pub(super) fn look_now(&mut self) {
+    /// Reads the counter. Stops watching if the file was removed with its cgroup.
+    pub(super) fn read_counter(&mut self) {
         let Some(file) = &mut self.file else { return };
         let mut text = String::new();
         match file.rewind().and_then(|()| file.read_to_string(&mut text)) {
@@ -92,7 +93,7 @@ impl OomWatch {
         self.kills
     }
 
-    /// How many kills were not reported yet; they are now.
+    /// Returns the number of kills since the last call.
     pub(super) fn take_new(&mut self) -> u64 {
         let new = self.kills - self.reported;
         self.reported = self.kills;
@@ -124,7 +125,7 @@ mod tests {
         let mut watch = OomWatch::new(path.to_str().unwrap(), File::open("/dev/null").unwrap().into());
         assert_eq!(watch.take_new(), 0);
         std::fs::write(&path, "oom_kill 2\n").unwrap();
-        watch.noticed();
+        watch.handle_event();
         assert_eq!((watch.take_new(), watch.take_new(), watch.kills()), (2, 0, 2));
     }
 }

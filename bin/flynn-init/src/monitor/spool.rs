@@ -27,7 +27,7 @@ impl Record {
         Self { buffer: vec![0; HEADER_LEN + MAX_PAYLOAD], len: 0 }
     }
 
-    /// Fills the payload by `read`; returns what that gave.
+    /// Fills the payload by calling `read`, and returns its length.
     pub(super) fn fill<E>(&mut self, read: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<usize, E> {
         self.len = 0;
         let payload = self.buffer.get_mut(HEADER_LEN..).unwrap_or_default();
@@ -55,11 +55,11 @@ impl Record {
     }
 }
 
-/// Most bytes of records that wait in memory while the disk takes none.
-const PENDING_LIMIT: usize = 1 << 20;
+/// Maximum size of the records that are buffered in memory while the disk is full.
+const MAX_PENDING_BYTES: usize = 1 << 20;
 
-/// A job's spool. The job never waits for it: what cannot be written for lack of space waits in memory up to
-/// [`PENDING_LIMIT`]; what is beyond that or the spool's own limit leaves a gap in the offsets, which readers notice.
+/// A job's spool. The job never waits for it: while the disk is full, up to [`MAX_PENDING_BYTES`] is buffered in
+/// memory. Output beyond that, or beyond the spool's own limit, leaves a gap in the offsets, which readers detect.
 #[derive(Debug)]
 pub(super) struct Spool {
     dir: PathBuf,
@@ -67,9 +67,9 @@ pub(super) struct Spool {
     segment_len: u64,
     /// Oldest first; only the last one grows.
     segments: VecDeque<Segment>,
-    /// The last segment, unless something was lost behind it.
+    /// The last segment; `None` if the next record must start a new one.
     file: Option<File>,
-    /// Records behind [`Self::progress`] that could not be written yet.
+    /// Records after [`Self::progress`] that could not be written yet.
     pending: VecDeque<Vec<u8>>,
     progress: SpoolProgress,
 }
@@ -94,8 +94,8 @@ impl Spool {
         }
     }
 
-    /// Whether records wait for space: then [`Self::retry`] from time to time.
-    pub(super) fn is_behind(&self) -> bool {
+    /// Whether records are waiting for disk space. If so, call [`Self::retry`] periodically.
+    pub(super) fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
 
@@ -103,10 +103,10 @@ impl Spool {
         self.progress
     }
 
-    /// Nothing follows. What still waits for space is lost.
+    /// Closes the spool. Records that still cannot be written are lost.
     pub(super) fn close(&mut self) {
         self.retry();
-        while self.is_behind() {
+        while self.has_pending() {
             self.skip_oldest_pending();
         }
         self.file = None;
@@ -117,16 +117,16 @@ impl Spool {
     pub(super) fn append(&mut self, record: &mut Record, stream: u8, micros: u64) {
         self.retry();
         let bytes = record.bytes(stream, micros);
-        if self.is_behind() || self.write(bytes).is_err() {
+        if self.has_pending() || self.write(bytes).is_err() {
             self.pending.push_back(bytes.to_vec());
-            while self.pending.iter().map(Vec::len).sum::<usize>() > PENDING_LIMIT {
+            while self.pending.iter().map(Vec::len).sum::<usize>() > MAX_PENDING_BYTES {
                 self.skip_oldest_pending();
             }
         }
         self.enforce_limit();
     }
 
-    /// Writes what waits, as far as the disk takes it.
+    /// Writes buffered records until a write fails.
     pub(super) fn retry(&mut self) {
         while let Some(bytes) = self.pending.pop_front() {
             if self.write(&bytes).is_err() {
@@ -146,7 +146,7 @@ impl Spool {
         let written = self.try_append(bytes);
         match &written {
             Ok(()) => self.progress.written += bytes.len() as u64,
-            // What follows begins a segment of its own, at its offset.
+            // The next write starts a new segment at its offset.
             Err(_) => self.file = None,
         }
         written
@@ -155,11 +155,11 @@ impl Spool {
     fn try_append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let full = self.segments.back().is_none_or(|last| last.len >= self.segment_len);
         if full || self.file.is_none() {
-            self.begin_segment()?;
+            self.start_segment()?;
         }
         let (Some(file), Some(last)) = (&mut self.file, self.segments.back_mut()) else { return Ok(()) };
         if let Err(err) = file.write_all(bytes) {
-            let _ = file.set_len(last.len); // half a record may stay: readers see that it is none
+            let _ = file.set_len(last.len); // if this fails, readers detect the partial record
             if last.len == 0 {
                 let _ = std::fs::remove_file(self.dir.join(segment_name(last.start)));
                 self.segments.pop_back();
@@ -170,7 +170,7 @@ impl Spool {
         Ok(())
     }
 
-    fn begin_segment(&mut self) -> io::Result<()> {
+    fn start_segment(&mut self) -> io::Result<()> {
         let start = self.progress.written;
         let path = self.dir.join(segment_name(start));
         let open = || OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
@@ -194,11 +194,12 @@ impl Spool {
 
     fn remove_oldest(&mut self) {
         if let Some(oldest) = self.segments.pop_front() {
-            let _ = std::fs::remove_file(self.dir.join(segment_name(oldest.start))); // gone is as good
+            let _ = std::fs::remove_file(self.dir.join(segment_name(oldest.start))); // it may have been removed already
         }
     }
 
-    /// Everything before `offset` is safe elsewhere. The last segment stays until it is worth the work.
+    /// Removes segments before `offset`, which the daemon has stored. A small last segment stays until the spool is
+    /// closed.
     pub(super) fn ack(&mut self, offset: u64) {
         while let Some(oldest) = self.segments.front() {
             let last = self.segments.len() == 1;

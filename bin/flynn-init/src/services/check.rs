@@ -1,4 +1,4 @@
-//! Carrying out one health check.
+//! Runs one health check.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::http::{self, Request, Url};
 /// Longest time that a check may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How much of a response is searched, in bytes.
-const SEARCHED: usize = 5120;
+const MAX_BODY_BYTES: usize = 5120;
 
 pub(super) fn validate(check: &HealthCheck) -> Result<(), String> {
     match check.kind.as_str() {
@@ -20,7 +20,7 @@ pub(super) fn validate(check: &HealthCheck) -> Result<(), String> {
     }
 }
 
-/// What is checked, and what is expected of it.
+/// The address to check and the expected response.
 pub(super) enum Target {
     Tcp(Result<SocketAddr, String>),
     Http { url: Result<Url, String>, host: String, status: u16, content: String },
@@ -58,7 +58,7 @@ impl Target {
                 let url = url.as_ref().map_err(String::clone)?;
                 let request =
                     Request { host: Some(host.as_str()).filter(|host| !host.is_empty()), ..Request::get(url) };
-                let response = http::send(request, SEARCHED).await?;
+                let response = http::send(request, MAX_BODY_BYTES).await?;
                 if response.status != *status {
                     return Err(format!("healthcheck: expected HTTP status {status}, got {}", response.status));
                 }
@@ -71,8 +71,8 @@ impl Target {
     }
 }
 
-fn contains(text: &[u8], wanted: &[u8]) -> bool {
-    wanted.is_empty() || text.windows(wanted.len()).any(|window| window == wanted)
+fn contains(text: &[u8], pattern: &[u8]) -> bool {
+    pattern.is_empty() || text.windows(pattern.len()).any(|window| window == pattern)
 }
 
 #[cfg(test)]
@@ -81,8 +81,8 @@ mod tests {
 
     #[test]
     fn content_is_searched_for() {
-        for (text, wanted, found) in [("", "", true), ("abc", "bc", true), ("abc", "bd", false), ("", "a", false)] {
-            assert_eq!(contains(text.as_bytes(), wanted.as_bytes()), found, "{wanted} in {text}");
+        for (text, pattern, found) in [("", "", true), ("abc", "bc", true), ("abc", "bd", false), ("", "a", false)] {
+            assert_eq!(contains(text.as_bytes(), pattern.as_bytes()), found, "{pattern} in {text}");
         }
     }
 }

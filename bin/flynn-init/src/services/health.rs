@@ -1,6 +1,6 @@
-//! When a service counts as up. Pure.
+//! Decides whether a service is up. Pure.
 
-/// What a check's result changed.
+/// A state transition caused by a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     Up,
@@ -9,7 +9,7 @@ pub(super) enum Change {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Was never up: the first success makes it so.
+    /// The service has never been up. One success is enough to change that.
     Created,
     Up,
     Down,
@@ -20,35 +20,35 @@ enum State {
 pub(super) struct Health {
     threshold: u32,
     state: State,
-    /// Results in a row that speak against the state.
-    against: u32,
+    /// Consecutive results that contradict the state.
+    contrary_results: u32,
 }
 
 impl Health {
-    /// `threshold` is how many results in a row change a state that was once up.
+    /// Once the service has been up, `threshold` consecutive results change its state.
     pub(super) fn new(threshold: u32) -> Self {
-        Self { threshold, state: State::Created, against: 0 }
+        Self { threshold, state: State::Created, contrary_results: 0 }
     }
 
     pub(super) fn is_up(&self) -> bool {
         self.state == State::Up
     }
 
-    /// Whether it ever was.
+    /// Whether the service has ever been up.
     pub(super) fn was_up(&self) -> bool {
         self.state != State::Created
     }
 
     pub(super) fn observe(&mut self, success: bool) -> Option<Change> {
         if success == self.is_up() || (!success && self.state == State::Created) {
-            self.against = 0;
+            self.contrary_results = 0;
             return None;
         }
-        self.against += 1;
-        if self.state != State::Created && self.against < self.threshold {
+        self.contrary_results += 1;
+        if self.state != State::Created && self.contrary_results < self.threshold {
             return None;
         }
-        self.against = 0;
+        self.contrary_results = 0;
         let (state, change) = if success { (State::Up, Change::Up) } else { (State::Down, Change::Down) };
         self.state = state;
         Some(change)

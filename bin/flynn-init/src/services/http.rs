@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 pub(super) struct Url {
     pub(super) tls: bool,
     pub(super) address: SocketAddr,
-    /// As it is sent as `Host`.
+    /// The value of the `Host` header.
     pub(super) authority: String,
     /// With query, beginning with a slash.
     pub(super) path: String,
@@ -50,7 +50,7 @@ impl Url {
     }
 
     /// The URL with another path.
-    pub(super) fn at(&self, path: &str) -> Self {
+    pub(super) fn join(&self, path: &str) -> Self {
         Self { path: format!("{}{path}", self.path.trim_end_matches('/')), ..self.clone() }
     }
 }
@@ -59,7 +59,7 @@ impl Url {
 pub(super) struct Request<'a> {
     pub(super) method: Method,
     pub(super) url: &'a Url,
-    /// Instead of the URL's.
+    /// Overrides the `Host` header.
     pub(super) host: Option<&'a str>,
     /// JSON.
     pub(super) body: Option<Bytes>,
@@ -121,7 +121,7 @@ where
         message = message.header(CONTENT_TYPE, "application/json").header("accept", "application/json");
     }
     let message = message.body(Full::new(request.body.unwrap_or_default())).map_err(|err| err.to_string())?;
-    let answer = async {
+    let read_response = async {
         let response = sender.send_request(message).await.map_err(text)?;
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let location = header(LOCATION);
@@ -137,15 +137,15 @@ where
         }
         Ok(Response { status, json, location, body })
     };
-    tokio::pin!(answer);
+    tokio::pin!(read_response);
     tokio::pin!(connection);
     tokio::select! {
         biased;
-        answer = &mut answer => answer,
-        // It also ends when the response was read in full: the answer is ready then.
-        ended = &mut connection => match answer.await {
-            Err(reason) => Err(ended.err().map_or(reason, |err| err.to_string())),
-            answer => answer,
+        result = &mut read_response => result,
+        // The connection also closes after a complete response, which is then ready.
+        closed = &mut connection => match read_response.await {
+            Err(reason) => Err(closed.err().map_or(reason, |err| err.to_string())),
+            result => result,
         },
     }
 }
@@ -161,7 +161,7 @@ fn connector() -> Result<TlsConnector, String> {
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-/// Accepts every certificate: a health check asks whether a program answers, not who it is.
+/// Accepts every certificate: a health check tests liveness, not identity.
 #[derive(Debug)]
 struct AnyCertificate(Arc<CryptoProvider>);
 
@@ -217,6 +217,6 @@ mod tests {
             assert_eq!((url.address, url.tls, url.path.as_str()), (address.parse().unwrap(), tls, path), "{text}");
         }
         assert!(Url::parse("http://discoverd:1111").is_err());
-        assert_eq!(Url::parse("http://[::1]:80/base/").unwrap().at("/services").path, "/base/services");
+        assert_eq!(Url::parse("http://[::1]:80/base/").unwrap().join("/services").path, "/base/services");
     }
 }

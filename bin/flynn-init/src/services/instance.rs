@@ -1,4 +1,4 @@
-//! One registered port: registration, heartbeats, withdrawal.
+//! One registered port: registration, heartbeats, deregistration.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,9 +12,10 @@ use tokio::sync::watch;
 use super::discoverd::Discoverd;
 use crate::log::{self, Level};
 
-/// Variables of the job that become metadata of its instances.
-const META: [&str; 5] = ["FLYNN_APP_ID", "FLYNN_APP_NAME", "FLYNN_RELEASE_ID", "FLYNN_PROCESS_TYPE", "FLYNN_JOB_ID"];
-/// Between a failed registration, creation or withdrawal and the next attempt.
+/// Environment variables of the job that become metadata of its instances.
+const METADATA_KEYS: [&str; 5] =
+    ["FLYNN_APP_ID", "FLYNN_APP_NAME", "FLYNN_RELEASE_ID", "FLYNN_PROCESS_TYPE", "FLYNN_JOB_ID"];
+/// Between a failed registration, creation or deregistration and the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) struct Instance {
@@ -22,13 +23,13 @@ pub(super) struct Instance {
     create: bool,
     instance: discoverd::Instance,
     discoverd: Rc<Discoverd>,
-    /// A registration was sent: discoverd may know the instance, whatever it answered.
-    known: bool,
+    /// A registration was sent. It may have taken effect even if the request failed.
+    maybe_registered: bool,
 }
 
 impl Instance {
     pub(super) fn new(config: &InitConfig, port: &Port, service: &Service, discoverd: Rc<Discoverd>) -> Self {
-        let meta: BTreeMap<_, _> = META
+        let meta: BTreeMap<_, _> = METADATA_KEYS
             .iter()
             .filter_map(|key| {
                 Some(((*key).to_owned(), config.env.get(*key).filter(|value| !value.is_empty())?.clone()))
@@ -40,30 +41,30 @@ impl Instance {
             create: service.create,
             instance: discoverd::Instance::new(proto, &super::address(config, port), meta),
             discoverd,
-            known: false,
+            maybe_registered: false,
         }
     }
 
-    /// Keeps the instance registered while `up` says so, until `withdraw` does.
-    pub(super) async fn run(mut self, mut up: watch::Receiver<bool>, mut withdraw: watch::Receiver<bool>) {
-        let mut withdrawing = withdraw.clone();
+    /// Keeps the instance registered while `up` is true, until `deregister` becomes true.
+    pub(super) async fn run(mut self, mut up: watch::Receiver<bool>, mut deregister: watch::Receiver<bool>) {
+        let mut deregistering = deregister.clone();
         tokio::select! {
-            // First, so that no registration begins after the withdrawal was asked for.
+            // Checked first, so that no registration starts after deregistration was requested.
             biased;
-            _ = withdrawing.wait_for(|withdraw| *withdraw) => {}
-            () = self.keep(&mut up, &mut withdraw) => {}
+            _ = deregistering.wait_for(|deregister| *deregister) => {}
+            () = self.follow_health(&mut up, &mut deregister) => {}
         }
         // The caller limits how long this may take.
-        while self.known && !self.withdraw().await {
+        while self.maybe_registered && !self.deregister().await {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
 
-    async fn keep(&mut self, up: &mut watch::Receiver<bool>, withdraw: &mut watch::Receiver<bool>) {
+    async fn follow_health(&mut self, up: &mut watch::Receiver<bool>, deregister: &mut watch::Receiver<bool>) {
         loop {
             if up.wait_for(|up| *up).await.is_err() {
-                // Nobody checks any more: it stays as it is.
-                let _ = withdraw.wait_for(|withdraw| *withdraw).await;
+                // The health check has stopped, so the instance stays down.
+                let _ = deregister.wait_for(|deregister| *deregister).await;
                 return;
             }
             {
@@ -71,25 +72,25 @@ impl Instance {
                 tokio::select! {
                     biased;
                     result = down.wait_for(|up| !*up) => if result.is_err() {
-                        // A port without check: it is up for good.
-                        self.stay_registered().await;
+                        // A port without a health check is always up.
+                        self.send_heartbeats().await;
                     },
-                    () = self.stay_registered() => {}
+                    () = self.send_heartbeats() => {}
                 }
             }
-            while self.known && !*up.borrow() && !self.withdraw().await {
+            while self.maybe_registered && !*up.borrow() && !self.deregister().await {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 
-    /// Registers and says again and again that it is there. Ends only by being dropped.
-    async fn stay_registered(&mut self) {
+    /// Registers the instance and sends heartbeats until the future is dropped.
+    async fn send_heartbeats(&mut self) {
         while self.create {
             match self.discoverd.create(&self.service).await {
                 Ok(()) => self.create = false,
                 Err(err) => {
-                    self.complain("cannot be created", &err);
+                    self.warn("cannot be created", &err);
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
@@ -97,7 +98,7 @@ impl Instance {
         let mut failing = false;
         let mut registered = false;
         loop {
-            self.known = true;
+            self.maybe_registered = true;
             match self.discoverd.register(&self.service, &self.instance).await {
                 Ok(()) => {
                     if !registered || failing {
@@ -106,40 +107,41 @@ impl Instance {
                             format_args!("registered {} as {:?}", self.instance.addr, self.service),
                         );
                     }
-                    (registered, failing) = (true, false);
+                    registered = true;
+                    failing = false;
                 }
                 Err(err) => {
                     if !failing {
-                        self.complain("cannot be registered", &err);
+                        self.warn("cannot be registered", &err);
                     }
                     failing = true;
                 }
             }
-            tokio::time::sleep(pause(registered, failing, rand::random())).await;
+            tokio::time::sleep(heartbeat_delay(registered, failing, rand::random())).await;
         }
     }
 
-    /// False when it may still be registered.
-    async fn withdraw(&mut self) -> bool {
+    /// Returns false if the instance may still be registered.
+    async fn deregister(&mut self) -> bool {
         match self.discoverd.unregister(&self.service, &self.instance.id).await {
             Ok(()) => {
-                self.known = false;
+                self.maybe_registered = false;
                 log::write(Level::Info, format_args!("withdrew {} from {:?}", self.instance.addr, self.service));
             }
-            Err(err) => self.complain("cannot be withdrawn", &err),
+            Err(err) => self.warn("cannot be withdrawn", &err),
         }
-        !self.known
+        !self.maybe_registered
     }
 
-    fn complain(&self, what: &str, reason: &str) {
-        log::write(Level::Warn, format_args!("service {:?} {what}: {reason}", self.service));
+    fn warn(&self, problem: &str, reason: &str) {
+        log::write(Level::Warn, format_args!("service {:?} {problem}: {reason}", self.service));
     }
 }
 
-/// Until the next heartbeat: 3 to 5 s, 200 to 400 ms while they fail, 1 s while nothing was registered yet. `dice` is
-/// random, so that the jobs of a cluster do not beat together.
-fn pause(registered: bool, failing: bool, dice: u8) -> Duration {
-    let part = u32::from(dice);
+/// Returns the delay until the next heartbeat: 3 to 5 s, 200 to 400 ms while they fail, 1 s before the first success.
+/// The random `jitter` spreads the heartbeats of a cluster's jobs.
+fn heartbeat_delay(registered: bool, failing: bool, jitter: u8) -> Duration {
+    let part = u32::from(jitter);
     match (registered, failing) {
         (false, _) => RETRY_DELAY,
         (true, true) => Duration::from_millis(200) + Duration::from_millis(200) * part / 255,
@@ -152,18 +154,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeats_have_the_pace_of_the_specification() {
+    fn heartbeat_delays_stay_in_their_ranges() {
         for (registered, failing, fastest, slowest) in
             [(false, true, 1000, 1000), (true, true, 200, 400), (true, false, 3000, 5000)]
         {
-            let millis = |dice| pause(registered, failing, dice).as_millis();
-            let (one, other) = (millis(0), millis(255));
+            let millis = |jitter| heartbeat_delay(registered, failing, jitter).as_millis();
+            let one = millis(0);
+            let other = millis(255);
             assert_eq!((one.min(other), one.max(other)), (fastest, slowest));
         }
     }
 
     #[test]
-    fn instances_carry_where_they_belong() {
+    fn instances_carry_the_jobs_metadata() {
         let env = [("FLYNN_APP_ID", "1"), ("FLYNN_JOB_ID", ""), ("SECRET", "x")];
         let env = env.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let config = InitConfig { env, external_ip: "10.1.1.1".into(), ..InitConfig::default() };

@@ -1,14 +1,14 @@
-//! What a job listens on, for people who wonder why it gets no requests.
+//! Warns when a job listens on the wrong address and therefore gets no requests.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use crate::log::{self, Level};
 
-/// Most servers listen where they shall within this time from their start.
+/// Most servers open their port within this time after their start.
 const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(4);
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// A job that changes its mind again and again is not reported for ever.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Limits the warnings about a job whose addresses keep changing.
 const MAX_REPORTS: usize = 5;
 /// `TCP_LISTEN` of the kernel, in hexadecimal digits.
 const LISTEN: &str = "0A";
@@ -16,21 +16,21 @@ const LISTEN: &str = "0A";
 /// Reports a job whose port does not answer while it listens elsewhere: once for each set of addresses.
 pub(super) struct Diagnosis {
     port: u16,
-    next_look: Instant,
+    next_check: Instant,
     reported: Vec<String>,
 }
 
 impl Diagnosis {
     pub(super) fn new(port: u16) -> Self {
-        Self { port, next_look: Instant::now() + STARTUP_GRACE_PERIOD, reported: Vec::new() }
+        Self { port, next_check: Instant::now() + STARTUP_GRACE_PERIOD, reported: Vec::new() }
     }
 
-    /// The port has just failed its check, as always until now.
+    /// Handles a failed check of a port that has never been up.
     pub(super) fn observe_failure(&mut self) {
-        if Instant::now() < self.next_look || self.reported.len() >= MAX_REPORTS {
+        if Instant::now() < self.next_check || self.reported.len() >= MAX_REPORTS {
             return;
         }
-        self.next_look = Instant::now() + LOOK_INTERVAL;
+        self.next_check = Instant::now() + POLL_INTERVAL;
         if let Some(advice) = advice(self.port, &listening()).filter(|advice| !self.reported.contains(advice)) {
             log::write(Level::Warn, &advice);
             self.reported.push(advice);
@@ -38,7 +38,7 @@ impl Diagnosis {
     }
 }
 
-/// Returns what to change, when the job listens and nothing of it can be reached at the port.
+/// Returns advice if the job listens, but not on a reachable address with `port`.
 fn advice(port: u16, listening: &[SocketAddr]) -> Option<String> {
     let is_reachable = |address: &&SocketAddr| address.port() == port && !address.ip().to_canonical().is_loopback();
     if port == 0 || listening.is_empty() || listening.iter().any(|address| is_reachable(&address)) {
@@ -60,7 +60,7 @@ fn listening() -> Vec<SocketAddr> {
     tables.iter().flat_map(|table| table.lines().filter_map(listener)).collect()
 }
 
-/// The address in a line of these tables (proc(5)), if it is that of a socket which listens.
+/// Parses a line of `/proc/net/tcp` (proc(5)). Returns the address if the socket is listening.
 fn listener(line: &str) -> Option<SocketAddr> {
     let mut fields = line.split_whitespace().skip(1);
     let (ip, port) = fields.next()?.split_once(':')?;
@@ -68,7 +68,7 @@ fn listener(line: &str) -> Option<SocketAddr> {
         return None;
     }
     let port = u16::from_str_radix(port, 16).ok()?;
-    // Words of 32 bits, each as the machine has it in memory.
+    // The address consists of 32-bit words in native byte order.
     let word = |at: usize| u32::from_str_radix(ip.get(at * 8..at * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
     let ip = match ip.len() {
         8 => IpAddr::V4(Ipv4Addr::from(word(0)?)),
@@ -89,8 +89,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_that_cannot_be_reached_is_told_what_it_listens_on() {
-        for (listening, told) in [
+    fn an_unreachable_job_gets_a_warning_with_its_addresses() {
+        for (listening, expected) in [
             (&[][..], None),
             (&["0.0.0.0:8080"], None),
             (&["[::]:8080", "127.0.0.1:9229"], None),
@@ -102,8 +102,8 @@ mod tests {
         ] {
             let addresses: Vec<_> = listening.iter().map(|address| address.parse().unwrap()).collect();
             let advice = advice(8080, &addresses);
-            assert_eq!(advice.is_some(), told.is_some(), "{listening:?}");
-            assert!(advice.is_none_or(|advice| advice.contains(told.unwrap_or_default())), "{listening:?}");
+            assert_eq!(advice.is_some(), expected.is_some(), "{listening:?}");
+            assert!(advice.is_none_or(|advice| advice.contains(expected.unwrap_or_default())), "{listening:?}");
         }
         assert_eq!(advice(0, &["0.0.0.0:80".parse().unwrap()]), None, "the host chooses the port");
     }

@@ -1,7 +1,7 @@
-//! The services of a job: health checks, registration with discoverd, heartbeats, withdrawal.
+//! The services of a job: health checks, registration with discoverd, heartbeats, deregistration.
 //!
 //! They run on a thread with a runtime of their own, which exists only in containers that have services. Each service
-//! is one [`instance::Instance`], told by a watch channel whether its port is up.
+//! is one [`instance::Instance`], which learns from a watch channel whether its port is up.
 
 mod check;
 mod discoverd;
@@ -31,48 +31,48 @@ use instance::Instance;
 use listening::Diagnosis;
 
 /// Stack of the services' thread, in bytes: TLS handshakes need the most.
-const STACK: usize = 256 * 1024;
+const STACK_SIZE: usize = 256 * 1024;
 /// How often a port is tried until it is up for the first time.
-const FIRST_INTERVAL: Duration = Duration::from_millis(100);
+const STARTUP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The services of a job, for its init.
+/// Init's handle to the services' thread.
 #[derive(Debug)]
 pub(crate) struct Services {
-    withdraw: watch::Sender<bool>,
+    deregister: watch::Sender<bool>,
     shared: Arc<Shared>,
 }
 
-/// What the thread tells init; each change is announced on the event descriptor.
+/// Flags that the thread sets for init. It signals each change on the eventfd.
 #[derive(Debug)]
 struct Shared {
     events: OwnedFd,
     kill: AtomicBool,
-    withdrawn: AtomicBool,
+    deregistered: AtomicBool,
 }
 
 impl Shared {
-    fn set(&self, what: &AtomicBool) {
-        what.store(true, Ordering::Release);
+    fn set(&self, flag: &AtomicBool) {
+        flag.store(true, Ordering::Release);
         let _ = rustix::io::write(&self.events, &1_u64.to_ne_bytes()); // only fails when it is readable anyway
     }
 }
 
 impl Services {
-    /// Readable when there is news.
+    /// Returns a descriptor that becomes readable when a flag is set.
     pub(crate) fn events(&self) -> BorrowedFd<'_> {
         self.shared.events.as_fd()
     }
 
-    /// Begins to withdraw all services, for good.
-    pub(crate) fn withdraw(&self) {
-        self.withdraw.send_replace(true);
+    /// Starts deregistering all services. They are never registered again.
+    pub(crate) fn deregister(&self) {
+        self.deregister.send_replace(true);
     }
 
-    pub(crate) fn are_withdrawn(&self) -> bool {
-        self.shared.withdrawn.load(Ordering::Acquire)
+    pub(crate) fn are_deregistered(&self) -> bool {
+        self.shared.deregistered.load(Ordering::Acquire)
     }
 
-    /// Whether a health check wants the job killed, since the last call. Takes the news.
+    /// Returns whether a health check has requested a kill since the last call. Resets the eventfd.
     pub(crate) fn take_kill_request(&mut self) -> bool {
         let mut count = [0; 8];
         let _ = rustix::io::read(&self.shared.events, &mut count);
@@ -80,7 +80,7 @@ impl Services {
     }
 }
 
-/// Checks the configuration before the job starts; errors are for the job's owner.
+/// Validates the configuration before the job starts. Errors are shown to the user.
 pub(crate) fn check(config: &InitConfig) -> Result<(), String> {
     for (_, service) in with_service(config) {
         if service.name.is_empty() {
@@ -110,22 +110,22 @@ pub(crate) fn start(config: &InitConfig) -> io::Result<Option<Services>> {
         return Ok(None);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (withdraw, withdrawing) = watch::channel(false);
+    let (deregister, deregistering) = watch::channel(false);
     let shared = Arc::new(Shared {
         events: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
         kill: AtomicBool::new(false),
-        withdrawn: AtomicBool::new(false),
+        deregistered: AtomicBool::new(false),
     });
-    let services = Services { withdraw, shared: Arc::clone(&shared) };
+    let services = Services { deregister, shared: Arc::clone(&shared) };
     let config = config.clone();
-    std::thread::Builder::new().name("services".into()).stack_size(STACK).spawn(move || {
-        tokio::task::LocalSet::new().block_on(&runtime, run(&config, &withdrawing, &shared));
-        shared.set(&shared.withdrawn);
+    std::thread::Builder::new().name("services".into()).stack_size(STACK_SIZE).spawn(move || {
+        tokio::task::LocalSet::new().block_on(&runtime, run(&config, &deregistering, &shared));
+        shared.set(&shared.deregistered);
     })?;
     Ok(Some(services))
 }
 
-async fn run(config: &InitConfig, withdrawing: &watch::Receiver<bool>, shared: &Arc<Shared>) {
+async fn run(config: &InitConfig, deregistering: &watch::Receiver<bool>, shared: &Arc<Shared>) {
     let endpoints = match discoverd::endpoints(&config.discoverd) {
         Ok(endpoints) => endpoints,
         Err(err) => return log::write(Level::Error, err),
@@ -135,18 +135,19 @@ async fn run(config: &InitConfig, withdrawing: &watch::Receiver<bool>, shared: &
     for (port, service) in with_service(config) {
         let (up, is_up) = watch::channel(service.check.is_none());
         let instance = Instance::new(config, port, service, Rc::clone(&discoverd));
-        tasks.push(tokio::task::spawn_local(instance.run(is_up, withdrawing.clone())));
+        tasks.push(tokio::task::spawn_local(instance.run(is_up, deregistering.clone())));
         if let Some(check) = &service.check {
             let target = Target::new(check, &address(config, port));
-            // In the host's network, others listen, too.
+            // With host networking, the listening sockets may belong to other processes.
             let port = if config.host_network { 0 } else { port.port };
-            let (check, name) = (check.clone(), service.name.clone());
-            let watch = Watch { check, name, port, up, shared: Arc::clone(shared) };
-            let mut withdrawing = withdrawing.clone();
+            let check = check.clone();
+            let name = service.name.clone();
+            let watch = HealthChecker { check, name, port, up, shared: Arc::clone(shared) };
+            let mut deregistering = deregistering.clone();
             tasks.push(tokio::task::spawn_local(async move {
                 tokio::select! {
                     () = watch.run(target) => {}
-                    _ = withdrawing.wait_for(|withdraw| *withdraw) => {}
+                    _ = deregistering.wait_for(|deregister| *deregister) => {}
                 }
             }));
         }
@@ -165,16 +166,16 @@ fn address(config: &InitConfig, port: &Port) -> String {
 }
 
 /// One service's health check.
-struct Watch {
+struct HealthChecker {
     check: HealthCheck,
     name: String,
-    /// In the container's own network; 0 if it has none.
+    /// The port to diagnose; 0 with host networking.
     port: u16,
     up: watch::Sender<bool>,
     shared: Arc<Shared>,
 }
 
-impl Watch {
+impl HealthChecker {
     async fn run(self, target: Target) {
         let threshold = if self.check.threshold == 0 { HealthCheck::DEFAULT_THRESHOLD } else { self.check.threshold };
         let health = Cell::new(Health::new(threshold));
@@ -183,10 +184,10 @@ impl Watch {
             return checking.await;
         }
         let grace = positive(self.check.start_timeout).unwrap_or(HealthCheck::DEFAULT_START_TIMEOUT);
-        let in_time = Cell::new(true);
+        let in_grace_period = Cell::new(true);
         let deadline = async {
             tokio::time::sleep(grace).await;
-            in_time.set(false);
+            in_grace_period.set(false);
             if !health.get().is_up() {
                 self.kill();
             }
@@ -196,7 +197,7 @@ impl Watch {
             let mut up = self.up.subscribe();
             while up.changed().await.is_ok() {
                 let down = !*up.borrow_and_update();
-                if down && !in_time.get() {
+                if down && !in_grace_period.get() {
                     self.kill();
                 }
             }
@@ -209,8 +210,8 @@ impl Watch {
         let mut diagnosis = Diagnosis::new(self.port);
         loop {
             let result = target.check().await;
-            let mut now = health.get();
-            match now.observe(result.is_ok()) {
+            let mut current = health.get();
+            match current.observe(result.is_ok()) {
                 Some(Change::Up) => {
                     log::write(Level::Info, format_args!("service {:?} is up", self.name));
                     self.up.send_replace(true);
@@ -223,14 +224,14 @@ impl Watch {
                 None => {
                     if let Err(reason) = result {
                         log::write(Level::Debug, format_args!("service {:?} failed its check: {reason}", self.name));
-                        if !now.was_up() {
+                        if !current.was_up() {
                             diagnosis.observe_failure();
                         }
                     }
                 }
             }
-            health.set(now);
-            tokio::time::sleep(if now.was_up() { interval } else { FIRST_INTERVAL }).await;
+            health.set(current);
+            tokio::time::sleep(if current.was_up() { interval } else { STARTUP_CHECK_INTERVAL }).await;
         }
     }
 

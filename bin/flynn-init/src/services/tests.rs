@@ -13,7 +13,7 @@ fn mistakes_are_found_before_the_job_starts() {
         let check = HealthCheck { kind: kind.into(), ..HealthCheck::default() };
         Service { check: Some(check), ..service("web") }
     };
-    for (given, expected) in [
+    for (input, expected) in [
         (service("web"), Ok(())),
         (service(""), Err("a port's service has no name")),
         (
@@ -23,7 +23,7 @@ fn mistakes_are_found_before_the_job_starts() {
         (checked("tcp"), Ok(())),
         (checked("icmp"), Err("service \"web\": unknown health check type \"icmp\": it must be tcp, http or https")),
     ] {
-        assert_eq!(check(&config(given)), expected.map_err(str::to_owned));
+        assert_eq!(check(&config(input)), expected.map_err(str::to_owned));
     }
     let named = InitConfig { discoverd: vec!["http://discoverd:1111".into()], ..config(service("web")) };
     assert!(check(&named).unwrap_err().contains("discoverd"));

@@ -55,7 +55,7 @@ fn records_keep_their_order_and_stream() {
 }
 
 #[test]
-fn beyond_the_limit_the_oldest_segments_go() {
+fn the_oldest_segments_are_removed_at_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let mut spool = Spool::new(dir.path().to_owned(), 4 * MIN_SEGMENT_LEN);
     let payload = vec![b'x'; MAX_PAYLOAD];
@@ -68,7 +68,7 @@ fn beyond_the_limit_the_oldest_segments_go() {
 }
 
 #[test]
-fn acknowledged_segments_go_but_no_others() {
+fn only_acknowledged_segments_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let mut spool = Spool::new(dir.path().to_owned(), 8 * MIN_SEGMENT_LEN);
     let payload = vec![b'x'; MAX_PAYLOAD];
@@ -102,53 +102,53 @@ fn output_that_follows_an_acknowledged_segment_begins_at_its_offset() {
     assert_eq!(read(dir.path()), [(end, vec![(STDOUT, b"next".to_vec())])]);
 }
 
-/// Calls `during` while the spool's disk takes nothing: a file stands in its directory's place.
-fn while_full(spool: &mut Spool, place: &Path, during: impl FnOnce(&mut Spool)) {
-    let aside = place.with_extension("aside");
-    std::fs::rename(place, &aside).unwrap();
-    std::fs::write(place, "").unwrap();
+/// Calls `during` while writes fail, because a file has replaced the spool's directory.
+fn while_full(spool: &mut Spool, path: &Path, during: impl FnOnce(&mut Spool)) {
+    let aside = path.with_extension("aside");
+    std::fs::rename(path, &aside).unwrap();
+    std::fs::write(path, "").unwrap();
     spool.file = None;
     during(spool);
-    std::fs::remove_file(place).unwrap();
-    std::fs::rename(&aside, place).unwrap();
+    std::fs::remove_file(path).unwrap();
+    std::fs::rename(&aside, path).unwrap();
 }
 
 #[test]
-fn what_cannot_be_written_waits_for_space() {
+fn records_are_buffered_while_the_disk_is_full() {
     let dir = tempfile::tempdir().unwrap();
-    let place = dir.path().join("spool");
-    let mut spool = Spool::new(place.clone(), 0);
+    let path = dir.path().join("spool");
+    let mut spool = Spool::new(path.clone(), 0);
     append(&mut spool, STDOUT, b"before");
     let written = spool.progress();
-    while_full(&mut spool, &place, |spool| {
+    while_full(&mut spool, &path, |spool| {
         append(spool, STDOUT, b"during");
-        assert!(spool.is_behind());
+        assert!(spool.has_pending());
         assert_eq!(spool.progress(), written, "what is not on disk is not announced");
     });
     append(&mut spool, STDOUT, b"after");
-    assert!(!spool.is_behind());
+    assert!(!spool.has_pending());
     let after = vec![(STDOUT, b"during".to_vec()), (STDOUT, b"after".to_vec())];
-    assert_eq!(read(&place), [(0, vec![(STDOUT, b"before".to_vec())]), (19, after)]);
+    assert_eq!(read(&path), [(0, vec![(STDOUT, b"before".to_vec())]), (19, after)]);
 }
 
 #[test]
-fn what_waits_too_long_leaves_a_gap() {
+fn a_buffer_overflow_leaves_a_gap() {
     let dir = tempfile::tempdir().unwrap();
-    let place = dir.path().join("spool");
-    let mut spool = Spool::new(place.clone(), 0);
+    let path = dir.path().join("spool");
+    let mut spool = Spool::new(path.clone(), 0);
     append(&mut spool, STDOUT, b"before");
     let payload = vec![b'x'; MAX_PAYLOAD];
-    let records = PENDING_LIMIT / MAX_PAYLOAD + 4;
-    while_full(&mut spool, &place, |spool| (0..records).for_each(|_| append(spool, STDOUT, &payload)));
+    let records = MAX_PENDING_BYTES / MAX_PAYLOAD + 4;
+    while_full(&mut spool, &path, |spool| (0..records).for_each(|_| append(spool, STDOUT, &payload)));
     append(&mut spool, STDOUT, b"after");
-    let found = read(&place);
-    let second = found.get(1).expect("there is a segment behind the gap");
+    let segments = read(&path);
+    let second = segments.get(1).expect("there is a segment behind the gap");
     assert!(second.0 > 19 && (second.0 - 19).is_multiple_of((HEADER_LEN + MAX_PAYLOAD) as u64), "{}", second.0);
-    assert!(found.last().unwrap().1.ends_with(&[(STDOUT, b"after".to_vec())]));
-    // At the end nothing is waited for.
-    while_full(&mut spool, &place, |spool| {
+    assert!(segments.last().unwrap().1.ends_with(&[(STDOUT, b"after".to_vec())]));
+    // Closing does not wait for space.
+    while_full(&mut spool, &path, |spool| {
         append(spool, STDOUT, b"lost");
         spool.close();
-        assert!(spool.progress().closed && !spool.is_behind());
+        assert!(spool.progress().closed && !spool.has_pending());
     });
 }
