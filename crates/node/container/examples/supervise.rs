@@ -1,4 +1,4 @@
-//! The supervisor as a program of its own: what `flynn-host supervise` does. Tests and examples start it.
+//! A standalone supervisor for tests and examples, equivalent to `flynn-host supervise`.
 //!
 //! Usage: `supervise <run directory>`
 

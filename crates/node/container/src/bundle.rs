@@ -1,4 +1,4 @@
-//! What this crate keeps in a job's run directory, beside the files of `flynn_types::init::files`.
+//! This crate's files in a job's run directory. `flynn_types::init::files` names the others.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -13,14 +13,14 @@ use tracing::warn;
 
 use crate::filter::Instruction;
 
-/// OCI runtime configuration; libcontainer wants this name.
+/// OCI runtime configuration; libcontainer requires this name.
 pub(crate) const OCI_CONFIG: &str = "config.json";
 /// The init's configuration, bound into the container. Holds the job's secrets: mode 0600.
 pub(crate) const INIT_CONFIG: &str = "init.json";
 /// [`SupervisorConfig`].
 pub(crate) const SUPERVISOR_CONFIG: &str = "supervisor.json";
 const SUPERVISOR_CONFIG_NEW: &str = "supervisor.json.tmp";
-/// Where the supervisor and after it the monitor write what they cannot say otherwise.
+/// Standard error of the supervisor, and later of the monitor.
 pub(crate) const SUPERVISOR_LOG: &str = "supervisor.log";
 /// Directory that job and host share, bound to `/.container-shared`.
 pub(crate) const SHARED: &str = "shared";
@@ -29,8 +29,8 @@ pub(crate) const RUNTIME: &str = "runtime";
 /// Process id of the container's process 1.
 pub(crate) const CONTAINER_PID: &str = "container.pid";
 
-/// All that [`crate::Runtime::start`] and the processes after it leave in a run directory, without the spool.
-pub(crate) const LEFT: [&str; 11] = [
+/// All files that [`crate::Runtime::start`] and its processes create in a run directory, except the spool.
+pub(crate) const CREATED_FILES: [&str; 11] = [
     OCI_CONFIG,
     INIT_CONFIG,
     SUPERVISOR_CONFIG,
@@ -44,7 +44,7 @@ pub(crate) const LEFT: [&str; 11] = [
     "exit.json.tmp",
 ];
 
-/// What the supervisor does besides what the OCI configuration says.
+/// The supervisor's settings that the OCI configuration does not cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SupervisorConfig {
     pub(crate) container_id: String,
@@ -54,15 +54,15 @@ pub(crate) struct SupervisorConfig {
     pub(crate) cgroup: String,
     /// Cgroup directories that the monitor moves to, away from the daemon's own.
     pub(crate) monitor_cgroups: Vec<PathBuf>,
-    /// Written when the container exists and before its first own instruction runs.
+    /// Written after the container is created and before its init runs.
     pub(crate) cgroup_writes: Vec<CgroupWrite>,
-    /// Where the device program is attached (version 2), with the rules it is made of.
+    /// The cgroup and the rules of the BPF device filter (cgroup v2).
     pub(crate) device_program: Option<DeviceProgram>,
     /// `memory.oom_control` of the container (version 1), for a notification descriptor.
     pub(crate) oom_control: Option<PathBuf>,
     /// System calls that the container may make; `None` for all.
     pub(crate) filter: Option<Vec<Instruction>>,
-    /// Hard limits that the job may want to reach: (resource name, value).
+    /// Hard resource limits that the job requests: (resource name, value).
     pub(crate) hard_limits: Vec<(String, u64)>,
     /// The container shares the host's network, whose traffic is not its own.
     pub(crate) host_network: bool,
@@ -75,7 +75,7 @@ pub(crate) struct SupervisorConfig {
 pub(crate) struct CgroupWrite {
     pub(crate) file: PathBuf,
     pub(crate) value: String,
-    /// What fails when this does, in words for the job's owner; `None` when the job runs as well without.
+    /// Describes the write in the error that the user sees; `None` if a failure is ignored.
     pub(crate) purpose: Option<String>,
 }
 
@@ -85,13 +85,13 @@ pub(crate) struct DeviceProgram {
     pub(crate) rules: Vec<crate::oci::DeviceRule>,
 }
 
-/// The supervisor's only words to the daemon, one line of JSON on its standard output.
+/// The supervisor's only message to the daemon: one line of JSON on its standard output.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
-    /// The container runs; its process 1.
+    /// The container runs. Holds the PID of its init.
     Started(i32),
-    /// In words for the job's owner.
+    /// The message is shown to the user.
     Failed(String),
 }
 
@@ -101,7 +101,8 @@ pub(crate) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     file.write_all(content)
 }
 
-/// Replaces the supervisor's configuration at once: the supervisor may read it at any moment.
+/// Replaces the supervisor's configuration atomically, because the supervisor may read it at any moment. Not
+/// `flynn_durable::AtomicFile`, whose syncs would slow down every job's start.
 pub(crate) fn save(run_dir: &Path, config: &SupervisorConfig) -> io::Result<()> {
     let temporary = run_dir.join(SUPERVISOR_CONFIG_NEW);
     write_private(&temporary, &serde_json::to_vec(config)?)?;
@@ -116,7 +117,7 @@ pub(crate) fn recorded_cgroup(run_dir: &Path) -> Option<String> {
     Some(load(run_dir).ok()?.cgroup)
 }
 
-/// The exit record of a run directory; an unreadable one is reported and counts as none.
+/// Reads the exit record of a run directory. An unreadable record is logged and treated as missing.
 pub(crate) async fn exit_record(run_dir: &Path) -> Option<ExitRecord> {
     let path = run_dir.join(files::EXIT);
     let content = match tokio::fs::read(&path).await {
@@ -137,21 +138,20 @@ pub(crate) struct MonitorProcess {
 }
 
 impl MonitorProcess {
-    /// Looks the process up by the run directory's record; `None` when it has ended.
+    /// Finds the process by the run directory's PID file. Returns `None` if it has exited.
     pub(crate) fn find(run_dir: &Path) -> Option<Self> {
         let record = std::fs::read_to_string(run_dir.join(files::MONITOR_PID)).ok()?;
         let mut lines = record.lines();
         let pid: i32 = lines.next()?.trim().parse().ok()?;
         let started: u64 = lines.next()?.trim().parse().ok()?;
         let pidfd = rustix::process::pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
-        // The id is compared after the descriptor was opened: it cannot be reused any more.
+        // Compare the start time after opening the pidfd, so that a reused PID cannot slip in between.
         (start_time(pid) == Some(started)).then_some(Self { pidfd })
     }
 
-    /// Waits until the process has ended.
-    pub(crate) async fn ended(&self) {
+    pub(crate) async fn wait_for_exit(&self) {
         if let Ok(pidfd) = self.pidfd.try_clone() {
-            let _ = crate::sys::readable(pidfd).await; // what cannot be waited for counts as ended
+            let _ = crate::sys::wait_until_readable(pidfd).await; // an error counts as an exit
         }
     }
 
@@ -167,8 +167,8 @@ pub(crate) fn record_monitor(run_dir: &Path) -> io::Result<()> {
     write_private(&run_dir.join(files::MONITOR_PID), format!("{pid}\n{started}\n").as_bytes())
 }
 
-/// When a process started, in clock ticks since the machine's start: field 22 of `/proc/<pid>/stat`. `None` also for a
-/// process that has ended and waits to be reaped.
+/// Returns a process's start time in clock ticks since boot (field 22 of `/proc/<pid>/stat`); `None` for a missing or
+/// zombie process.
 fn start_time(pid: i32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The second field, the program's name in parentheses, may itself hold blanks and parentheses.

@@ -18,11 +18,11 @@ use tracing::{debug, warn};
 use crate::bundle::{self, MonitorProcess};
 use crate::wire;
 
-/// Longest wait for a call's answer: init withdraws services for at most 5 s before it answers.
+/// Must exceed the 5 s that init may spend deregistering services before it replies.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for the first report of a monitor.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for a released monitor to hang up.
+/// How long to wait for a released monitor to disconnect.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A monitor that takes no bytes for this long is stuck.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,19 +32,19 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum CallError {
     #[error("the container's monitor does not answer: the container has ended or belongs to another daemon now")]
     Disconnected,
-    #[error("the container's monitor gave no answer within {} s", CALL_TIMEOUT.as_secs())]
+    #[error("the container's monitor did not respond within {} s", CALL_TIMEOUT.as_secs())]
     Timeout,
-    /// In the words of the monitor or init.
+    /// The error message of the monitor or init.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A connection to the monitor of a container. Clones share it; it ends with the last one.
+/// A connection to a container's monitor. Clones share it; dropping the last one closes it.
 ///
-/// The watch channels of a container end (their senders are dropped) when nothing more will be known: after the exit
-/// record was received, or when the monitor is gone without one. So `exit().wait_for(Option::is_some)` gives the
-/// record, or an error for a lost container. If another daemon took the connection over, the channels stay silent
-/// until the monitor ends. They also end when the last clone of the container is dropped.
+/// The watch channels close when no more updates can arrive: after the exit record was received, or when the monitor
+/// exited without one. So `exit().wait_for(Option::is_some)` returns the record, or an error for a lost container. If
+/// another daemon took over the connection, the channels stay silent until the monitor exits. They also close when the
+/// last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Container {
     inner: Arc<Inner>,
@@ -66,11 +66,11 @@ struct Inner {
 #[derive(Debug)]
 struct Call {
     request: Request,
-    /// The id in the request and who waits for its answer; `None` for requests that have none.
-    answer: Option<(u64, usize, oneshot::Sender<Answer>)>,
+    /// The request's id, the expected number of descriptors and the caller; `None` for requests without a reply.
+    reply: Option<(u64, usize, oneshot::Sender<Reply>)>,
 }
 
-type Answer = Result<Vec<OwnedFd>, CallError>;
+type Reply = Result<Vec<OwnedFd>, CallError>;
 
 impl Container {
     /// Connects to the monitor of `run_dir` and waits for its first report.
@@ -81,12 +81,12 @@ impl Container {
             let mut reader = wire::Reader::default();
             match reader.next(&read).await? {
                 Some(Report::Hello { pid, state, spool, .. }) => Ok((read, write, reader, pid, state, spool)),
-                Some(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "the monitor did not introduce itself")),
+                Some(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "the monitor's first report is not Hello")),
                 None => Err(io::ErrorKind::ConnectionReset.into()),
             }
         };
         let (read, write, reader, pid, state, spool) = match tokio::time::timeout(HELLO_TIMEOUT, greeting).await {
-            Ok(greeted) => greeted?,
+            Ok(hello) => hello?,
             Err(_) => return Err(io::ErrorKind::TimedOut.into()),
         };
         let stop = CancellationToken::new();
@@ -138,7 +138,7 @@ impl Container {
         self.inner.spool.clone()
     }
 
-    /// How the container ended, once it has.
+    /// The container's exit record, once it has exited.
     pub fn exit(&self) -> watch::Receiver<Option<ExitRecord>> {
         self.inner.exit.clone()
     }
@@ -148,7 +148,7 @@ impl Container {
         self.call_init(|id| ToInit::Resume { id }).await
     }
 
-    /// Withdraws the job's services (at most 5 s), then sends SIGTERM to its main process.
+    /// Deregisters the job's services (at most 5 s), then sends SIGTERM to its main process.
     pub async fn stop(&self) -> Result<(), CallError> {
         self.call_init(|id| ToInit::Stop { id }).await
     }
@@ -158,7 +158,7 @@ impl Container {
         self.call_init(|id| ToInit::Kill { id }).await
     }
 
-    /// Withdraws the job's services; the process goes on.
+    /// Deregisters the job's services. The process keeps running.
     pub async fn deregister(&self) -> Result<(), CallError> {
         self.call_init(|id| ToInit::Deregister { id }).await
     }
@@ -173,7 +173,7 @@ impl Container {
         self.call_init(|id| ToInit::Resize { id, height, width }).await
     }
 
-    /// Write end of the job's stdin; given out once.
+    /// Returns the write end of the job's stdin. Succeeds only once.
     pub async fn take_stdin(&self) -> Result<OwnedFd, CallError> {
         self.take_one(Stream::Stdin).await
     }
@@ -183,33 +183,33 @@ impl Container {
         self.take_one(Stream::Pty).await
     }
 
-    /// Read ends of stdout, stderr and init log of a job without log; given out once.
+    /// Returns the read ends of stdout, stderr and init log of a job with logging disabled. Succeeds only once.
     pub async fn take_output(&self) -> Result<[OwnedFd; 3], CallError> {
         let fds = self.take(Stream::Output, 3).await?;
         fds.try_into().map_err(|_| CallError::Refused("the monitor sent too few descriptors".into()))
     }
 
-    /// A connection with the job's client, for a job that has one of its own. Bytes are to be passed on both ways; what they
-    /// mean is between that client and the monitor (`flynn_types::host::lasting`). The connection before ends.
+    /// Returns a socket for the job's attached client, replacing the previous one. The caller relays bytes in both
+    /// directions; the client and the monitor speak `flynn_types::host::lasting` over it.
     pub async fn take_client(&self) -> Result<OwnedFd, CallError> {
         self.take_one(Stream::Client).await
     }
 
-    /// Tells that the output before `offset` is safe elsewhere.
+    /// Acknowledges that the output before `offset` is stored, so that the monitor may delete it.
     pub async fn ack(&self, offset: u64) -> Result<(), CallError> {
-        self.send(Call { request: Request::Ack { offset }, answer: None }).await
+        self.send(Call { request: Request::Ack { offset }, reply: None }).await
     }
 
-    /// Lets the monitor of an ended container go, and waits for it for at most 1 s.
+    /// Allows the monitor of an exited container to exit, and waits for that for at most 1 s.
     pub async fn release(&self) {
-        let _ = tokio::time::timeout(RELEASE_TIMEOUT, self.release_served()).await;
+        let _ = tokio::time::timeout(RELEASE_TIMEOUT, self.release_after_client()).await;
     }
 
-    /// Lets the monitor of an ended container go when the job's client has got everything, or was away for too long.
-    pub async fn release_served(&self) {
-        if self.send(Call { request: Request::Release, answer: None }).await.is_ok() {
+    /// Like [`Self::release`], but waits until the job's client has received everything or has timed out.
+    pub async fn release_after_client(&self) {
+        if self.send(Call { request: Request::Release, reply: None }).await.is_ok() {
             let mut connected = self.inner.connected.clone();
-            let _ = connected.wait_for(|connected| !connected).await; // or this daemon lets go of it
+            let _ = connected.wait_for(|connected| !connected).await; // fails if this daemon drops the connection
         }
     }
 
@@ -232,11 +232,11 @@ impl Container {
         self.inner.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    async fn call(&self, id: u64, fds: usize, request: Request) -> Answer {
-        let (sender, answer) = oneshot::channel();
-        self.send(Call { request, answer: Some((id, fds, sender)) }).await?;
-        match tokio::time::timeout(CALL_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => answer,
+    async fn call(&self, id: u64, fds: usize, request: Request) -> Reply {
+        let (sender, reply) = oneshot::channel();
+        self.send(Call { request, reply: Some((id, fds, sender)) }).await?;
+        match tokio::time::timeout(CALL_TIMEOUT, reply).await {
+            Ok(Ok(reply)) => reply,
             Ok(Err(_)) => Err(CallError::Disconnected),
             Err(_) => Err(CallError::Timeout),
         }
@@ -254,7 +254,7 @@ impl Container {
 struct Connection {
     run_dir: PathBuf,
     inbox: mpsc::Receiver<Call>,
-    pending: HashMap<u64, (usize, oneshot::Sender<Answer>)>,
+    pending: HashMap<u64, (usize, oneshot::Sender<Reply>)>,
     state: watch::Sender<InitState>,
     spool: watch::Sender<SpoolProgress>,
     exit: watch::Sender<Option<ExitRecord>>,
@@ -273,7 +273,7 @@ impl Connection {
             tokio::select! {
                 () = stop.cancelled() => return,
                 report = reader.next(&read) => match report {
-                    Ok(Some(report)) => self.note(report, &mut reader),
+                    Ok(Some(report)) => self.handle_report(report, &mut reader),
                     Ok(None) => break,
                     Err(err) => {
                         warn!(run_dir = %self.run_dir.display(), %err, "reading from the job's monitor failed");
@@ -282,7 +282,7 @@ impl Connection {
                 },
                 call = self.inbox.recv() => {
                     let Some(call) = call else { return };
-                    if !self.pass_on(call, &mut write).await {
+                    if !self.send_call(call, &mut write).await {
                         break;
                     }
                 }
@@ -296,21 +296,21 @@ impl Connection {
         if self.exit.borrow().is_none() {
             tokio::select! {
                 () = stop.cancelled() => {}
-                record = last_words(&self.run_dir) => self.note_exit(record),
+                record = wait_for_exit_record(&self.run_dir) => self.handle_exit(record),
             }
         }
     }
 
-    /// False when the monitor cannot be reached.
-    async fn pass_on(&mut self, call: Call, write: &mut OwnedWriteHalf) -> bool {
-        if let Some((id, fds, answer)) = call.answer {
+    /// Returns false if the monitor is unreachable.
+    async fn send_call(&mut self, call: Call, write: &mut OwnedWriteHalf) -> bool {
+        if let Some((id, fds, reply)) = call.reply {
             self.pending.retain(|_, (_, waiting)| !waiting.is_closed());
-            self.pending.insert(id, (fds, answer));
+            self.pending.insert(id, (fds, reply));
         }
         matches!(tokio::time::timeout(WRITE_TIMEOUT, wire::send(write, &call.request)).await, Ok(Ok(())))
     }
 
-    fn note(&mut self, report: Report, reader: &mut wire::Reader) {
+    fn handle_report(&mut self, report: Report, reader: &mut wire::Reader) {
         match report {
             Report::Hello { state, spool, .. } => {
                 self.set_state(state);
@@ -319,23 +319,23 @@ impl Connection {
             Report::State { state } => self.set_state(state),
             Report::Spool { progress } => drop(self.spool.send_replace(progress)),
             Report::Reply { id, error } => {
-                if let Some((_, answer)) = self.pending.remove(&id) {
-                    let _ = answer.send(error.map_or(Ok(Vec::new()), |error| Err(CallError::Refused(error))));
+                if let Some((_, reply)) = self.pending.remove(&id) {
+                    let _ = reply.send(error.map_or(Ok(Vec::new()), |error| Err(CallError::Refused(error))));
                 }
             }
-            Report::Fds { id, error } => self.note_fds(id, error, reader),
-            Report::Exit { record } => self.note_exit(Some(record)),
+            Report::Fds { id, error } => self.handle_fds(id, error, reader),
+            Report::Exit { record } => self.handle_exit(Some(record)),
         }
     }
 
-    /// A waiter that gave up leaves its entry behind until the next call, so that descriptors that arrive late are
+    /// A caller that timed out leaves its entry behind until the next call, so that descriptors that arrive late are
     /// taken from the queue and closed.
-    fn note_fds(&mut self, id: u64, error: Option<String>, reader: &mut wire::Reader) {
-        let Some((count, answer)) = self.pending.remove(&id) else {
+    fn handle_fds(&mut self, id: u64, error: Option<String>, reader: &mut wire::Reader) {
+        let Some((count, reply)) = self.pending.remove(&id) else {
             reader.fds.clear();
             return;
         };
-        let _ = answer.send(match error {
+        let _ = reply.send(match error {
             Some(error) => Err(CallError::Refused(error)),
             None => {
                 let count = count.min(reader.fds.len());
@@ -344,7 +344,7 @@ impl Connection {
         });
     }
 
-    fn note_exit(&self, record: Option<ExitRecord>) {
+    fn handle_exit(&self, record: Option<ExitRecord>) {
         let Some(record) = record else {
             debug!(run_dir = %self.run_dir.display(), "the job's monitor is gone without an exit record");
             return;
@@ -363,14 +363,14 @@ impl Connection {
     }
 }
 
-/// What a monitor that hung up has left: its exit record, as soon as there is one; `None` when the monitor ended
-/// without. A monitor that lives but hung up serves another daemon now.
-async fn last_words(run_dir: &Path) -> Option<ExitRecord> {
+/// Returns the exit record of a monitor that has disconnected, or `None` if it exits without one. A monitor that still
+/// runs is serving another daemon, so this waits until it exits.
+async fn wait_for_exit_record(run_dir: &Path) -> Option<ExitRecord> {
     if let Some(record) = bundle::exit_record(run_dir).await {
         return Some(record);
     }
     if let Some(monitor) = MonitorProcess::find(run_dir) {
-        monitor.ended().await;
+        monitor.wait_for_exit().await;
     }
     bundle::exit_record(run_dir).await
 }

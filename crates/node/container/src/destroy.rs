@@ -1,4 +1,4 @@
-//! Removing what is left of a container.
+//! Removes a container's processes, cgroups and files.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,20 +11,20 @@ use crate::runtime::Runtime;
 
 /// How long processes may take to die and their cgroups to empty.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a monitor may take to end by itself after its container has.
+/// How long a monitor may take to exit on its own after its container has exited.
 const MONITOR_EXIT_TIMEOUT: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_millis(2);
 
 impl Runtime {
-    /// Kills what still runs of the container of `run_dir`, its monitor included, and removes its cgroups and the files
-    /// that this crate made there. The spool, the pinned network namespace and the root file system are not touched.
-    /// Idempotent; works also when the run directory is gone or the container was never finished.
+    /// Kills the remaining processes of the container of `run_dir`, its monitor included, and removes its cgroups and
+    /// the files that this crate created there. The spool, the pinned network namespace and the root file system are
+    /// not touched. Idempotent; works also when the run directory is gone or the container was only partly created.
     pub async fn destroy(&self, run_dir: &Path) {
         let monitor = MonitorProcess::find(run_dir);
         if let Some(monitor) = &monitor {
             let record = bundle::exit_record(run_dir).await;
             if record.is_none() {
-                // It may be a supervisor still at work: first, so that nothing new appears in the cgroup.
+                // It may still be a supervisor. Kill it first, so that it adds no processes to the cgroup.
                 monitor.kill();
             }
         }
@@ -32,16 +32,14 @@ impl Runtime {
             self.empty_cgroup(&cgroup).await;
         }
         if let Some(monitor) = monitor
-            && tokio::time::timeout(MONITOR_EXIT_TIMEOUT, monitor.ended()).await.is_err()
+            && tokio::time::timeout(MONITOR_EXIT_TIMEOUT, monitor.wait_for_exit()).await.is_err()
         {
             monitor.kill();
-            let _ = tokio::time::timeout(KILL_TIMEOUT, monitor.ended()).await;
+            let _ = tokio::time::timeout(KILL_TIMEOUT, monitor.wait_for_exit()).await;
         }
-        if let Ok(mut cpu_before) = self.inner.cpu_before.lock() {
-            cpu_before.remove(run_dir);
-        }
+        self.inner.cpu_samples.lock().remove(run_dir);
         let run_dir = run_dir.to_owned();
-        let removed = tokio::task::spawn_blocking(move || remove_files(&run_dir)).await;
+        let removed = flynn_tasks::blocking(move || remove_files(&run_dir)).await;
         if let Err(err) = removed {
             warn!(%err, "removing the container's files failed");
         }
@@ -50,9 +48,10 @@ impl Runtime {
     async fn empty_cgroup(&self, cgroup: &str) {
         let deadline = tokio::time::Instant::now() + KILL_TIMEOUT;
         loop {
-            let (cgroups, path) = (self.inner.cgroups.clone(), cgroup.to_owned());
-            // Reading and removing cgroups waits for kernel locks: not on the daemon's threads.
-            let removed = tokio::task::spawn_blocking(move || {
+            let cgroups = self.inner.cgroups.clone();
+            let path = cgroup.to_owned();
+            // Reading and removing cgroups blocks on kernel locks.
+            let removed = flynn_tasks::blocking(move || {
                 cgroups.kill(&path);
                 cgroups.remove(&path)
             });
@@ -73,20 +72,20 @@ impl Runtime {
     }
 }
 
-/// Removes the files of an earlier or ended container. The supervisor's configuration goes last: it names the rest.
+/// Removes the loop device and the files of an earlier or exited container.
 pub(crate) fn remove_files(run_dir: &Path) {
     if let Some(number) = bundle::load(run_dir).ok().and_then(|config| config.loop_device) {
         profile::release_loop_device(number);
     }
     for directory in [bundle::RUNTIME, bundle::SHARED] {
-        tolerate(run_dir, directory, std::fs::remove_dir_all(run_dir.join(directory)));
+        warn_unless_removed(run_dir, directory, std::fs::remove_dir_all(run_dir.join(directory)));
     }
-    for file in bundle::LEFT {
-        tolerate(run_dir, file, std::fs::remove_file(run_dir.join(file)));
+    for file in bundle::CREATED_FILES {
+        warn_unless_removed(run_dir, file, std::fs::remove_file(run_dir.join(file)));
     }
 }
 
-fn tolerate(run_dir: &Path, name: &str, result: std::io::Result<()>) {
+fn warn_unless_removed(run_dir: &Path, name: &str, result: std::io::Result<()>) {
     match result {
         Err(err) if err.kind() != std::io::ErrorKind::NotFound => {
             warn!(run_dir = %run_dir.display(), name, %err, "a file of the container cannot be removed");

@@ -1,15 +1,15 @@
-//! System call filters: from a policy to a program for the kernel. Pure.
+//! Compiles a seccomp policy to a BPF program. Pure.
 //!
-//! The program is a search tree over call numbers for each instruction set that the processor runs. Making it here takes
-//! some microseconds, where adding some hundred rules one by one to a general library's filter takes ten milliseconds of
-//! every start. See the kernel's `seccomp_filter.rst` and `linux/filter.h`.
+//! The program is a search tree over call numbers for each instruction set that the processor runs. Compiling it here
+//! takes microseconds; adding several hundred rules one by one with a general library took 10 ms of every start. See
+//! the kernel's `seccomp_filter.rst` and `linux/filter.h`.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What becomes of a call.
+/// The action for a system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Allow,
@@ -17,7 +17,7 @@ pub(crate) enum Verdict {
     Errno(u16),
 }
 
-/// Looks at one of a call's arguments: whether its bits under `mask` are `value`, or are anything else.
+/// Tests whether an argument's bits under `mask` equal `value` or, if `equal` is false, differ from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Condition {
     pub(crate) argument: u8,
@@ -26,7 +26,7 @@ pub(crate) struct Condition {
     pub(crate) equal: bool,
 }
 
-/// A rule for one call; names that an instruction set does not have mean nothing there.
+/// A rule for one system call. It is ignored for instruction sets that lack the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     pub(crate) name: &'static str,
@@ -35,11 +35,11 @@ pub(crate) struct Rule {
     pub(crate) verdict: Verdict,
 }
 
-/// All rules; of those for one call the first that applies counts.
+/// For each system call, the first matching rule wins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
     pub(crate) rules: Vec<Rule>,
-    pub(crate) otherwise: Verdict,
+    pub(crate) default: Verdict,
 }
 
 /// One instruction, `struct sock_filter`: code, jump when true, jump when false, operand.
@@ -54,13 +54,13 @@ const JUMP_EQUAL: u16 = 0x15;
 const JUMP_GREATER_OR_EQUAL: u16 = 0x35;
 const RETURN: u16 = 0x06;
 
-// linux/seccomp.h: what a program returns, and where it finds number, instruction set and arguments.
+// linux/seccomp.h: return values, and offsets in `seccomp_data`.
 const RET_ALLOW: u32 = 0x7fff_0000;
 const RET_ERRNO: u32 = 0x0005_0000;
 const RET_KILL_PROCESS: u32 = 0x8000_0000;
-const NUMBER_AT: u32 = 0;
-const INSTRUCTION_SET_AT: u32 = 4;
-const ARGUMENTS_AT: u32 = 16;
+const NUMBER_OFFSET: u32 = 0;
+const INSTRUCTION_SET_OFFSET: u32 = 4;
+const ARGUMENTS_OFFSET: u32 = 16;
 
 /// An instruction set's name in linux/audit.h, and its call numbers.
 struct InstructionSet {
@@ -68,7 +68,7 @@ struct InstructionSet {
     number: fn(&str) -> Option<u32>,
 }
 
-/// The numbers in an instruction set of the kernel.
+/// Defines a function that maps system call names to their numbers in an instruction set.
 macro_rules! numbers {
     ($set:ident) => {
         fn $set(name: &str) -> Option<u32> {
@@ -77,8 +77,8 @@ macro_rules! numbers {
     };
 }
 
-/// Those that the processor runs: also the smaller word size, for programs of others. Calls of any other (on x86-64 the
-/// x32 calls, whose numbers are out of any range) find no rule.
+/// The native instruction set and its 32-bit variant. The x32 calls on x86-64 match no rule, because their numbers are
+/// out of range.
 #[cfg(target_arch = "x86_64")]
 const INSTRUCTION_SETS: [InstructionSet; 2] =
     [InstructionSet { audit: 0xc000_003e, number: x86_64 }, InstructionSet { audit: 0x4000_0003, number: x86 }];
@@ -96,13 +96,13 @@ numbers!(aarch64);
 numbers!(arm);
 
 impl Policy {
-    /// The policy as a program. A call of an instruction set that the processor should not know ends the process.
+    /// Compiles the policy. A call from an unexpected instruction set kills the process.
     pub(crate) fn program(&self) -> Vec<Instruction> {
-        let mut program = vec![Instruction(LOAD, 0, 0, INSTRUCTION_SET_AT)];
+        let mut program = vec![Instruction(LOAD, 0, 0, INSTRUCTION_SET_OFFSET)];
         for set in &INSTRUCTION_SETS {
             let calls = self.calls(set.number);
             let section =
-                [vec![Instruction(LOAD, 0, 0, NUMBER_AT)], search(&segments(&calls, self.otherwise))].concat();
+                [vec![Instruction(LOAD, 0, 0, NUMBER_OFFSET)], search(&segments(&calls, self.default))].concat();
             program.push(Instruction(JUMP_EQUAL, 1, 0, set.audit));
             program.push(Instruction(JUMP, 0, 0, length(&section)));
             program.extend(section);
@@ -123,11 +123,11 @@ impl Policy {
     }
 }
 
-/// What is done about the call numbers from the first on, up to the next segment's.
+/// The first call number of a range, and the code for all calls up to the next segment.
 type Segment = (u32, Vec<Instruction>);
 
 /// Number ranges with the same code, beginning at 0.
-fn segments(calls: &BTreeMap<u32, Vec<Rule>>, otherwise: Verdict) -> Vec<Segment> {
+fn segments(calls: &BTreeMap<u32, Vec<Rule>>, default: Verdict) -> Vec<Segment> {
     let mut segments: Vec<Segment> = Vec::new();
     let mut add = |from: u32, code: Vec<Instruction>| {
         if segments.last().is_none_or(|(_, last)| *last != code) {
@@ -137,12 +137,12 @@ fn segments(calls: &BTreeMap<u32, Vec<Rule>>, otherwise: Verdict) -> Vec<Segment
     let mut next = 0;
     for (number, rules) in calls {
         if *number > next {
-            add(next, vec![leaf(otherwise)]);
+            add(next, vec![leaf(default)]);
         }
-        add(*number, decide(rules, otherwise));
+        add(*number, compile_rules(rules, default));
         next = number + 1;
     }
-    add(next, vec![leaf(otherwise)]);
+    add(next, vec![leaf(default)]);
     segments
 }
 
@@ -154,7 +154,8 @@ fn search(segments: &[Segment]) -> Vec<Instruction> {
         _ => {
             let (left, right) = segments.split_at(segments.len() / 2);
             let from = right.first().map_or(0, |(from, _)| *from);
-            let (left, right) = (search(left), search(right));
+            let left = search(left);
+            let right = search(right);
             let mut code = match u8::try_from(left.len()) {
                 Ok(distance) => vec![Instruction(JUMP_GREATER_OR_EQUAL, distance, 0, from)],
                 Err(_) => {
@@ -169,23 +170,23 @@ fn search(segments: &[Segment]) -> Vec<Instruction> {
     }
 }
 
-/// The verdict on one call.
-fn decide(rules: &[Rule], otherwise: Verdict) -> Vec<Instruction> {
+/// Compiles the rules of one system call.
+fn compile_rules(rules: &[Rule], default: Verdict) -> Vec<Instruction> {
     let mut code = Vec::new();
     for rule in rules {
         let Some(condition) = rule.when else {
             code.push(leaf(rule.verdict));
             return code;
         };
-        code.extend(test(condition, rule.verdict));
+        code.extend(compile_condition(condition, rule.verdict));
     }
-    code.push(leaf(otherwise));
+    code.push(leaf(default));
     code
 }
 
-/// Returns the verdict when the condition holds, else goes on behind.
-fn test(condition: Condition, verdict: Verdict) -> Vec<Instruction> {
-    let at = ARGUMENTS_AT + 8 * u32::from(condition.argument);
+/// Emits code that returns the verdict if the condition holds, and falls through otherwise.
+fn compile_condition(condition: Condition, verdict: Verdict) -> Vec<Instruction> {
+    let at = ARGUMENTS_OFFSET + 8 * u32::from(condition.argument);
     let (low_at, high_at) = if cfg!(target_endian = "little") { (at, at + 4) } else { (at + 4, at) };
     let low = |wide: u64| (wide & u64::from(u32::MAX)) as u32;
     let high = |wide: u64| (wide >> 32) as u32;
@@ -199,9 +200,10 @@ fn test(condition: Condition, verdict: Verdict) -> Vec<Instruction> {
         if *mask != u32::MAX {
             code.push(Instruction(AND, 0, 0, *mask));
         }
-        // How far the verdict and what is behind it are, after this instruction.
+        // Jump distances from this instruction to the verdict and past it.
         let rest: u8 = if is_last { 0 } else { 2 + u8::from(halves.last().is_some_and(|half| half.1 != u32::MAX)) };
-        let (to_verdict, to_end) = (rest, rest + 1);
+        let to_verdict = rest;
+        let to_end = rest + 1;
         code.push(match (condition.equal, is_last) {
             (true, true) => Instruction(JUMP_EQUAL, to_verdict, to_end, *value),
             (true, false) => Instruction(JUMP_EQUAL, 0, to_end, *value),
@@ -209,7 +211,7 @@ fn test(condition: Condition, verdict: Verdict) -> Vec<Instruction> {
             (false, false) => Instruction(JUMP_EQUAL, 0, to_verdict, *value),
         });
     }
-    // Without a bit to look at the condition holds or not once and for all.
+    // With no bits to compare, the condition is constant.
     if condition.equal || !halves.is_empty() {
         code.push(leaf(verdict));
     }

@@ -1,16 +1,16 @@
 //! Runs one job in a container that outlives the daemon.
 //!
-//! The daemon holds a [`Runtime`]. [`Runtime::start`] writes the container's configuration into the job's run
-//! directory and spawns its own executable again as *supervisor* ([`supervise`]). That process has one thread, which
-//! libcontainer needs (called from a threaded process it hangs or breaks one start in thirty); it builds the container,
-//! then turns itself into the job's *monitor* by `exec`. So the monitor is the parent of the container's process 1 and
-//! learns its exit status, whatever becomes of the daemon. A [`Container`] is a connection to a monitor;
-//! [`Runtime::reconnect`] makes one after the daemon was restarted, [`Runtime::destroy`] removes what is left.
+//! The daemon holds a [`Runtime`]. [`Runtime::start`] writes the container's configuration into the job's run directory
+//! and spawns its own executable again as *supervisor* ([`supervise`]). That process has one thread, which libcontainer
+//! needs (called from a threaded process it hangs or breaks one start in thirty); it builds the container, then turns
+//! itself into the job's *monitor* by `exec`. So the monitor is the parent of the container's process 1 and learns its
+//! exit status, even if the daemon exits. A [`Container`] is a connection to a monitor; [`Runtime::reconnect`] makes
+//! one after the daemon was restarted, [`Runtime::destroy`] removes the container.
 //!
 //! **Invariant**: libcontainer is called only by [`supervise`], never in the daemon's process.
-//! **Invariant**: `oci` and `cgroup::limits` are pure: what a container may do is decided there and tested by tables.
-//! **Invariant**: everything that [`Runtime::start`] makes is found and removed by [`Runtime::destroy`] from the run
-//! directory alone, also when the starting process was killed halfway.
+//! **Invariant**: `oci` and `cgroup::limits` are pure: they decide a container's permissions and have table tests.
+//! **Invariant**: everything that [`Runtime::start`] creates is found and removed by [`Runtime::destroy`] from the run
+//! directory alone, even if the starting process was killed halfway.
 //! **Invariant**: unsafe code is in `sys` only.
 
 mod bundle;

@@ -16,7 +16,7 @@ const LOOP_MAJOR: i64 = 7;
 const FIRST_LOOP: u32 = 4096;
 const MAX_LOOP: u32 = FIRST_LOOP + 4096;
 
-/// Why a profile cannot be had on this host.
+/// Why a profile cannot be applied on this host.
 #[derive(Debug, thiserror::Error)]
 pub enum ProfileError {
     #[error("unknown job profile: {0}")]
@@ -30,10 +30,10 @@ pub enum ProfileError {
     },
 }
 
-/// What profiles add to a container.
+/// The devices, mounts and capabilities that profiles add to a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Granted {
-    /// Made in the container and allowed.
+pub(crate) struct ProfileGrants {
+    /// Created in the container and allowed.
     pub(crate) devices: Vec<Device>,
     /// Only allowed.
     pub(crate) allowed: Vec<Device>,
@@ -43,55 +43,55 @@ pub(crate) struct Granted {
 }
 
 /// Applies profiles in order.
-pub(crate) fn grant(profiles: &[String]) -> Result<Granted, ProfileError> {
-    let mut granted = Granted::default();
+pub(crate) fn grant(profiles: &[String]) -> Result<ProfileGrants, ProfileError> {
+    let mut grants = ProfileGrants::default();
     for profile in profiles {
         let applied = match profile.as_str() {
-            "zfs" => zfs(&mut granted),
-            "kvm" => kvm(&mut granted),
-            "loop" => loop_device(&mut granted),
+            "zfs" => zfs(&mut grants),
+            "kvm" => kvm(&mut grants),
+            "loop" => loop_device(&mut grants),
             _ => Err(ProfileError::Unknown(profile.clone())),
         };
         if let Err(err) = applied {
-            if let Some(number) = granted.loop_device {
+            if let Some(number) = grants.loop_device {
                 release_loop_device(number);
             }
             return Err(err);
         }
     }
-    Ok(granted)
+    Ok(grants)
 }
 
-fn zfs(granted: &mut Granted) -> Result<(), ProfileError> {
+fn zfs(grants: &mut ProfileGrants) -> Result<(), ProfileError> {
     let failed = |reason| move |source| ProfileError::Apply { profile: "zfs", reason, source };
     let numbers = std::fs::read_to_string("/sys/class/misc/zfs/dev").map_err(failed("the host has no ZFS"))?;
     let (major, minor) = parse_numbers(&numbers)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, numbers.trim().to_owned()))
         .map_err(failed("the numbers of /dev/zfs are unreadable"))?;
-    granted.devices.push(device('c', "/dev/zfs", major, minor));
-    granted.allowed.push(device('b', "", ZVOL_MAJOR, -1));
+    grants.devices.push(device('c', "/dev/zfs", major, minor));
+    grants.allowed.push(device('b', "", ZVOL_MAJOR, -1));
     let zvols = PathBuf::from("/dev/zvol");
     if zvols.is_dir() {
-        granted.mounts.push(Mount { source: zvols.clone(), target: zvols, writeable: false });
+        grants.mounts.push(Mount { source: zvols.clone(), target: zvols, writeable: false });
     }
     Ok(())
 }
 
-fn kvm(granted: &mut Granted) -> Result<(), ProfileError> {
-    granted.devices.push(device('c', "/dev/kvm", 10, 232));
-    granted.devices.push(device('c', "/dev/net/tun", 10, 200));
-    granted.capabilities.push("CAP_NET_ADMIN");
+fn kvm(grants: &mut ProfileGrants) -> Result<(), ProfileError> {
+    grants.devices.push(device('c', "/dev/kvm", 10, 232));
+    grants.devices.push(device('c', "/dev/net/tun", 10, 200));
+    grants.capabilities.push("CAP_NET_ADMIN");
     Ok(())
 }
 
-fn loop_device(granted: &mut Granted) -> Result<(), ProfileError> {
-    if granted.loop_device.is_some() {
+fn loop_device(grants: &mut ProfileGrants) -> Result<(), ProfileError> {
+    if grants.loop_device.is_some() {
         return Ok(());
     }
     let failed = |source| ProfileError::Apply { profile: "loop", reason: "no loop device can be made", source };
     let number = sys::add_loop_device(FIRST_LOOP..MAX_LOOP).map_err(failed)?;
-    granted.loop_device = Some(number);
-    granted.devices.push(device('b', "/dev/loop0", LOOP_MAJOR, i64::from(number)));
+    grants.loop_device = Some(number);
+    grants.devices.push(device('b', "/dev/loop0", LOOP_MAJOR, i64::from(number)));
     Ok(())
 }
 
@@ -132,9 +132,9 @@ mod tests {
 
     #[test]
     fn kvm_brings_its_devices_and_the_right_to_bridge() {
-        let granted = grant(&["kvm".into()]).unwrap();
-        let paths: Vec<&str> = granted.devices.iter().map(|device| device.path.as_str()).collect();
-        assert_eq!((paths, granted.capabilities), (vec!["/dev/kvm", "/dev/net/tun"], vec!["CAP_NET_ADMIN"]));
+        let grants = grant(&["kvm".into()]).unwrap();
+        let paths: Vec<&str> = grants.devices.iter().map(|device| device.path.as_str()).collect();
+        assert_eq!((paths, grants.capabilities), (vec!["/dev/kvm", "/dev/net/tun"], vec!["CAP_NET_ADMIN"]));
     }
 
     #[test]

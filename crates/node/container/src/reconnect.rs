@@ -10,18 +10,18 @@ use crate::bundle::{self, MonitorProcess};
 use crate::client::Container;
 use crate::runtime::Runtime;
 
-/// Longest wait for a monitor that lives but does not answer yet: its container may just be in the making.
+/// How long to wait for a monitor that runs but does not respond yet: it may still be creating its container.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// What has become of a container.
+/// The state in which a container was found.
 #[derive(Debug)]
 pub enum Reconnect {
     Running(Container),
-    /// It has ended. If the monitor is still there, it waits to be released.
+    /// The container has exited. If its monitor still runs, it is waiting to be released.
     Ended(ExitRecord, Option<Container>),
-    /// There is neither monitor nor record: the container was never started, or the machine was.
-    /// [`Runtime::destroy`] removes what may be left of it.
+    /// Neither a monitor nor an exit record exists: the container never started, or the host rebooted.
+    /// [`Runtime::destroy`] removes any leftovers.
     Lost,
 }
 
@@ -30,7 +30,7 @@ impl Runtime {
     pub async fn reconnect(&self, run_dir: &Path) -> Reconnect {
         let deadline = tokio::time::Instant::now() + RECONNECT_TIMEOUT;
         loop {
-            // Asked before the connection attempt: a monitor that ends in between has written its record by then.
+            // Check before connecting: a monitor that exits in between has written its record by then.
             let monitor = MonitorProcess::find(run_dir);
             let ended = bundle::exit_record(run_dir).await;
             match (Container::connect(run_dir).await, ended) {

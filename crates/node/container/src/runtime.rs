@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use flynn_types::id::JobId;
+use parking_lot::Mutex;
 
 use crate::cgroup::{CgroupError, Cgroups};
 
@@ -21,7 +22,7 @@ pub struct RuntimeConfig {
 }
 
 impl RuntimeConfig {
-    /// Starts this very program as supervisor, with the cgroups below `flynn`.
+    /// Uses the current executable as the supervisor, and `flynn` as the cgroup root.
     pub fn new(init_binary: impl Into<PathBuf>) -> Self {
         Self {
             supervisor: vec!["/proc/self/exe".into(), "supervise".into()],
@@ -36,7 +37,7 @@ impl RuntimeConfig {
 pub enum RuntimeError {
     #[error("no supervisor command is configured")]
     NoSupervisor,
-    #[error("flynn-init is not at {path}; install it there or name its place with --flynn-init")]
+    #[error("flynn-init is not at {path}; install it there or pass its path with --flynn-init")]
     NoInit {
         path: PathBuf,
         #[source]
@@ -58,12 +59,12 @@ pub struct Runtime {
 pub(crate) struct Inner {
     pub(crate) config: RuntimeConfig,
     pub(crate) cgroups: Cgroups,
-    /// Processor time of each run directory's container at the last look, for percentages.
-    pub(crate) cpu_before: Mutex<HashMap<PathBuf, (u64, Instant)>>,
+    /// The previous CPU time of each run directory's container, for computing percentages.
+    pub(crate) cpu_samples: Mutex<HashMap<PathBuf, (u64, Instant)>>,
 }
 
 impl Runtime {
-    /// Looks at the machine: which cgroup version, which controllers. Changes nothing yet.
+    /// Validates the configuration and detects the cgroup hierarchies. On cgroup v1, mounts missing controllers.
     pub fn new(config: RuntimeConfig) -> Result<Self, RuntimeError> {
         if config.supervisor.is_empty() {
             return Err(RuntimeError::NoSupervisor);
@@ -75,11 +76,10 @@ impl Runtime {
             .map_err(|source| RuntimeError::NoInit { path: config.init_binary.clone(), source })?;
         let cgroups = Cgroups::detect(&config.cgroup_root)?;
         let config = RuntimeConfig { init_binary, ..config };
-        Ok(Self { inner: Arc::new(Inner { config, cgroups, cpu_before: Mutex::default() }) })
+        Ok(Self { inner: Arc::new(Inner { config, cgroups, cpu_samples: Mutex::default() }) })
     }
 
-    /// Makes the partitions' cgroups with their processor weights (cpu shares), and whatever of the hierarchies is
-    /// missing for containers. Idempotent.
+    /// Creates the partitions' cgroups and sets their CPU shares. Idempotent.
     pub fn ensure_partitions(&self, partitions: &[(String, u64)]) -> Result<(), RuntimeError> {
         if let Some((bad, _)) = partitions.iter().find(|(name, _)| !is_cgroup_name(name)) {
             return Err(RuntimeError::CgroupName(bad.clone()));

@@ -1,4 +1,4 @@
-//! What the daemon asks for: a job, already prepared, in the terms of this crate.
+//! The description of a container that the daemon passes to this crate.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use flynn_types::host;
 use flynn_types::id::JobId;
 use flynn_types::init::InitConfig;
 
-/// Everything that a container is made of.
+/// The complete configuration of a container.
 #[derive(Clone, Debug)]
 pub struct ContainerSpec {
     pub job_id: JobId,
-    /// The job's own directory, for example `<run root>/container/<job id>`. Made when missing; its last component is
+    /// The job's own directory, for example `<run root>/container/<job id>`. Created if missing; its last component is
     /// the job's id, by which the cgroups are found when nothing else is left.
     pub run_dir: PathBuf,
     /// Mounted root file system.
@@ -35,7 +35,7 @@ pub struct ContainerSpec {
     pub allowed_devices: Option<Vec<host::Device>>,
     pub created_devices: Option<Vec<host::Device>>,
     pub writeable_cgroups: bool,
-    /// A job of the platform itself: gets the wider defaults of the Go implementation.
+    /// A job of a system app, which gets the wider defaults of the Go implementation.
     pub system: bool,
     /// A job that builds images: may `mknod` and `chroot`, and is not confined by AppArmor.
     pub builder: bool,
@@ -43,20 +43,20 @@ pub struct ContainerSpec {
     pub profiles: Vec<String>,
     pub init: InitConfig,
     pub disable_log: bool,
-    /// Most bytes of output that wait on disk for the daemon.
+    /// Maximum size of the output that waits on disk for the daemon.
     pub spool_limit_bytes: u64,
-    /// The job starts when its one client has come, which may be away for this long.
+    /// If set, the job starts when its client attaches, and the client may stay disconnected for this long.
     pub client_absence: Option<Duration>,
 }
 
-/// What the kernel enforces on the container as a whole.
+/// The cgroup limits of the whole container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// Hard limit; there is no swap beyond it. 0 or less means none.
     pub memory_bytes: i64,
     /// Relative weight, 1024 for one core. `None` leaves the kernel's default.
     pub cpu_shares: Option<u64>,
-    /// Most processes and threads at once. 0 means no limit.
+    /// Maximum number of processes and threads. 0 means no limit.
     pub processes: u64,
 }
 

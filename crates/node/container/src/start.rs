@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use flynn_tasks::blocking;
 use flynn_types::id::JobId;
 use flynn_types::init::{InitState, MonitorConfig, files};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,15 +23,14 @@ use crate::profile::{self, ProfileError};
 use crate::runtime::Runtime;
 use crate::spec::ContainerSpec;
 
-/// Longest time that a supervisor may take. An idle machine needs some milliseconds; a node that starts all its jobs
-/// after a power cut is not idle.
+/// An idle host needs only milliseconds, but a host that starts all its jobs after a power cut is much slower.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest wait for the init process to say that it is there.
+/// How long to wait for init to report its first state.
 const INIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most bytes of a supervisor's last words.
+/// In bytes.
 const MAX_OUTCOME_LEN: u64 = 64 * 1024;
 
-/// Why a container was not started. The text is shown to the job's owner. Nothing of the container is left.
+/// Why a container was not started. The text is shown to the user. The partly created container has been removed.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -64,27 +64,27 @@ pub enum StartError {
         #[source]
         source: io::Error,
     },
-    /// In the words of the supervisor.
+    /// The supervisor's error message.
     #[error("create the container: {0}")]
     Create(String),
-    #[error("creating the container took longer than {} s, given up", SUPERVISOR_TIMEOUT.as_secs())]
+    #[error("creating the container took longer than {} s", SUPERVISOR_TIMEOUT.as_secs())]
     Timeout,
     /// The text that clients know for an init process that cannot be reached.
     #[error("failed to connect to container")]
     Connect(#[source] io::Error),
-    /// In the words of init.
+    /// Init's error message.
     #[error("{0}")]
     Init(String),
 }
 
-/// A supervisor process that is ready to build a container. Dropped instead of used, the process ends.
+/// A supervisor process that is ready to build a container. The process exits if this is dropped unused.
 #[derive(Debug)]
 pub struct Supervisor {
     runtime: Runtime,
     run_dir: PathBuf,
     process: Child,
-    /// A byte lets it begin, the end makes it end.
-    begin: ChildStdin,
+    /// A byte starts the build; EOF makes the process exit.
+    start_signal: ChildStdin,
 }
 
 impl Runtime {
@@ -94,9 +94,8 @@ impl Runtime {
         self.supervisor(&spec.job_id, &spec.run_dir, &spec.partition).await?.start(spec).await
     }
 
-    /// Starts the process that is to build the job's container, in a run directory that is made or emptied for it. It
-    /// gets ready while its caller makes root file system and network; moving to its cgroup alone may take the kernel
-    /// ten milliseconds.
+    /// Spawns the supervisor in a new or emptied run directory. It initializes while the caller prepares the root file
+    /// system and the network: moving to its cgroup alone may take 10 ms.
     pub async fn supervisor(&self, job_id: &JobId, run_dir: &Path, partition: &str) -> Result<Supervisor, StartError> {
         if let Some(cgroup) = self.cgroup_of(run_dir)
             && self.inner.cgroups.exists(&cgroup)
@@ -112,7 +111,7 @@ impl Runtime {
             ..SupervisorConfig::default()
         };
         let directory = run_dir.to_owned();
-        let made = blocking(move || {
+        let log = blocking(move || {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
             remove_files(&directory);
             std::fs::create_dir(directory.join(bundle::SHARED))?;
@@ -120,7 +119,7 @@ impl Runtime {
             bundle::open_log(&directory)
         });
         let in_run_dir = |source| StartError::RunDir { path: run_dir.to_owned(), source };
-        self.spawn(run_dir, made.await?.map_err(in_run_dir)?)
+        self.spawn(run_dir, log.await.map_err(task_failed)?.map_err(in_run_dir)?)
     }
 
     fn spawn(&self, run_dir: &Path, log: File) -> Result<Supervisor, StartError> {
@@ -128,7 +127,7 @@ impl Runtime {
         let failed = |source| StartError::Spawn { command: command.join(" "), source };
         let [program, arguments @ ..] = command.as_slice() else { return Err(failed(io::ErrorKind::NotFound.into())) };
         // An empty environment: LISTEN_FDS of a socket-activated daemon would change which descriptors the container
-        // inherits, and the rest is nobody's business.
+        // inherits, and other environment variables must not leak.
         let mut process = Command::new(program)
             .args(arguments)
             .arg(run_dir)
@@ -140,22 +139,23 @@ impl Runtime {
             .stderr(log)
             .spawn()
             .map_err(failed)?;
-        let begin = process.stdin.take().ok_or_else(|| failed(io::ErrorKind::BrokenPipe.into()))?;
-        Ok(Supervisor { runtime: self.clone(), run_dir: run_dir.to_owned(), process, begin })
+        let start_signal = process.stdin.take().ok_or_else(|| failed(io::ErrorKind::BrokenPipe.into()))?;
+        Ok(Supervisor { runtime: self.clone(), run_dir: run_dir.to_owned(), process, start_signal })
     }
 
     /// Writes everything that supervisor, monitor and init read.
-    fn describe(&self, spec: &ContainerSpec) -> Result<(), StartError> {
+    fn write_configs(&self, spec: &ContainerSpec) -> Result<(), StartError> {
         let run_dir = spec.run_dir.as_path();
         let cgroups = &self.inner.cgroups;
         check_sources(spec)?;
         let in_run_dir = |source| StartError::RunDir { path: run_dir.to_owned(), source };
-        let granted = profile::grant(&spec.profiles)?;
+        let grants = profile::grant(&spec.profiles)?;
         // Recorded before anything else can fail: the loop device must be found again.
         let mut supervisor = bundle::load(run_dir).map_err(in_run_dir)?;
-        (supervisor.host_network, supervisor.loop_device) = (spec.netns.is_none(), granted.loop_device);
+        supervisor.host_network = spec.netns.is_none();
+        supervisor.loop_device = grants.loop_device;
         bundle::save(run_dir, &supervisor).map_err(in_run_dir)?;
-        let rules = oci::device_rules(spec, &granted);
+        let rules = oci::device_rules(spec, &grants);
         supervisor.cgroup_writes = cgroups.limits(&supervisor.cgroup, &spec.limits, &rules);
         supervisor.device_program = cgroups.device_program(&supervisor.cgroup, rules);
         supervisor.oom_control = cgroups.oom_control(&supervisor.cgroup);
@@ -168,8 +168,8 @@ impl Runtime {
             apparmor: oci::apparmor_profile_loaded(),
             init_binary: self.inner.config.init_binary.clone(),
         };
-        let config = oci::config(spec, &granted, &supervisor.cgroup, &host)?;
-        supervisor.filter = oci::filter(spec, &granted, &host)?.map(|policy| policy.program());
+        let config = oci::config(spec, &grants, &supervisor.cgroup, &host)?;
+        supervisor.filter = oci::filter(spec, &grants, &host)?.map(|policy| policy.program());
         bundle::save(run_dir, &supervisor).map_err(in_run_dir)?;
         let monitor = MonitorConfig {
             job_id: spec.job_id.to_string(),
@@ -194,7 +194,8 @@ impl Supervisor {
     /// Builds the container and returns when its init process waits to be resumed. The specification names the run
     /// directory, job and partition of this supervisor. On error nothing of it is left but the run directory itself.
     pub async fn start(self, spec: ContainerSpec) -> Result<Container, StartError> {
-        let (runtime, run_dir) = (self.runtime.clone(), self.run_dir.clone());
+        let runtime = self.runtime.clone();
+        let run_dir = self.run_dir.clone();
         let started = self.try_start(spec).await;
         if started.is_err() {
             runtime.destroy(&run_dir).await;
@@ -203,8 +204,9 @@ impl Supervisor {
     }
 
     async fn try_start(self, spec: ContainerSpec) -> Result<Container, StartError> {
-        let (runtime, run_dir) = (self.runtime.clone(), self.run_dir.clone());
-        blocking(move || runtime.describe(&spec)).await??;
+        let runtime = self.runtime.clone();
+        let run_dir = self.run_dir.clone();
+        blocking(move || runtime.write_configs(&spec)).await.map_err(task_failed)??;
         match self.build().await? {
             Outcome::Started(_) => {}
             Outcome::Failed(reason) => return Err(StartError::Create(reason)),
@@ -214,20 +216,20 @@ impl Supervisor {
         Ok(container)
     }
 
-    /// Lets the process build the container and become the monitor, or fail.
+    /// Signals the process to build the container, and waits for the outcome.
     async fn build(self) -> Result<Outcome, StartError> {
-        let Self { runtime: _, run_dir, mut process, mut begin } = self;
-        let _ = begin.write_all(b"\n").await; // one that ended meanwhile says why
-        let mut said = Vec::new();
-        let listening = async {
+        let Self { runtime: _, run_dir, mut process, mut start_signal } = self;
+        let _ = start_signal.write_all(b"\n").await; // if it has exited, its outcome or log gives the reason
+        let mut output = Vec::new();
+        let reading = async {
             match process.stdout.take() {
-                Some(stdout) => stdout.take(MAX_OUTCOME_LEN).read_to_end(&mut said).await,
+                Some(stdout) => stdout.take(MAX_OUTCOME_LEN).read_to_end(&mut output).await,
                 None => Ok(0),
             }
         };
-        match tokio::time::timeout(SUPERVISOR_TIMEOUT, listening).await {
+        match tokio::time::timeout(SUPERVISOR_TIMEOUT, reading).await {
             Ok(Ok(_)) => {}
-            Ok(Err(err)) => return Err(StartError::Create(format!("listening to the supervisor: {err}"))),
+            Ok(Err(err)) => return Err(StartError::Create(format!("read the supervisor's outcome: {err}"))),
             Err(_) => {
                 let _ = process.start_kill();
                 return Err(StartError::Timeout);
@@ -235,15 +237,15 @@ impl Supervisor {
         }
         // Dropped without waiting: tokio reaps the monitor when it ends, as long as this daemon is its parent.
         drop(process);
-        serde_json::from_slice(&said).or_else(|_| Ok(Outcome::Failed(last_log_line(&run_dir))))
+        serde_json::from_slice(&output).or_else(|_| Ok(Outcome::Failed(last_log_line(&run_dir))))
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {
-    tokio::task::spawn_blocking(work).await.map_err(|err| StartError::Create(err.to_string()))
+fn task_failed(err: io::Error) -> StartError {
+    StartError::Create(err.to_string())
 }
 
-/// What a supervisor that ended without an outcome wrote last.
+/// Explains, from its log, why a supervisor exited without an outcome.
 fn last_log_line(run_dir: &Path) -> String {
     let log = std::fs::read_to_string(run_dir.join(bundle::SUPERVISOR_LOG)).unwrap_or_default();
     match log.lines().rev().find(|line| !line.trim().is_empty()) {
@@ -278,7 +280,7 @@ async fn wait_for_init(container: &Container) -> Result<(), StartError> {
 
 fn check_sources(spec: &ContainerSpec) -> Result<(), StartError> {
     let root = std::fs::metadata(&spec.rootfs)
-        .and_then(|found| if found.is_dir() { Ok(()) } else { Err(io::ErrorKind::NotADirectory.into()) });
+        .and_then(|metadata| if metadata.is_dir() { Ok(()) } else { Err(io::ErrorKind::NotADirectory.into()) });
     root.map_err(|source| StartError::Root { path: spec.rootfs.clone(), source })?;
     let binds = spec.mounts.iter().filter(|mount| mount.device.is_empty());
     let binds = binds.map(|mount| (Path::new(&mount.target), Path::new(&mount.location)));

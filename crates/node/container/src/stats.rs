@@ -1,4 +1,4 @@
-//! What a container uses.
+//! A container's resource usage.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::bundle::{self, SupervisorConfig};
 use crate::cgroup::Usage;
 use crate::runtime::Runtime;
 
-/// Why a container's use is unknown.
+/// Why a container's usage cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum StatsError {
     #[error("no container belongs to {}", .0.display())]
@@ -34,7 +34,7 @@ struct Traffic {
 }
 
 impl Runtime {
-    /// Reads what the container of `run_dir` uses; takes a fraction of a millisecond.
+    /// Reads the usage of the container of `run_dir`; takes a fraction of a millisecond.
     pub fn stats(&self, run_dir: &Path) -> Result<JobStats, StatsError> {
         let (config, usage) = self.usage(run_dir)?;
         let traffic = if config.host_network { Traffic::default() } else { traffic_of(run_dir) };
@@ -61,7 +61,7 @@ impl Runtime {
         })
     }
 
-    /// Memory in use that the kernel cannot take back, and the limit, in bytes.
+    /// Returns the unreclaimable memory in use and the limit, in bytes.
     pub fn memory(&self, run_dir: &Path) -> Result<(u64, u64), StatsError> {
         let config = config(run_dir)?;
         self.inner.cgroups.memory(&config.cgroup).map_err(|err| unreadable(run_dir, err))
@@ -73,11 +73,11 @@ impl Runtime {
         Ok((config, usage))
     }
 
-    /// Processor time since the previous call, in percent of one core; 0 the first time.
+    /// CPU time since the previous call, in percent of one core; 0 the first time.
     fn cpu_percent(&self, run_dir: &Path, usage: &Usage) -> f64 {
         let now = Instant::now();
-        let Ok(mut before) = self.inner.cpu_before.lock() else { return 0.0 };
-        match before.insert(run_dir.to_owned(), (usage.cpu_nanos, now)) {
+        let previous = self.inner.cpu_samples.lock().insert(run_dir.to_owned(), (usage.cpu_nanos, now));
+        match previous {
             Some((nanos, then)) => percent(usage.cpu_nanos.saturating_sub(nanos), now - then),
             None => 0.0,
         }

@@ -35,7 +35,7 @@ use crate::{sys, wire};
 /// Descriptors below this number are laid out for container and monitor; all others are made above it.
 const FIRST_FREE_FD: i32 = 20;
 
-/// Environment variable that tells the monitor which process is the container's process 1.
+/// Environment variable that passes the PID of the container's init to the monitor.
 const CONTAINER_PID_VARIABLE: &str = "FLYNN_CONTAINER_PID";
 
 /// Builds the container that is described in `run_dir`, reports to the daemon on standard output and becomes the
@@ -43,47 +43,47 @@ const CONTAINER_PID_VARIABLE: &str = "FLYNN_CONTAINER_PID";
 ///
 /// Must be called in a process with a single thread, before anything else has opened descriptors.
 pub fn supervise(run_dir: &Path) -> i32 {
-    // The report's descriptor is closed by the exec: the daemon reads to its end.
+    // The exec closes this descriptor, which gives the daemon its EOF.
     let report = match sys::duplicate_above(rustix::stdio::stdout(), FIRST_FREE_FD) {
         Ok(report) => report,
         Err(_) => return 1,
     };
     match run(run_dir, &report) {
-        Ok(Unwanted) => {}
-        Err(err) => say(&report, &Outcome::Failed(err.to_string())),
+        Ok(Cancelled) => {}
+        Err(err) => report_outcome(&report, &Outcome::Failed(err.to_string())),
     }
     1
 }
 
-/// The daemon needs no container, or is gone.
-struct Unwanted;
+/// The daemon cancelled the start or exited.
+struct Cancelled;
 
-/// Why the container could not be built; the text is for the job's owner.
+/// Why the container could not be built; the text is shown to the user.
 #[derive(Debug, thiserror::Error)]
 enum SuperviseError {
-    #[error("{attempt}: {source}")]
-    Io { attempt: String, source: io::Error },
+    #[error("{action}: {source}")]
+    Io { action: String, source: io::Error },
     #[error("{0}")]
     Container(String),
 }
 
-fn io(attempt: impl Into<String>) -> impl FnOnce(io::Error) -> SuperviseError {
-    let attempt = attempt.into();
-    move |source| SuperviseError::Io { attempt, source }
+fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> SuperviseError {
+    let action = action.into();
+    move |source| SuperviseError::Io { action, source }
 }
 
-fn errno(attempt: impl Into<String>) -> impl FnOnce(rustix::io::Errno) -> SuperviseError {
-    let attempt = attempt.into();
-    move |source| SuperviseError::Io { attempt, source: source.into() }
+fn errno(action: impl Into<String>) -> impl FnOnce(rustix::io::Errno) -> SuperviseError {
+    let action = action.into();
+    move |source| SuperviseError::Io { action, source: source.into() }
 }
 
-fn say(report: &OwnedFd, outcome: &Outcome) {
+fn report_outcome(report: &OwnedFd, outcome: &Outcome) {
     if let (Ok(json), Ok(fd)) = (serde_json::to_vec(outcome), report.try_clone()) {
         let _ = File::from(fd).write_all(&json); // a daemon that is gone needs no report
     }
 }
 
-fn run(run_dir: &Path, report: &OwnedFd) -> Result<Unwanted, SuperviseError> {
+fn run(run_dir: &Path, report: &OwnedFd) -> Result<Cancelled, SuperviseError> {
     sys::detach(report.as_fd()).map_err(io("leave the daemon's session"))?;
     bundle::record_monitor(run_dir).map_err(io("record the supervisor"))?;
     let load = || bundle::load(run_dir).map_err(io("read the supervisor's configuration"));
@@ -91,12 +91,12 @@ fn run(run_dir: &Path, report: &OwnedFd) -> Result<Unwanted, SuperviseError> {
         crate::cgroup::write(&directory.join("cgroup.procs"), "0")
             .map_err(io(format!("move the supervisor to cgroup {}", directory.display())))?;
     }
-    if !wanted().map_err(io("wait for the daemon"))? {
-        return Ok(Unwanted);
+    if !wait_for_start_signal().map_err(io("wait for the daemon"))? {
+        return Ok(Cancelled);
     }
     let config = load()?;
     sys::raise_hard_limits(&config.hard_limits);
-    let oom_score = normal_oom_score();
+    let oom_score = reset_oom_score();
 
     let streams = Streams::open(run_dir)?;
     streams.lay_out_for_container()?;
@@ -106,7 +106,7 @@ fn run(run_dir: &Path, report: &OwnedFd) -> Result<Unwanted, SuperviseError> {
     let finished = (|| {
         bundle::write_private(&run_dir.join(bundle::CONTAINER_PID), format!("{pid}\n").as_bytes())
             .map_err(io("record the container's process"))?;
-        confine(&config)?;
+        apply_limits(&config)?;
         let oom_events = out_of_memory_events(&config)?;
         container.start().map_err(|err| SuperviseError::Container(with_causes(&err)))?;
         Ok(oom_events)
@@ -117,12 +117,12 @@ fn run(run_dir: &Path, report: &OwnedFd) -> Result<Unwanted, SuperviseError> {
         let _ = std::fs::write("/proc/self/oom_score_adj", score);
     }
     streams.lay_out_for_monitor(oom_events.as_fd()).inspect_err(|_| sys::kill_and_reap(pid))?;
-    say(report, &Outcome::Started(pid));
+    report_outcome(report, &Outcome::Started(pid));
     Err(become_monitor(&config.init_binary, run_dir, pid))
 }
 
-/// Waits until the daemon has everything in place.
-fn wanted() -> io::Result<bool> {
+/// Waits until the daemon has prepared everything. Returns false if it closed the pipe instead.
+fn wait_for_start_signal() -> io::Result<bool> {
     let mut byte = [0];
     loop {
         match rustix::io::read(rustix::stdio::stdin(), &mut byte) {
@@ -133,7 +133,7 @@ fn wanted() -> io::Result<bool> {
     }
 }
 
-/// Everything that container and monitor talk over. All descriptors are above the laid out ones and close on exec.
+/// The pipes and sockets between container and monitor. All are close-on-exec and at least [`FIRST_FREE_FD`].
 struct Streams {
     null: OwnedFd,
     control: (OwnedFd, OwnedFd),
@@ -147,7 +147,7 @@ struct Streams {
 impl Streams {
     fn open(run_dir: &Path) -> Result<Self, SuperviseError> {
         let null = rustix::fs::open("/dev/null", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty());
-        let null = raise(null.map_err(errno("open /dev/null"))?)?;
+        let null = move_above_reserved(null.map_err(errno("open /dev/null"))?)?;
         let sockets = rustix::net::socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None);
         let (ours, theirs) = sockets.map_err(errno("make a socket pair"))?;
         let directory = rustix::fs::open(run_dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
@@ -160,12 +160,12 @@ impl Streams {
         let listener = UnixListener::bind(path).map_err(io("bind the control socket"))?;
         Ok(Self {
             null,
-            control: (raise(ours)?, raise(theirs)?),
+            control: (move_above_reserved(ours)?, move_above_reserved(theirs)?),
             stdin: pipe()?,
             stdout: pipe()?,
             stderr: pipe()?,
             log: pipe()?,
-            listener: raise(listener.into())?,
+            listener: move_above_reserved(listener.into())?,
         })
     }
 
@@ -190,19 +190,19 @@ impl Streams {
             (&self.log.0, 7),
             (&self.listener, 8),
         ])?;
-        sys::place(oom_events, 9).map_err(io("hand over the out-of-memory events"))
+        sys::duplicate_to(oom_events, 9).map_err(io("hand over the out-of-memory events"))
     }
 }
 
 fn lay_out(plan: &[(&OwnedFd, i32)]) -> Result<(), SuperviseError> {
     for (fd, target) in plan {
-        sys::place(fd.as_fd(), *target).map_err(io(format!("hand over descriptor {target}")))?;
+        sys::duplicate_to(fd.as_fd(), *target).map_err(io(format!("hand over descriptor {target}")))?;
     }
     Ok(())
 }
 
 /// Moves a descriptor out of the way of those that are laid out.
-fn raise(fd: OwnedFd) -> Result<OwnedFd, SuperviseError> {
+fn move_above_reserved(fd: OwnedFd) -> Result<OwnedFd, SuperviseError> {
     if fd.as_raw_fd() >= FIRST_FREE_FD {
         return Ok(fd);
     }
@@ -211,7 +211,7 @@ fn raise(fd: OwnedFd) -> Result<OwnedFd, SuperviseError> {
 
 fn pipe() -> Result<(OwnedFd, OwnedFd), SuperviseError> {
     let (read, write) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(errno("make a pipe"))?;
-    Ok((raise(read)?, raise(write)?))
+    Ok((move_above_reserved(read)?, move_above_reserved(write)?))
 }
 
 fn build(
@@ -221,25 +221,27 @@ fn build(
 ) -> Result<libcontainer::container::Container, SuperviseError> {
     let duplicate =
         |fd: &OwnedFd| sys::duplicate_above(fd.as_fd(), FIRST_FREE_FD).map_err(io("duplicate a descriptor"));
-    let (stdin, stdout, stderr) = (duplicate(&streams.null)?, duplicate(&streams.log.1)?, duplicate(&streams.log.1)?);
+    let stdin = duplicate(&streams.null)?;
+    let stdout = duplicate(&streams.log.1)?;
+    let stderr = duplicate(&streams.log.1)?;
     let inherited = i32::try_from(INHERITED_FDS).unwrap_or(4);
     let built = ContainerBuilder::new(config.container_id.clone(), SyscallType::default())
         .with_root_path(run_dir.join(bundle::RUNTIME))
         .map(|builder| builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr).with_preserved_fds(inherited))
-        .map(|builder| builder.with_executor(Filtered { filter: config.filter.clone() }))
+        .map(|builder| builder.with_executor(SeccompExecutor { filter: config.filter.clone() }))
         .and_then(|builder| builder.as_init(run_dir).with_systemd(false).with_detach(false).build());
     built.map_err(|err| SuperviseError::Container(with_causes(&err)))
 }
 
 /// Runs the container's init under its system call filter.
 #[derive(Clone)]
-struct Filtered {
+struct SeccompExecutor {
     filter: Option<Vec<Instruction>>,
 }
 
-impl Executor for Filtered {
-    /// Called in the container's process, the last that may fail the container's creation. Needs no right, since the
-    /// process can gain no privileges any more.
+impl Executor for SeccompExecutor {
+    /// Runs in the container's process, as the last step that can fail the creation. Installing the filter needs no
+    /// capability, because `no_new_privs` is set.
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
         if let Some(filter) = &self.filter {
             sys::install_filter(filter).map_err(|err| {
@@ -254,8 +256,8 @@ impl Executor for Filtered {
     }
 }
 
-/// Limits and device list, now that the container's cgroup exists and before its own program runs.
-fn confine(config: &SupervisorConfig) -> Result<(), SuperviseError> {
+/// Applies limits and the device allowlist, after the cgroup is created and before init runs.
+fn apply_limits(config: &SupervisorConfig) -> Result<(), SuperviseError> {
     for write in &config.cgroup_writes {
         if let Err(err) = crate::cgroup::write(&write.file, &write.value)
             && let Some(purpose) = &write.purpose
@@ -271,13 +273,13 @@ fn confine(config: &SupervisorConfig) -> Result<(), SuperviseError> {
     }
 }
 
-/// Version 1: a descriptor that counts lack of memory. Where that is not to be had the job runs without.
+/// Returns an eventfd for cgroup v1's OOM notifications, or `/dev/null` if they are unavailable.
 fn out_of_memory_events(config: &SupervisorConfig) -> Result<OwnedFd, SuperviseError> {
     if let Some(events) = config.oom_control.as_ref().and_then(|path| subscribe(path).ok()) {
-        return raise(events);
+        return move_above_reserved(events);
     }
     let null = rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
-    raise(null.map_err(errno("open /dev/null"))?)
+    move_above_reserved(null.map_err(errno("open /dev/null"))?)
 }
 
 /// See the kernel's cgroup-v1/memory.rst, "Memory thresholds" and "OOM control".
@@ -290,8 +292,9 @@ fn subscribe(oom_control: &PathBuf) -> io::Result<OwnedFd> {
     Ok(events)
 }
 
-/// The daemon may be protected from the kernel's killer, its jobs must not be. Returns the old value, for the monitor.
-fn normal_oom_score() -> Option<String> {
+/// Jobs must not inherit the daemon's protection from the OOM killer. Returns the old value, to restore for the
+/// monitor.
+fn reset_oom_score() -> Option<String> {
     let score = std::fs::read_to_string("/proc/self/oom_score_adj").ok()?;
     if !score.trim().starts_with('-') {
         return None;
@@ -302,7 +305,7 @@ fn normal_oom_score() -> Option<String> {
 
 fn become_monitor(init_binary: &Path, run_dir: &Path, pid: i32) -> SuperviseError {
     use std::os::unix::ffi::OsStrExt as _;
-    let attempt = format!("become the monitor, {}", init_binary.display());
+    let action = format!("become the monitor, {}", init_binary.display());
     let text = |bytes: &[u8]| CString::new(bytes).map_err(io::Error::from);
     let result = (|| {
         let arguments = [text(b"flynn-init")?, text(b"monitor")?, text(run_dir.as_os_str().as_bytes())?];
@@ -313,6 +316,6 @@ fn become_monitor(init_binary: &Path, run_dir: &Path, pid: i32) -> SuperviseErro
     sys::kill_and_reap(pid);
     match result {
         Ok(never) => match never {},
-        Err(source) => SuperviseError::Io { attempt, source },
+        Err(source) => SuperviseError::Io { action, source },
     }
 }

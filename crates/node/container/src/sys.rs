@@ -23,33 +23,33 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
 pub(crate) fn duplicate_above(fd: BorrowedFd<'_>, minimum: RawFd) -> io::Result<OwnedFd> {
     // SAFETY: F_DUPFD_CLOEXEC takes no pointers.
     let duplicate = check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, minimum) })?;
-    // SAFETY: the descriptor was made just now and nobody else knows it.
+    // SAFETY: the descriptor was just created and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(duplicate) })
 }
 
-/// Makes `target` another name of `fd` that survives exec, whatever it was before.
+/// Duplicates `fd` onto `target`, replacing any descriptor there. The duplicate survives exec.
 ///
 /// Only for numbers that no `OwnedFd` of this process holds: the supervisor keeps its own above those it lays out.
-pub(crate) fn place(fd: BorrowedFd<'_>, target: RawFd) -> io::Result<()> {
-    // SAFETY: dup2 takes no pointers; what `target` was is not owned by anyone here, see above.
+pub(crate) fn duplicate_to(fd: BorrowedFd<'_>, target: RawFd) -> io::Result<()> {
+    // SAFETY: dup2 takes no pointers, and no `OwnedFd` holds `target` (see above).
     check(unsafe { libc::dup2(fd.as_raw_fd(), target) }).map(drop)
 }
 
-/// Begins a session of its own and closes all inherited descriptors but the standard ones and `keep`.
+/// Tries to start a new session, and closes all inherited descriptors except the standard ones and `keep`.
 ///
 /// Only for a process that has opened nothing yet.
 pub(crate) fn detach(keep: BorrowedFd<'_>) -> io::Result<()> {
-    let _ = rustix::process::setsid(); // fails for the leader of a process group, which `fork` below avoids
+    let _ = rustix::process::setsid(); // fails for the leader of a process group
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let keep = libc::c_uint::try_from(keep.as_raw_fd()).map_err(io::Error::other)?;
     for (first, last) in [(3, keep - 1), (keep + 1, libc::c_uint::MAX)] {
-        // SAFETY: takes no pointers; the descriptors are leaks of whoever started us, not ours.
+        // SAFETY: takes no pointers; the parent leaked these descriptors, so nothing here owns them.
         check(unsafe { libc::close_range(first, last, 0) })?;
     }
     Ok(())
 }
 
-/// Puts this process, and all that come from it, under a system call filter. See seccomp(2).
+/// Installs a system call filter for this process and its descendants. See seccomp(2).
 pub(crate) fn install_filter(filter: &[Instruction]) -> io::Result<()> {
     let mut program: Vec<libc::sock_filter> =
         filter.iter().map(|&Instruction(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k }).collect();
@@ -60,18 +60,17 @@ pub(crate) fn install_filter(filter: &[Instruction]) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Kills a child and takes note of its end.
 pub(crate) fn kill_and_reap(pid: i32) {
     let Some(pid) = rustix::process::Pid::from_raw(pid) else { return };
     let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
     let _ = rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::empty());
 }
 
-/// Raises hard resource limits of this process towards what jobs may ask for, as far as we may: in the container init
-/// has no right to. The limits of the job itself are set by init.
-pub(crate) fn raise_hard_limits(wanted: &[(String, u64)]) {
+/// Tries to raise this process's hard resource limits to those that the job requests, because init lacks the privilege.
+/// Init then sets the job's own limits.
+pub(crate) fn raise_hard_limits(requested: &[(String, u64)]) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    for (name, hard) in wanted {
+    for (name, hard) in requested {
         let resource = match name.as_str() {
             "nofile" => Resource::Nofile,
             "nproc" => Resource::Nproc,
@@ -84,7 +83,7 @@ pub(crate) fn raise_hard_limits(wanted: &[(String, u64)]) {
     }
 }
 
-/// Capabilities that processes started by this one can have at most, a bit each.
+/// Returns this process's capability bounding set as a bit set.
 pub(crate) fn bounding_set() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let set = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapBnd:")?.trim(), 16).ok());
@@ -92,7 +91,7 @@ pub(crate) fn bounding_set() -> u64 {
 }
 
 /// Waits until a descriptor becomes readable; for process descriptors: until the process has ended.
-pub(crate) async fn readable(fd: OwnedFd) -> io::Result<()> {
+pub(crate) async fn wait_until_readable(fd: OwnedFd) -> io::Result<()> {
     // SAFETY: the descriptor is owned, so it stays open and the same until the registration is dropped.
     let registered = unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) };
     registered?.readable().await.map(drop)
@@ -103,7 +102,7 @@ const LOOP_CLR_FD: libc::c_ulong = 0x4c01;
 const LOOP_CTL_ADD: libc::c_ulong = 0x4c80;
 const LOOP_CTL_REMOVE: libc::c_ulong = 0x4c81;
 
-/// Makes a new loop device with a number of `range`.
+/// Creates a loop device with a number in `range`.
 pub(crate) fn add_loop_device(range: Range<u32>) -> io::Result<u32> {
     let control = std::fs::File::options().read(true).write(true).open("/dev/loop-control")?;
     for number in range {
@@ -117,7 +116,7 @@ pub(crate) fn add_loop_device(range: Range<u32>) -> io::Result<u32> {
     Err(io::Error::new(io::ErrorKind::QuotaExceeded, "all loop devices for jobs are in use"))
 }
 
-/// Detaches a loop device from its file and removes it. One that is gone is fine.
+/// Detaches a loop device from its file and removes it. Succeeds if it does not exist.
 pub(crate) fn remove_loop_device(number: u32) -> io::Result<()> {
     if let Ok(device) = std::fs::File::open(format!("/dev/loop{number}")) {
         // SAFETY: no argument. Fails for a device that has no file.

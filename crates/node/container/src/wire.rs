@@ -13,7 +13,7 @@ use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-/// Most descriptors that one message brings.
+/// Maximum number of descriptors per message.
 const MAX_FDS: usize = 8;
 
 /// Connects to the monitor of a run directory. Its path may be longer than a socket address can hold (108 bytes), so
@@ -29,11 +29,11 @@ pub(crate) fn socket_path(directory: &OwnedFd) -> String {
     format!("/proc/self/fd/{}/{}", directory.as_raw_fd(), files::CONTROL_SOCKET)
 }
 
-/// Reads reports; what has arrived of the next one is kept here, so that reading may be cancelled at any time.
+/// Reads reports. Buffers a partial report, so that reading is cancel safe.
 #[derive(Default)]
 pub(crate) struct Reader {
     buffer: Vec<u8>,
-    /// Descriptors that came with the bytes so far, in order; whoever handles a report takes those that belong to it.
+    /// Received descriptors, in order. The handler of a report takes those that belong to it.
     pub(crate) fds: VecDeque<OwnedFd>,
 }
 

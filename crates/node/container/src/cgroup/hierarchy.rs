@@ -1,4 +1,4 @@
-//! Which cgroup hierarchies are mounted where.
+//! Detects the mounted cgroup hierarchies.
 
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ pub(super) struct Hierarchy {
 }
 
 impl Hierarchy {
-    pub(super) fn is(&self, controller: &str) -> bool {
+    pub(super) fn has_controller(&self, controller: &str) -> bool {
         self.controllers.iter().any(|own| own == controller)
     }
 }
@@ -28,16 +28,16 @@ impl Hierarchy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Hierarchies {
     V1 {
-        /// Those with the controllers for containers.
+        /// Hierarchies with the controllers that containers use.
         controllers: Vec<Hierarchy>,
-        /// Those that only group processes: systemd's, and the unified one of hybrid machines.
+        /// Hierarchies that only group processes: systemd's, and the unified one of hybrid machines.
         tracking: Vec<PathBuf>,
     },
     V2(PathBuf),
 }
 
 impl Hierarchies {
-    /// Looks at what is mounted; on version 1 mounts the controllers that the kernel has and nobody mounted.
+    /// Detects the mounted hierarchies. On cgroup v1, also mounts missing controllers.
     pub(super) fn detect() -> Result<Self, CgroupError> {
         let root = Path::new(CGROUP);
         // The same rule as libcontainer's, which must come to the same result.
@@ -47,13 +47,15 @@ impl Hierarchies {
         }
         let mountinfo = std::fs::read_to_string("/proc/self/mountinfo")
             .map_err(CgroupError::io("read", Path::new("/proc/self/mountinfo")))?;
-        let mut found = Self::v1(&mountinfo);
-        let Self::V1 { controllers, .. } = &mut found else { return Err(CgroupError::NotMounted) };
+        let mut hierarchies = Self::v1(&mountinfo);
+        let Self::V1 { controllers, .. } = &mut hierarchies else { return Err(CgroupError::NotMounted) };
         if controllers.is_empty() {
             return Err(CgroupError::NotMounted);
         }
-        let missing: Vec<&str> =
-            CONTROLLERS.into_iter().filter(|name| !controllers.iter().any(|hierarchy| hierarchy.is(name))).collect();
+        let missing: Vec<&str> = CONTROLLERS
+            .into_iter()
+            .filter(|name| !controllers.iter().any(|hierarchy| hierarchy.has_controller(name)))
+            .collect();
         let mut unavailable = Vec::new();
         for name in missing {
             match mount(name) {
@@ -65,15 +67,16 @@ impl Hierarchies {
         if unavailable.iter().any(needed) {
             return Err(CgroupError::Missing(unavailable));
         }
-        Ok(found)
+        Ok(hierarchies)
     }
 
-    /// The hierarchies of a version 1 or hybrid machine by its mountinfo (proc_pid_mountinfo(5)).
+    /// Parses the hierarchies of a version 1 or hybrid machine from its mountinfo (proc_pid_mountinfo(5)).
     fn v1(mountinfo: &str) -> Self {
-        let (mut controllers, mut tracking): (Vec<Hierarchy>, Vec<PathBuf>) = (Vec::new(), Vec::new());
+        let mut controllers: Vec<Hierarchy> = Vec::new();
+        let mut tracking = Vec::new();
         for line in mountinfo.lines() {
-            let Some((place, kind)) = line.split_once(" - ") else { continue };
-            let Some(mount) = place.split(' ').nth(4).map(PathBuf::from).filter(|mount| mount.starts_with(CGROUP))
+            let Some((fields, kind)) = line.split_once(" - ") else { continue };
+            let Some(mount) = fields.split(' ').nth(4).map(PathBuf::from).filter(|mount| mount.starts_with(CGROUP))
             else {
                 continue;
             };
@@ -83,7 +86,7 @@ impl Hierarchies {
                     let of_interest = |option: &&str| CONTROLLERS.contains(option);
                     let own: Vec<String> = options.split(',').filter(of_interest).map(str::to_owned).collect();
                     if !own.is_empty() {
-                        if !controllers.iter().any(|known| known.controllers == own) {
+                        if !controllers.iter().any(|candidate| candidate.controllers == own) {
                             controllers.push(Hierarchy { controllers: own, mount });
                         }
                     } else if options.split(',').any(|option| option == "name=systemd") {
@@ -100,7 +103,7 @@ impl Hierarchies {
     pub(super) fn directories(&self, cgroup: &str) -> Vec<(&Hierarchy, PathBuf)> {
         match self {
             Self::V1 { controllers, .. } => {
-                controllers.iter().map(|hierarchy| (hierarchy, below(&hierarchy.mount, cgroup))).collect()
+                controllers.iter().map(|hierarchy| (hierarchy, cgroup_path(&hierarchy.mount, cgroup))).collect()
             }
             Self::V2(_) => Vec::new(),
         }
@@ -110,18 +113,18 @@ impl Hierarchies {
     pub(super) fn all_directories(&self, cgroup: &str) -> Vec<PathBuf> {
         match self {
             Self::V1 { .. } => self.directories(cgroup).into_iter().map(|(_, directory)| directory).collect(),
-            Self::V2(mount) => vec![below(mount, cgroup)],
+            Self::V2(mount) => vec![cgroup_path(mount, cgroup)],
         }
     }
 
-    /// Where a process has to go to be accounted and tracked apart from its parent.
+    /// Returns the directories that a process must join to be accounted and tracked separately from its parent.
     pub(super) fn accounting_directories(&self, cgroup: &str) -> Vec<PathBuf> {
         match self {
             Self::V1 { tracking, .. } => {
                 let memory = self.directory("memory", cgroup);
-                tracking.iter().map(|mount| below(mount, cgroup)).chain(memory).collect()
+                tracking.iter().map(|mount| cgroup_path(mount, cgroup)).chain(memory).collect()
             }
-            Self::V2(mount) => vec![below(mount, cgroup)],
+            Self::V2(mount) => vec![cgroup_path(mount, cgroup)],
         }
     }
 
@@ -129,28 +132,28 @@ impl Hierarchies {
     pub(super) fn directory(&self, controller: &str, cgroup: &str) -> Option<PathBuf> {
         match self {
             Self::V1 { controllers, .. } => {
-                let hierarchy = controllers.iter().find(|hierarchy| hierarchy.is(controller))?;
-                Some(below(&hierarchy.mount, cgroup))
+                let hierarchy = controllers.iter().find(|hierarchy| hierarchy.has_controller(controller))?;
+                Some(cgroup_path(&hierarchy.mount, cgroup))
             }
-            Self::V2(mount) => Some(below(mount, cgroup)),
+            Self::V2(mount) => Some(cgroup_path(mount, cgroup)),
         }
     }
 }
 
-pub(super) fn below(mount: &Path, cgroup: &str) -> PathBuf {
+pub(super) fn cgroup_path(mount: &Path, cgroup: &str) -> PathBuf {
     mount.join(cgroup.trim_start_matches('/'))
 }
 
 fn mount(controller: &str) -> std::io::Result<Hierarchy> {
-    let place = Path::new(CGROUP).join(controller);
-    std::fs::create_dir_all(&place)?;
+    let path = Path::new(CGROUP).join(controller);
+    std::fs::create_dir_all(&path)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let data = std::ffi::CString::new(controller)?;
-    if let Err(err) = rustix::mount::mount("cgroup", &place, "cgroup", flags, data.as_c_str()) {
-        let _ = std::fs::remove_dir(&place);
+    if let Err(err) = rustix::mount::mount("cgroup", &path, "cgroup", flags, data.as_c_str()) {
+        let _ = std::fs::remove_dir(&path);
         return Err(err.into());
     }
-    Ok(Hierarchy { controllers: vec![controller.to_owned()], mount: place })
+    Ok(Hierarchy { controllers: vec![controller.to_owned()], mount: path })
 }
 
 #[cfg(test)]
@@ -167,21 +170,21 @@ mod tests {
             34 30 0:30 / /sys/fs/cgroup/memory rw shared:13 - cgroup cgroup rw,memory\n\
             35 30 0:31 / /sys/fs/cgroup/net_cls rw shared:14 - cgroup cgroup rw,net_cls\n\
             36 30 0:30 / /elsewhere rw shared:13 - cgroup cgroup rw,memory\n";
-        let found = Hierarchies::v1(mountinfo);
-        let directory = |controller| found.directory(controller, "/flynn/user/a");
+        let hierarchies = Hierarchies::v1(mountinfo);
+        let directory = |controller| hierarchies.directory(controller, "/flynn/user/a");
         assert_eq!(directory("cpuacct"), Some("/sys/fs/cgroup/cpu,cpuacct/flynn/user/a".into()));
         assert_eq!(directory("memory"), Some("/sys/fs/cgroup/memory/flynn/user/a".into()));
         assert_eq!(directory("net_cls"), None);
         let monitors: Vec<PathBuf> =
             ["unified", "systemd", "memory"].map(|name| format!("/sys/fs/cgroup/{name}/flynn/.monitors").into()).into();
-        assert_eq!(found.accounting_directories("flynn/.monitors"), monitors);
+        assert_eq!(hierarchies.accounting_directories("flynn/.monitors"), monitors);
     }
 
     #[test]
     fn version_2_has_one_directory_for_all() {
-        let found = Hierarchies::V2("/sys/fs/cgroup".into());
+        let hierarchies = Hierarchies::V2("/sys/fs/cgroup".into());
         let expected: PathBuf = "/sys/fs/cgroup/flynn/user/a".into();
-        assert_eq!(found.directory("memory", "/flynn/user/a"), Some(expected.clone()));
-        assert_eq!(found.all_directories("/flynn/user/a"), [expected]);
+        assert_eq!(hierarchies.directory("memory", "/flynn/user/a"), Some(expected.clone()));
+        assert_eq!(hierarchies.all_directories("/flynn/user/a"), [expected]);
     }
 }

@@ -1,11 +1,11 @@
-//! What a container's limits are, line by line. Pure.
+//! Translates a container's limits into writes to cgroup files. Pure.
 
 use super::hierarchy::Hierarchies;
 use crate::bundle::CgroupWrite;
 use crate::oci::DeviceRule;
 use crate::spec::Limits;
 
-/// Weight on cgroup version 2 of cpu shares: linear from 2..=262144 to 1..=10000, so that 1024 shares are 39.
+/// Converts CPU shares to a cgroup v2 weight: linear from 2..=262144 to 1..=10000, so 1024 shares become 39.
 pub(crate) fn cpu_weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_are_those_of_the_specification() {
+    fn cpu_shares_map_linearly_to_weights() {
         for (shares, weight) in
             [(0, 1), (2, 1), (1024, 39), (4096, 157), (8192, 313), (262_144, 10_000), (u64::MAX, 10_000)]
         {

@@ -1,8 +1,8 @@
-//! Control groups of the containers, on version 1 (also hybrid) and version 2.
+//! The containers' cgroups, on cgroup v1 (including hybrid) and v2.
 //!
-//! A container's cgroup is `/<root>/<partition>/<job id>` in every hierarchy; libcontainer makes it and puts the
-//! container in. The monitors live in `/<root>/.monitors`, outside of the daemon's cgroup, so that neither its limits
-//! nor systemd's stopping of the daemon's cgroup reaches them.
+//! A container's cgroup is `/<root>/<partition>/<job id>` in every hierarchy; libcontainer creates it and moves the
+//! container there. The monitors live in `/<root>/.monitors`, outside of the daemon's cgroup, so that neither its
+//! limits nor systemd's stopping of the daemon's cgroup reaches them.
 
 mod hierarchy;
 mod limits;
@@ -21,7 +21,7 @@ use hierarchy::Hierarchies;
 pub(crate) use limits::cpu_weight;
 pub(crate) use usage::Usage;
 
-/// Begins with a dot, which no partition's name does.
+/// Starts with a dot, so it cannot collide with a partition.
 const MONITORS: &str = ".monitors";
 /// Controllers for containers.
 const CONTROLLERS: [&str; 8] = ["cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blkio", "pids"];
@@ -33,7 +33,7 @@ const CONTROLLERS_V2: [&str; 5] = ["cpu", "memory", "io", "pids", "cpuset"];
 pub enum CgroupError {
     #[error("no cgroups are mounted at /sys/fs/cgroup; containers need them, mount the cgroup2 file system there")]
     NotMounted,
-    #[error("the cgroup controllers {0:?} are not mounted; containers cannot be limited without")]
+    #[error("the cgroup controllers {0:?} are not mounted; mount them so that containers can be limited")]
     Missing(Vec<String>),
     #[error("{action} {}", path.display())]
     Io {
@@ -50,7 +50,7 @@ impl CgroupError {
     }
 }
 
-/// The machine's cgroups, seen from our root.
+/// The cgroups below the configured root.
 #[derive(Clone, Debug)]
 pub(crate) struct Cgroups {
     hierarchies: Hierarchies,
@@ -63,7 +63,7 @@ impl Cgroups {
         Ok(Self { hierarchies: Hierarchies::detect()?, root: root.to_owned() })
     }
 
-    /// Makes the partitions with their weights, and mounts controllers that are missing (version 1).
+    /// Creates the partitions and sets their CPU weights.
     pub(crate) fn ensure_partitions(&self, partitions: &[(String, u64)]) -> Result<(), CgroupError> {
         if let Hierarchies::V2(mount) = &self.hierarchies {
             let mut path = mount.clone();
@@ -78,10 +78,10 @@ impl Cgroups {
             let partition = format!("{}/{name}", self.root);
             for (hierarchy, directory) in self.hierarchies.directories(&partition) {
                 create(&directory)?;
-                if hierarchy.is("cpuset") {
+                if hierarchy.has_controller("cpuset") {
                     inherit_cpuset(&hierarchy.mount, &partition)?;
                 }
-                if hierarchy.is("cpu") {
+                if hierarchy.has_controller("cpu") {
                     let file = directory.join("cpu.shares");
                     write(&file, &(*shares).clamp(2, 262_144).to_string())
                         .map_err(CgroupError::io("set weight in", &file))?;
@@ -108,13 +108,13 @@ impl Cgroups {
         self.children().into_iter().map(|(_, id)| id).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// The cgroup of the job `id` in whatever partition.
+    /// Searches all partitions for the cgroup of job `id`.
     pub(crate) fn find(&self, id: &str) -> Option<String> {
         let (partition, id) = self.children().into_iter().find(|(_, child)| child == id)?;
         Some(self.container(&partition, &id))
     }
 
-    /// Partition and name of all cgroups that are a container's.
+    /// Returns the partition and name of every container's cgroup.
     fn children(&self) -> BTreeSet<(String, String)> {
         let mut children = BTreeSet::new();
         for directory in self.hierarchies.all_directories(&self.root) {
@@ -130,8 +130,8 @@ impl Cgroups {
         self.hierarchies.all_directories(cgroup).iter().any(|directory| directory.exists())
     }
 
-    /// Sends SIGKILL to all processes of a cgroup and of those below it, and lets no new ones appear. They may take
-    /// their time to die.
+    /// Sends SIGKILL to all processes of a cgroup and its descendants, and prevents new ones. Does not wait for them to
+    /// exit.
     pub(crate) fn kill(&self, cgroup: &str) {
         for directory in self.hierarchies.all_directories(cgroup) {
             // Each of these exists in some versions and hierarchies only.
@@ -160,7 +160,7 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Makes the monitors' cgroup and gives its directories.
+    /// Creates the monitors' cgroup and returns its directories.
     pub(crate) fn monitor_directories(&self) -> Result<Vec<PathBuf>, CgroupError> {
         let directories = self.hierarchies.accounting_directories(&format!("{}/{MONITORS}", self.root));
         for directory in &directories {
@@ -169,7 +169,7 @@ impl Cgroups {
         Ok(directories)
     }
 
-    /// What has to be written for the limits and, on version 1, the list of devices.
+    /// Returns the writes that set the limits and, on cgroup v1, the device allowlist.
     pub(crate) fn limits(&self, cgroup: &str, limits: &Limits, rules: &[DeviceRule]) -> Vec<CgroupWrite> {
         limits::writes(&self.hierarchies, cgroup, limits, rules)
     }
@@ -177,11 +177,11 @@ impl Cgroups {
     pub(crate) fn device_program(&self, cgroup: &str, rules: Vec<DeviceRule>) -> Option<DeviceProgram> {
         match &self.hierarchies {
             Hierarchies::V1 { .. } => None,
-            Hierarchies::V2(mount) => Some(DeviceProgram { cgroup: hierarchy::below(mount, cgroup), rules }),
+            Hierarchies::V2(mount) => Some(DeviceProgram { cgroup: hierarchy::cgroup_path(mount, cgroup), rules }),
         }
     }
 
-    /// Version 1: the file that announces lack of memory to an event descriptor.
+    /// Returns the file through which cgroup v1 sends OOM notifications to an eventfd.
     pub(crate) fn oom_control(&self, cgroup: &str) -> Option<PathBuf> {
         Some(self.hierarchies.directory("memory", cgroup)?.join("memory.oom_control"))
             .filter(|_| matches!(self.hierarchies, Hierarchies::V1 { .. }))
@@ -191,11 +191,11 @@ impl Cgroups {
     pub(crate) fn oom_file(&self, cgroup: &str) -> Option<PathBuf> {
         match &self.hierarchies {
             Hierarchies::V1 { .. } => self.oom_control(cgroup),
-            Hierarchies::V2(mount) => Some(hierarchy::below(mount, cgroup).join("memory.events")),
+            Hierarchies::V2(mount) => Some(hierarchy::cgroup_path(mount, cgroup).join("memory.events")),
         }
     }
 
-    /// Files that name the container's processes: one is enough, as it is in all hierarchies.
+    /// Returns the files that list the container's processes. One is enough, because all hierarchies list the same.
     pub(crate) fn procs_files(&self, cgroup: &str) -> Vec<PathBuf> {
         self.hierarchies
             .directory("memory", cgroup)
@@ -204,30 +204,30 @@ impl Cgroups {
             .collect()
     }
 
-    /// How the container sees its own cgroups.
+    /// Returns the mounts that show the container its own cgroups.
     pub(crate) fn container_mounts(&self, cgroup: &str) -> Vec<CgroupMount> {
         match &self.hierarchies {
             Hierarchies::V2(mount) => {
-                let source = hierarchy::below(mount, cgroup);
+                let source = hierarchy::cgroup_path(mount, cgroup);
                 vec![CgroupMount { source, name: String::new(), always_read_only: false }]
             }
             Hierarchies::V1 { controllers, .. } => {
                 let mounts = controllers.iter().filter_map(|hierarchy| {
                     let name = hierarchy.mount.file_name()?.to_str()?.to_owned();
-                    let source = hierarchy::below(&hierarchy.mount, cgroup);
-                    Some(CgroupMount { source, name, always_read_only: hierarchy.is("devices") })
+                    let source = hierarchy::cgroup_path(&hierarchy.mount, cgroup);
+                    Some(CgroupMount { source, name, always_read_only: hierarchy.has_controller("devices") })
                 });
                 mounts.collect()
             }
         }
     }
 
-    /// What the container used so far. What cannot be read is 0; an error means that there is no such cgroup.
+    /// Returns the container's resource usage. Unreadable values are 0. Fails if the cgroup does not exist.
     pub(crate) fn usage(&self, cgroup: &str) -> io::Result<Usage> {
         Usage::read(&self.hierarchies, cgroup)
     }
 
-    /// Memory in use that the kernel cannot take back, and the limit, in bytes.
+    /// Returns the unreclaimable memory in use and the limit, in bytes.
     pub(crate) fn memory(&self, cgroup: &str) -> io::Result<(u64, u64)> {
         Usage::memory(&self.hierarchies, cgroup)
     }
@@ -243,7 +243,7 @@ pub(crate) fn write(file: &Path, value: &str) -> io::Result<()> {
     std::fs::OpenOptions::new().write(true).open(file)?.write_all(value.as_bytes())
 }
 
-/// Lets children have the controllers; what cannot be had is missing later, where it is needed.
+/// Enables the controllers for child cgroups. Failures are ignored here and surface where a controller is needed.
 fn enable_controllers(directory: &Path) {
     let file = directory.join("cgroup.subtree_control");
     for controller in CONTROLLERS_V2 {
@@ -253,7 +253,7 @@ fn enable_controllers(directory: &Path) {
     }
 }
 
-/// A new cgroup of version 1 has no processors and memory nodes, and can then hold no process.
+/// Copies CPUs and memory nodes from the parent. A new v1 cpuset is empty and accepts no process.
 fn inherit_cpuset(mount: &Path, cgroup: &str) -> Result<(), CgroupError> {
     for name in ["cpuset.cpus", "cpuset.mems"] {
         let mut directory = mount.to_owned();
@@ -265,7 +265,7 @@ fn inherit_cpuset(mount: &Path, cgroup: &str) -> Result<(), CgroupError> {
             let file = directory.join(name);
             let own = std::fs::read_to_string(&file).map_err(CgroupError::io("read", &file))?;
             if own.trim().is_empty() {
-                write(&file, value.trim()).map_err(CgroupError::io("set processors in", &file))?;
+                write(&file, value.trim()).map_err(CgroupError::io("set the cpuset in", &file))?;
             } else {
                 value = own;
             }
@@ -285,7 +285,7 @@ fn kill_tree(directory: &Path) {
         kill_tree(&directory.join(child));
     }
     let processes = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
-    // 0 stands for processes of other process namespaces, where we run in one ourselves.
+    // Processes outside our PID namespace are listed as 0.
     for pid in processes.lines().filter_map(|line| line.trim().parse().ok()).filter_map(Pid::from_raw) {
         let _ = rustix::process::kill_process(pid, Signal::KILL);
     }

@@ -1,11 +1,11 @@
-//! What a cgroup used, read from its files.
+//! Reads a cgroup's resource usage.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::hierarchy::Hierarchies;
 
-/// Amounts since the cgroup was made, and now. Bytes and nanoseconds. Limits are 0 where there is none.
+/// Counters since the cgroup's creation and current values, in bytes and nanoseconds. A limit of 0 means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     pub(crate) cpu_nanos: u64,
@@ -35,8 +35,8 @@ impl Usage {
         Ok(Self { pids: number(&pids, "pids.current"), pids_limit: number(&pids, "pids.max"), ..usage })
     }
 
-    /// Memory in use that the kernel cannot take back, and the limit. What it could take back takes long to find out, and
-    /// is only subtracted where the use comes close to the limit.
+    /// Returns the unreclaimable memory in use and the limit. Reading the page cache's size is slow, so it is
+    /// subtracted only once usage reaches half of the limit.
     pub(super) fn memory(hierarchies: &Hierarchies, cgroup: &str) -> io::Result<(u64, u64)> {
         let directory = hierarchies.directory("memory", cgroup).unwrap_or_default();
         std::fs::metadata(&directory)?;
@@ -44,7 +44,8 @@ impl Usage {
             Hierarchies::V1 { .. } => ("memory.usage_in_bytes", "memory.limit_in_bytes", "total_cache"),
             Hierarchies::V2(_) => ("memory.current", "memory.max", "file"),
         };
-        let (usage, limit) = (number(&directory, usage), bounded(number(&directory, limit)));
+        let usage = number(&directory, usage);
+        let limit = zero_if_unlimited(number(&directory, limit));
         if usage < limit / 2 || limit == 0 {
             return Ok((usage, limit));
         }
@@ -63,7 +64,7 @@ impl Usage {
             throttled_periods: stat.get("nr_throttled"),
             throttled_nanos: stat.get("throttled_time"),
             memory: number(memory, "memory.usage_in_bytes"),
-            memory_limit: bounded(number(memory, "memory.limit_in_bytes")),
+            memory_limit: zero_if_unlimited(number(memory, "memory.limit_in_bytes")),
             memory_max: number(memory, "memory.max_usage_in_bytes"),
             memory_cache: memory_stat.get("total_cache"),
             memory_rss: memory_stat.get("total_rss"),
@@ -94,8 +95,8 @@ impl Usage {
     }
 }
 
-/// A limit of version 1, where "no limit" is the largest number of whole pages; 0 if that is it.
-fn bounded(limit: u64) -> u64 {
+/// Maps cgroup v1's "unlimited", the largest number of whole pages, to 0.
+fn zero_if_unlimited(limit: u64) -> u64 {
     if limit > i64::MAX as u64 - (1 << 20) { 0 } else { limit }
 }
 

@@ -5,17 +5,18 @@ use super::*;
 const X86_64: u32 = 0xc000_003e;
 const X86: u32 = 0x4000_0003;
 
-/// What the kernel does with a program, as far as ours go. Panics where the kernel would refuse it.
+/// Interprets the BPF instructions that the compiler emits. Panics where the kernel would reject the program.
 fn run(program: &[Instruction], set: u32, number: u32, arguments: [u64; 6]) -> u32 {
-    let (mut at, mut accumulator) = (0, 0);
+    let mut at = 0;
+    let mut accumulator = 0;
     loop {
         let Instruction(code, when_true, when_false, operand) = program[at];
         at += 1;
         match code {
-            LOAD if operand == NUMBER_AT => accumulator = number,
-            LOAD if operand == INSTRUCTION_SET_AT => accumulator = set,
+            LOAD if operand == NUMBER_OFFSET => accumulator = number,
+            LOAD if operand == INSTRUCTION_SET_OFFSET => accumulator = set,
             LOAD => {
-                let index = (operand - ARGUMENTS_AT) as usize;
+                let index = (operand - ARGUMENTS_OFFSET) as usize;
                 assert!(index.is_multiple_of(4));
                 accumulator = (arguments[index / 8] >> (index % 8 * 8)) as u32;
             }
@@ -29,15 +30,15 @@ fn run(program: &[Instruction], set: u32, number: u32, arguments: [u64; 6]) -> u
     }
 }
 
-/// What the policy says, told without a program.
-fn judge(policy: &Policy, number_of: fn(&str) -> Option<u32>, number: u32, arguments: [u64; 6]) -> u32 {
+/// Evaluates the policy directly, as the reference for the compiled program.
+fn evaluate(policy: &Policy, number_of: fn(&str) -> Option<u32>, number: u32, arguments: [u64; 6]) -> u32 {
     let verdict = policy.rules.iter().find(|rule| {
         number_of(rule.name) == Some(number)
             && rule
                 .when
                 .is_none_or(|when| (arguments[usize::from(when.argument)] & when.mask == when.value) == when.equal)
     });
-    leaf(verdict.map_or(policy.otherwise, |rule| rule.verdict)).3
+    leaf(verdict.map_or(policy.default, |rule| rule.verdict)).3
 }
 
 const NAMES: [&str; 12] = [
@@ -67,7 +68,7 @@ fn condition() -> impl Strategy<Value = Condition> {
         ]
     };
     (0..6u8, word(), word(), any::<bool>()).prop_map(|(argument, mask, value, equal)| {
-        // A value outside of its mask is no condition.
+        // A value with bits outside its mask could never match.
         Condition { argument, mask, value: value & mask, equal }
     })
 }
@@ -85,9 +86,9 @@ fn rule() -> impl Strategy<Value = Rule> {
 proptest! {
     #[test]
     fn a_program_decides_as_its_policy(rules in prop::collection::vec(rule(), 0..20), seed in any::<[u64; 6]>()) {
-        let policy = Policy { rules, otherwise: Verdict::Errno(38) };
+        let policy = Policy { rules, default: Verdict::Errno(38) };
         let program = policy.program();
-        // Random arguments hardly ever meet a condition: those that just do, too.
+        // Random arguments rarely satisfy a condition, so add some that do.
         let mut calls = vec![seed, [0; 6], [u64::MAX; 6]];
         calls.extend(policy.rules.iter().filter_map(|rule| rule.when).map(|when| [when.value; 6]));
         for (set, number_of) in [(X86_64, x86_64 as fn(&str) -> _), (X86, x86)] {
@@ -96,7 +97,7 @@ proptest! {
                 for arguments in &calls {
                     prop_assert_eq!(
                         run(&program, set, number, *arguments),
-                        judge(&policy, number_of, number, *arguments),
+                        evaluate(&policy, number_of, number, *arguments),
                         "set {:#x} call {} {:x?}", set, number, arguments
                     );
                 }

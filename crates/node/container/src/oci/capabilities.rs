@@ -1,7 +1,7 @@
-//! Which capabilities a container has.
+//! Selects a container's capabilities.
 
 use super::InvalidSpec;
-use crate::profile::Granted;
+use crate::profile::ProfileGrants;
 use crate::spec::ContainerSpec;
 
 /// By number (linux/capability.h).
@@ -49,7 +49,7 @@ const NAMES: [&str; 41] = [
     "CAP_CHECKPOINT_RESTORE",
 ];
 
-/// What a job has unless it names its own.
+/// The capabilities of a job that does not specify its own.
 pub const DEFAULT_CAPABILITIES: [&str; 12] = [
     "CAP_NET_BIND_SERVICE",
     "CAP_AUDIT_READ",
@@ -64,33 +64,33 @@ pub const DEFAULT_CAPABILITIES: [&str; 12] = [
     "CAP_FSETID",
     "CAP_KILL",
 ];
-/// Make files that are no files, and change the root directory: for those who build images.
+/// Image builders create device nodes and change the root directory.
 const BUILDER: [&str; 2] = ["CAP_MKNOD", "CAP_SYS_CHROOT"];
-/// What the Go implementation gave to everybody.
+/// The Go implementation granted these to all jobs.
 const SYSTEM: [&str; 3] = ["CAP_NET_RAW", "CAP_MKNOD", "CAP_SYS_CHROOT"];
 
-/// The container's capabilities, without those that this host cannot give (`available` has a bit for each it can).
-pub(super) fn of(spec: &ContainerSpec, granted: &Granted, available: u64) -> Result<Vec<String>, InvalidSpec> {
-    let mut wanted: Vec<&str> = match &spec.capabilities {
-        Some(exactly) => exactly.iter().map(String::as_str).collect(),
+/// Returns the container's capabilities, limited to those in the bit set `available`.
+pub(super) fn of(spec: &ContainerSpec, grants: &ProfileGrants, available: u64) -> Result<Vec<String>, InvalidSpec> {
+    let mut requested: Vec<&str> = match &spec.capabilities {
+        Some(explicit) => explicit.iter().map(String::as_str).collect(),
         None => {
-            let mut wanted = DEFAULT_CAPABILITIES.to_vec();
+            let mut requested = DEFAULT_CAPABILITIES.to_vec();
             if spec.builder {
-                wanted.extend(BUILDER);
+                requested.extend(BUILDER);
             }
             if spec.system {
-                wanted.extend(SYSTEM);
+                requested.extend(SYSTEM);
             }
             if spec.netns.is_none() {
-                wanted.push("CAP_NET_ADMIN");
+                requested.push("CAP_NET_ADMIN");
             }
-            wanted
+            requested
         }
     };
-    wanted.extend(&granted.capabilities);
+    requested.extend(&grants.capabilities);
     let mut numbers = Vec::new();
-    for name in wanted {
-        let number = NAMES.iter().position(|known| *known == name);
+    for name in requested {
+        let number = NAMES.iter().position(|candidate| *candidate == name);
         let number = number.ok_or_else(|| InvalidSpec::Capability(name.to_owned()))?;
         if available & (1 << number) != 0 {
             numbers.push(number);

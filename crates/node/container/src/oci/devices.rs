@@ -1,11 +1,11 @@
-//! Which devices a container has and may use.
+//! A container's device nodes and device allowlist.
 
 use flynn_types::host::Device;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::InvalidSpec;
-use crate::profile::Granted;
+use crate::profile::ProfileGrants;
 use crate::spec::ContainerSpec;
 
 /// One entry of the list of allowed devices; everything else is denied.
@@ -32,7 +32,7 @@ impl DeviceRule {
         (!access.is_empty()).then(|| Self { kind, major: number(device.major), minor: number(device.minor), access })
     }
 
-    /// As `devices.allow` of cgroup version 1 takes it.
+    /// Formats the rule for `devices.allow` of cgroup v1.
     pub(crate) fn line(&self) -> String {
         let number = |number: Option<u32>| number.map_or_else(|| "*".into(), |number| number.to_string());
         format!("{} {}:{} {}", self.kind, number(self.major), number(self.minor), self.access)
@@ -43,8 +43,8 @@ fn kind(device: &Device) -> Option<char> {
     char::from_u32(device.kind).filter(|kind| matches!(kind, 'a' | 'b' | 'c'))
 }
 
-/// Without these no program runs: null, zero, full, random, urandom, tty, console, the terminal multiplexer and its
-/// terminals. The console can be made, for programs that look for it, but it is the host's: nothing may open it.
+/// The devices that every container needs: null, zero, full, random, urandom, tty, console, ptmx and its terminals. The
+/// console's node may be created for programs that expect it, but not opened, because it is the host's console.
 fn essential() -> impl Iterator<Item = DeviceRule> {
     let memory = [3, 5, 7, 8, 9].map(|minor| DeviceRule::new('c', Some(1), Some(minor), "rwm"));
     let terminals = [
@@ -57,13 +57,13 @@ fn essential() -> impl Iterator<Item = DeviceRule> {
 }
 
 /// The list of allowed devices.
-pub(crate) fn device_rules(spec: &ContainerSpec, granted: &Granted) -> Vec<DeviceRule> {
+pub(crate) fn device_rules(spec: &ContainerSpec, grants: &ProfileGrants) -> Vec<DeviceRule> {
     let mut rules: Vec<DeviceRule> = essential().collect();
     match &spec.allowed_devices {
-        Some(exactly) => rules.extend(exactly.iter().filter_map(DeviceRule::of)),
+        Some(explicit) => rules.extend(explicit.iter().filter_map(DeviceRule::of)),
         None => {
             if spec.system || spec.builder {
-                // Whoever unpacks images makes nodes; without the right to open them they are names.
+                // Unpacking images creates device nodes, which are harmless without permission to open them.
                 rules.extend(['c', 'b'].map(|kind| DeviceRule::new(kind, None, None, "m")));
             }
             if spec.system {
@@ -72,19 +72,19 @@ pub(crate) fn device_rules(spec: &ContainerSpec, granted: &Granted) -> Vec<Devic
             }
         }
     }
-    rules.extend(granted.devices.iter().chain(&granted.allowed).filter_map(DeviceRule::of));
+    rules.extend(grants.devices.iter().chain(&grants.allowed).filter_map(DeviceRule::of));
     rules
 }
 
-/// Device nodes made in the container's `/dev`, besides those that every runtime makes.
-pub(super) fn created(spec: &ContainerSpec, granted: &Granted) -> Result<Vec<Value>, InvalidSpec> {
+/// Device nodes created in the container's `/dev`, besides those that every runtime creates.
+pub(super) fn created(spec: &ContainerSpec, grants: &ProfileGrants) -> Result<Vec<Value>, InvalidSpec> {
     let console = Device { kind: 'c'.into(), path: "/dev/console".into(), major: 5, minor: 1, ..Device::default() };
-    let asked = match &spec.created_devices {
-        Some(exactly) => exactly.clone(),
+    let requested = match &spec.created_devices {
+        Some(explicit) => explicit.clone(),
         None => vec![console],
     };
     let mut nodes: Vec<Value> = Vec::new();
-    for device in asked.iter().chain(&granted.devices).filter(|device| !device.path.is_empty()) {
+    for device in requested.iter().chain(&grants.devices).filter(|device| !device.path.is_empty()) {
         let Some(kind) = kind(device).filter(|kind| *kind != 'a') else { continue };
         let path = std::path::Path::new(&device.path);
         let plain = path.components().all(|part| !matches!(part, std::path::Component::ParentDir));

@@ -1,15 +1,15 @@
-//! What the configuration of a container depends on besides the job.
+//! Properties of the host that affect a container's configuration.
 
 use std::path::{Path, PathBuf};
 
 /// Facts of this machine.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostFacts {
-    /// Upper directory of the root's overlay: what the job writes.
+    /// Upper directory of the root overlay, which holds the job's writes.
     pub(crate) upper_dir: Option<PathBuf>,
     /// The container's own cgroups, as they appear in it.
     pub(crate) cgroup_mounts: Vec<CgroupMount>,
-    /// Capabilities that this process can give, a bit each.
+    /// Bit set of the capabilities that this process can grant.
     pub(crate) capabilities: u64,
     pub(crate) mqueue: bool,
     pub(crate) apparmor: bool,
@@ -30,14 +30,14 @@ pub(crate) struct CgroupMount {
 pub(crate) fn upper_dir(root: &Path) -> Option<PathBuf> {
     let root = std::fs::canonicalize(root).ok()?;
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
-    // The last mount at a place is the visible one.
+    // The last mount at a path is the visible one.
     mounts.lines().rev().find_map(|line| overlay_upper_dir(line, &root))
 }
 
 /// `upperdir` of a line of mountinfo (proc_pid_mountinfo(5)), if it is an overlay at `root`.
 fn overlay_upper_dir(line: &str, root: &Path) -> Option<PathBuf> {
-    let (place, kind) = line.split_once(" - ")?;
-    if unescape(place.split(' ').nth(4)?) != root.to_str()? {
+    let (fields, kind) = line.split_once(" - ")?;
+    if unescape(fields.split(' ').nth(4)?) != root.to_str()? {
         return None;
     }
     let mut kind = kind.split(' ');
@@ -73,8 +73,8 @@ pub(crate) fn unescape(text: &str) -> String {
 
 /// Whether the kernel has a file system of this name built in or loaded.
 pub(crate) fn has_file_system(name: &str) -> bool {
-    let known = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
-    known.lines().any(|line| line.split_whitespace().last() == Some(name))
+    let file_systems = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
+    file_systems.lines().any(|line| line.split_whitespace().last() == Some(name))
 }
 
 /// Whether the administrator has loaded our AppArmor profile.

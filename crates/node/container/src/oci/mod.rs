@@ -1,7 +1,7 @@
-//! What a container may see and do, as an OCI runtime configuration. Pure: the host's facts come in as values.
+//! Generates a container's OCI runtime configuration. Pure: the host's properties are passed in.
 //!
-//! The configuration is plain JSON in the format of the OCI runtime specification 1.x, so that any runtime could carry
-//! it out.
+//! The configuration is plain JSON in the format of the OCI runtime specification 1.x, so that any runtime could run
+//! it.
 
 mod capabilities;
 mod devices;
@@ -19,7 +19,7 @@ pub(crate) use devices::{DeviceRule, device_rules};
 pub(crate) use host::{CgroupMount, HostFacts, apparmor_profile_loaded, has_file_system, upper_dir};
 
 use crate::filter::Policy;
-use crate::profile::Granted;
+use crate::profile::ProfileGrants;
 use crate::spec::ContainerSpec;
 
 /// Name of the AppArmor profile that confines jobs where it is loaded.
@@ -41,7 +41,7 @@ const MASKED_PATHS: [&str; 11] = [
 ];
 const READONLY_PATHS: [&str; 5] = ["/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs"];
 
-/// Why a job asks for a container that cannot be.
+/// Why a container spec is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSpec {
     #[error("unknown capability {0:?}; capabilities are named as in capabilities(7), for example CAP_NET_ADMIN")]
@@ -59,11 +59,11 @@ pub enum InvalidSpec {
 /// The configuration of a container whose cgroup is `cgroup`.
 pub(crate) fn config(
     spec: &ContainerSpec,
-    granted: &Granted,
+    grants: &ProfileGrants,
     cgroup: &str,
     host: &HostFacts,
 ) -> Result<Value, InvalidSpec> {
-    let capabilities = capabilities::of(spec, granted, host.capabilities)?;
+    let capabilities = capabilities::of(spec, grants, host.capabilities)?;
     let mut process = json!({
         "terminal": false,
         "user": { "uid": 0, "gid": 0, "umask": 0o022 },
@@ -89,7 +89,7 @@ pub(crate) fn config(
     let linux = json!({
         "namespaces": namespaces(spec)?,
         "cgroupsPath": cgroup,
-        "devices": devices::created(spec, granted)?,
+        "devices": devices::created(spec, grants)?,
         "maskedPaths": MASKED_PATHS,
         "readonlyPaths": readonly,
     });
@@ -97,22 +97,26 @@ pub(crate) fn config(
         "ociVersion": "1.2.0",
         "root": { "path": text(&spec.rootfs)?, "readonly": false },
         "process": process,
-        "mounts": mounts::all(spec, granted, host)?,
+        "mounts": mounts::all(spec, grants, host)?,
         "linux": linux,
     });
     if spec.netns.is_some() {
         config["hostname"] = json!(spec.hostname);
-        // Where ports are the job's own, none is anybody else's: images whose user is not root listen on 80, too.
+        // In a private network namespace, low ports need no protection. This lets non-root images listen on port 80.
         config["linux"]["sysctl"] = json!({ "net.ipv4.ip_unprivileged_port_start": "0" });
     }
     Ok(config)
 }
 
-/// The container's system call filter. Who may administer the system is not held by one.
-pub(crate) fn filter(spec: &ContainerSpec, granted: &Granted, host: &HostFacts) -> Result<Option<Policy>, InvalidSpec> {
-    let capabilities = capabilities::of(spec, granted, host.capabilities)?;
-    let administers = capabilities.iter().any(|capability| *capability == "CAP_SYS_ADMIN");
-    Ok((!administers).then(|| seccomp::policy(&capabilities, spec.builder)))
+/// Returns the container's seccomp policy; `None` for containers with `CAP_SYS_ADMIN`.
+pub(crate) fn filter(
+    spec: &ContainerSpec,
+    grants: &ProfileGrants,
+    host: &HostFacts,
+) -> Result<Option<Policy>, InvalidSpec> {
+    let capabilities = capabilities::of(spec, grants, host.capabilities)?;
+    let is_admin = capabilities.iter().any(|capability| *capability == "CAP_SYS_ADMIN");
+    Ok((!is_admin).then(|| seccomp::policy(&capabilities, spec.builder)))
 }
 
 fn namespaces(spec: &ContainerSpec) -> Result<Vec<Value>, InvalidSpec> {

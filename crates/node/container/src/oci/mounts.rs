@@ -1,4 +1,4 @@
-//! What is mounted in a container.
+//! A container's mounts.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{HostFacts, InvalidSpec, text};
 use crate::bundle;
-use crate::profile::Granted;
+use crate::profile::ProfileGrants;
 use crate::spec::{ContainerSpec, Mount};
 
 pub(super) const CGROUP_PATH: &str = "/sys/fs/cgroup";
@@ -29,19 +29,19 @@ const FLAGS: [(i64, &str); 9] = [
 ];
 
 /// All mounts in order.
-pub(super) fn all(spec: &ContainerSpec, granted: &Granted, host: &HostFacts) -> Result<Vec<Value>, InvalidSpec> {
+pub(super) fn all(spec: &ContainerSpec, grants: &ProfileGrants, host: &HostFacts) -> Result<Vec<Value>, InvalidSpec> {
     let mut mounts = kernel(host.mqueue);
     mounts.extend(cgroups(spec.writeable_cgroups, host)?);
-    mounts.extend(ours(spec, host)?);
+    mounts.extend(flynn_mounts(spec, host)?);
     for mount in &spec.mounts {
-        mounts.push(asked(mount)?);
+        mounts.push(job_mount(mount)?);
     }
     for volume in &spec.volumes {
         mounts.push(bind_tree(&volume.source, &volume.target, volume.writeable)?);
     }
-    for Mount { source, target, writeable } in &granted.mounts {
+    for Mount { source, target, writeable } in &grants.mounts {
         let access = if *writeable { "rw" } else { "rro" };
-        // With its devices: that is what the profile is for.
+        // No `nodev`: the profile exists to expose these devices.
         mounts.push(mount("bind", text(source)?, text(target)?, &["rbind", "rnosuid", access]));
     }
     Ok(mounts)
@@ -82,7 +82,7 @@ fn cgroups(writeable: bool, host: &HostFacts) -> Result<Vec<Value>, InvalidSpec>
 }
 
 /// The files that belong to our contract with init and images.
-fn ours(spec: &ContainerSpec, host: &HostFacts) -> Result<Vec<Value>, InvalidSpec> {
+fn flynn_mounts(spec: &ContainerSpec, host: &HostFacts) -> Result<Vec<Value>, InvalidSpec> {
     const FILE: [&str; 4] = ["bind", "nosuid", "nodev", "ro"];
     let in_run_dir = |name: &str| spec.run_dir.join(name);
     let mut mounts = vec![
@@ -99,26 +99,25 @@ fn ours(spec: &ContainerSpec, host: &HostFacts) -> Result<Vec<Value>, InvalidSpe
     Ok(mounts)
 }
 
-/// A mount that the job asks for. Note that `target` is the host's side.
-fn asked(asked: &host::Mount) -> Result<Value, InvalidSpec> {
-    let location = Path::new(&asked.location);
-    if asked.device.is_empty() {
-        return bind_tree(Path::new(&asked.target), location, asked.writeable);
+/// Converts a mount that the job requests. Note that `target` is the path on the host.
+fn job_mount(requested: &host::Mount) -> Result<Value, InvalidSpec> {
+    let location = Path::new(&requested.location);
+    if requested.device.is_empty() {
+        return bind_tree(Path::new(&requested.target), location, requested.writeable);
     }
-    if asked.data.contains(['\0', '\n']) {
-        return Err(InvalidSpec::MountData(asked.location.clone()));
+    if requested.data.contains(['\0', '\n']) {
+        return Err(InvalidSpec::MountData(requested.location.clone()));
     }
     let mut options: Vec<&str> =
-        FLAGS.iter().filter(|(flag, _)| asked.flags & flag != 0).map(|(_, name)| *name).collect();
-    if !asked.writeable && !options.contains(&"ro") {
+        FLAGS.iter().filter(|(flag, _)| requested.flags & flag != 0).map(|(_, name)| *name).collect();
+    if !requested.writeable && !options.contains(&"ro") {
         options.push("ro");
     }
-    options.extend(asked.data.split(',').filter(|option| !option.is_empty()));
-    Ok(mount(&asked.device, &asked.target, absolute(location)?, &options))
+    options.extend(requested.data.split(',').filter(|option| !option.is_empty()));
+    Ok(mount(&requested.device, &requested.target, absolute(location)?, &options))
 }
 
-/// A directory of the host with all that is mounted below it. It brings neither set-id programs nor devices, unless it
-/// is one of the host's devices itself.
+/// Bind-mounts a host directory recursively, with `nosuid` and, unless the source is below `/dev`, `nodev`.
 fn bind_tree(source: &Path, target: &Path, writeable: bool) -> Result<Value, InvalidSpec> {
     let mut options = vec!["rbind", "rnosuid"];
     if !source.starts_with("/dev") {

@@ -1,8 +1,7 @@
 //! The system call filter of containers: an allow list as container engines use it by default.
 //!
-//! What is not on the list fails with ENOSYS, as if the kernel were older: programs then take their fallback, where
-//! EPERM would make them give up (glibc does so for calls that are newer than the list). What is refused on purpose
-//! fails with EPERM.
+//! Unlisted calls fail with ENOSYS, as on an older kernel, so that programs use their fallback. EPERM would make them
+//! give up (glibc does so for calls that are newer than the list). Calls that are denied on purpose fail with EPERM.
 
 use crate::filter::{Condition, Policy, Rule, Verdict};
 
@@ -12,7 +11,8 @@ const ENOSYS: u16 = 38;
 /// All CLONE_NEW* flags of clone(2): a new namespace would give back the rights that the container lacks.
 const CLONE_NAMESPACES: u64 = 0x7e02_0000;
 const AF_VSOCK: u64 = 40;
-/// Values of personality(2) without effect on security: Linux, 32 bit addresses and their combinations, "tell me".
+/// Values of personality(2) without effect on security: Linux, 32 bit addresses and their combinations, and the query
+/// for the current value.
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 #[rustfmt::skip]
@@ -65,7 +65,7 @@ const ALLOWED: &[&str] = &[
 ];
 
 #[rustfmt::skip]
-const REFUSED: &[&str] = &[
+const DENIED: &[&str] = &[
     "_sysctl", "acct", "add_key", "bpf", "chroot", "clock_adjtime", "clock_adjtime64", "clock_settime",
     "clock_settime64", "create_module", "delete_module", "fanotify_init", "finit_module", "fsconfig", "fsmount",
     "fsopen", "fspick", "get_kernel_syms", "init_module", "ioperm", "iopl", "kcmp", "kexec_file_load", "kexec_load",
@@ -75,10 +75,10 @@ const REFUSED: &[&str] = &[
     "umount2", "unshare", "userfaultfd", "vhangup",
 ];
 
-/// What jobs that build images get back.
+/// Additional calls for jobs that build images.
 const BUILDER: [&str; 4] = ["mount", "move_mount", "open_tree", "umount2"];
 
-/// What a capability is good for.
+/// Additional calls that each capability allows.
 const BY_CAPABILITY: [(&str, &[&str]); 8] = [
     ("CAP_DAC_READ_SEARCH", &["open_by_handle_at"]),
     ("CAP_SYS_BOOT", &["reboot"]),
@@ -92,19 +92,19 @@ const BY_CAPABILITY: [(&str, &[&str]); 8] = [
 
 /// The filter of a container with these capabilities.
 pub(super) fn policy(capabilities: &[String], builder: bool) -> Policy {
-    let mut regained: Vec<&str> = Vec::new();
+    let mut extra_calls: Vec<&str> = Vec::new();
     for (capability, calls) in BY_CAPABILITY {
-        if capabilities.iter().any(|held| held == capability) {
-            regained.extend(calls);
+        if capabilities.iter().any(|granted| granted == capability) {
+            extra_calls.extend(calls);
         }
     }
     if builder {
-        regained.extend(BUILDER);
+        extra_calls.extend(BUILDER);
     }
-    let refused = REFUSED.iter().filter(|call| !regained.contains(call)).copied();
+    let refused = DENIED.iter().filter(|call| !extra_calls.contains(call)).copied();
     let always = |name, verdict| Rule { name, when: None, verdict };
     let mut rules: Vec<Rule> = refused.map(|name| always(name, Verdict::Errno(EPERM))).collect();
-    rules.extend(ALLOWED.iter().chain(&regained).map(|name| always(name, Verdict::Allow)));
+    rules.extend(ALLOWED.iter().chain(&extra_calls).map(|name| always(name, Verdict::Allow)));
     let mut allow_when = |name, mask, value, equal| {
         let when = Some(Condition { argument: 0, mask, value, equal });
         rules.push(Rule { name, when, verdict: Verdict::Allow });
@@ -115,5 +115,5 @@ pub(super) fn policy(capabilities: &[String], builder: bool) -> Policy {
     for value in PERSONALITIES {
         allow_when("personality", u64::MAX, value, true);
     }
-    Policy { rules, otherwise: Verdict::Errno(ENOSYS) }
+    Policy { rules, default: Verdict::Errno(ENOSYS) }
 }

@@ -45,7 +45,7 @@ fn host() -> HostFacts {
 fn configured(change: impl FnOnce(&mut ContainerSpec)) -> Value {
     let mut spec = spec();
     change(&mut spec);
-    config(&spec, &Granted::default(), "/flynn/user/host1-abc", &host()).unwrap()
+    config(&spec, &ProfileGrants::default(), "/flynn/user/host1-abc", &host()).unwrap()
 }
 
 fn capabilities(config: &Value) -> Vec<&str> {
@@ -82,13 +82,13 @@ fn capabilities_follow_the_kind_of_the_job() {
 }
 
 #[test]
-fn what_the_host_lacks_is_left_out_and_what_nobody_knows_is_an_error() {
+fn unavailable_capabilities_are_dropped_and_unknown_ones_are_errors() {
     let mut spec = spec();
     let host = HostFacts { capabilities: !(1 << 5), ..host() }; // without CAP_KILL
-    let config = config(&spec, &Granted::default(), "/c", &host).unwrap();
+    let config = config(&spec, &ProfileGrants::default(), "/c", &host).unwrap();
     assert!(!capabilities(&config).contains(&"CAP_KILL"));
     spec.capabilities = Some(vec!["CAP_FLY".into()]);
-    let err = super::config(&spec, &Granted::default(), "/c", &host).unwrap_err();
+    let err = super::config(&spec, &ProfileGrants::default(), "/c", &host).unwrap_err();
     assert!(err.to_string().starts_with("unknown capability \"CAP_FLY\""), "{err}");
 }
 
@@ -106,11 +106,11 @@ fn namespaces_are_private_unless_asked_otherwise() {
 }
 
 #[test]
-fn the_filter_holds_all_but_administrators() {
+fn seccomp_applies_unless_the_job_has_sys_admin() {
     let filter = |change: fn(&mut ContainerSpec)| {
         let mut spec = spec();
         change(&mut spec);
-        filter(&spec, &Granted::default(), &host()).unwrap()
+        filter(&spec, &ProfileGrants::default(), &host()).unwrap()
     };
     let rules = |policy: &Policy, name: &str| -> Vec<Verdict> {
         policy.rules.iter().filter(|rule| rule.name == name).map(|rule| rule.verdict).collect()
@@ -135,7 +135,7 @@ fn devices_of_others_are_denied() {
     let lines = |change: fn(&mut ContainerSpec)| -> Vec<String> {
         let mut spec = spec();
         change(&mut spec);
-        device_rules(&spec, &Granted::default()).iter().map(DeviceRule::line).collect()
+        device_rules(&spec, &ProfileGrants::default()).iter().map(DeviceRule::line).collect()
     };
     let app = lines(|_| {});
     assert!(app.contains(&"c 1:3 rwm".into()) && app.contains(&"c 136:* rwm".into()), "{app:?}");
@@ -169,7 +169,7 @@ fn created_devices_stay_in_dev() {
     };
     for bad in ["/etc/null", "/dev/../etc/null", "dev/null"] {
         spec.created_devices = Some(vec![device(bad)]);
-        let err = config(&spec, &Granted::default(), "/c", &host()).unwrap_err();
+        let err = config(&spec, &ProfileGrants::default(), "/c", &host()).unwrap_err();
         assert_eq!(err, InvalidSpec::DevicePath(bad.into()));
     }
 }
@@ -207,10 +207,10 @@ fn mounts_of_jobs_are_bound_without_set_id_programs_and_devices() {
 }
 
 #[test]
-fn mounts_need_an_absolute_place() {
+fn mounts_need_an_absolute_path() {
     let mut spec = spec();
     spec.volumes = vec![Mount { source: "/vol/1".into(), target: "data".into(), writeable: true }];
-    let err = config(&spec, &Granted::default(), "/c", &host()).unwrap_err();
+    let err = config(&spec, &ProfileGrants::default(), "/c", &host()).unwrap_err();
     assert_eq!(err, InvalidSpec::MountLocation("data".into()));
 }
 
@@ -234,7 +234,7 @@ fn cgroups_are_the_containers_own_and_read_only() {
     for (writeable, memory, listed) in [(false, "ro", true), (true, "rw", false)] {
         let mut spec = spec();
         spec.writeable_cgroups = writeable;
-        let config = config(&spec, &Granted::default(), "/c", &facts).unwrap();
+        let config = config(&spec, &ProfileGrants::default(), "/c", &facts).unwrap();
         let access = |name: &str| mount_at(&config, &format!("/sys/fs/cgroup/{name}"))["options"][4].clone();
         assert_eq!((access("memory"), access("devices")), (json!(memory), json!("ro")));
         let readonly = config["linux"]["readonlyPaths"].as_array().unwrap();
@@ -247,7 +247,7 @@ fn builders_are_not_confined_by_apparmor() {
     let facts = HostFacts { apparmor: true, ..host() };
     let mut spec = spec();
     let profile = |spec: &ContainerSpec| {
-        config(spec, &Granted::default(), "/c", &facts).unwrap()["process"]["apparmorProfile"].clone()
+        config(spec, &ProfileGrants::default(), "/c", &facts).unwrap()["process"]["apparmorProfile"].clone()
     };
     assert_eq!(profile(&spec), "flynn-default");
     spec.builder = true;

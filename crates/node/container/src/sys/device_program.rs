@@ -1,4 +1,4 @@
-//! The list of allowed devices on cgroup version 2: a program in the kernel that is asked on each `open` and `mknod`
+//! The list of allowed devices on cgroup version 2: a BPF program that the kernel runs on each `open` and `mknod`
 //! (BPF_PROG_TYPE_CGROUP_DEVICE; cgroup-v2.rst, "Device controller").
 
 use std::io;
@@ -62,7 +62,7 @@ pub(crate) fn assemble(rules: &[DeviceRule]) -> Vec<Instruction> {
         };
         let rights = [('m', ACCESS_MKNOD), ('r', ACCESS_READ), ('w', ACCESS_WRITE)];
         let access = rights.iter().filter(|(letter, _)| rule.access.contains(*letter)).map(|(_, bit)| bit).sum();
-        /// Code, destination, source, immediate; it jumps behind this rule when it fails.
+        /// Code, destination, source, immediate; it jumps past this rule when it fails.
         type Test = (u8, u8, u8, u32);
         let mut tests: Vec<(Instruction, Option<Test>)> = Vec::new();
         let mut compare = |register: u8, value: Option<u32>| {
@@ -80,7 +80,7 @@ pub(crate) fn assemble(rules: &[DeviceRule]) -> Vec<Instruction> {
         let len = tests.len();
         for (index, (plain, jump)) in tests.into_iter().enumerate() {
             program.push(match jump {
-                // behind the remaining tests and the two instructions that return 1
+                // Jump past the remaining tests and the two instructions that return 1
                 Some((code, destination, source, immediate)) => {
                     let offset = i16::try_from(len - index + 1).unwrap_or(i16::MAX);
                     instruction(code, destination, source, offset, immediate)
@@ -145,7 +145,7 @@ fn load(program: &[Instruction]) -> io::Result<OwnedFd> {
     };
     // SAFETY: the structure has the kernel's layout, and what it points to outlives the call.
     let fd = check(unsafe { bpf(BPF_PROG_LOAD, (&raw const attributes).cast(), size_of::<Load>()) })?;
-    // SAFETY: the descriptor was made just now and nobody else knows it.
+    // SAFETY: the descriptor was just created and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 

@@ -1,4 +1,4 @@
-//! What a container costs beside its job: memory. Its time to start is measured by `script/bench`.
+//! A container's memory overhead. `script/bench` measures its start time.
 
 use flynn_types::init::files;
 
@@ -15,12 +15,12 @@ fn pss(pid: i32) -> u64 {
 async fn an_idle_job_costs_little_memory_beside_its_own() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("echo ready; exec sleep 1000")).await;
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     let monitor = std::fs::read_to_string(job.run_dir().join(files::MONITOR_PID)).unwrap();
     let monitor = pss(monitor.lines().next().unwrap().parse().unwrap());
     let init = pss(job.container.pid());
     println!("monitor {monitor} KiB, init {init} KiB");
     assert!(monitor + init < 3 * 1024, "monitor {monitor} KiB, init {init} KiB");
     job.container.kill().await.unwrap();
-    job.ended().await;
+    job.wait_for_exit().await;
 }

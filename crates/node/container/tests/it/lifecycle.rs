@@ -1,17 +1,17 @@
-//! Starting, output, ending.
+//! Start, output and exit.
 
 use flynn_container::{CallError, StartError};
 use flynn_types::init::{InitState, files, spool};
 
-use crate::support::{Sandbox, eventually, gone, within};
+use crate::support::{Sandbox, eventually, wait_until_process_exits, within};
 
 #[tokio::test]
 async fn output_and_status_are_those_of_the_job() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("echo out; echo err >&2; printf unfinished; exit 3")).await;
-    let ended = job.ended().await;
-    assert_eq!((ended.status(), ended.stdout.as_str(), ended.stderr.as_str()), (3, "out\nunfinished", "err\n"));
-    assert_eq!(ended.record.oom_kills, 0);
+    let result = job.wait_for_exit().await;
+    assert_eq!((result.status(), result.stdout.as_str(), result.stderr.as_str()), (3, "out\nunfinished", "err\n"));
+    assert_eq!(result.record.oom_kills, 0);
 }
 
 #[tokio::test]
@@ -22,7 +22,7 @@ async fn a_job_waits_until_it_is_resumed() {
     let children = format!("/proc/{0}/task/{0}/children", job.container.pid());
     assert_eq!(std::fs::read_to_string(children).unwrap(), "");
     job.container.resume().await.unwrap();
-    assert_eq!(job.ended().await.stdout, "ran\n");
+    assert_eq!(job.wait_for_exit().await.stdout, "ran\n");
 }
 
 #[tokio::test]
@@ -32,8 +32,8 @@ async fn an_image_may_consist_of_one_static_program() {
     std::fs::create_dir(&root).unwrap();
     std::fs::copy("/bin/busybox", root.join("busybox")).unwrap();
     let job = sandbox.run(sandbox.spec(root, &["/busybox", "echo", "hello"])).await;
-    let ended = job.ended().await;
-    assert_eq!((ended.status(), ended.stdout.as_str()), (0, "hello\n"), "{ended:?}");
+    let result = job.wait_for_exit().await;
+    assert_eq!((result.status(), result.stdout.as_str()), (0, "hello\n"), "{result:?}");
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn a_crash_by_a_signal_is_reported_as_a_shell_does() {
     let sandbox = Sandbox::new();
     for (script, status) in [("kill -SEGV $$", 139), ("kill -KILL $$", 137), ("kill -TERM $$", 0)] {
         let job = sandbox.run(sandbox.shell(script)).await;
-        assert_eq!(job.ended().await.status(), status, "{script}");
+        assert_eq!(job.wait_for_exit().await.status(), status, "{script}");
     }
 }
 
@@ -50,16 +50,16 @@ async fn a_stop_lets_the_job_finish_and_a_kill_does_not() {
     let sandbox = Sandbox::new();
     let script = "trap 'echo bye; exit 7' TERM; echo ready; while :; do sleep 1 & wait $!; done";
     let job = sandbox.run(sandbox.shell(script)).await;
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     job.container.stop().await.unwrap();
-    let ended = job.ended().await;
-    assert_eq!((ended.status(), ended.stdout.as_str()), (7, "ready\nbye\n"));
+    let result = job.wait_for_exit().await;
+    assert_eq!((result.status(), result.stdout.as_str()), (7, "ready\nbye\n"));
 
     let job = sandbox.run(sandbox.shell(script)).await;
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     job.container.kill().await.unwrap();
-    let ended = job.ended().await;
-    assert_eq!((ended.status(), ended.stdout.as_str()), (0, "ready\n"));
+    let result = job.wait_for_exit().await;
+    assert_eq!((result.status(), result.stdout.as_str()), (0, "ready\n"));
 }
 
 #[tokio::test]
@@ -67,8 +67,8 @@ async fn a_job_that_was_never_resumed_can_be_killed() {
     let sandbox = Sandbox::new();
     let job = sandbox.create(sandbox.shell("echo ran")).await;
     job.container.kill().await.unwrap();
-    let ended = job.ended().await;
-    assert_eq!((ended.status(), ended.stdout.as_str()), (0, ""));
+    let result = job.wait_for_exit().await;
+    assert_eq!((result.status(), result.stdout.as_str()), (0, ""));
 }
 
 #[tokio::test]
@@ -78,12 +78,12 @@ async fn signals_reach_the_main_process_only() {
         (trap 'echo child got usr1' USR1; while :; do sleep 1 & wait $!; done) &
         echo ready; while :; do sleep 1 & wait $!; done";
     let job = sandbox.run(sandbox.shell(script)).await;
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     job.container.signal(10).await.unwrap();
-    job.wrote("got usr1").await;
+    job.wait_for_output("got usr1").await;
     job.container.kill().await.unwrap();
-    let ended = job.ended().await;
-    assert!(!ended.stdout.contains("child"), "{ended:?}");
+    let result = job.wait_for_exit().await;
+    assert!(!result.stdout.contains("child"), "{result:?}");
     let refused = job.container.signal(10).await.unwrap_err();
     assert!(matches!(refused, CallError::Refused(_) | CallError::Disconnected), "{refused}");
 }
@@ -92,14 +92,14 @@ async fn signals_reach_the_main_process_only() {
 async fn signals_to_init_are_passed_on() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("trap 'exit 9' HUP; echo ready; while :; do sleep 1 & wait $!; done")).await;
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     let pid = rustix::process::Pid::from_raw(job.container.pid()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
-    assert_eq!(job.ended().await.status(), 9);
+    assert_eq!(job.wait_for_exit().await.status(), 9);
 }
 
 #[tokio::test]
-async fn what_cannot_be_executed_is_explained() {
+async fn exec_failures_are_explained() {
     let sandbox = Sandbox::new();
     let root = crate::support::busybox_root(sandbox.path());
     std::fs::write(root.join("bin/script"), "#!/bin/nope\n").unwrap();
@@ -120,7 +120,7 @@ async fn what_cannot_be_executed_is_explained() {
         let job = sandbox.create(sandbox.spec(root.clone(), &[program])).await;
         let refused = job.container.resume().await.unwrap_err();
         assert_eq!(refused.to_string(), expected);
-        assert_eq!(job.ended().await.record.state, InitState::Failed { error: expected.into() });
+        assert_eq!(job.wait_for_exit().await.record.state, InitState::Failed { error: expected.into() });
     }
 }
 
@@ -145,22 +145,22 @@ async fn stdin_reaches_the_job_and_ends_with_its_writer() {
     job.container.resume().await.unwrap();
     let mut stdin = tokio::net::unix::pipe::Sender::from_owned_fd_unchecked(stdin).unwrap();
     stdin.write_all(b"hello\n").await.unwrap();
-    job.wrote("hello").await;
+    job.wait_for_output("hello").await;
     let twice = job.container.take_stdin().await.unwrap_err();
     assert_eq!(twice.to_string(), "the job's stdin was taken already");
     drop(stdin);
-    assert_eq!(job.ended().await.stdout, "hello\nend\n");
+    assert_eq!(job.wait_for_exit().await.stdout, "hello\nend\n");
 }
 
 #[tokio::test]
 async fn a_job_without_stdin_reads_its_end_at_once() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("cat; echo end")).await;
-    assert_eq!(job.ended().await.stdout, "end\n");
+    assert_eq!(job.wait_for_exit().await.stdout, "end\n");
 }
 
 #[tokio::test]
-async fn output_that_is_not_logged_goes_to_who_takes_it() {
+async fn unlogged_output_goes_to_the_caller_that_takes_the_pipes() {
     use tokio::io::AsyncReadExt as _;
     let sandbox = Sandbox::new();
     let mut spec = sandbox.shell("echo out; echo err >&2");
@@ -175,16 +175,16 @@ async fn output_that_is_not_logged_goes_to_who_takes_it() {
         within("output", pipe.read_to_string(&mut text)).await.unwrap();
         assert_eq!(text, expected);
     }
-    assert_eq!(job.ended().await.stdout, "");
+    assert_eq!(job.wait_for_exit().await.stdout, "");
 }
 
 #[tokio::test]
 async fn thirty_megabytes_arrive_in_order() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("seq 1 4000000")).await;
-    let ended = job.ended().await;
-    assert_eq!(ended.stdout.len(), 30_888_896);
-    assert!(ended.stdout.lines().zip(1..).all(|(line, number)| line.parse() == Ok(number)));
+    let result = job.wait_for_exit().await;
+    assert_eq!(result.stdout.len(), 30_888_896);
+    assert!(result.stdout.lines().zip(1..).all(|(line, number)| line.parse() == Ok(number)));
 }
 
 #[tokio::test]
@@ -193,18 +193,18 @@ async fn output_beyond_the_limit_drops_the_oldest_and_never_holds_the_job_up() {
     let mut spec = sandbox.shell("seq 1 1000000");
     spec.spool_limit_bytes = 1 << 20;
     let job = sandbox.run(spec).await;
-    let ended = job.ended().await;
-    assert_eq!(ended.status(), 0);
-    assert!(ended.record.spool.written > 6_888_896, "{ended:?}");
-    assert!(ended.stdout.len() <= 1 << 20, "{}", ended.stdout.len());
-    assert!(ended.stdout.ends_with("\n999999\n1000000\n"));
+    let result = job.wait_for_exit().await;
+    assert_eq!(result.status(), 0);
+    assert!(result.record.spool.written > 6_888_896, "{result:?}");
+    assert!(result.stdout.len() <= 1 << 20, "{}", result.stdout.len());
+    assert!(result.stdout.ends_with("\n999999\n1000000\n"));
 }
 
 #[tokio::test]
 async fn acknowledged_output_leaves_the_disk() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("seq 1 2000000; echo all; exec sleep 1000")).await;
-    job.wrote("all").await;
+    job.wait_for_output("all").await;
     let run_dir = job.run_dir().to_owned();
     let mut spool = job.container.spool();
     within("all output", spool.wait_for(|progress| progress.written > 14_000_000)).await.unwrap();
@@ -214,7 +214,7 @@ async fn acknowledged_output_leaves_the_disk() {
     job.container.ack(written).await.unwrap();
     eventually("the deletion", || if segments() <= 1 { Ok(()) } else { Err(segments()) }).await;
     job.container.kill().await.unwrap();
-    job.ended().await;
+    job.wait_for_exit().await;
 }
 
 #[tokio::test]
@@ -227,7 +227,7 @@ async fn orphans_are_reaped_and_end_with_the_job() {
     let job = sandbox.create(spec).await;
     let stdin = job.container.take_stdin().await.unwrap();
     job.container.resume().await.unwrap();
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     let init = job.container.pid();
     let children = || -> Vec<i32> {
         let children = std::fs::read_to_string(format!("/proc/{init}/task/{init}/children")).unwrap();
@@ -237,9 +237,9 @@ async fn orphans_are_reaped_and_end_with_the_job() {
     let pids =
         eventually("two children", || if children().len() == 2 { Ok(children()) } else { Err(children()) }).await;
     drop(stdin);
-    assert_eq!(job.ended().await.status(), 5);
+    assert_eq!(job.wait_for_exit().await.status(), 5);
     for pid in pids {
-        gone(pid).await;
+        wait_until_process_exits(pid).await;
     }
 }
 
@@ -249,9 +249,9 @@ async fn a_job_in_the_hosts_process_namespace_leaves_no_process_behind() {
     let mut spec = sandbox.shell("sh -c 'setsid sleep 1000 >/dev/null 2>&1 & exit 0'; echo ready $$; exit 4");
     spec.host_pid = true;
     let job = sandbox.run(spec).await;
-    let ended = job.ended().await;
-    assert_eq!(ended.status(), 4);
-    let pid: i32 = ended.stdout.trim().strip_prefix("ready ").unwrap().parse().unwrap();
+    let result = job.wait_for_exit().await;
+    assert_eq!(result.status(), 4);
+    let pid: i32 = result.stdout.trim().strip_prefix("ready ").unwrap().parse().unwrap();
     assert!(pid > 2, "{pid}");
 }
 
@@ -259,7 +259,7 @@ async fn a_job_in_the_hosts_process_namespace_leaves_no_process_behind() {
 async fn diagnostics_go_to_the_init_log() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("echo ready; exec sleep 1000")).await;
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     let pid = rustix::process::Pid::from_raw(job.container.pid()).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::USR2).unwrap();
     let run_dir = job.run_dir().to_owned();
@@ -269,5 +269,5 @@ async fn diagnostics_go_to_the_init_log() {
     })
     .await;
     job.container.kill().await.unwrap();
-    job.ended().await;
+    job.wait_for_exit().await;
 }

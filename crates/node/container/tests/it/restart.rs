@@ -7,17 +7,17 @@ use std::process::{Child, Command, Stdio};
 use flynn_container::Reconnect;
 use flynn_types::init::{InitState, files};
 
-use crate::support::{self, Job, Sandbox, eventually, gone, spec, within};
+use crate::support::{self, Job, Sandbox, eventually, spec, wait_until_process_exits, within};
 
-/// What a process needs to know to be the daemon of a test.
+/// Passes the arguments to the process that acts as a test's daemon.
 const DAEMON_VARIABLE: &str = "FLYNN_TEST_DAEMON";
 
 /// Not a test: this program again, as the daemon that starts a container. It writes `started` and waits to be killed.
 #[test]
 fn daemon_process() {
-    let Ok(order) = std::env::var(DAEMON_VARIABLE) else { return };
-    let [cgroup_root, id, run_dir, root, script] = order.splitn(5, '\n').collect::<Vec<_>>()[..] else {
-        panic!("{order}")
+    let Ok(arguments) = std::env::var(DAEMON_VARIABLE) else { return };
+    let [cgroup_root, id, run_dir, root, script] = arguments.splitn(5, '\n').collect::<Vec<_>>()[..] else {
+        panic!("{arguments}")
     };
     let runtime = support::runtime(cgroup_root);
     let executor = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
@@ -40,10 +40,10 @@ impl Daemon {
     fn start(sandbox: &Sandbox, id: &str, script: &str) -> Self {
         let run_dir = sandbox.path().join(id);
         let root = support::busybox_root(sandbox.path());
-        let order = format!("{}\n{id}\n{}\n{}\n{script}", sandbox.cgroup_root(), run_dir.display(), root.display());
+        let arguments = format!("{}\n{id}\n{}\n{}\n{script}", sandbox.cgroup_root(), run_dir.display(), root.display());
         let process = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "restart::daemon_process", "--nocapture"])
-            .env(DAEMON_VARIABLE, order)
+            .env(DAEMON_VARIABLE, arguments)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -75,7 +75,7 @@ impl Drop for Daemon {
 }
 
 #[tokio::test]
-async fn a_job_goes_on_without_its_daemon_and_with_the_next_one() {
+async fn a_job_survives_a_daemon_restart() {
     let sandbox = Sandbox::new();
     let script = "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 1 & wait $!; done";
     let mut daemon = Daemon::start(&sandbox, "test-survivor", script);
@@ -83,16 +83,16 @@ async fn a_job_goes_on_without_its_daemon_and_with_the_next_one() {
     let Reconnect::Running(container) = sandbox.reconnect(&daemon.run_dir).await else { panic!("it should run") };
     assert_eq!((container.pid(), container.state().borrow().clone()), (daemon.init, InitState::Running));
     let job = Job { container };
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     job.container.stop().await.unwrap();
-    let ended = job.ended().await;
-    assert_eq!((ended.status(), ended.stdout.as_str()), (3, "ready\nbye\n"));
+    let result = job.wait_for_exit().await;
+    assert_eq!((result.status(), result.stdout.as_str()), (3, "ready\nbye\n"));
 }
 
 #[tokio::test]
-async fn the_end_of_a_job_is_recorded_also_when_no_daemon_is_there() {
+async fn an_exit_is_recorded_while_no_daemon_runs() {
     let sandbox = Sandbox::new();
-    // Long enough to be cut by the kill at any place, and still to run when it comes.
+    // Long enough to still be running when the daemon is killed.
     let script = "i=0; while [ $i -lt 20000 ]; do i=$((i+1)); echo line $i; done; exit 7";
     let mut daemon = Daemon::start(&sandbox, "test-alone", script);
     daemon.kill();
@@ -101,13 +101,13 @@ async fn the_end_of_a_job_is_recorded_also_when_no_daemon_is_there() {
     let Reconnect::Ended(record, Some(container)) = sandbox.reconnect(&daemon.run_dir).await else {
         panic!("it should have ended, with its monitor waiting")
     };
-    let ended = support::ended(&daemon.run_dir, record);
-    assert_eq!(ended.status(), 7);
+    let result = support::job_result(&daemon.run_dir, record);
+    assert_eq!(result.status(), 7);
     let expected: Vec<String> = (1..=20000).map(|i| format!("line {i}")).collect();
-    assert!(ended.stdout.lines().eq(expected.iter().map(String::as_str)), "every line once");
+    assert!(result.stdout.lines().eq(expected.iter().map(String::as_str)), "every line once");
     container.release().await;
     let Reconnect::Ended(again, None) = sandbox.reconnect(&daemon.run_dir).await else { panic!("released") };
-    assert_eq!(again, ended.record);
+    assert_eq!(again, result.record);
 }
 
 #[tokio::test]
@@ -119,18 +119,18 @@ async fn a_newer_daemon_replaces_the_older() {
     while within("an answer", job.container.signal(0)).await.is_ok() {}
     let newer = Job { container: newer };
     newer.container.kill().await.unwrap();
-    assert_eq!(newer.ended().await.status(), 0);
+    assert_eq!(newer.wait_for_exit().await.status(), 0);
 }
 
 #[tokio::test]
 async fn a_container_whose_monitor_was_killed_ends_and_counts_as_lost() {
     let sandbox = Sandbox::new();
     let job = sandbox.run(sandbox.shell("echo ready; exec sleep 1000")).await;
-    job.wrote("ready").await;
+    job.wait_for_output("ready").await;
     let monitor = std::fs::read_to_string(job.run_dir().join(files::MONITOR_PID)).unwrap();
     let monitor: i32 = monitor.lines().next().unwrap().parse().unwrap();
     rustix::process::kill_process(rustix::process::Pid::from_raw(monitor).unwrap(), rustix::process::Signal::KILL)
         .unwrap();
-    gone(job.container.pid()).await;
+    wait_until_process_exits(job.container.pid()).await;
     assert!(matches!(sandbox.reconnect(job.run_dir()).await, Reconnect::Lost));
 }

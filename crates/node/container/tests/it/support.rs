@@ -1,4 +1,4 @@
-//! A place for the containers of one test, which checks at its end that nothing is left of them.
+//! A sandbox for the containers of one test, which checks for leftovers when it is dropped.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use flynn_container::{Container, ContainerSpec, Limits, Reconnect, Runtime, RuntimeConfig};
 use flynn_types::init::{ExitRecord, InitConfig, InitState, files, spool};
 
-/// Longest wait for anything: much longer than it should take on a busy machine.
-pub(crate) fn patience() -> Duration {
+/// The timeout for every wait, generous even on a busy machine.
+pub(crate) fn test_timeout() -> Duration {
     flynn_test_support::timeout::seconds(30)
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct Sandbox {
     pub(crate) runtime: Runtime,
 }
 
-/// Where the programs are that cargo built, and `script/build-init`: this test is in `<target>/<profile>/deps`.
+/// Returns cargo's target directory. This test is in `<target>/<profile>/deps`.
 fn target() -> PathBuf {
     std::env::current_exe().unwrap().ancestors().nth(3).expect("a target folder").to_owned()
 }
@@ -102,20 +102,20 @@ impl Sandbox {
         entries.map(|entry| entry.path()).filter(|path| !path.ends_with("root")).collect()
     }
 
-    /// What is left on the machine of the containers of this test.
-    fn left_behind(&self, path: &Path) -> Vec<String> {
+    /// Lists the mounts, cgroups and processes that this test's containers left behind.
+    fn leftovers(&self, path: &Path) -> Vec<String> {
         let name = path.display().to_string();
-        let mut left = Vec::new();
+        let mut leftovers = Vec::new();
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-        left.extend(mounts.lines().filter(|line| line.contains(&name)).map(|line| format!("mount {line}")));
+        leftovers.extend(mounts.lines().filter(|line| line.contains(&name)).map(|line| format!("mount {line}")));
         for hierarchy in std::fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
             let cgroup = hierarchy.path().join(&self.cgroup_root);
             if cgroup.exists() {
-                left.push(format!("cgroup {}", cgroup.display()));
+                leftovers.push(format!("cgroup {}", cgroup.display()));
             }
         }
-        left.extend(processes_of(&name).into_iter().map(|(pid, command)| format!("process {pid}: {command}")));
-        left
+        leftovers.extend(processes_of(&name).into_iter().map(|(pid, command)| format!("process {pid}: {command}")));
+        leftovers
     }
 }
 
@@ -135,7 +135,8 @@ fn processes_of(name: &str) -> Vec<(i32, String)> {
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        let (runtime, run_dirs) = (self.runtime.clone(), self.run_dirs());
+        let runtime = self.runtime.clone();
+        let run_dirs = self.run_dirs();
         let cleaning = std::thread::spawn(move || {
             let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             executor.block_on(async {
@@ -147,17 +148,17 @@ impl Drop for Sandbox {
         });
         let cleaned = cleaning.join().unwrap();
         let path = self.path().to_owned();
-        let left = self.left_behind(&path);
+        let leftovers = self.leftovers(&path);
         drop(self.dir.take());
         if !std::thread::panicking() {
             cleaned.unwrap();
-            assert!(left.is_empty(), "left behind: {left:#?}");
+            assert!(leftovers.is_empty(), "left behind: {leftovers:#?}");
             assert!(!path.exists(), "the test's folder is still there");
         }
     }
 }
 
-/// A specification without anything that a job can do without.
+/// Returns a minimal spec.
 pub(crate) fn spec(id: &str, run_dir: &Path, rootfs: PathBuf, args: &[&str]) -> ContainerSpec {
     let env = [("PATH", "/bin"), ("HOME", "/"), ("TERM", "xterm"), ("HOSTNAME", "box")];
     let env: BTreeMap<String, String> = env.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -215,16 +216,16 @@ pub(crate) struct Job {
     pub(crate) container: Container,
 }
 
-/// How a job ended, with what it wrote.
+/// A job's exit record and output.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct JobResult {
     pub(crate) record: ExitRecord,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
     pub(crate) init_log: String,
 }
 
-impl Ended {
+impl JobResult {
     pub(crate) fn status(&self) -> i32 {
         match &self.record.state {
             InitState::Exited { status } => *status,
@@ -238,20 +239,20 @@ impl Job {
         self.container.run_dir()
     }
 
-    /// Waits for the end, and lets the monitor go.
-    pub(crate) async fn ended(&self) -> Ended {
+    /// Waits for the exit and releases the monitor.
+    pub(crate) async fn wait_for_exit(&self) -> JobResult {
         let mut exit = self.container.exit();
         let record = within("the exit", exit.wait_for(Option::is_some)).await.expect("a record").clone().unwrap();
-        let ended = ended(self.run_dir(), record);
+        let result = job_result(self.run_dir(), record);
         let on_disk: ExitRecord =
             serde_json::from_slice(&std::fs::read(self.run_dir().join(files::EXIT)).unwrap()).unwrap();
-        assert_eq!(on_disk, ended.record);
+        assert_eq!(on_disk, result.record);
         self.container.release().await;
-        ended
+        result
     }
 
     /// Waits until the job has written `text` to its stdout.
-    pub(crate) async fn wrote(&self, text: &str) {
+    pub(crate) async fn wait_for_output(&self, text: &str) {
         let run_dir = self.run_dir();
         eventually(&format!("output {text:?}"), || {
             let output = output(run_dir, spool::STDOUT);
@@ -261,9 +262,9 @@ impl Job {
     }
 }
 
-pub(crate) fn ended(run_dir: &Path, record: ExitRecord) -> Ended {
+pub(crate) fn job_result(run_dir: &Path, record: ExitRecord) -> JobResult {
     assert!(record.spool.closed, "{record:?}");
-    Ended {
+    JobResult {
         record,
         stdout: output(run_dir, spool::STDOUT),
         stderr: output(run_dir, spool::STDERR),
@@ -286,7 +287,7 @@ pub(crate) fn output(run_dir: &Path, stream: u8) -> String {
         let mut rest = bytes.as_slice();
         while let Some((header, after)) = rest.split_first_chunk::<{ spool::HEADER_LEN }>() {
             let (kind, len, _) = spool::parse_header(header).expect("a header");
-            // The last record may still be in the writing.
+            // The last record may be incomplete.
             let Some((payload, after)) = after.split_at_checked(len) else { break };
             if kind == stream {
                 text.extend_from_slice(payload);
@@ -297,14 +298,14 @@ pub(crate) fn output(run_dir: &Path, stream: u8) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Waits for a future for as long as anything may take.
+/// Awaits a future, and panics on timeout.
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(patience(), future).await.unwrap_or_else(|_| panic!("{what} did not come"))
+    tokio::time::timeout(test_timeout(), future).await.unwrap_or_else(|_| panic!("{what} did not come"))
 }
 
-/// Waits until `check` succeeds; its last complaint is in the message otherwise.
+/// Waits until `check` succeeds. On timeout, panics with its last error.
 pub(crate) async fn eventually<T, E: Debug>(what: &str, mut check: impl FnMut() -> Result<T, E>) -> T {
-    let deadline = Instant::now() + patience();
+    let deadline = Instant::now() + test_timeout();
     loop {
         match check() {
             Ok(value) => return value,
@@ -314,8 +315,7 @@ pub(crate) async fn eventually<T, E: Debug>(what: &str, mut check: impl FnMut() 
     }
 }
 
-/// Waits until the process is gone.
-pub(crate) async fn gone(pid: i32) {
+pub(crate) async fn wait_until_process_exits(pid: i32) {
     eventually(&format!("the end of process {pid}"), || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let alive = stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.starts_with(" Z"));

@@ -7,8 +7,10 @@ fn run(program: &[Instruction], kind: u32, access: u32, major: u32, minor: u32) 
     let mut at = 0;
     loop {
         let code = (program[at] & 0xff) as u8;
-        let (destination, source) = ((program[at] >> 8 & 15) as usize, (program[at] >> 12 & 15) as usize);
-        let (offset, immediate) = ((program[at] >> 16) as u16 as usize, program[at] >> 32);
+        let destination = (program[at] >> 8 & 15) as usize;
+        let source = (program[at] >> 12 & 15) as usize;
+        let offset = (program[at] >> 16) as u16 as usize;
+        let immediate = program[at] >> 32;
         at += 1;
         match code {
             LDX_W => registers[destination] = u64::from(context[offset / 4]),
