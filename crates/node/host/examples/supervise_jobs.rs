@@ -1,4 +1,4 @@
-//! The supervisor of the tests' containers: what `flynn-host supervise` is in production.
+//! The supervisor of the tests' containers, equivalent to `flynn-host supervise`.
 
 fn main() {
     let run_dir = std::env::args_os().next_back().unwrap_or_default();

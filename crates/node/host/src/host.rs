@@ -1,8 +1,7 @@
-//! The host: its jobs, its settings, and what it tells others about itself.
+//! The host: its jobs, settings, status and discovery metadata.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,51 +23,19 @@ use tokio_stream::wrappers::BroadcastStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::api::{self, FailureLimit};
-use crate::hoststats::HostMeter;
-use crate::jobs::prepare::HostFacts;
-use crate::jobs::{self, Gate, JobBook, LiveJobs, NetworkSlot, Runner, StartQueue};
+use crate::api::{self, AuthFailureLimiter};
+use crate::config::HostConfig;
+use crate::jobs::{self, AttachGate, JobHandles, JobRegistry, NetworkSlot, Runner, StartQueue};
 use crate::settings::{Settings, SettingsStore};
+use crate::stats::StatsReader;
 use crate::store::{Database, StoreError};
 use crate::webhooks;
 
-/// Most jobs that schedulers give to a host. A thousand of apps fit beside those of the platform. A bridge has 1,023 ports:
-/// the rest is for one-off jobs.
+/// Maximum number of jobs that schedulers place on a host: 1,000 app jobs plus the system jobs. A bridge has 1,023
+/// ports; the rest is for one-off jobs.
 const MAX_JOBS: usize = 1015;
 
-/// How a host behaves; the daemon's flags.
-#[derive(Clone, Debug)]
-pub struct HostConfig {
-    pub id: HostId,
-    /// Address under which others reach this host.
-    pub external_ip: IpAddr,
-    /// Address that the API listens on, empty for all.
-    pub listen_ip: String,
-    pub http_port: u16,
-    pub version: String,
-    /// The daemon's command line after `daemon`.
-    pub flags: Vec<String>,
-    /// Tags of the command line; those set later win.
-    pub tags: BTreeMap<String, String>,
-    /// Holds `container/` and `image/mnt/`.
-    pub run_root: PathBuf,
-    /// File that containers see as `/etc/resolv.conf`.
-    pub resolv_conf: PathBuf,
-    pub bin_overrides: PathBuf,
-    /// Names of the resource partitions.
-    pub partitions: Vec<String>,
-    /// Jobs of apps, and as many of the platform, that start at once. Others wait for their turn.
-    pub max_job_concurrency: usize,
-    pub init_log_level: String,
-    /// Key that requests must carry; `None` leaves the API open.
-    pub auth_key: Option<String>,
-    /// Whether host networking and the host's process namespace are for system jobs only.
-    pub restrict_privileges: bool,
-    /// 1 or 2.
-    pub cgroup_version: u8,
-}
-
-/// What a host is made of.
+/// The components that the daemon creates for a host.
 pub struct Parts {
     pub database: Database,
     pub runtime: Runtime,
@@ -84,12 +51,12 @@ pub struct Parts {
 /// Replaces this daemon by another process.
 #[async_trait]
 pub trait Replacer: Send + Sync {
-    /// Returns the command with the new daemon's process id once that one serves. The reason of a failure is for the
-    /// operator; this daemon then goes on as before.
+    /// Waits until the new daemon is serving, and returns the command with its PID. On failure, this daemon keeps
+    /// running and the error is shown to the operator.
     async fn replace(&self, command: Command) -> Result<Command, String>;
 }
 
-/// Fetches snapshots from other hosts.
+/// Locates other hosts, to fetch snapshots from them.
 #[async_trait]
 pub trait Peers: Send + Sync {
     /// Base URL of a host's API, by host id; `None` when no such host is registered.
@@ -100,13 +67,13 @@ pub struct Host {
     config: HostConfig,
     runner: Arc<Runner>,
     settings: SettingsStore,
-    meter: HostMeter,
-    failures: FailureLimit,
+    stats_reader: StatsReader,
+    auth_failures: AuthFailureLimiter,
     stopping: AtomicBool,
     started_at: DateTime<Utc>,
     network: Mutex<Option<NetworkConfig>>,
     discoverd: Mutex<Option<DiscoverdConfig>>,
-    /// What discovery shows of this host.
+    /// This host's instance metadata in discoverd.
     metadata: watch::Sender<BTreeMap<String, String>>,
     replacer: OnceLock<Arc<dyn Replacer>>,
     peers: OnceLock<Arc<dyn Peers>>,
@@ -116,38 +83,29 @@ impl Host {
     /// Reads the recorded jobs and settings; starts nothing yet.
     pub fn open(config: HostConfig, parts: Parts) -> Result<Arc<Self>, StoreError> {
         let settings = SettingsStore::open(parts.database.clone())?;
-        let book = JobBook::open(parts.database, config.id.as_str(), Utc::now())?;
-        let facts = HostFacts {
-            external_ip: config.external_ip.to_string(),
-            listen_ip: config.listen_ip.clone(),
-            discoverd_url: String::new(),
-        };
+        let registry = JobRegistry::open(parts.database, config.id.as_str(), Utc::now())?;
+
         let runner = Runner {
-            book,
-            gate: Gate::default(),
-            live: LiveJobs::default(),
+            registry,
+            attach_gate: AttachGate::default(),
+            handles: JobHandles::default(),
             runtime: parts.runtime,
             volumes: parts.volumes,
-            layers: parts.layers,
+            layer_source: parts.layers,
             logs: parts.logs,
             network: parts.network,
-            discoverd: parts.discoverd,
-            facts,
-            partitions: config.partitions.clone(),
-            run_root: config.run_root.clone(),
-            resolv_conf: config.resolv_conf.clone(),
-            bin_overrides: config.bin_overrides.clone(),
-            init_log_level: config.init_log_level.clone(),
-            queue: StartQueue::new(config.max_job_concurrency),
+            discoverd_url: parts.discoverd,
+            config: config.clone(),
+            start_queue: StartQueue::new(config.max_job_concurrency),
             tasks: TaskTracker::new(),
-            leaving: CancellationToken::new(),
+            shutdown: CancellationToken::new(),
             memory_warnings: broadcast::channel(64).0,
         };
         let host = Self {
             runner: Arc::new(runner),
             settings,
-            meter: HostMeter::default(),
-            failures: FailureLimit::default(),
+            stats_reader: StatsReader::default(),
+            auth_failures: AuthFailureLimiter::default(),
             stopping: AtomicBool::new(false),
             started_at: Utc::now(),
             network: Mutex::default(),
@@ -163,25 +121,25 @@ impl Host {
 
     /// Addresses of active jobs in the containers' network.
     pub fn job_addresses(&self) -> Vec<(JobId, std::net::Ipv4Addr)> {
-        let jobs = self.runner.book.list(true).into_iter();
+        let jobs = self.runner.registry.list(true).into_iter();
         jobs.filter_map(|(id, job)| Some((id, job.internal_ip.parse().ok()?))).collect()
     }
 
-    /// Whether this is the address of a container here that does not belong to the platform.
+    /// Whether `ip` is the address of a local container that does not belong to a system app.
     pub fn is_apps(&self, ip: IpAddr) -> bool {
-        let is_here = |network: &Arc<Network>| matches!(ip, IpAddr::V4(ip) if network.contains(ip));
-        // Before the network is up, its containers may be from before this daemon's start.
-        self.runner.network.borrow().as_ref().is_none_or(is_here) && !self.runner.book.is_platforms(ip)
+        let is_local = |network: &Arc<Network>| matches!(ip, IpAddr::V4(ip) if network.contains(ip));
+        // Before the network is up, any address may belong to a container that the previous daemon started.
+        self.runner.network.borrow().as_ref().is_none_or(is_local) && !self.runner.registry.is_system_address(ip)
     }
 
-    /// What happens to jobs from now on.
+    /// Subscribes to future job events.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<JobEvent>> {
-        self.runner.book.subscribe()
+        self.runner.registry.subscribe()
     }
 
-    /// Whether this host has run the job, and does not any more. Not of jobs that it does not remember.
+    /// Whether the job has ended on this host. False for unknown jobs.
     pub fn has_ended(&self, job: &JobId) -> bool {
-        self.runner.book.has_ended(job)
+        self.runner.registry.has_ended(job)
     }
 
     /// All endpoints of the API.
@@ -189,20 +147,20 @@ impl Host {
         api::router(Arc::clone(self))
     }
 
-    /// Continues the jobs of the last daemon. Call once, after volumes and the remembered network are up, and before the
-    /// API is served.
+    /// Adopts the previous daemon's jobs. Call once, after the volumes and the saved network are up and before serving
+    /// the API.
     pub async fn restore(self: &Arc<Self>, resurrect: bool) {
-        let leaving = self.runner.leaving.clone();
-        let hooks = webhooks::Hooks::begin(self);
-        self.runner.tasks.spawn(hooks.run(leaving.clone()));
+        let shutdown = self.runner.shutdown.clone();
+        let dispatcher = webhooks::WebhookDispatcher::new(self);
+        self.runner.tasks.spawn(dispatcher.run(shutdown.clone()));
         self.runner
             .tasks
-            .spawn(leaving.clone().run_until_cancelled_owned(jobs::watch_memory(Arc::clone(&self.runner))));
-        self.runner.tasks.spawn(leaving.run_until_cancelled_owned(jobs::forget_expired(Arc::clone(&self.runner))));
+            .spawn(shutdown.clone().run_until_cancelled_owned(jobs::watch_memory(Arc::clone(&self.runner))));
+        self.runner.tasks.spawn(shutdown.run_until_cancelled_owned(jobs::delete_expired(Arc::clone(&self.runner))));
         self.runner.restore(&self.config.id, resurrect).await;
     }
 
-    /// What `GET /host/status` answers.
+    /// Returns the response to `GET /host/status`.
     pub fn status(&self) -> HostStatus {
         let settings = self.settings.get();
         HostStatus {
@@ -215,7 +173,7 @@ impl Host {
             version: self.config.version.clone(),
             flags: (!self.config.flags.is_empty()).then(|| self.config.flags.clone()),
             draining: settings.draining,
-            jobs_active: u32::try_from(self.runner.book.active_count()).unwrap_or(u32::MAX),
+            jobs_active: u32::try_from(self.runner.registry.active_count()).unwrap_or(u32::MAX),
             cgroup_version: self.config.cgroup_version,
             started_at: Some(self.started_at.into()),
         }
@@ -234,7 +192,7 @@ impl Host {
         tags
     }
 
-    /// Lets only requests with this host's key through to `router`: for endpoints that are served beside ours.
+    /// Requires this host's key for `router`. Use it for additional endpoints on the same port.
     pub fn guard(self: &Arc<Self>, router: Router) -> Router {
         api::guard(router, self)
     }
@@ -281,14 +239,14 @@ impl Host {
         });
     }
 
-    /// Changes settings; on disk when it returns.
+    /// Changes the settings and waits until they are on disk.
     pub(crate) async fn change_settings(&self, change: impl FnOnce(&mut Settings)) -> Result<(), StoreError> {
         self.settings.change(change).await?;
         self.publish_metadata();
         Ok(())
     }
 
-    /// Refuses new jobs from now on, and says so in discovery.
+    /// Refuses new jobs from now on, and publishes that in discoverd.
     pub fn begin_shutdown(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         self.publish_metadata();
@@ -296,7 +254,7 @@ impl Host {
 
     /// Stops every job, as when the machine goes down.
     pub async fn stop_jobs(&self) {
-        let ids = self.runner.book.list(true).into_keys();
+        let ids = self.runner.registry.list(true).into_keys();
         let stops = ids.map(|id| {
             let runner = Arc::clone(&self.runner);
             async move {
@@ -304,9 +262,9 @@ impl Host {
             }
         });
         futures_util::future::join_all(stops).await;
-        let mut events = self.runner.book.subscribe();
+        let mut events = self.runner.registry.subscribe();
         let ended = async {
-            while self.runner.book.active_count() > 0 {
+            while self.runner.registry.active_count() > 0 {
                 let _ = tokio::time::timeout(Duration::from_secs(1), events.recv()).await;
             }
         };
@@ -315,21 +273,21 @@ impl Host {
         }
     }
 
-    /// Lets go of all containers, which go on running, and writes what is left to write.
+    /// Detaches from all containers, which keep running, and flushes logs and state.
     pub async fn leave(&self) {
-        self.runner.leaving.cancel();
+        self.runner.shutdown.cancel();
         self.runner.tasks.close();
         if tokio::time::timeout(Duration::from_secs(10), self.runner.tasks.wait()).await.is_err() {
             tracing::warn!("some tasks of jobs did not end in time");
         }
         self.runner.logs.shutdown().await;
         let runner = Arc::clone(&self.runner);
-        let _ = tokio::task::spawn_blocking(move || runner.book.persister().stop()).await;
+        let _ = flynn_tasks::blocking(move || runner.registry.persister().stop()).await;
     }
 
     /// Job events as a response that never ends by itself.
     pub(crate) fn job_events(&self, only: Option<JobId>) -> Response {
-        let events = BroadcastStream::new(self.runner.book.subscribe()).filter_map(move |event| match event {
+        let events = BroadcastStream::new(self.runner.registry.subscribe()).filter_map(move |event| match event {
             Ok(event) if only.as_ref().is_none_or(|id| event.job_id == id.as_str()) => Some(Ok(event)),
             Ok(_) => None,
             Err(lagged) => Some(Err(format!("{lagged}: reconnect and list the jobs again"))),
@@ -347,7 +305,7 @@ impl Host {
 
     /// URL of discovery, once it is up.
     pub(crate) fn discoverd_url(&self) -> Option<String> {
-        self.runner.discoverd.borrow().clone()
+        self.runner.discoverd_url.borrow().clone()
     }
 
     pub(crate) fn runner(&self) -> &Arc<Runner> {
@@ -358,16 +316,16 @@ impl Host {
         &self.settings
     }
 
-    pub(crate) fn meter(&self) -> &HostMeter {
-        &self.meter
+    pub(crate) fn stats_reader(&self) -> &StatsReader {
+        &self.stats_reader
     }
 
     pub(crate) fn auth_key(&self) -> Option<&str> {
         self.config.auth_key.as_deref()
     }
 
-    pub(crate) fn failures(&self) -> &FailureLimit {
-        &self.failures
+    pub(crate) fn auth_failures(&self) -> &AuthFailureLimiter {
+        &self.auth_failures
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom as _;
 use tokio_util::io::StreamReader;
 use url::Url;
 
-/// Where names of services end.
+/// The DNS suffix of service names.
 const DISCOVERD_ZONE: &str = ".discoverd";
 
 /// Opens `http://` and `file://` addresses. Host names of services are resolved through discoverd, since the node's own
@@ -61,7 +61,7 @@ impl LayerSource for Layers {
             headers.insert(RANGE, HeaderValue::from_str(&format!("bytes={offset}-")).map_err(io::Error::other)?);
         }
         let download = Client::new("").open(&url, &headers).await.map_err(|err| io::Error::new(kind(&err), err))?;
-        // Servers that know no ranges answer 200 with the whole.
+        // Servers without range support respond with 200 and the whole file.
         let offset = if download.status == 206 { offset } else { 0 };
         let len = download.length.map(|rest| rest + offset);
         let reader = StreamReader::new(download.bytes.map_err(io::Error::other));
@@ -69,7 +69,7 @@ impl LayerSource for Layers {
     }
 }
 
-/// Which failures are final.
+/// Maps permanent failures to the error kinds that are not retried.
 fn kind(err: &ClientError) -> io::ErrorKind {
     match (err, err.status()) {
         (_, Some(404 | 410)) => io::ErrorKind::NotFound,

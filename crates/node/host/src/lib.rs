@@ -4,23 +4,26 @@
 //! [`Host::restore`]. Containers, volumes, logs and network have crates of their own.
 //!
 //! **Invariant:** a job that was accepted is on disk, and its task is started by this daemon or by a later one.
-//! **Invariant:** a final state never changes. **Invariant:** whatever a job held is released before its `cleanup` event.
-//! **Invariant:** every task ends when the daemon leaves; containers do not.
+//! **Invariant:** a final state never changes. **Invariant:** a job's resources are released before its `cleanup`
+//! event.
+//! **Invariant:** all tasks stop when the daemon shuts down; containers keep running.
 
 #![forbid(unsafe_code)]
 
 mod api;
 mod attach;
+mod config;
 mod host;
-mod hoststats;
 mod jobs;
 mod layers;
 mod rootfs;
 mod settings;
+mod stats;
 mod store;
 mod webhooks;
 
-pub use host::{Host, HostConfig, Parts, Peers, Replacer};
+pub use config::HostConfig;
+pub use host::{Host, Parts, Peers, Replacer};
 pub use jobs::NetworkSlot;
 pub use layers::Layers;
 pub use settings::Settings;

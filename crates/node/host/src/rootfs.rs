@@ -14,7 +14,7 @@ fn open_root(root: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::openat(CWD, root, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Opens a directory of the tree, made when it is missing.
+/// Opens a directory of the tree, creating it if necessary.
 fn open_dir(root: &OwnedFd, name: &str) -> io::Result<OwnedFd> {
     let open =
         || rustix::fs::openat2(root, name, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::IN_ROOT);
@@ -71,7 +71,7 @@ pub(crate) fn override_binaries(root: &Path, overrides: &Path) -> io::Result<()>
         let mode = Mode::from_raw_mode(metadata.permissions().mode() & 0o7777);
         let mut target = std::fs::File::from(rustix::fs::openat(bin, &name, flags, mode)?);
         io::copy(&mut std::fs::File::open(entry.path())?, &mut target)?;
-        target.set_permissions(metadata.permissions())?; // whatever the umask took away
+        target.set_permissions(metadata.permissions())?; // restore the bits that the umask removed
     }
     Ok(())
 }
@@ -84,7 +84,8 @@ mod tests {
     #[test]
     fn a_link_in_an_image_never_leads_out_of_it() {
         let directory = tempfile::tempdir().unwrap();
-        let (root, outside) = (directory.path().join("root"), directory.path().join("outside"));
+        let root = directory.path().join("root");
+        let outside = directory.path().join("outside");
         std::fs::create_dir_all(root.join("usr/bin")).unwrap();
         std::fs::create_dir_all(&outside).unwrap();
         symlink("/usr/bin", root.join("bin")).unwrap();

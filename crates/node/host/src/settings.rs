@@ -1,4 +1,4 @@
-//! What operators set on a host and what must outlive the daemon: tags, drain state, webhooks.
+//! Operator settings that survive daemon restarts: tags, drain state, webhooks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,13 +47,14 @@ impl SettingsStore {
         self.lock().clone()
     }
 
-    /// Changes the settings; on disk when it returns.
+    /// Changes the settings and waits until they are on disk.
     pub(crate) async fn change(&self, change: impl FnOnce(&mut Settings)) -> Result<Arc<Settings>, StoreError> {
         let writing = self.writing.lock().await;
         let mut settings = Settings::clone(&self.get());
         change(&mut settings);
-        let (database, written) = (self.database.clone(), settings.clone());
-        tokio::task::spawn_blocking(move || database.put_document(KEY, Some(&written)))
+        let database = self.database.clone();
+        let written = settings.clone();
+        flynn_tasks::blocking(move || database.put_document(KEY, Some(&written)))
             .await
             .unwrap_or(Err(StoreError::Closed))?;
         let settings = Arc::new(settings);

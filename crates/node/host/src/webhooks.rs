@@ -1,4 +1,4 @@
-//! Tells other systems of job events.
+//! Sends job and daemon events to webhooks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,36 +15,37 @@ use tracing::{debug, warn};
 
 use crate::host::Host;
 
-/// Events that wait; more are dropped.
-const QUEUE: usize = 256;
+/// Further events are dropped while the queue is full.
+const QUEUE_CAPACITY: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRIES: u32 = 2;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long the daemon's end may be delayed by telling of it.
+/// How long delivering the shutdown event may delay the daemon's exit.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Sees every event from its beginning on.
-pub(crate) struct Hooks {
+/// Delivers all events that are published after its creation.
+pub(crate) struct WebhookDispatcher {
     host: Arc<Host>,
     events: broadcast::Receiver<Arc<JobEvent>>,
     warnings: broadcast::Receiver<JobId>,
 }
 
-impl Hooks {
-    pub(crate) fn begin(host: &Arc<Host>) -> Self {
-        let (events, warnings) = (host.runner().book.subscribe(), host.runner().memory_warnings.subscribe());
+impl WebhookDispatcher {
+    pub(crate) fn new(host: &Arc<Host>) -> Self {
+        let events = host.runner().registry.subscribe();
+        let warnings = host.runner().memory_warnings.subscribe();
         Self { host: Arc::clone(host), events, warnings }
     }
 
     /// Delivers events until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let host = Arc::clone(&self.host);
-        let (sender, receiver) = mpsc::channel(QUEUE);
-        enqueue(&host, &sender, of_daemon(&host, "D10", "daemon started"));
-        let deliver = deliver_all(Arc::clone(&host), receiver);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        enqueue(&host, &sender, daemon_event(&host, "D10", "daemon started"));
+        let deliver = drain_queue(Arc::clone(&host), receiver);
         stop.run_until_cancelled(async { tokio::join!(deliver, self.collect(sender)) }).await;
-        let farewell = of_daemon(&host, "D11", "daemon ends");
-        let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, deliver_once(&host, &farewell)).await; // who does not listen now is not waited for
+        let shutdown_event = daemon_event(&host, "D11", "daemon ends");
+        let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, deliver_to_all(&host, &shutdown_event)).await; // best effort
     }
 
     async fn collect(mut self, queue: mpsc::Sender<WebhookEvent>) {
@@ -52,20 +53,20 @@ impl Hooks {
         loop {
             let received = tokio::select! {
                 event = self.events.recv() => event.map(|event| describe(&event, &id)),
-                job = self.warnings.recv() => job.map(|job| self.of_memory(&job)),
+                job = self.warnings.recv() => job.map(|job| self.memory_event(&job)),
             };
             match received {
                 Ok(event) => enqueue(&self.host, &queue, event),
-                Err(RecvError::Lagged(missed)) => warn!(missed, "events come faster than webhooks can be told"),
+                Err(RecvError::Lagged(missed)) => warn!(missed, "webhooks missed job events that arrived too fast"),
                 Err(RecvError::Closed) => return,
             }
         }
     }
 
-    fn of_memory(&self, id: &JobId) -> WebhookEvent {
-        let job = self.host.runner().book.get(id).unwrap_or_default();
+    fn memory_event(&self, id: &JobId) -> WebhookEvent {
+        let job = self.host.runner().registry.get(id).unwrap_or_default();
         let text = "job is about to use up its memory";
-        of_job(id.as_str(), &job, self.host.id().as_str(), ("H20", "warning", text))
+        job_event(id.as_str(), &job, self.host.id().as_str(), "H20", "warning", text)
     }
 }
 
@@ -75,13 +76,13 @@ fn enqueue(host: &Host, queue: &mpsc::Sender<WebhookEvent>, event: WebhookEvent)
     }
 }
 
-async fn deliver_all(host: Arc<Host>, mut queue: mpsc::Receiver<WebhookEvent>) {
+async fn drain_queue(host: Arc<Host>, mut queue: mpsc::Receiver<WebhookEvent>) {
     while let Some(event) = queue.recv().await {
-        deliver_once(&host, &event).await;
+        deliver_to_all(&host, &event).await;
     }
 }
 
-async fn deliver_once(host: &Host, event: &WebhookEvent) {
+async fn deliver_to_all(host: &Host, event: &WebhookEvent) {
     let settings = host.settings().get();
     futures_util::future::join_all(settings.webhooks.iter().map(|webhook| deliver(webhook, event))).await;
 }
@@ -100,7 +101,7 @@ async fn deliver(webhook: &Webhook, event: &WebhookEvent) {
 }
 
 fn describe(event: &JobEvent, host: &str) -> WebhookEvent {
-    let what = match (event.event, event.job.status) {
+    let (code, severity, description) = match (event.event, event.job.status) {
         (JobEventKind::Create, _) => ("H10", "info", "job created"),
         (JobEventKind::Start, _) => ("H11", "info", "job started"),
         (JobEventKind::Stop, JobStatus::Crashed) if event.job.error.is_some() => {
@@ -111,10 +112,10 @@ fn describe(event: &JobEvent, host: &str) -> WebhookEvent {
         (JobEventKind::Error, _) => ("H14", "error", "job failed"),
         (JobEventKind::Cleanup, _) => ("H15", "info", "job cleaned up"),
     };
-    of_job(&event.job_id, &event.job, host, what)
+    job_event(&event.job_id, &event.job, host, code, severity, description)
 }
 
-fn of_daemon(host: &Host, code: &str, description: &str) -> WebhookEvent {
+fn daemon_event(host: &Host, code: &str, description: &str) -> WebhookEvent {
     WebhookEvent {
         event_id: uuid::Uuid::new_v4().to_string(),
         timestamp: Utc::now().into(),
@@ -126,8 +127,8 @@ fn of_daemon(host: &Host, code: &str, description: &str) -> WebhookEvent {
     }
 }
 
-/// What others are told: never environment, arguments or mounts.
-fn of_job(id: &str, active: &ActiveJob, host: &str, (code, severity, description): (&str, &str, &str)) -> WebhookEvent {
+/// Builds a job's event. It never includes the environment, arguments or mounts, which may hold secrets.
+fn job_event(id: &str, active: &ActiveJob, host: &str, code: &str, severity: &str, description: &str) -> WebhookEvent {
     let meta = |key: &str| active.job.meta(key).to_owned();
     WebhookEvent {
         event_id: uuid::Uuid::new_v4().to_string(),

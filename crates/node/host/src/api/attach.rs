@@ -17,29 +17,31 @@ use crate::host::Host;
 const MAX_BODY: usize = 64 << 10;
 
 pub(super) async fn attach(State(host): State<Arc<Host>>, mut request: Request) -> Response {
-    let Some(wanted) = request.headers().get(header::UPGRADE) else {
+    let Some(protocols) = request.headers().get(header::UPGRADE) else {
         return (StatusCode::BAD_REQUEST, format!("upgrade to {PROTOCOL} required")).into_response();
     };
-    let lasts = wanted.to_str().is_ok_and(|wanted| wanted.contains(lasting::PROTOCOL));
+    let resumable = protocols.to_str().is_ok_and(|protocols| protocols.contains(lasting::PROTOCOL));
     let upgrade = hyper::upgrade::on(&mut request);
     let body = axum::body::to_bytes(request.into_body(), MAX_BODY).await.unwrap_or_default();
-    let Ok(asked) = serde_json::from_slice::<AttachRequest>(&body) else {
+    let Ok(attach_request) = serde_json::from_slice::<AttachRequest>(&body) else {
         return (StatusCode::BAD_REQUEST, "invalid JSON").into_response();
     };
     let runner = Arc::clone(host.runner());
-    let leaving = runner.leaving.clone();
+    let shutdown = runner.shutdown.clone();
     let session = async move {
         match upgrade.await {
-            Ok(connection) if lasts => crate::attach::serve_own(runner, asked, TokioIo::new(connection)).await,
-            Ok(connection) => crate::attach::serve(runner, asked, TokioIo::new(connection)).await,
-            Err(err) => debug!(%err, "client did not take up the attach connection"),
+            Ok(connection) if resumable => {
+                crate::attach::serve_resumable(runner, attach_request, TokioIo::new(connection)).await
+            }
+            Ok(connection) => crate::attach::serve(runner, attach_request, TokioIo::new(connection)).await,
+            Err(err) => debug!(%err, "cannot upgrade the attach connection"),
         }
     };
-    host.runner().tasks.spawn(leaving.run_until_cancelled_owned(session));
+    host.runner().tasks.spawn(shutdown.run_until_cancelled_owned(session));
     Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(header::CONNECTION, "upgrade")
-        .header(header::UPGRADE, if lasts { lasting::PROTOCOL } else { PROTOCOL })
+        .header(header::UPGRADE, if resumable { lasting::PROTOCOL } else { PROTOCOL })
         .body(Body::empty())
         .unwrap_or_else(|err| (StatusCode::INTERNAL_SERVER_ERROR, err.to_string()).into_response())
 }

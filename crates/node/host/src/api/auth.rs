@@ -17,44 +17,45 @@ use parking_lot::Mutex;
 use crate::host::Host;
 
 /// Requests without a valid key that one address may send in [`WINDOW`].
-const UNAUTHENTICATED: u32 = 100;
+const MAX_FAILURES: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Addresses that are counted at once; beyond it the counts begin anew.
-const ADDRESSES: usize = 10_000;
+/// Maximum number of tracked addresses. Beyond it, all counts are reset.
+const MAX_ADDRESSES: usize = 10_000;
 
 /// Counts failures per address in fixed windows.
 #[derive(Debug, Default)]
-pub(crate) struct FailureLimit {
+pub(crate) struct AuthFailureLimiter {
     windows: Mutex<HashMap<IpAddr, (Instant, u32)>>,
 }
 
-impl FailureLimit {
-    /// Counts one more; `false` when it is one too many.
+impl AuthFailureLimiter {
+    /// Counts a failure. Returns `false` if the address has exceeded its limit.
     fn admit(&self, address: IpAddr, now: Instant) -> bool {
         let mut windows = self.windows.lock();
-        if windows.len() >= ADDRESSES {
-            windows.retain(|_, (began, _)| now.duration_since(*began) < WINDOW);
-            if windows.len() >= ADDRESSES {
+        if windows.len() >= MAX_ADDRESSES {
+            windows.retain(|_, (window_start, _)| now.duration_since(*window_start) < WINDOW);
+            if windows.len() >= MAX_ADDRESSES {
                 windows.clear();
             }
         }
-        let (began, count) = windows.entry(address).or_insert((now, 0));
-        if now.duration_since(*began) >= WINDOW {
-            (*began, *count) = (now, 0);
+        let (window_start, count) = windows.entry(address).or_insert((now, 0));
+        if now.duration_since(*window_start) >= WINDOW {
+            *window_start = now;
+            *count = 0;
         }
         *count += 1;
-        *count <= UNAUTHENTICATED
+        *count <= MAX_FAILURES
     }
 }
 
 /// Refuses requests without the key, when one is configured.
 pub(super) async fn require_key(State(host): State<Arc<Host>>, request: Request, next: Next) -> Response {
     let Some(key) = host.auth_key() else { return next.run(request).await };
-    if presented(request.headers()).is_some_and(|given| equal(given.as_bytes(), key.as_bytes())) {
+    if request_key(request.headers()).is_some_and(|candidate| constant_time_eq(candidate.as_bytes(), key.as_bytes())) {
         return next.run(request).await;
     }
     let address = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip());
-    let admitted = address.is_none_or(|address| host.failures().admit(address, Instant::now()));
+    let admitted = address.is_none_or(|address| host.auth_failures().admit(address, Instant::now()));
     if !admitted {
         let error =
             ApiError::new(ErrorCode::RateLimited, "too many requests without a valid key, try again in a minute");
@@ -67,7 +68,7 @@ pub(super) async fn require_key(State(host): State<Arc<Host>>, request: Request,
 }
 
 /// The key in `Auth-Key`, or the password of HTTP Basic.
-fn presented(headers: &HeaderMap) -> Option<String> {
+fn request_key(headers: &HeaderMap) -> Option<String> {
     if let Some(key) = headers.get("auth-key") {
         return key.to_str().ok().map(str::to_owned);
     }
@@ -77,7 +78,7 @@ fn presented(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Compares in a time that depends on the lengths only.
-fn equal(a: &[u8], b: &[u8]) -> bool {
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |differs, (x, y)| differs | (x ^ y)) == 0
 }
 
@@ -87,9 +88,11 @@ mod tests {
 
     #[test]
     fn the_101st_failure_within_a_minute_is_one_too_many() {
-        let (limit, now) = (FailureLimit::default(), Instant::now());
-        let (one, other) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
-        assert!((0..UNAUTHENTICATED).all(|_| limit.admit(one, now)));
+        let limit = AuthFailureLimiter::default();
+        let now = Instant::now();
+        let one = IpAddr::from([127, 0, 0, 1]);
+        let other = IpAddr::from([127, 0, 0, 2]);
+        assert!((0..MAX_FAILURES).all(|_| limit.admit(one, now)));
         assert!(!limit.admit(one, now) && limit.admit(other, now));
         assert!(limit.admit(one, now + WINDOW));
     }
@@ -99,9 +102,9 @@ mod tests {
         let headers = |name: &'static str, value: &'static str| {
             HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_static(value))])
         };
-        assert_eq!(presented(&headers("auth-key", "k")), Some("k".into()));
-        assert_eq!(presented(&headers("authorization", "Basic OnNlY3JldA==")), Some("secret".into()));
-        assert_eq!(presented(&headers("authorization", "Bearer x")), None);
-        assert!(equal(b"a", b"a") && !equal(b"a", b"b") && !equal(b"a", b"aa"));
+        assert_eq!(request_key(&headers("auth-key", "k")), Some("k".into()));
+        assert_eq!(request_key(&headers("authorization", "Basic OnNlY3JldA==")), Some("secret".into()));
+        assert_eq!(request_key(&headers("authorization", "Bearer x")), None);
+        assert!(constant_time_eq(b"a", b"a") && !constant_time_eq(b"a", b"b") && !constant_time_eq(b"a", b"aa"));
     }
 }

@@ -1,13 +1,13 @@
-//! From errors to answers: one match per error type, no catch-all.
+//! Maps errors to responses: one match per error type, no catch-all.
 
 use flynn_http::Failure;
 use flynn_types::error::with_causes;
 use flynn_types::error::{ApiError, ErrorCode};
 
-use crate::jobs::{RecordError, StopError, StopFailure};
+use crate::jobs::{ControlError, RecordError, StopError};
 use crate::store::StoreError;
 
-/// The answer for an error.
+/// Returns the response for an error.
 pub(super) fn failure<E: IntoApi>(err: E) -> Failure {
     err.into_api().into()
 }
@@ -25,7 +25,7 @@ impl IntoApi for RecordError {
     }
 }
 
-impl IntoApi for StopFailure {
+impl IntoApi for ControlError {
     fn into_api(self) -> ApiError {
         match self {
             Self::State(StopError::Unknown) => ApiError::object_not_found(self.to_string()),

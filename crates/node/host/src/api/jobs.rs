@@ -23,8 +23,8 @@ fn unknown() -> Failure {
     ApiError::object_not_found(StopError::Unknown.to_string()).into()
 }
 
-/// An id that cannot be one names no job.
-fn lookup(id: &str) -> Result<JobId, Failure> {
+/// Parses a job id. A malformed id gets the same 404 as an unknown one.
+fn parse_id(id: &str) -> Result<JobId, Failure> {
     id.parse().map_err(|_| unknown())
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn list(
     if flynn_http::wants_events(&headers) {
         return host.job_events(None);
     }
-    axum::Json(host.runner().book.list(query.active == "true")).into_response()
+    axum::Json(host.runner().registry.list(query.active == "true")).into_response()
 }
 
 pub(super) async fn get(
@@ -50,11 +50,11 @@ pub(super) async fn get(
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
-    let id = lookup(&id)?;
+    let id = parse_id(&id)?;
     if flynn_http::wants_events(&headers) {
         return Ok(host.job_events(Some(id)));
     }
-    let job = host.runner().book.find(&id).await.ok_or_else(unknown)?;
+    let job = host.runner().registry.find(&id).await.ok_or_else(unknown)?;
     Ok(axum::Json(job).into_response())
 }
 
@@ -71,12 +71,12 @@ pub(super) async fn add(
     body: axum::extract::Request,
 ) -> Result<Response, Failure> {
     // A busy host does not even read the job.
-    let place = host.runner().queue.reserve().ok_or_else(busy)?;
+    let slot = host.runner().start_queue.reserve().ok_or_else(busy)?;
     if host.is_stopping() {
         return Ok((StatusCode::INTERNAL_SERVER_ERROR, axum::Json(serde_json::json!({}))).into_response());
     }
     let bytes = body.body().size_hint().upper().unwrap_or(u64::MAX).min(MAX_BODY as u64);
-    let _room = host.runner().queue.room_for_request(bytes).await;
+    let _memory = host.runner().start_queue.reserve_request_memory(bytes).await;
     let Json(mut job) = Json::<Job>::read(body).await?;
     if host.settings().get().draining && query.allow_draining != "true" {
         return Err(ApiError::unavailable("host is draining").into());
@@ -93,20 +93,21 @@ pub(super) async fn add(
         return Err(ApiError::validation("mountspecs", "must be set").into());
     }
     if host.restricts_privileges() && !job.is_system() {
-        for (asked, name) in
+        for (requested, name) in
             [(job.config.host_network, "host_network"), (job.config.host_pid_namespace, "host_pid_namespace")]
         {
-            if asked {
+            if requested {
                 return Err(ApiError::validation(name, "only allowed for system jobs").into());
             }
         }
     }
-    // In a task of its own: a client that hangs up must not leave a recorded job that nobody starts.
+    // Use a separate task: a client that disconnects must not leave a job that is recorded but never started.
     let adding = {
-        let (host, id) = (Arc::clone(&host), id.clone());
+        let host = Arc::clone(&host);
+        let id = id.clone();
         async move {
-            host.runner().book.add(&id, job).await?;
-            host.runner().spawn(id, Some(place));
+            host.runner().registry.add(&id, job).await?;
+            host.runner().spawn(id, Some(slot));
             Ok::<_, crate::jobs::RecordError>(())
         }
     };
@@ -121,13 +122,14 @@ fn busy() -> Failure {
 }
 
 pub(super) async fn stop(State(host): State<Arc<Host>>, Path(id): Path<String>) -> Result<(), Failure> {
-    let id = lookup(&id)?;
-    let (runner, leaving) = (Arc::clone(host.runner()), host.runner().leaving.clone());
-    // Goes on when the client hangs up: a stop is not taken back. The next daemon goes on with it, too.
-    let stop = leaving.run_until_cancelled_owned(async move { runner.stop(&id).await });
+    let id = parse_id(&id)?;
+    let runner = Arc::clone(host.runner());
+    let shutdown = host.runner().shutdown.clone();
+    // The stop continues if the client disconnects. After a daemon restart, the next daemon completes it.
+    let stop = shutdown.run_until_cancelled_owned(async move { runner.stop(&id).await });
     let stopped = host.runner().tasks.spawn(stop).await.map_err(|err| ApiError::internal(err.to_string()))?;
     stopped
-        .ok_or_else(|| ApiError::unavailable("the daemon ends, the next one goes on with the stop"))?
+        .ok_or_else(|| ApiError::unavailable("the daemon is shutting down; the next daemon will stop the job"))?
         .map_err(failure)
 }
 
@@ -135,7 +137,7 @@ pub(super) async fn signal(
     State(host): State<Arc<Host>>,
     Path((id, signal)): Path<(String, String)>,
 ) -> Result<(), Failure> {
-    let id = lookup(&id)?;
+    let id = parse_id(&id)?;
     let signal: i32 = signal.parse().map_err(|_| ApiError::validation("sig", "must be an integer"))?;
     if !(0..=MAX_SIGNAL).contains(&signal) {
         return Err(ApiError::validation("sig", "must be the number of a signal").into());
@@ -144,5 +146,5 @@ pub(super) async fn signal(
 }
 
 pub(super) async fn deregister(State(host): State<Arc<Host>>, Path(id): Path<String>) -> Result<(), Failure> {
-    host.runner().deregister(&lookup(&id)?).await.map_err(failure)
+    host.runner().deregister(&parse_id(&id)?).await.map_err(failure)
 }

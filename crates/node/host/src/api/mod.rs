@@ -17,7 +17,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::{get, post, put};
 
-pub(crate) use auth::FailureLimit;
+pub(crate) use auth::AuthFailureLimiter;
 
 use crate::host::Host;
 
@@ -56,7 +56,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
     flynn_http::with_text_fallbacks(open.merge(guard(guarded, &host))).with_state(host)
 }
 
-/// Lets only requests with the host's key through to these routes.
+/// Requires the host's key for these routes.
 pub(crate) fn guard<S: Clone + Send + Sync + 'static>(router: Router<S>, host: &Arc<Host>) -> Router<S> {
     router.layer(axum::middleware::from_fn_with_state(Arc::clone(host), auth::require_key))
 }

@@ -1,7 +1,7 @@
-//! `GET /host/router/events`: what the router on this host says of its backends.
+//! `GET /host/router/events`: proxies the backend events of this host's router.
 //!
-//! Schedulers follow all routers. A router's own port is one that firewalls between hosts need not open; this API's port is
-//! open anyway.
+//! Schedulers follow all routers. Firewalls between hosts may block the router's own port, but this API's port is
+//! always open.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,14 +25,14 @@ pub(super) async fn events(State(host): State<Arc<Host>>, RawQuery(query): RawQu
     let headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("text/event-stream"))]);
     let events = flynn_http::Client::new("").open(&url, &headers).await;
     let events =
-        events.map_err(|err| ApiError::unavailable(format!("the router of this host does not answer: {err}")))?;
+        events.map_err(|err| ApiError::unavailable(format!("the router of this host is unreachable: {err}")))?;
     Ok(([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(events.bytes)).into_response())
 }
 
-/// The address of the router here: routers share their hosts' addresses.
+/// Finds this host's router, which is registered with the host's IP address.
 async fn find(host: &Host) -> Result<SocketAddr, ApiError> {
     let url = host.discoverd_url().ok_or_else(|| ApiError::unavailable("this host has no discovery yet"))?;
-    let unknown = |err| ApiError::unavailable(format!("discovery does not tell where the router is: {err}"));
+    let unknown = |err| ApiError::unavailable(format!("cannot look up the router in discoverd: {err}"));
     let routers = Discoverd::from_list(&url).map_err(unknown)?.instances(SERVICE).await.map_err(unknown)?;
     let mut addresses = routers.iter().filter_map(|router| router.addr.parse::<SocketAddr>().ok());
     addresses

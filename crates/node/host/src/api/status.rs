@@ -5,7 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::State;
 use flynn_http::{Failure, Json};
 use flynn_types::error::ApiError;
@@ -15,14 +15,14 @@ use serde_json::json;
 use super::error::failure;
 use crate::host::Host;
 
-/// They travel with every heartbeat's registration.
+/// Tags are sent with every heartbeat, so their number is limited.
 const MAX_TAGS: usize = 256;
 
-pub(super) async fn get(State(host): State<Arc<Host>>) -> Answer<HostStatus> {
-    Answer(host.status())
+pub(super) async fn get(State(host): State<Arc<Host>>) -> JsonResponse<HostStatus> {
+    JsonResponse(host.status())
 }
 
-/// Discovery is part of the daemon; the post of an outside discoverd is noted when it fits, and refused when not.
+/// Discoverd is part of the daemon, so this accepts only the configuration that is already in effect.
 pub(super) async fn configure_discoverd(
     State(host): State<Arc<Host>>,
     Json(config): Json<DiscoverdConfig>,
@@ -31,12 +31,12 @@ pub(super) async fn configure_discoverd(
         return Err(ApiError::validation("url", "must be set").into());
     }
     match host.status().discoverd {
-        Some(own) if own.url == config.url => Ok(()),
+        Some(current) if current.url == config.url => Ok(()),
         _ => Err(ApiError::conflict("discovery is part of this daemon and cannot be configured from outside").into()),
     }
 }
 
-/// As with discovery.
+/// The network is part of the daemon, so this accepts only the subnet that is already in effect.
 pub(super) async fn configure_network(
     State(host): State<Arc<Host>>,
     Json(config): Json<NetworkConfig>,
@@ -53,7 +53,7 @@ pub(super) async fn configure_network(
         .into());
     }
     match host.status().network {
-        Some(own) if own.subnet == config.subnet => Ok(()),
+        Some(current) if current.subnet == config.subnet => Ok(()),
         _ => Err(ApiError::conflict("the network is part of this daemon and cannot be configured from outside").into()),
     }
 }
@@ -92,7 +92,7 @@ pub(super) async fn set_tags(
 pub(super) async fn drain(
     State(host): State<Arc<Host>>,
     body: axum::body::Bytes,
-) -> Result<Answer<HostStatus>, Failure> {
+) -> Result<JsonResponse<HostStatus>, Failure> {
     let request: DrainRequest = if body.is_empty() {
         DrainRequest::default()
     } else {
@@ -101,21 +101,21 @@ pub(super) async fn drain(
     host.change_settings(|settings| (settings.draining, settings.drain_reason) = (true, request.reason))
         .await
         .map_err(failure)?;
-    Ok(Answer(host.status()))
+    Ok(JsonResponse(host.status()))
 }
 
-pub(super) async fn undrain(State(host): State<Arc<Host>>) -> Result<Answer<HostStatus>, Failure> {
+pub(super) async fn undrain(State(host): State<Arc<Host>>) -> Result<JsonResponse<HostStatus>, Failure> {
     host.change_settings(|settings| (settings.draining, settings.drain_reason) = (false, String::new()))
         .await
         .map_err(failure)?;
-    Ok(Answer(host.status()))
+    Ok(JsonResponse(host.status()))
 }
 
-/// TCP and UDP have this many.
+/// The number of TCP and UDP ports together.
 const MAX_CHECKED_PORTS: usize = 2 << 16;
 
-fn taken_ports(ports: Vec<Port>) -> Result<Vec<Port>, ApiError> {
-    let mut taken = Vec::new();
+fn ports_in_use(ports: Vec<Port>) -> Result<Vec<Port>, ApiError> {
+    let mut in_use = Vec::new();
     for mut port in ports {
         if port.proto.is_empty() {
             port.proto = "tcp".into();
@@ -133,21 +133,23 @@ fn taken_ports(ports: Vec<Port>) -> Result<Vec<Port>, ApiError> {
             bound => bound.is_ok(),
         };
         if !free {
-            taken.push(Port { service: None, ..port });
+            in_use.push(Port { service: None, ..port });
         }
     }
-    Ok(taken)
+    Ok(in_use)
 }
 
 /// Tries to listen on each port on all addresses.
-pub(super) async fn check_resources(Json(check): Json<ResourceCheck>) -> Result<Answer<serde_json::Value>, Failure> {
+pub(super) async fn check_resources(
+    Json(check): Json<ResourceCheck>,
+) -> Result<JsonResponse<serde_json::Value>, Failure> {
     if check.ports.len() > MAX_CHECKED_PORTS {
         return Err(ApiError::validation("ports", &format!("are more than {MAX_CHECKED_PORTS}")).into());
     }
-    let checked = tokio::task::spawn_blocking(move || taken_ports(check.ports)).await;
-    let taken = checked.map_err(|err| ApiError::internal(err.to_string()))??;
-    if taken.is_empty() {
-        return Ok(Answer(json!({})));
+    let checked = flynn_tasks::blocking(move || ports_in_use(check.ports)).await;
+    let in_use = checked.map_err(|err| ApiError::internal(err.to_string()))??;
+    if in_use.is_empty() {
+        return Ok(JsonResponse(json!({})));
     }
-    Err(ApiError::conflict("Conflicting resources found").with_detail(json!({ "ports": taken })).into())
+    Err(ApiError::conflict("Conflicting resources found").with_detail(json!({ "ports": in_use })).into())
 }

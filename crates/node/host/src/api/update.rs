@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::State;
 use flynn_http::{Failure, Json};
 use flynn_types::error::ApiError;
@@ -12,37 +12,37 @@ use tokio::process::Command as Process;
 
 use crate::host::Host;
 
-/// Replaces the daemon by a new process; answers when that one serves.
+/// Replaces the daemon with a new process, and responds once that process is serving.
 pub(super) async fn update(
     State(host): State<Arc<Host>>,
     Json(command): Json<Command>,
-) -> Result<Answer<Command>, Failure> {
+) -> Result<JsonResponse<Command>, Failure> {
     if command.path.is_empty() {
         return Err(ApiError::validation("path", "must be set").into());
     }
     let replacer = host.replacer().cloned().ok_or_else(|| ApiError::unavailable("the daemon is still starting"))?;
-    // In a task of its own: half a replacement must not be left when the client hangs up.
+    // Use a separate task, so that a client that disconnects cannot interrupt the replacement.
     let replacement = tokio::spawn(async move { replacer.replace(command).await });
     let replaced = replacement.await.map_err(|err| ApiError::internal(err.to_string()))?;
-    replaced.map(Answer).map_err(|reason| ApiError::internal(reason).into())
+    replaced.map(JsonResponse).map_err(|reason| ApiError::internal(reason).into())
 }
 
-/// How long the answer may take to reach the client before the daemon ends.
+/// Lets the response reach the client before the daemon exits.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
-/// Has systemd restart the daemon; its jobs go on.
-pub(super) async fn restart(State(host): State<Arc<Host>>) -> Answer<serde_json::Value> {
-    let leaving = host.runner().leaving.clone();
+/// Asks systemd to restart the daemon. Jobs keep running.
+pub(super) async fn restart(State(host): State<Arc<Host>>) -> JsonResponse<serde_json::Value> {
+    let shutdown = host.runner().shutdown.clone();
     let restart = async {
         tokio::time::sleep(RESTART_DELAY).await;
-        // Without waiting: the command ends before systemd ends us.
+        // `--no-block` lets the command exit before systemd stops this process.
         let command = Process::new("systemctl").args(["restart", "--no-block", "flynn-host"]).status().await;
         match command {
             Ok(status) if status.success() => {}
-            Ok(status) => tracing::warn!(%status, "systemctl does not restart the daemon"),
+            Ok(status) => tracing::warn!(%status, "systemctl failed to restart the daemon"),
             Err(err) => tracing::warn!(%err, "systemctl cannot be run"),
         }
     };
-    host.runner().tasks.spawn(leaving.run_until_cancelled_owned(restart));
-    Answer(serde_json::json!({ "status": "restarting" }))
+    host.runner().tasks.spawn(shutdown.run_until_cancelled_owned(restart));
+    JsonResponse(serde_json::json!({ "status": "restarting" }))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -25,11 +25,11 @@ fn unknown(id: &str) -> Failure {
     ApiError::object_not_found(format!("no volume with id {id:?}")).into()
 }
 
-/// Providers are the daemon's choice; one that exists already is named as such.
+/// Always fails: only the daemon's flags configure providers. An existing id is reported as a conflict.
 pub(super) async fn add_provider(
     State(host): State<Arc<Host>>,
     Json(spec): Json<ProviderSpec>,
-) -> Result<Answer<ProviderSpec>, Failure> {
+) -> Result<JsonResponse<ProviderSpec>, Failure> {
     if spec.kind.is_empty() {
         return Err(ApiError::validation("", "kind must not be blank").into());
     }
@@ -50,13 +50,13 @@ pub(super) async fn create(
     State(host): State<Arc<Host>>,
     Path(provider): Path<String>,
     body: Bytes,
-) -> Result<Answer<VolumeInfo>, Failure> {
+) -> Result<JsonResponse<VolumeInfo>, Failure> {
     let info = if body.is_empty() {
         VolumeInfo::default()
     } else {
         serde_json::from_slice(&body).map_err(|_| ApiError::syntax())?
     };
-    host.runner().volumes.create(info, &provider).await.map(Answer).map_err(failure)
+    host.runner().volumes.create(info, &provider).await.map(JsonResponse).map_err(failure)
 }
 
 pub(super) async fn list(State(host): State<Arc<Host>>, headers: HeaderMap) -> Response {
@@ -65,15 +65,18 @@ pub(super) async fn list(State(host): State<Arc<Host>>, headers: HeaderMap) -> R
             BroadcastStream::new(host.runner().volumes.events()).map_err(|lagged| lagged.to_string()),
         );
     }
-    Answer(host.runner().volumes.list()).into_response()
+    JsonResponse(host.runner().volumes.list()).into_response()
 }
 
-pub(super) async fn get(State(host): State<Arc<Host>>, Path(id): Path<String>) -> Result<Answer<VolumeInfo>, Failure> {
-    host.runner().volumes.get(&id).map(Answer).ok_or_else(|| unknown(&id))
+pub(super) async fn get(
+    State(host): State<Arc<Host>>,
+    Path(id): Path<String>,
+) -> Result<JsonResponse<VolumeInfo>, Failure> {
+    host.runner().volumes.get(&id).map(JsonResponse).ok_or_else(|| unknown(&id))
 }
 
 pub(super) async fn destroy(State(host): State<Arc<Host>>, Path(id): Path<String>) -> Result<(), Failure> {
-    if let Some(job) = host.runner().book.user_of_volume(&id) {
+    if let Some(job) = host.runner().registry.user_of_volume(&id) {
         return Err(ApiError::conflict(format!("volume {id} is used by job {job}")).into());
     }
     host.runner().volumes.destroy(&id).await.map_err(failure)
@@ -82,8 +85,8 @@ pub(super) async fn destroy(State(host): State<Arc<Host>>, Path(id): Path<String
 pub(super) async fn snapshot(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
-) -> Result<Answer<VolumeInfo>, Failure> {
-    host.runner().volumes.snapshot(&id).await.map(Answer).map_err(failure)
+) -> Result<JsonResponse<VolumeInfo>, Failure> {
+    host.runner().volumes.snapshot(&id).await.map(JsonResponse).map_err(failure)
 }
 
 /// Fetches a snapshot from another host into the volume.
@@ -91,7 +94,7 @@ pub(super) async fn pull_snapshot(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
     Json(from): Json<PullCoordinate>,
-) -> Result<Answer<VolumeInfo>, Failure> {
+) -> Result<JsonResponse<VolumeInfo>, Failure> {
     let volumes = &host.runner().volumes;
     let haves = volumes.haves(&id).map_err(failure)?;
     let peers = host.peers().ok_or_else(|| ApiError::unavailable("cluster client is not configured"))?;
@@ -113,7 +116,7 @@ pub(super) async fn pull_snapshot(
         }
     })?;
     let stream = StreamReader::new(download.bytes.map_err(std::io::Error::other));
-    volumes.receive(&id, stream).await.map(Answer).map_err(failure)
+    volumes.receive(&id, stream).await.map(JsonResponse).map_err(failure)
 }
 
 pub(super) async fn send(
@@ -137,7 +140,7 @@ pub(super) async fn send(
     let volumes = host.runner().volumes.clone();
     let (failure, failed) = tokio::sync::oneshot::channel();
     // Ends when the stream is complete or the receiver is gone.
-    host.runner().tasks.spawn(host.runner().leaving.clone().run_until_cancelled_owned(async move {
+    host.runner().tasks.spawn(host.runner().shutdown.clone().run_until_cancelled_owned(async move {
         if let Err(err) = volumes.send(&id, &haves, writer).await {
             tracing::warn!(volume_id = id, err = &err as &dyn std::error::Error, "snapshot could not be sent");
             let _ = failure.send(std::io::Error::other(err)); // the receiver may be gone
@@ -150,7 +153,7 @@ pub(super) async fn send(
     Ok((content_type, Body::from_stream(content)).into_response())
 }
 
-/// Removes layers that no job uses and that are not kept; data volumes stay.
-pub(super) async fn collect_garbage(State(host): State<Arc<Host>>) -> Answer<Vec<VolumeInfo>> {
-    Answer(host.runner().volumes.collect_garbage(&GcPolicy::everything_unused()).await.removed)
+/// Removes layers that no job uses and that are not pinned; data volumes stay.
+pub(super) async fn collect_garbage(State(host): State<Arc<Host>>) -> JsonResponse<Vec<VolumeInfo>> {
+    JsonResponse(host.runner().volumes.collect_garbage(&GcPolicy::everything_unused()).await.removed)
 }

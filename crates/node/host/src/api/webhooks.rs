@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::Json as Answer;
+use axum::Json as JsonResponse;
 use axum::extract::{Path, State};
 use chrono::Utc;
 use flynn_http::{Failure, Json};
@@ -12,18 +12,18 @@ use flynn_types::host::Webhook;
 use super::error::failure;
 use crate::host::Host;
 
-/// Each gets every event, one after the other.
+/// Every webhook receives every event, so their number is limited.
 const MAX_WEBHOOKS: usize = 32;
 
-pub(super) async fn list(State(host): State<Arc<Host>>) -> Answer<Vec<Webhook>> {
-    Answer(host.settings().get().webhooks.clone())
+pub(super) async fn list(State(host): State<Arc<Host>>) -> JsonResponse<Vec<Webhook>> {
+    JsonResponse(host.settings().get().webhooks.clone())
 }
 
 /// A webhook with the id of an existing one replaces it.
 pub(super) async fn add(
     State(host): State<Arc<Host>>,
     Json(mut webhook): Json<Webhook>,
-) -> Result<Answer<Webhook>, Failure> {
+) -> Result<JsonResponse<Webhook>, Failure> {
     if webhook.url.is_empty() {
         return Err(ApiError::validation("url", "url is required").into());
     }
@@ -38,9 +38,10 @@ pub(super) async fn add(
     }
     let others = host.settings().get().webhooks.iter().filter(|other| other.id != webhook.id).count();
     if others >= MAX_WEBHOOKS {
-        return Err(
-            ApiError::conflict(format!("this host has {MAX_WEBHOOKS} webhooks already, which is the most")).into()
-        );
+        return Err(ApiError::conflict(format!(
+            "this host has {MAX_WEBHOOKS} webhooks already, which is the limit: remove one first"
+        ))
+        .into());
     }
     webhook.created_at = Utc::now().into();
     let added = webhook.clone();
@@ -50,7 +51,7 @@ pub(super) async fn add(
     })
     .await
     .map_err(failure)?;
-    Ok(Answer(webhook))
+    Ok(JsonResponse(webhook))
 }
 
 pub(super) async fn remove(State(host): State<Arc<Host>>, Path(id): Path<String>) -> Result<(), Failure> {

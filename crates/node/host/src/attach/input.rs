@@ -21,7 +21,7 @@ enum Target {
     },
 }
 
-/// Where a client's frames go.
+/// Applies a client's frames to the job.
 pub(super) struct Input {
     container: Container,
     target: Target,
@@ -53,15 +53,15 @@ impl Input {
         }
     }
 
-    /// Carries out frames until the client ends or sends one that does not fit.
+    /// Handles frames until the client disconnects or sends an invalid one.
     pub(super) async fn run<R: AsyncRead + Unpin>(&mut self, reader: &mut FrameReader<R>) {
         while let Some(frame) = reader.next().await {
             let name = frame_name(&frame);
             if let Err(reason) = self.accept(frame).await {
                 debug!(frame = name, reason, "no longer reading from the attached client");
                 if matches!(self.target, Target::Terminal { .. }) {
-                    // The session goes on without input until the terminal or the connection ends.
-                    reader.closed().await;
+                    // The session continues without input until the terminal or the connection ends.
+                    reader.wait_until_closed().await;
                 }
                 return;
             }
@@ -91,7 +91,7 @@ impl Input {
                 }
                 terminal.write_all(&payload).await.map_err(|err| format!("write the job's terminal: {err}"))
             }
-            (Frame::Data { .. }, _) => Err("data for a stream that takes none".into()),
+            (Frame::Data { .. }, _) => Err("data for a stream that accepts no input".into()),
             (Frame::Signal(signal), _) => {
                 let signal = i32::try_from(signal).map_err(|_| "no such signal")?;
                 self.container.signal(signal).await.map_err(|err| err.to_string())

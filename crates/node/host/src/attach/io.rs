@@ -26,7 +26,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Self { reader, buffer: BytesMut::with_capacity(16 * 1024), closed: false }
     }
 
-    /// The next frame; `None` at the end and after bytes that are no frame. Cancel safe.
+    /// Returns the next frame; `None` at EOF or after invalid data. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<Frame> {
         loop {
             match Frame::decode(&self.buffer) {
@@ -36,7 +36,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
                 Ok(None) => {}
                 Err(err) => {
-                    tracing::debug!(%err, "attached client sends what is no frame");
+                    tracing::debug!(%err, "attached client sent an invalid frame");
                     return None;
                 }
             }
@@ -56,18 +56,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// The rest of the connection, with what has arrived of it.
-    pub(super) fn into_rest(self) -> (BytesMut, R) {
+    /// Returns the buffered bytes and the connection.
+    pub(super) fn into_inner(self) -> (BytesMut, R) {
         (self.buffer, self.reader)
     }
 
-    /// Waits for the end of the connection; what arrives before is kept, up to a bound.
-    pub(super) async fn closed(&mut self) {
-        const EARLY: usize = 1 << 20;
+    /// Waits until the connection closes. Buffers up to 1 MiB meanwhile, and never returns once that is full.
+    pub(super) async fn wait_until_closed(&mut self) {
+        const MAX_BUFFERED_BYTES: usize = 1 << 20;
         if self.closed {
             return;
         }
-        while self.buffer.len() < EARLY {
+        while self.buffer.len() < MAX_BUFFERED_BYTES {
             if self.fill().await.is_err() {
                 return;
             }
@@ -91,7 +91,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         self.writer.flush().await.map_err(|_| Disconnected)
     }
 
-    pub(super) fn into_rest(self) -> W {
+    pub(super) fn into_inner(self) -> W {
         self.writer
     }
 
@@ -130,7 +130,7 @@ impl AsyncRead for Terminal {
                     buf.advance(n);
                     return Poll::Ready(Ok(()));
                 }
-                // The last process with the terminal is gone.
+                // No process has the terminal open any more.
                 Ok(Err(err)) if err.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
                     return Poll::Ready(Ok(()));
                 }

@@ -5,12 +5,12 @@
 //! client ◄──frames── writer ◄── terminal | pipes | log
 //! ```
 //!
-//! A job's own client (`lasting`) talks with the job's monitor, which outlives this daemon; bytes are passed on here.
+//! A resumable client (`lasting`) talks to the job's monitor, which outlives this daemon. The daemon only relays bytes.
 
 mod input;
 mod io;
 mod output;
-mod own;
+mod resumable;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,29 +23,30 @@ use tracing::debug;
 
 use self::input::Input;
 use self::io::{FrameReader, FrameWriter};
-use crate::jobs::{AttachGuard, Live, Runner};
+use crate::jobs::{AttachGuard, JobHandle, Runner};
 
-pub(crate) use own::serve_own;
+pub(crate) use resumable::serve_resumable;
 
-/// The client is gone, or spoke what is no attach protocol.
+/// The client disconnected or violated the attach protocol.
 #[derive(Debug)]
 pub(crate) struct Disconnected;
 
-/// Serves one connection after the 101 response, to its end.
+/// Serves one connection after the 101 response.
 pub(crate) async fn serve<S>(runner: Arc<Runner>, request: AttachRequest, stream: S)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (reader, writer) = tokio::io::split(stream);
-    let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
-    let ended = match request.job_id.parse::<JobId>() {
+    let mut reader = FrameReader::new(reader);
+    let mut writer = FrameWriter::new(writer);
+    let result = match request.job_id.parse::<JobId>() {
         Ok(id) => {
             let session = Session { runner, id, flags: request.flags, size: (request.height, request.width) };
             session.run(&mut reader, &mut writer).await
         }
         Err(err) => writer.send(Frame::Error(err.to_string())).await,
     };
-    if ended.is_err() {
+    if result.is_err() {
         debug!(job_id = request.job_id, "attached client is gone");
     }
     writer.close().await;
@@ -59,12 +60,12 @@ struct Session {
     size: (u16, u16),
 }
 
-/// Where a client attaches.
-enum Point {
-    /// The turn is kept until the client is attached: the job waits for it.
-    Container(ActiveJob, Live, Option<AttachGuard>),
+/// The state of the job that a client attaches to.
+enum AttachTarget {
+    /// The guard delays the job's start until the client is attached.
+    Container(ActiveJob, JobHandle, Option<AttachGuard>),
     /// The job has ended.
-    Past(ActiveJob),
+    Ended(ActiveJob),
 }
 
 impl Session {
@@ -77,67 +78,71 @@ impl Session {
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
     ) -> Result<(), Disconnected> {
-        match self.find(reader, writer).await? {
-            Point::Past(job) if job.status == JobStatus::Failed => {
+        match self.wait_for_job(reader, writer).await? {
+            AttachTarget::Ended(job) if job.status == JobStatus::Failed => {
                 writer.send(Frame::Error(job.error.unwrap_or_else(|| "unknown failure".into()))).await
             }
-            Point::Past(job) => self.past(&job, writer).await,
-            Point::Container(job, live, turn) if job.job.config.tty => self.terminal(&live, turn, reader, writer).await,
-            Point::Container(job, live, turn) if job.job.config.disable_log => {
-                self.pipes(&live, turn, reader, writer).await
+            AttachTarget::Ended(job) => self.serve_ended(&job, writer).await,
+            AttachTarget::Container(job, handle, guard) if job.job.config.tty => {
+                self.serve_terminal(&handle, guard, reader, writer).await
             }
-            Point::Container(job, live, turn) => self.logged(&job, live, turn, reader, writer).await,
+            AttachTarget::Container(job, handle, guard) if job.job.config.disable_log => {
+                self.serve_pipes(&handle, guard, reader, writer).await
+            }
+            AttachTarget::Container(job, handle, guard) => self.serve_log(&job, handle, guard, reader, writer).await,
         }
     }
 
-    /// Waits until the job is there.
-    async fn find<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    /// Waits until the job has a container or has ended.
+    async fn wait_for_job<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
-    ) -> Result<Point, Disconnected> {
-        let mut told = false;
+    ) -> Result<AttachTarget, Disconnected> {
+        let mut sent_waiting = false;
         loop {
-            // First the gate, then the job: a job that ends in between closes the gate and so wakes us.
-            let turn = self.runner.gate.wait(&self.id);
-            let job = self.runner.book.find(&self.id).await;
+            // Register at the gate before reading the job: a job that ends in between closes the gate, which wakes this
+            // task.
+            let guard = self.runner.attach_gate.register(&self.id);
+            let job = self.runner.registry.find(&self.id).await;
             if let Some(job) = &job
                 && !job.status.is_active()
             {
-                drop(turn);
-                self.runner.gate.sweep(&self.id);
-                return Ok(Point::Past(job.clone()));
+                drop(guard);
+                self.runner.attach_gate.remove_disconnected(&self.id);
+                return Ok(AttachTarget::Ended(job.clone()));
             }
-            let Some(turn) = turn else {
-                // Past its gate; no container for a moment while its end is being recorded.
-                match (job, self.runner.live.get(&self.id)) {
-                    (Some(job), Some(live)) => return Ok(Point::Container(job, live, None)),
+            let Some(guard) = guard else {
+                // The gate is open. The container may be missing briefly while the job's exit is being recorded.
+                match (job, self.runner.handles.get(&self.id)) {
+                    (Some(job), Some(handle)) => return Ok(AttachTarget::Container(job, handle, None)),
                     _ => tokio::task::yield_now().await,
                 }
                 continue;
             };
-            if !told {
+            if !sent_waiting {
                 writer.send(Frame::Waiting).await?;
-                told = true;
+                sent_waiting = true;
             }
-            let turn = tokio::select! {
-                turn = turn => turn,
-                () = reader.closed() => {
-                    self.runner.gate.sweep(&self.id);
+            let guard = tokio::select! {
+                guard = guard => guard,
+                () = reader.wait_until_closed() => {
+                    self.runner.attach_gate.remove_disconnected(&self.id);
                     return Err(Disconnected);
                 }
             };
-            // Without a turn the job failed before its start, which the next look shows.
-            if let Ok(turn) = turn
-                && let (Some(job), Some(live)) = (self.runner.book.get(&self.id), self.runner.live.get(&self.id))
+            // Without a guard, the job failed before its start. The next iteration reports that.
+            if let Ok(guard) = guard
+                && let (Some(job), Some(handle)) =
+                    (self.runner.registry.get(&self.id), self.runner.handles.get(&self.id))
             {
-                return Ok(Point::Container(job, live, Some(turn)));
+                return Ok(AttachTarget::Container(job, handle, Some(guard)));
             }
         }
     }
 
-    /// The job has ended: its stored output, if any, to the last line, which may still be on its way into the log.
-    async fn past<W: AsyncWrite + Unpin>(
+    /// Sends the stored output of an ended job, including lines that are still being written to the log.
+    async fn serve_ended<W: AsyncWrite + Unpin>(
         &self,
         job: &ActiveJob,
         writer: &mut FrameWriter<W>,
@@ -153,25 +158,25 @@ impl Session {
         self.finish(config.tty, writer).await
     }
 
-    /// Terminal and client are joined; when either ends, so does the job.
-    async fn terminal<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    /// Connects the client to the job's terminal. Stops the job when either side closes.
+    async fn serve_terminal<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
-        live: &Live,
-        turn: Option<AttachGuard>,
+        handle: &JobHandle,
+        guard: Option<AttachGuard>,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
     ) -> Result<(), Disconnected> {
-        let (input, output) = match io::open_terminal(&live.container).await {
+        let (input, output) = match io::open_terminal(&handle.container).await {
             Ok(ends) => ends,
             Err(reason) => return writer.send(Frame::Error(reason)).await,
         };
         let (height, width) = self.size;
         if height > 0 && width > 0 {
-            let _ = live.container.resize(height, width).await; // a terminal of unknown size still works
+            let _ = handle.container.resize(height, width).await; // a terminal of unknown size still works
         }
         writer.send(Frame::Success).await?;
-        drop(turn);
-        let mut input = Input::terminal(live.container.clone(), self.wants(attach::FLAG_STDIN), input);
+        drop(guard);
+        let mut input = Input::terminal(handle.container.clone(), self.wants(attach::FLAG_STDIN), input);
         let copied = {
             let mut output = pin!(output::copy(output, attach::STREAM_STDOUT, writer));
             tokio::select! {
@@ -179,59 +184,59 @@ impl Session {
                     self.stop_job().await;
                     copied
                 }
-                // A terminal that nobody looks at ends its job; its last words still go out.
+                // The client has left: stop the job, but still send its remaining output.
                 () = input.run(reader) => tokio::join!(output, self.stop_job()).0,
             }
         };
         copied?;
-        self.report_end(writer).await
+        self.report_exit(writer).await
     }
 
-    /// The job's own pipes, for one client.
-    async fn pipes<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    /// Connects one client to the job's pipes.
+    async fn serve_pipes<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
-        live: &Live,
-        turn: Option<AttachGuard>,
+        handle: &JobHandle,
+        guard: Option<AttachGuard>,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
     ) -> Result<(), Disconnected> {
-        let Ok(pipes) = live.container.take_output().await else {
+        let Ok(pipes) = handle.container.take_output().await else {
             return writer.send(Frame::Error(attach::ALREADY_ATTACHED.into())).await;
         };
-        let mut input = match self.open_input(live).await {
+        let mut input = match self.open_input(handle).await {
             Ok(input) => input,
             Err(reason) => return writer.send(Frame::Error(reason)).await,
         };
         writer.send(Frame::Success).await?;
-        drop(turn);
-        self.exchange(&mut input, reader, output::copy_pipes(pipes, self.wanted(), writer)).await?;
+        drop(guard);
+        self.exchange(&mut input, reader, output::copy_pipes(pipes, self.requested_streams(), writer)).await?;
         self.finish(false, writer).await
     }
 
-    /// Output from the log, input to the job's stdin.
-    async fn logged<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    /// Sends output from the log, and writes input to the job's stdin.
+    async fn serve_log<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
         job: &ActiveJob,
-        live: Live,
-        turn: Option<AttachGuard>,
+        handle: JobHandle,
+        guard: Option<AttachGuard>,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
     ) -> Result<(), Disconnected> {
-        let mut input = match self.open_input(&live).await {
+        let mut input = match self.open_input(&handle).await {
             Ok(input) => input,
             Err(reason) => return writer.send(Frame::Error(reason)).await,
         };
-        drop(live);
+        drop(handle);
         let follow = !self.wants(attach::FLAG_LOGS) || self.wants(attach::FLAG_STREAM);
         let lines = self.open_log(job, follow);
         writer.send(Frame::Success).await?;
-        drop(turn);
+        drop(guard);
         self.exchange(&mut input, reader, output::copy_lines(lines, writer)).await?;
         self.finish(false, writer).await
     }
 
-    /// Carries both directions until the output has ended. A client that only looks on is gone when it closes its side;
-    /// one that gave input may have reached the end of it, and its job is told by the end of its stdin.
+    /// Copies both directions until the output ends. EOF from a read-only client is a disconnect. EOF from a client
+    /// that sends input only closes the job's stdin.
     async fn exchange<R: AsyncRead + Unpin>(
         &self,
         input: &mut Input,
@@ -240,47 +245,55 @@ impl Session {
     ) -> Result<(), Disconnected> {
         let mut output = pin!(output);
         tokio::select! {
-            ended = &mut output => return ended,
+            result = &mut output => return result,
             () = input.run(reader) => {}
         }
-        let looks_on = !input.takes_data();
+        let read_only = !input.takes_data();
         input.close();
         tokio::select! {
-            ended = &mut output => ended,
-            () = reader.closed(), if looks_on => Err(Disconnected),
+            result = &mut output => result,
+            () = reader.wait_until_closed(), if read_only => Err(Disconnected),
         }
     }
 
-    /// In a task of its own: the daemon may cancel this session while the job is being stopped.
+    /// Stops the job in a separate task, because the daemon may cancel this session meanwhile.
     async fn stop_job(&self) {
-        let (runner, id) = (Arc::clone(&self.runner), self.id.clone());
+        let runner = Arc::clone(&self.runner);
+        let id = self.id.clone();
         let stopping = self.runner.tasks.spawn(async move { runner.stop(&id).await });
-        let _ = stopping.await; // ended by itself meanwhile
+        let _ = stopping.await; // it may have exited meanwhile
     }
 
-    async fn open_input(&self, live: &Live) -> Result<Input, String> {
+    async fn open_input(&self, handle: &JobHandle) -> Result<Input, String> {
         if !self.wants(attach::FLAG_STDIN) {
-            return Ok(Input::none(live.container.clone()));
+            return Ok(Input::none(handle.container.clone()));
         }
-        match live.container.take_stdin().await {
-            Ok(stdin) => Input::stdin(live.container.clone(), stdin).map_err(|err| err.to_string()),
+        match handle.container.take_stdin().await {
+            Ok(stdin) => Input::stdin(handle.container.clone(), stdin).map_err(|err| err.to_string()),
             Err(_) => Err(attach::STDIN_CLOSED.into()),
         }
     }
 
     fn open_log(&self, job: &ActiveJob, follow: bool) -> output::Lines {
-        output::open_log(&self.runner.logs, &self.id, job, self.wanted(), self.wants(attach::FLAG_LOGS), follow)
+        output::open_log(
+            &self.runner.logs,
+            &self.id,
+            job,
+            self.requested_streams(),
+            self.wants(attach::FLAG_LOGS),
+            follow,
+        )
     }
 
     /// Which of stdout, stderr and init log the client wants.
-    fn wanted(&self) -> [bool; 3] {
+    fn requested_streams(&self) -> [bool; 3] {
         [attach::FLAG_STDOUT, attach::FLAG_STDERR, attach::FLAG_INIT_LOG].map(|flag| self.wants(flag))
     }
 
-    /// The output has ended.
+    /// Sends the frames that follow the output: the exit status, or EOF for each stream.
     async fn finish<W: AsyncWrite + Unpin>(&self, tty: bool, writer: &mut FrameWriter<W>) -> Result<(), Disconnected> {
         if tty || self.wants(attach::FLAG_STREAM) {
-            return self.report_end(writer).await;
+            return self.report_exit(writer).await;
         }
         for (flag, stream) in
             [(attach::FLAG_STDOUT, attach::STREAM_STDOUT), (attach::FLAG_STDERR, attach::STREAM_STDERR)]
@@ -293,15 +306,15 @@ impl Session {
     }
 
     /// Waits for the job's final state and reports it.
-    async fn report_end<W: AsyncWrite + Unpin>(&self, writer: &mut FrameWriter<W>) -> Result<(), Disconnected> {
-        let mut events = self.runner.book.subscribe();
+    async fn report_exit<W: AsyncWrite + Unpin>(&self, writer: &mut FrameWriter<W>) -> Result<(), Disconnected> {
+        let mut events = self.runner.registry.subscribe();
         let job = loop {
-            match self.runner.book.get(&self.id) {
+            match self.runner.registry.get(&self.id) {
                 Some(job) if !job.status.is_active() => break job,
                 Some(_) => {}
                 None => return Err(Disconnected),
             }
-            // A lagging receiver just looks again.
+            // A lagging receiver just checks the job again.
             if let Err(tokio::sync::broadcast::error::RecvError::Closed) = events.recv().await {
                 return Err(Disconnected);
             }

@@ -19,29 +19,29 @@ use super::Disconnected;
 use super::io::FrameWriter;
 
 /// Longest payload of one frame, in bytes.
-const CHUNK: usize = 32 << 10;
+const MAX_PAYLOAD: usize = 32 << 10;
 /// Frames that wait for a slow client.
-const QUEUE: usize = 4;
+const QUEUE_CAPACITY: usize = 4;
 
-/// Stored and following lines of the streams that a client wants.
+/// Stored and future lines of the requested streams.
 pub(super) type Lines = BoxStream<'static, Result<(u8, Bytes), ReadError>>;
 
-/// Lines of a job: with `history` those that are logged already, with `follow` those that come until its end.
-/// `wanted` are stdout, stderr and init log.
+/// Opens a job's log. `history` includes stored lines, and `follow` includes new lines until the job exits. `requested`
+/// selects stdout, stderr and init log.
 pub(super) fn open_log(
     logs: &LogMux,
     id: &JobId,
     job: &ActiveJob,
-    wanted: [bool; 3],
+    requested: [bool; 3],
     history: bool,
     follow: bool,
 ) -> Lines {
     let lines = logs.attach(id, job.job.meta(metadata::APP), history, follow);
-    let wants = move |stream: u8| wanted.get(usize::from(stream).wrapping_sub(1)).copied().unwrap_or(false);
+    let wants = move |stream: u8| requested.get(usize::from(stream).wrapping_sub(1)).copied().unwrap_or(false);
     lines.filter(move |line| std::future::ready(line.as_ref().map_or(true, |(stream, _)| wants(*stream)))).boxed()
 }
 
-/// One frame per line. A log that cannot be read ends the output; the client is told with a line of the init log.
+/// Sends one frame per line. A read error ends the output and is reported to the client as a line of the init log.
 pub(super) async fn copy_lines<W: AsyncWrite + Unpin>(
     mut lines: Lines,
     writer: &mut FrameWriter<W>,
@@ -60,13 +60,13 @@ pub(super) async fn copy_lines<W: AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// Bytes as they come, to the end of `source`.
+/// Copies `source` to the client until EOF.
 pub(super) async fn copy<R, W>(mut source: R, stream: u8, writer: &mut FrameWriter<W>) -> Result<(), Disconnected>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    let mut buffer = vec![0; CHUNK];
+    let mut buffer = vec![0; MAX_PAYLOAD];
     loop {
         match source.read(&mut buffer).await {
             Ok(0) => return Ok(()),
@@ -79,23 +79,24 @@ where
     }
 }
 
-/// A job's own pipes to their ends; what the client does not want is read and dropped, so that the job goes on.
+/// Copies a job's pipes until EOF. Streams that were not requested are discarded, so that the job does not block.
 pub(super) async fn copy_pipes<W: AsyncWrite + Unpin>(
     pipes: [OwnedFd; 3],
-    wanted: [bool; 3],
+    requested: [bool; 3],
     writer: &mut FrameWriter<W>,
 ) -> Result<(), Disconnected> {
-    let (sender, mut frames) = mpsc::channel(QUEUE);
+    let (sender, mut frames) = mpsc::channel(QUEUE_CAPACITY);
     let streams = [attach::STREAM_STDOUT, attach::STREAM_STDERR, attach::STREAM_INIT_LOG];
     let [stdout, stderr, init_log] = pipes;
-    let readers = [stdout, stderr, init_log].into_iter().zip(streams).zip(wanted).map(|((pipe, stream), wanted)| {
-        let sender = sender.clone();
-        async move {
-            if let Err(err) = read_pipe(pipe, stream, wanted, sender).await {
-                debug!(stream, %err, "job's output cannot be read any more");
+    let readers =
+        [stdout, stderr, init_log].into_iter().zip(streams).zip(requested).map(|((pipe, stream), requested)| {
+            let sender = sender.clone();
+            async move {
+                if let Err(err) = read_pipe(pipe, stream, requested, sender).await {
+                    debug!(stream, %err, "job's output cannot be read any more");
+                }
             }
-        }
-    });
+        });
     let readers = futures_util::future::join_all(readers);
     drop(sender);
     let write = async {
@@ -107,21 +108,21 @@ pub(super) async fn copy_pipes<W: AsyncWrite + Unpin>(
     let mut readers = std::pin::pin!(readers);
     let mut write = std::pin::pin!(write);
     tokio::select! {
-        // All readers have ended: the queue is written to its end.
+        // All readers have finished: drain the queue.
         _ = &mut readers => write.await,
         written = &mut write => written,
     }
 }
 
-async fn read_pipe(pipe: OwnedFd, stream: u8, wanted: bool, frames: mpsc::Sender<Frame>) -> io::Result<()> {
+async fn read_pipe(pipe: OwnedFd, stream: u8, requested: bool, frames: mpsc::Sender<Frame>) -> io::Result<()> {
     let mut pipe = pipe::Receiver::from_owned_fd(pipe)?;
-    let mut buffer = vec![0; CHUNK];
+    let mut buffer = vec![0; MAX_PAYLOAD];
     loop {
         let n = pipe.read(&mut buffer).await?;
         if n == 0 {
             return Ok(());
         }
-        if wanted && frames.send(Frame::Data { stream, payload: buffer[..n].to_vec() }).await.is_err() {
+        if requested && frames.send(Frame::Data { stream, payload: buffer[..n].to_vec() }).await.is_err() {
             return Ok(()); // the client is gone
         }
     }
@@ -136,10 +137,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unwanted_output_is_drained_and_wanted_output_is_whole() {
+    async fn requested_output_is_complete_and_other_output_is_drained() {
         use io::Write as _;
         let ((out, mut out_end), (err, mut err_end), (log, log_end)) = (pipe(), pipe(), pipe());
-        // More than a pipe holds: a stream that nobody reads would stop the writer.
+        // More than a pipe holds, so an unread stream would block the writer.
         let big = vec![0xfe; 300 << 10];
         let writing = std::thread::spawn({
             let big = big.clone();

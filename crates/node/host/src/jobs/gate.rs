@@ -1,4 +1,4 @@
-//! Who attaches before a job starts waits here, and the job waits for them: so they miss no output.
+//! Delays a job's start until the waiting clients are attached, so that they miss no output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,15 +7,15 @@ use flynn_types::id::JobId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-/// How long a job waits for those who want to attach before it starts without them.
+/// How long a job waits for attaching clients before it starts without them.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Held by an attacher while it attaches; the job starts when all are dropped.
+/// Held by a client while it attaches. The job starts when all guards are dropped.
 #[derive(Debug)]
 pub(crate) struct AttachGuard(#[expect(dead_code, reason = "held to be dropped")] mpsc::Sender<()>);
 
 #[derive(Default)]
-pub(crate) struct Gate {
+pub(crate) struct AttachGate {
     inner: Mutex<Inner>,
 }
 
@@ -26,13 +26,14 @@ struct Inner {
     open: BTreeSet<JobId>,
 }
 
-impl Gate {
+impl AttachGate {
     fn lock(&self) -> parking_lot::MutexGuard<'_, Inner> {
         self.inner.lock()
     }
 
-    /// Waits for the job's gate; `None` when it is open already. The receiver fails when the job failed before.
-    pub(crate) fn wait(&self, id: &JobId) -> Option<oneshot::Receiver<AttachGuard>> {
+    /// Registers a waiting client. Returns `None` if the gate is already open. The receiver fails if the job ends
+    /// before its start.
+    pub(crate) fn register(&self, id: &JobId) -> Option<oneshot::Receiver<AttachGuard>> {
         let mut inner = self.lock();
         if inner.open.contains(id) {
             return None;
@@ -44,31 +45,31 @@ impl Gate {
         Some(receiver)
     }
 
-    /// Lets everybody in who waits, and returns when they are attached.
+    /// Wakes the waiting clients and waits until they are attached.
     pub(crate) async fn open(&self, id: &JobId) {
-        let (turn, mut done) = mpsc::channel(1);
+        let (guard, mut done) = mpsc::channel(1);
         {
             let mut inner = self.lock();
             inner.open.insert(id.clone());
             for waiting in inner.waiting.remove(id).unwrap_or_default() {
-                let _ = waiting.send(AttachGuard(turn.clone())); // who gave up needs no turn
+                let _ = waiting.send(AttachGuard(guard.clone())); // the client may have disconnected
             }
         }
-        drop(turn);
+        drop(guard);
         if tokio::time::timeout(ATTACH_TIMEOUT, done.recv()).await.is_err() {
-            tracing::warn!(job_id = %id, "a client that wanted to attach is too slow, starting the job without it");
+            tracing::warn!(job_id = %id, "an attaching client is too slow, starting the job without it");
         }
     }
 
-    /// The job ended: who waits learns it, and the gate is forgotten.
+    /// Removes the gate of an ended job, which wakes its waiting clients.
     pub(crate) fn close(&self, id: &JobId) {
         let mut inner = self.lock();
         inner.open.remove(id);
         inner.waiting.remove(id);
     }
 
-    /// Clients that gave up are forgotten.
-    pub(crate) fn sweep(&self, id: &JobId) {
+    /// Removes waiting clients that have disconnected.
+    pub(crate) fn remove_disconnected(&self, id: &JobId) {
         let mut inner = self.lock();
         if let Some(waiting) = inner.waiting.get_mut(id) {
             waiting.retain(|sender| !sender.is_closed());
@@ -93,34 +94,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_job_waits_until_everybody_is_attached() {
-        let gate = std::sync::Arc::new(Gate::default());
-        let receiver = gate.wait(&id()).unwrap();
+    async fn the_job_waits_until_all_clients_are_attached() {
+        let gate = std::sync::Arc::new(AttachGate::default());
+        let receiver = gate.register(&id()).unwrap();
         let opening = tokio::spawn({
             let gate = gate.clone();
             async move { gate.open(&id()).await }
         });
-        let turn = receiver.await.unwrap();
+        let guard = receiver.await.unwrap();
         assert!(!opening.is_finished());
-        drop(turn);
+        drop(guard);
         opening.await.unwrap();
-        assert!(gate.wait(&id()).is_none(), "later ones attach at once");
+        assert!(gate.register(&id()).is_none(), "later ones attach at once");
     }
 
     #[tokio::test]
-    async fn who_gives_up_holds_nobody_and_leaves_nothing() {
-        let gate = Gate::default();
-        drop(gate.wait(&id()));
-        gate.sweep(&id());
+    async fn a_disconnected_client_is_removed_and_does_not_delay_the_job() {
+        let gate = AttachGate::default();
+        drop(gate.register(&id()));
+        gate.remove_disconnected(&id());
         assert_eq!(gate.waiting(), 0);
-        drop(gate.wait(&id()));
+        drop(gate.register(&id()));
         gate.open(&id()).await;
     }
 
     #[tokio::test]
-    async fn a_job_that_fails_tells_those_who_wait() {
-        let gate = Gate::default();
-        let receiver = gate.wait(&id()).unwrap();
+    async fn a_failed_job_wakes_waiting_clients() {
+        let gate = AttachGate::default();
+        let receiver = gate.register(&id()).unwrap();
         gate.close(&id());
         assert!(receiver.await.is_err());
     }

@@ -1,22 +1,22 @@
-//! Jobs: their table, its record on disk, the events, and the tasks that carry each job through its life.
+//! Jobs: their state, its persistence, their events, and the tasks that run their lifecycle.
 
-mod book;
 mod cleanup;
+mod container_spec;
 mod gate;
-mod layers;
+mod maintenance;
 pub(crate) mod prepare;
 mod queue;
+mod registry;
 mod restore;
 mod runner;
 mod stop;
 mod table;
-mod upkeep;
 
-pub(crate) use book::{JobBook, RecordError};
-pub(crate) use gate::{AttachGuard, Gate};
+pub(crate) use gate::{AttachGate, AttachGuard};
+pub(crate) use maintenance::{delete_expired, watch_memory};
 pub(crate) use queue::StartQueue;
+pub(crate) use registry::{JobRegistry, RecordError};
 pub use runner::NetworkSlot;
-pub(crate) use runner::{Live, LiveJobs, Runner};
-pub(crate) use stop::StopFailure;
+pub(crate) use runner::{JobHandle, JobHandles, Runner};
+pub(crate) use stop::ControlError;
 pub(crate) use table::{StopError, StopTarget};
-pub(crate) use upkeep::{forget_expired, watch_memory};

@@ -1,4 +1,4 @@
-//! What the host adds to a job before it runs: ports, environment, limits. Pure.
+//! Validates a job and adds ports, environment and limits. Pure.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ const FIRST_PORT: u16 = 5000;
 
 /// Why a job cannot run as asked; the text ends up in the job's `error`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unfit {
+pub(crate) enum InvalidJob {
     #[error("unknown port proto {0:?}")]
     Proto(String),
     #[error("host: no command given: the job's args are empty")]
@@ -24,40 +24,40 @@ pub(crate) enum Unfit {
     Profile(String),
 }
 
-/// What the host contributes to each job's environment.
+/// The host's values for each job's environment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HostFacts {
+pub(crate) struct HostEnvironment {
     pub(crate) external_ip: String,
     pub(crate) listen_ip: String,
     /// Empty while discovery is not configured.
     pub(crate) discoverd_url: String,
 }
 
-/// Processes and threads of jobs that say nothing else. Some kernels have 32768 ids for all that runs on a host, and a job
-/// that takes them all would end every other one.
-const PROCESSES: u64 = 8192;
+/// Default limit of a job's processes and threads. Some kernels have only 32,768 PIDs, so one job could otherwise
+/// starve all others.
+const DEFAULT_MAX_PROCESSES: u64 = 8192;
 
-/// Checks what needs nothing but the job itself and the names of the partitions.
-pub(crate) fn check(job: &Job, partitions: &[String]) -> Result<(), Unfit> {
+/// Runs the checks that need only the job and the partition names.
+pub(crate) fn check(job: &Job, partitions: &[String]) -> Result<(), InvalidJob> {
     if !partitions.iter().any(|name| name == job.partition()) {
-        return Err(Unfit::Partition(job.partition().to_owned()));
+        return Err(InvalidJob::Partition(job.partition().to_owned()));
     }
     if job.config.args.is_empty() {
-        return Err(Unfit::NoCommand);
+        return Err(InvalidJob::NoCommand);
     }
     if job.config.mounts.iter().any(|mount| mount.target.is_empty()) {
-        return Err(Unfit::EmptyMountTarget);
+        return Err(InvalidJob::EmptyMountTarget);
     }
     if let Some(profile) = job.profiles.iter().find(|p| !matches!(p.as_str(), "zfs" | "kvm" | "loop")) {
-        return Err(Unfit::Profile(profile.clone()));
+        return Err(InvalidJob::Profile(profile.clone()));
     }
     match job.config.ports.iter().find(|port| !matches!(port.proto.as_str(), "tcp" | "udp")) {
-        Some(port) => Err(Unfit::Proto(port.proto.clone())),
+        Some(port) => Err(InvalidJob::Proto(port.proto.clone())),
         None => Ok(()),
     }
 }
 
-/// Gives ports their numbers and adds `PORT…` and, for jobs with an address of their own, `EXTERNAL_IP` to the job's
+/// Assigns port numbers and adds `PORT…` and, for jobs with an address of their own, `EXTERNAL_IP` to the job's
 /// environment, where the API shows them.
 pub(crate) fn assign_ports(config: &mut ContainerConfig, container_ip: Option<&str>) {
     for (index, port) in config.ports.iter_mut().enumerate() {
@@ -76,7 +76,7 @@ pub(crate) fn assign_ports(config: &mut ContainerConfig, container_ip: Option<&s
 }
 
 /// The environment that the job's process gets.
-pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostFacts) -> BTreeMap<String, String> {
+pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostEnvironment) -> BTreeMap<String, String> {
     let mut env: BTreeMap<String, String> = [
         ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
         ("TERM", "xterm"),
@@ -99,7 +99,8 @@ pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostFacts
 pub(crate) fn rlimits(job: &Job) -> Vec<(String, u64, u64)> {
     let limit = |name: &str, kind| {
         let resource = job.resources.0.get(&kind)?;
-        let (soft, hard) = (u64::try_from(resource.request?).ok()?, u64::try_from(resource.limit?).ok()?);
+        let soft = u64::try_from(resource.request?).ok()?;
+        let hard = u64::try_from(resource.limit?).ok()?;
         Some((name.to_owned(), soft.min(hard), hard))
     };
     [("nofile", ResourceType::MaxFd), ("nproc", ResourceType::MaxProcs)]
@@ -121,10 +122,10 @@ pub(crate) fn memory_bytes(job: &Job) -> i64 {
     job.resources.limit(ResourceType::Memory).filter(|limit| *limit > 0).unwrap_or(default)
 }
 
-/// Most processes and threads of a job.
+/// Returns the maximum number of processes and threads of a job.
 pub(crate) fn processes(job: &Job) -> u64 {
     let limit = job.resources.limit(ResourceType::MaxProcs).and_then(|limit| u64::try_from(limit).ok());
-    limit.filter(|limit| *limit > 0).unwrap_or(PROCESSES)
+    limit.filter(|limit| *limit > 0).unwrap_or(DEFAULT_MAX_PROCESSES)
 }
 
 /// CPU shares of a job that has a limit: 1024 for a whole core.
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn unfit_jobs_are_told_why() {
+    fn invalid_jobs_get_specific_errors() {
         let port = |proto: &str| Port { proto: proto.into(), ..Port::default() };
         let with = |change: fn(&mut Job)| {
             let mut job = job();
@@ -181,8 +182,11 @@ mod tests {
         for key in ["PATH", "DISCOVERD", "HOSTNAME"] {
             config.env.insert(key.into(), "mine".into());
         }
-        let host =
-            HostFacts { external_ip: "10.0.0.1".into(), listen_ip: String::new(), discoverd_url: "http://x".into() };
+        let host = HostEnvironment {
+            external_ip: "10.0.0.1".into(),
+            listen_ip: String::new(),
+            discoverd_url: "http://x".into(),
+        };
         let env = environment(&"host1-abc".parse().unwrap(), &config, &host);
         for (key, value) in [
             ("PATH", "mine"),
@@ -199,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_apply_as_the_specification_says() {
+    fn limits_come_from_the_jobs_resources_or_defaults() {
         let mut job = job();
         assert_eq!((scratch_bytes(&job), memory_bytes(&job), cpu_shares(&job)), (100 << 20, 1 << 30, None));
         job.resources = Resources::parse("cpu=500,memory=64M,temp_disk=1G").unwrap();

@@ -1,7 +1,7 @@
-//! One task per job: from acceptance through start and exit to the last cleaned-up resource.
+//! One task per job, which runs it from acceptance through start and exit to cleanup.
 //!
-//! The task may be gone at any moment, together with the daemon. What it does is therefore either repeatable or can be
-//! told from what is on disk: the job's record, its run directory, its monitor.
+//! The task may die with the daemon at any moment. Every step is therefore either idempotent or can be reconstructed
+//! from the job's record, its run directory and its monitor.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -23,16 +23,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, info, info_span, warn};
 
-use super::prepare::{self, HostFacts};
+use super::prepare::{self, HostEnvironment};
 use super::queue::{StartPriority, StartQueue};
-use super::{Gate, JobBook};
+use super::{AttachGate, JobRegistry};
+use crate::config::HostConfig;
 
 /// signal(7); killed for lack of memory, among other reasons.
 const SIGKILL: i32 = 9;
 
-/// What a running job consists of, for those who attach to it or stop it.
+/// A job's container and log, used to attach to the job or to stop it.
 #[derive(Clone)]
-pub(crate) struct Live {
+pub(crate) struct JobHandle {
     pub(crate) container: Container,
     /// `None` for jobs whose output is not stored.
     pub(crate) log: Option<Arc<JobLog>>,
@@ -40,82 +41,69 @@ pub(crate) struct Live {
 
 /// The containers of this daemon.
 #[derive(Default)]
-pub(crate) struct LiveJobs {
-    live: Mutex<BTreeMap<JobId, Live>>,
+pub(crate) struct JobHandles {
+    by_id: Mutex<BTreeMap<JobId, JobHandle>>,
     /// Jobs between acceptance and start; cancelled by a stop request.
     starting: Mutex<HashMap<JobId, CancellationToken>>,
 }
 
-impl LiveJobs {
-    pub(crate) fn get(&self, id: &JobId) -> Option<Live> {
-        self.live.lock().get(id).cloned()
+impl JobHandles {
+    pub(crate) fn get(&self, id: &JobId) -> Option<JobHandle> {
+        self.by_id.lock().get(id).cloned()
     }
 
-    pub(super) fn insert(&self, id: &JobId, live: Live) {
-        self.live.lock().insert(id.clone(), live);
+    pub(super) fn insert(&self, id: &JobId, handle: JobHandle) {
+        self.by_id.lock().insert(id.clone(), handle);
     }
 
     pub(super) fn remove(&self, id: &JobId) {
-        self.live.lock().remove(id);
+        self.by_id.lock().remove(id);
     }
 
-    fn begin(&self, id: &JobId) -> CancellationToken {
+    fn register_start(&self, id: &JobId) -> CancellationToken {
         let token = CancellationToken::new();
         self.starting.lock().insert(id.clone(), token.clone());
         token
     }
 
-    fn begun(&self, id: &JobId) {
+    fn finish_start(&self, id: &JobId) {
         self.starting.lock().remove(id);
     }
 
-    /// Wakes a job that waits for something before its start.
-    pub(super) fn interrupt(&self, id: &JobId) {
+    /// Cancels the start of a job that has no container yet.
+    pub(super) fn cancel_start(&self, id: &JobId) {
         if let Some(token) = self.starting.lock().get(id) {
             token.cancel();
         }
     }
 
     pub(crate) fn ids(&self) -> Vec<JobId> {
-        self.live.lock().keys().cloned().collect()
+        self.by_id.lock().keys().cloned().collect()
     }
 }
 
 /// The daemon's part of the cluster network, once it is up.
 pub type NetworkSlot = watch::Receiver<Option<Arc<Network>>>;
 
-/// Everything that jobs are made with.
+/// Starts, monitors, stops and cleans up jobs.
 pub(crate) struct Runner {
-    pub(crate) book: JobBook,
-    pub(crate) gate: Gate,
-    pub(crate) live: LiveJobs,
+    pub(crate) registry: JobRegistry,
+    pub(crate) attach_gate: AttachGate,
+    pub(crate) handles: JobHandles,
     pub(crate) runtime: Runtime,
     pub(crate) volumes: VolumeManager,
-    pub(crate) layers: Arc<dyn LayerSource>,
+    pub(crate) layer_source: Arc<dyn LayerSource>,
     pub(crate) logs: LogMux,
     pub(crate) network: NetworkSlot,
     /// URL of discoverd for containers, once it is up.
-    pub(crate) discoverd: watch::Receiver<Option<String>>,
-    pub(crate) facts: HostFacts,
-    pub(crate) partitions: Vec<String>,
-    /// Holds `container/<job>` and `image/mnt/<job>`.
-    pub(crate) run_root: PathBuf,
-    /// Bound to `/etc/resolv.conf` in containers with a network of their own.
-    pub(crate) resolv_conf: PathBuf,
-    /// Files that replace those of the same name in a container's `/bin`.
-    pub(crate) bin_overrides: PathBuf,
-    pub(crate) init_log_level: String,
-    pub(crate) queue: StartQueue,
+    pub(crate) discoverd_url: watch::Receiver<Option<String>>,
+    pub(crate) config: HostConfig,
+    pub(crate) start_queue: StartQueue,
     pub(crate) tasks: TaskTracker,
-    /// Cancelled when this daemon ends while its containers go on.
-    pub(crate) leaving: CancellationToken,
+    /// Cancelled when this daemon shuts down. Its containers keep running.
+    pub(crate) shutdown: CancellationToken,
     /// Jobs that are about to use up their memory.
     pub(crate) memory_warnings: broadcast::Sender<JobId>,
-}
-
-/// A prepared container on its way to running.
-struct Starting {
-    live: Live,
 }
 
 /// Why a start ended without a running job.
@@ -133,84 +121,84 @@ impl<E: std::error::Error> From<E> for NotStarted {
 
 impl Runner {
     pub(crate) fn run_dir(&self, id: &JobId) -> PathBuf {
-        self.run_root.join("container").join(id.as_str())
+        self.config.run_root.join("container").join(id.as_str())
     }
 
     pub(super) fn mount_dir(&self, id: &JobId) -> PathBuf {
-        self.run_root.join("image").join("mnt").join(id.as_str())
+        self.config.run_root.join("image").join("mnt").join(id.as_str())
     }
 
-    /// Begins the life of an accepted job. It gives up its place in the queue when it starts; jobs of an earlier daemon
-    /// have none.
-    pub(crate) fn spawn(self: &Arc<Self>, id: JobId, place: Option<OwnedSemaphorePermit>) {
+    /// Spawns the task of an accepted job, which frees its queue slot when it starts. Jobs of an earlier daemon have no
+    /// slot.
+    pub(crate) fn spawn(self: &Arc<Self>, id: JobId, slot: Option<OwnedSemaphorePermit>) {
         let runner = Arc::clone(self);
         let span = info_span!("job", job_id = %id);
-        let interrupt = self.live.begin(&id);
-        let leaving = self.leaving.clone();
+        let cancel = self.handles.register_start(&id);
+        let shutdown = self.shutdown.clone();
         self.tasks.spawn(
-            async move { leaving.run_until_cancelled_owned(runner.live(id, place, interrupt)).await }.instrument(span),
+            async move { shutdown.run_until_cancelled_owned(runner.run(id, slot, cancel)).await }.instrument(span),
         );
     }
 
-    async fn live(self: Arc<Self>, id: JobId, place: Option<OwnedSemaphorePermit>, interrupt: CancellationToken) {
-        let started = self.start(&id, place, &interrupt).await;
-        self.live.begun(&id);
+    async fn run(self: Arc<Self>, id: JobId, slot: Option<OwnedSemaphorePermit>, cancel: CancellationToken) {
+        let started = self.start(&id, slot, &cancel).await;
+        self.handles.finish_start(&id);
         match started {
-            Ok(starting) => self.see_through(&id, starting.live).await,
+            Ok(handle) => self.track_until_exit(&id, handle).await,
             Err(NotStarted::Stopped) => {
-                self.book.exited(&id, 0, None, Utc::now());
+                self.registry.mark_exited(&id, 0, None, Utc::now());
             }
             Err(NotStarted::Failed(reason)) => {
                 info!(reason, "job could not be started");
-                self.book.failed(&id, reason);
+                self.registry.mark_failed(&id, reason);
             }
         }
-        self.gate.close(&id);
+        self.attach_gate.close(&id);
         self.clean_up(&id).await;
     }
 
-    /// Continues the life of a job whose container was found alive.
+    /// Spawns the task of a job whose container is already running.
     pub(super) fn adopt(self: &Arc<Self>, id: JobId, container: Container) {
         let runner = Arc::clone(self);
         let span = info_span!("job", job_id = %id);
-        let leaving = self.leaving.clone();
-        let life = async move {
-            let Some(job) = runner.book.get(&id) else { return };
-            let live = Live { log: runner.follow(&id, &job, &container), container };
-            runner.live.insert(&id, live.clone());
-            let waits = *live.container.state().borrow() == InitState::Initial;
-            if waits {
-                if let Err(reason) = runner.let_run(&id, &live).await {
-                    runner.book.failed(&id, reason);
+        let shutdown = self.shutdown.clone();
+        let task = async move {
+            let Some(job) = runner.registry.get(&id) else { return };
+            let handle = JobHandle { log: runner.follow_log(&id, &job, &container), container };
+            runner.handles.insert(&id, handle.clone());
+            let needs_resume = *handle.container.state().borrow() == InitState::Initial;
+            if needs_resume {
+                if let Err(reason) = runner.resume(&id, &handle).await {
+                    runner.registry.mark_failed(&id, reason);
                     runner.runtime.destroy(&runner.run_dir(&id)).await;
                 }
             } else {
-                runner.gate.open(&id).await;
+                runner.attach_gate.open(&id).await;
             }
-            runner.see_through(&id, live).await;
+            runner.track_until_exit(&id, handle).await;
             runner.clean_up(&id).await;
         };
-        self.tasks.spawn(async move { leaving.run_until_cancelled_owned(life).await }.instrument(span));
+        self.tasks.spawn(async move { shutdown.run_until_cancelled_owned(task).await }.instrument(span));
     }
 
-    /// Waits for what the job needs, then builds its container and lets it run.
+    /// Waits for the network, discoverd and a start permit, then builds and resumes the container.
     async fn start(
         &self,
         id: &JobId,
-        place: Option<OwnedSemaphorePermit>,
-        interrupt: &CancellationToken,
-    ) -> Result<Starting, NotStarted> {
-        let job = self.book.get(id).ok_or(NotStarted::Stopped)?;
+        slot: Option<OwnedSemaphorePermit>,
+        cancel: &CancellationToken,
+    ) -> Result<JobHandle, NotStarted> {
+        let job = self.registry.get(id).ok_or(NotStarted::Stopped)?;
         if job.force_stop {
             return Err(NotStarted::Stopped);
         }
-        prepare::check(&job.job, &self.partitions)?;
-        let ready = self.network_and_discovery(id, &job);
-        let network = interrupt.run_until_cancelled(ready).await.ok_or(NotStarted::Stopped)?;
-        let permit = interrupt.run_until_cancelled(self.queue.acquire(StartPriority::of(&job.job))).await;
+        prepare::check(&job.job, &self.config.partitions)?;
+        let ready = self.wait_for_dependencies(id, &job);
+        let network = cancel.run_until_cancelled(ready).await.ok_or(NotStarted::Stopped)?;
+        let permit = cancel.run_until_cancelled(self.start_queue.acquire(StartPriority::of(&job.job))).await;
         let permit = permit.ok_or(NotStarted::Stopped)?;
-        drop(place);
-        let started = self.build(id, network.as_deref(), interrupt).await;
+        drop(slot);
+        let started = self.build(id, network.as_deref(), cancel).await;
         drop(permit);
         started
     }
@@ -219,133 +207,137 @@ impl Runner {
         &self,
         id: &JobId,
         network: Option<&Network>,
-        interrupt: &CancellationToken,
-    ) -> Result<Starting, NotStarted> {
+        cancel: &CancellationToken,
+    ) -> Result<JobHandle, NotStarted> {
         let address = match network {
             Some(network) => {
-                let address = interrupt.run_until_cancelled(network.allocate_or_extend(id)).await;
+                let address = cancel.run_until_cancelled(network.allocate_or_extend(id)).await;
                 Some(address.ok_or(NotStarted::Stopped)??)
             }
             None => None,
         };
         let job = self.assign(id, address);
-        // What is wrong with the job itself is told rather than what is wrong with this host.
+        // Check this result later: an error in the job itself takes precedence over an error of this host.
         let supervisor = self.runtime.supervisor(id, &self.run_dir(id), job.job.partition()).await;
         let prepared =
-            interrupt.run_until_cancelled(self.prepare(id, &job, network, address)).await.ok_or(NotStarted::Stopped)?;
+            cancel.run_until_cancelled(self.prepare(id, &job, network, address)).await.ok_or(NotStarted::Stopped)?;
         let spec = prepared.map_err(NotStarted::Failed)?;
         // From here on a stop request finds a container to stop.
         let container = supervisor?.start(spec).await?;
         let pid = container.pid();
-        self.book.update(id, |job| job.pid = Some(pid));
-        let live = Live { log: self.follow(id, &job, &container), container };
-        self.live.insert(id, live.clone());
-        if let Err(reason) = self.let_run(id, &live).await {
-            // Its streams end with it, which is what the log waits for.
+        self.registry.update(id, |job| job.pid = Some(pid));
+        let handle = JobHandle { log: self.follow_log(id, &job, &container), container };
+        self.handles.insert(id, handle.clone());
+        if let Err(reason) = self.resume(id, &handle).await {
+            // This closes the job's streams, which the log is waiting for.
             self.runtime.destroy(&self.run_dir(id)).await;
             return Err(NotStarted::Failed(reason));
         }
-        Ok(Starting { live })
+        Ok(handle)
     }
 
-    /// Records address, ports and the environment that they give.
+    /// Records the address, the ports and their environment variables.
     fn assign(&self, id: &JobId, address: Option<Ipv4Addr>) -> ActiveJob {
         let text = address.map(|ip| ip.to_string());
-        self.book.update(id, |job| {
+        self.registry.update(id, |job| {
             prepare::assign_ports(&mut job.job.config, text.as_deref());
             job.internal_ip = text.unwrap_or_default();
             job.waiting_for = None;
         });
-        self.book.get(id).unwrap_or_default()
+        self.registry.get(id).unwrap_or_default()
     }
 
-    /// Lets attachers in, then starts the job's process.
-    async fn let_run(&self, id: &JobId, live: &Live) -> Result<(), String> {
-        self.gate.open(id).await;
-        if self.is_to_stop(id) {
-            if let Err(err) = live.container.kill().await {
-                info!(err = with_causes(&err), "the job's init does not end when told to");
+    /// Waits for attaching clients, then starts the job's process.
+    async fn resume(&self, id: &JobId, handle: &JobHandle) -> Result<(), String> {
+        self.attach_gate.open(id).await;
+        if self.is_stop_requested(id) {
+            if let Err(err) = handle.container.kill().await {
+                info!(err = with_causes(&err), "cannot kill the job through its init, destroying the container");
                 self.runtime.destroy(&self.run_dir(id)).await;
             }
             return Ok(());
         }
-        live.container.resume().await.map_err(|err| with_causes(&err))
+        handle.container.resume().await.map_err(|err| with_causes(&err))
     }
 
-    /// Follows the container's states to its end, and records it.
-    async fn see_through(self: &Arc<Self>, id: &JobId, live: Live) {
-        let mut states = live.container.state();
-        let mut exit = live.container.exit();
+    /// Waits until the container exits, and records its start and exit.
+    async fn track_until_exit(self: &Arc<Self>, id: &JobId, handle: JobHandle) {
+        let mut states = handle.container.state();
+        let mut exit = handle.container.exit();
         let running = async {
-            let runs = states.wait_for(|state| *state == InitState::Running).await.is_ok();
-            if runs {
-                self.note_running(id, &live).await;
+            let is_running = states.wait_for(|state| *state == InitState::Running).await.is_ok();
+            if is_running {
+                self.record_running(id, &handle).await;
             }
             std::future::pending::<()>().await;
         };
         let record = tokio::select! {
-            record = exit_record(&mut exit) => record,
+            record = wait_for_exit(&mut exit) => record,
             () = running => None,
         };
         match record {
-            Some(record) => self.note_exit(id, &record, live.container.pid()),
-            // An init that vanished while it was being stopped is as stopped as can be.
-            None if self.is_to_stop(id) => drop(self.book.exited(id, 0, None, Utc::now())),
-            None => drop(self.book.failed(id, "unknown failure: the job's monitor ended without a word".into())),
+            Some(record) => self.record_exit(id, &record, handle.container.pid()),
+            // A container that vanished during a stop counts as stopped.
+            None if self.is_stop_requested(id) => drop(self.registry.mark_exited(id, 0, None, Utc::now())),
+            None => drop(
+                self.registry
+                    .mark_failed(id, "unknown failure: the job's monitor exited without an exit record".into()),
+            ),
         }
     }
 
-    /// Whether a stop was asked for.
-    fn is_to_stop(&self, id: &JobId) -> bool {
-        self.book.get(id).is_none_or(|job| job.force_stop)
+    fn is_stop_requested(&self, id: &JobId) -> bool {
+        self.registry.get(id).is_none_or(|job| job.force_stop)
     }
 
-    async fn note_running(self: &Arc<Self>, id: &JobId, live: &Live) {
-        if self.book.started(id, live.container.pid(), Utc::now()) {
+    async fn record_running(self: &Arc<Self>, id: &JobId, handle: &JobHandle) {
+        if self.registry.mark_started(id, handle.container.pid(), Utc::now()) {
             info!("job is running");
         }
-        if self.is_to_stop(id) {
-            self.stop_container(id, live).await;
+        if self.is_stop_requested(id) {
+            self.stop_container(id, handle).await;
         }
     }
 
-    /// Records how a container ended, now or while no daemon was there.
-    pub(super) fn note_exit(&self, id: &JobId, record: &ExitRecord, pid: i32) {
+    /// Records a container's exit, which may have happened while no daemon was running.
+    pub(super) fn record_exit(&self, id: &JobId, record: &ExitRecord, pid: i32) {
         let at = DateTime::from_timestamp_micros(record.at_micros).unwrap_or_else(Utc::now);
         let stopped_before_start =
-            self.book.get(id).is_some_and(|job| job.force_stop && job.status == JobStatus::Starting);
+            self.registry.get(id).is_some_and(|job| job.force_stop && job.status == JobStatus::Starting);
         match &record.state {
             _ if stopped_before_start => {
                 info!("job was stopped before it ran");
-                self.book.exited(id, 0, None, at);
+                self.registry.mark_exited(id, 0, None, at);
             }
             InitState::Exited { status } => {
-                self.book.started(id, pid, at); // a short job may be over before it was seen running
+                self.registry.mark_started(id, pid, at); // a short job may be over before it was seen running
                 let oom = record.oom_kills > 0 && *status == 128 + SIGKILL;
                 info!(exit_status = status, oom_kills = record.oom_kills, "job exited");
-                self.book.exited(id, *status, oom.then(|| "killed: out of memory".to_owned()), at);
+                self.registry.mark_exited(id, *status, oom.then(|| "killed: out of memory".to_owned()), at);
             }
             InitState::Failed { error } => {
                 info!(error, "job failed");
-                self.book.failed(id, error.clone());
+                self.registry.mark_failed(id, error.clone());
             }
             state @ (InitState::Initial | InitState::Running) => {
-                warn!(?state, "the exit record names a state that is no end");
-                self.book.failed(id, "unknown failure: the container ended without a status".into());
+                warn!(?state, "the exit record has a state that is not final");
+                self.registry.mark_failed(id, "unknown failure: the container ended without a status".into());
             }
         }
     }
 
     /// Starts or continues to move the job's output into its log.
-    pub(super) fn follow(&self, id: &JobId, job: &ActiveJob, container: &Container) -> Option<Arc<JobLog>> {
+    pub(super) fn follow_log(&self, id: &JobId, job: &ActiveJob, container: &Container) -> Option<Arc<JobLog>> {
         let config = &job.job.config;
         if config.disable_log || config.tty {
             return None;
         }
         let log = Arc::new(self.logs.follow_job(self.log_info(id, job), container.spool()));
-        let (mut acked, container, id) = (log.acked(), container.clone(), id.clone());
+        let mut acked = log.acked();
+        let container = container.clone();
+        let id = id.clone();
         // Ends with the log.
-        self.tasks.spawn(self.leaving.clone().run_until_cancelled_owned(async move {
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(async move {
             while acked.changed().await.is_ok() {
                 let offset = *acked.borrow_and_update();
                 if let Err(err) = container.ack(offset).await {
@@ -356,39 +348,44 @@ impl Runner {
         Some(log)
     }
 
-    /// Whether something that the job needs is not there yet; noted in the job.
-    fn must_wait(&self, id: &JobId, job: &ActiveJob) -> bool {
-        let what = if needs_network(job) && self.network.borrow().is_none() {
+    /// Returns whether the job must wait for the network or discoverd, and records which in `waiting_for`.
+    fn update_waiting_for(&self, id: &JobId, job: &ActiveJob) -> bool {
+        let dependency = if needs_network(job) && self.network.borrow().is_none() {
             "network"
-        } else if needs_discovery(job) && self.discoverd.borrow().is_none() {
+        } else if needs_discovery(job) && self.discoverd_url.borrow().is_none() {
             "discoverd"
         } else {
             return false;
         };
-        self.book.update(id, |job| job.waiting_for = Some(what.to_owned()));
+        self.registry.update(id, |job| job.waiting_for = Some(dependency.to_owned()));
         true
     }
 
-    /// The network, if the job needs one, once that and discovery are up.
-    async fn network_and_discovery(&self, id: &JobId, job: &ActiveJob) -> Option<Arc<Network>> {
-        let mut found = None;
-        self.must_wait(id, job);
+    /// Waits until the network and discoverd are up, as far as the job needs them. Returns the network if the job uses
+    /// it.
+    async fn wait_for_dependencies(&self, id: &JobId, job: &ActiveJob) -> Option<Arc<Network>> {
+        let mut ready = None;
+        self.update_waiting_for(id, job);
         if needs_network(job) {
             let mut network = self.network.clone();
-            found = network.wait_for(Option::is_some).await.ok().and_then(|network| network.clone());
-            if found.is_none() {
-                std::future::pending::<()>().await; // the daemon is ending
+            ready = network.wait_for(Option::is_some).await.ok().and_then(|network| network.clone());
+            if ready.is_none() {
+                std::future::pending::<()>().await; // the daemon is shutting down
             }
         }
-        if self.must_wait(id, job) && self.discoverd.clone().wait_for(Option::is_some).await.is_err() {
+        if self.update_waiting_for(id, job) && self.discoverd_url.clone().wait_for(Option::is_some).await.is_err() {
             std::future::pending::<()>().await;
         }
-        found
+        ready
     }
 
-    /// The job's environment facts as they are now.
-    pub(super) fn facts(&self) -> HostFacts {
-        HostFacts { discoverd_url: self.discoverd.borrow().clone().unwrap_or_default(), ..self.facts.clone() }
+    /// Returns the host's current values for job environments.
+    pub(super) fn host_environment(&self) -> HostEnvironment {
+        HostEnvironment {
+            external_ip: self.config.external_ip.to_string(),
+            listen_ip: self.config.listen_ip.clone(),
+            discoverd_url: self.discoverd_url.borrow().clone().unwrap_or_default(),
+        }
     }
 }
 
@@ -396,13 +393,13 @@ fn needs_network(job: &ActiveJob) -> bool {
     !job.job.config.host_network
 }
 
-/// Jobs that name a discovery of their own, also `none`, do not wait for ours.
+/// Jobs that set `DISCOVERD` themselves, even to `none`, do not wait for the host's discoverd.
 fn needs_discovery(job: &ActiveJob) -> bool {
     !job.job.config.env.contains_key("DISCOVERD")
 }
 
-/// Waits for the end of a container; `None` when its monitor is gone without a record.
-pub(super) async fn exit_record(exit: &mut watch::Receiver<Option<ExitRecord>>) -> Option<ExitRecord> {
+/// Waits until the container exits. Returns `None` if its monitor exited without a record.
+pub(super) async fn wait_for_exit(exit: &mut watch::Receiver<Option<ExitRecord>>) -> Option<ExitRecord> {
     exit.wait_for(Option::is_some).await.ok()?.clone()
 }
 

@@ -1,4 +1,4 @@
-//! What the host knows of its jobs: a pure table of states and the transitions between them.
+//! The states of the host's jobs and the transitions between them. Pure.
 //!
 //! ```text
 //!  (none) ─add─► starting ─started─► running ─exited─► done | crashed
@@ -6,7 +6,7 @@
 //!                   └─exited / failed ──┴─failed─► failed
 //! ```
 //!
-//! Final states never change again. Every change gives the event to publish; nothing here does I/O or reads a clock.
+//! Final states never change again. Every change returns the event to publish; nothing here does I/O or reads a clock.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -34,10 +34,10 @@ pub(crate) enum AddError {
     VolumesInUse(Vec<String>),
 }
 
-/// What a stop request met.
+/// The state of the job when a stop was requested.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum StopTarget {
-    /// Whoever starts it sees the mark.
+    /// The job's task checks `force_stop`.
     Starting,
     Running,
 }
@@ -61,8 +61,8 @@ impl JobTable {
         }
     }
 
-    /// Puts the ended jobs of each app into the order of their ends, after all were restored.
-    pub(crate) fn restored(&mut self) {
+    /// Sorts each app's ended jobs by end time and unlists the oldest. Call after the last [`Self::restore`].
+    pub(crate) fn finish_restore(&mut self) {
         for ids in self.ended.values_mut() {
             let jobs = &self.jobs;
             ids.make_contiguous().sort_by_key(|id| jobs.get(id).map(|job| job.ended_at));
@@ -88,7 +88,7 @@ impl JobTable {
         Ok(event)
     }
 
-    /// Takes back a job that could not be recorded.
+    /// Rolls back the addition of a job that could not be recorded.
     pub(crate) fn remove(&mut self, id: &JobId) {
         self.jobs.remove(id);
     }
@@ -104,7 +104,7 @@ impl JobTable {
         self.jobs.iter().find(|(_, job)| job.status.is_active() && uses(job)).map(|(id, _)| id)
     }
 
-    /// Changes fields that are no state, such as the address; ended jobs stay as they are.
+    /// Changes fields other than the status, such as the address. Ignores ended jobs.
     pub(crate) fn update(&mut self, id: &JobId, change: impl FnOnce(&mut ActiveJob)) -> bool {
         match self.jobs.get_mut(id) {
             Some(job) if job.status.is_active() => {
@@ -115,7 +115,7 @@ impl JobTable {
         }
     }
 
-    pub(crate) fn started(&mut self, id: &JobId, pid: i32, now: DateTime<Utc>) -> Option<JobEvent> {
+    pub(crate) fn mark_started(&mut self, id: &JobId, pid: i32, now: DateTime<Utc>) -> Option<JobEvent> {
         let job = self.jobs.get_mut(id).filter(|job| job.status == JobStatus::Starting)?;
         job.status = JobStatus::Running;
         job.started_at = now.into();
@@ -124,7 +124,7 @@ impl JobTable {
         Some(event(JobEventKind::Start, id, job))
     }
 
-    pub(crate) fn exited(
+    pub(crate) fn mark_exited(
         &mut self,
         id: &JobId,
         exit_status: i32,
@@ -138,7 +138,7 @@ impl JobTable {
         })
     }
 
-    pub(crate) fn failed(&mut self, id: &JobId, error: String, now: DateTime<Utc>) -> Option<JobEvent> {
+    pub(crate) fn mark_failed(&mut self, id: &JobId, error: String, now: DateTime<Utc>) -> Option<JobEvent> {
         self.end(id, JobStatus::Failed, now, |job| job.error = Some(error))
     }
 
@@ -159,8 +159,8 @@ impl JobTable {
         Some(event(kind, id, job))
     }
 
-    /// Everything of the ended job was released.
-    pub(crate) fn cleaned_up(&mut self, id: &JobId) -> Option<JobEvent> {
+    /// Records that all resources of the ended job were released.
+    pub(crate) fn mark_cleaned_up(&mut self, id: &JobId) -> Option<JobEvent> {
         let job = self.jobs.get(id).filter(|job| !job.status.is_active())?;
         let event = event(JobEventKind::Cleanup, id, job);
         let app = app_key(&job.job);
@@ -178,7 +178,7 @@ impl JobTable {
         }
     }
 
-    /// Prepares a stop: the job is marked, so that the request outlives the daemon that took it.
+    /// Sets `force_stop`, so that the request survives a daemon restart.
     pub(crate) fn request_stop(&mut self, id: &JobId) -> Result<StopTarget, StopError> {
         let job = self.jobs.get_mut(id).ok_or(StopError::Unknown)?;
         let target = match job.status {
@@ -196,8 +196,8 @@ impl JobTable {
 
     /// The listed jobs; with `active` only starting and running ones.
     pub(crate) fn list(&self, active: bool) -> BTreeMap<JobId, ActiveJob> {
-        let wanted = |job: &ActiveJob| !active || job.status.is_active();
-        self.jobs.iter().filter(|(_, job)| wanted(job)).map(|(id, job)| (id.clone(), job.clone())).collect()
+        let include = |job: &ActiveJob| !active || job.status.is_active();
+        self.jobs.iter().filter(|(_, job)| include(job)).map(|(id, job)| (id.clone(), job.clone())).collect()
     }
 
     pub(crate) fn active_count(&self) -> usize {
@@ -211,7 +211,7 @@ impl JobTable {
     }
 }
 
-/// Jobs are listed per app; those of no app together.
+/// Jobs are listed per app. Jobs without an app share one list.
 fn app_key(job: &Job) -> String {
     job.config.env.get("FLYNN_APP_ID").cloned().unwrap_or_default()
 }
@@ -236,13 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn a_job_runs_through_its_life_in_order() {
-        let (mut table, now) = (JobTable::default(), Utc::now());
+    fn lifecycle_events_are_in_order() {
+        let mut table = JobTable::default();
+        let now = Utc::now();
         let kinds: Vec<_> = [
             table.add(id(1), Job::default(), "host1", now).ok(),
-            table.started(&id(1), 42, now),
-            table.exited(&id(1), 3, None, now),
-            table.cleaned_up(&id(1)),
+            table.mark_started(&id(1), 42, now),
+            table.mark_exited(&id(1), 3, None, now),
+            table.mark_cleaned_up(&id(1)),
         ]
         .into_iter()
         .map(|event| event.unwrap().event)
@@ -254,11 +255,12 @@ mod tests {
 
     #[test]
     fn final_states_never_change() {
-        let (mut table, now) = (JobTable::default(), Utc::now());
+        let mut table = JobTable::default();
+        let now = Utc::now();
         table.add(id(1), Job::default(), "h", now).unwrap();
-        table.failed(&id(1), "no such image".into(), now).unwrap();
-        assert!(table.exited(&id(1), 0, None, now).is_none());
-        assert!(table.started(&id(1), 1, now).is_none());
+        table.mark_failed(&id(1), "no such image".into(), now).unwrap();
+        assert!(table.mark_exited(&id(1), 0, None, now).is_none());
+        assert!(table.mark_started(&id(1), 1, now).is_none());
         assert!(!table.update(&id(1), |job| job.internal_ip = "x".into()));
         assert_eq!(table.request_stop(&id(1)), Err(StopError::AlreadyStopped));
         assert_eq!(table.get(&id(1)).unwrap().status, JobStatus::Failed);
@@ -266,7 +268,8 @@ mod tests {
 
     #[test]
     fn a_volume_has_one_active_job_and_all_conflicts_are_named_in_order() {
-        let (mut table, now) = (JobTable::default(), Utc::now());
+        let mut table = JobTable::default();
+        let now = Utc::now();
         table.add(id(1), with_volume("b"), "h", now).unwrap();
         table.add(id(2), with_volume("a"), "h", now).unwrap();
         let mut both = with_volume("b");
@@ -274,17 +277,18 @@ mod tests {
         both.config.volumes.extend(with_volume("a").config.volumes);
         let error = table.add(id(3), both, "h", now).unwrap_err();
         assert_eq!(error.to_string(), "volumes in use: b, a");
-        table.exited(&id(1), 0, None, now);
+        table.mark_exited(&id(1), 0, None, now);
         assert!(table.add(id(4), with_volume("b"), "h", now).is_ok());
     }
 
     #[test]
     fn only_the_newest_ended_jobs_of_an_app_stay_listed() {
-        let (mut table, now) = (JobTable::default(), Utc::now());
+        let mut table = JobTable::default();
+        let now = Utc::now();
         for n in 0..=LISTED_ENDED_JOBS {
             table.add(id(n), Job::default(), "h", now).unwrap();
-            table.exited(&id(n), 0, None, now);
-            table.cleaned_up(&id(n));
+            table.mark_exited(&id(n), 0, None, now);
+            table.mark_cleaned_up(&id(n));
         }
         assert_eq!(table.list(false).len(), LISTED_ENDED_JOBS);
         assert!(table.get(&id(0)).is_none() && table.get(&id(1)).is_some());
@@ -292,9 +296,10 @@ mod tests {
 
     #[test]
     fn an_ended_job_still_blocks_its_id() {
-        let (mut table, now) = (JobTable::default(), Utc::now());
+        let mut table = JobTable::default();
+        let now = Utc::now();
         table.add(id(1), Job::default(), "h", now).unwrap();
-        table.exited(&id(1), 0, None, now);
+        table.mark_exited(&id(1), 0, None, now);
         assert_eq!(table.add(id(1), Job::default(), "h", now), Err(AddError::Exists));
     }
 }

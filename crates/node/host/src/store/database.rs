@@ -41,9 +41,9 @@ pub enum StoreError {
     },
     #[error("state file {} has format {found}, this daemon reads up to 1: use the newer daemon", path.display())]
     Format { path: PathBuf, found: String },
-    #[error("{doing} in the state file")]
+    #[error("{action} in the state file")]
     Access {
-        doing: &'static str,
+        action: &'static str,
         #[source]
         err: Box<redb::Error>,
     },
@@ -53,18 +53,18 @@ pub enum StoreError {
     Unavailable(String),
 }
 
-fn access<E: Into<redb::Error>>(doing: &'static str) -> impl FnOnce(E) -> StoreError {
-    move |err| StoreError::Access { doing, err: Box::new(err.into()) }
+fn access<E: Into<redb::Error>>(action: &'static str) -> impl FnOnce(E) -> StoreError {
+    move |err| StoreError::Access { action, err: Box::new(err.into()) }
 }
 
-/// What one commit changes. `None` deletes.
+/// The changes of one commit. `None` deletes.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) jobs: Vec<(JobId, Option<Vec<u8>>)>,
     pub(crate) documents: Vec<(String, Option<Vec<u8>>)>,
 }
 
-/// The open file; a handle that can be closed and opened again, as a hand-over to another daemon needs it.
+/// A handle to the state file. It can be closed and reopened for a handover to another daemon.
 #[derive(Clone, Debug)]
 pub struct Database {
     path: PathBuf,
@@ -72,8 +72,7 @@ pub struct Database {
 }
 
 impl Database {
-    /// Opens or creates the file. A damaged one is moved aside and a new one begun; the daemon then learns its running
-    /// jobs from their monitors.
+    /// Opens or creates the file. A damaged file is moved aside and replaced with an empty one.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory)
@@ -89,47 +88,47 @@ impl Database {
         let mut open = self.open.lock();
         // The old one must be closed first.
         *open = Err(None);
-        let opened = self.open_or_begin_anew();
+        let opened = self.open_or_recreate();
         *open = opened.as_ref().map(Arc::clone).map_err(|err| Some(with_causes(err)));
         opened.map(drop)
     }
 
-    fn open_or_begin_anew(&self) -> Result<Arc<redb::Database>, StoreError> {
+    fn open_or_recreate(&self) -> Result<Arc<redb::Database>, StoreError> {
         let reason = match open_checked(&self.path) {
             Ok(opened) => return Ok(Arc::new(opened)),
-            Err(Damage::Other(err)) => return Err(err),
-            Err(Damage::Damaged(reason)) => reason,
+            Err(OpenFailure::Other(err)) => return Err(err),
+            Err(OpenFailure::Damaged(reason)) => reason,
         };
         move_aside(&self.path, &reason)?;
         match open_checked(&self.path) {
             Ok(opened) => Ok(Arc::new(opened)),
-            Err(Damage::Other(err)) => Err(err),
-            Err(Damage::Damaged(reason)) => {
+            Err(OpenFailure::Other(err)) => Err(err),
+            Err(OpenFailure::Damaged(reason)) => {
                 let err = std::io::Error::other(reason);
                 Err(StoreError::MoveAside { path: self.path.clone(), err })
             }
         }
     }
 
-    /// Closes the file, so that another process can open it. Whatever is asked of it afterwards fails.
+    /// Closes the file, so that another process can open it. All later calls fail.
     pub fn close(&self) {
         *self.open.lock() = Err(None);
     }
 
-    /// The open file. One that was closed by an error is opened again.
+    /// Returns the open file, reopening it if an error closed it.
     fn handle(&self) -> Result<Arc<redb::Database>, StoreError> {
         let mut open = self.open.lock();
         if let Err(Some(_)) = &*open {
-            *open = self.open_or_begin_anew().map_err(|err| Some(with_causes(&err)));
+            *open = self.open_or_recreate().map_err(|err| Some(with_causes(&err)));
         }
         open.clone().map_err(|reason| reason.map_or(StoreError::Closed, StoreError::Unavailable))
     }
 
-    /// After an I/O error redb refuses all writes until the file is opened again. What the failed commit left in the
-    /// kernel's cache does no harm then: it was in two phases, so the data that a new header names is on disk.
+    /// After an I/O error, redb refuses all writes until the file is reopened. Pages that the failed commit left in the
+    /// page cache are harmless: commits have two phases, so a new header refers only to data that is on disk.
     fn close_after(&self, failed: Arc<redb::Database>, err: &StoreError) {
         let mut open = self.open.lock();
-        // Another one may have opened it again already.
+        // Another thread may have reopened it already.
         if open.as_ref().is_ok_and(|now| Arc::ptr_eq(now, &failed)) {
             *open = Err(Some(with_causes(err)));
         }
@@ -153,8 +152,7 @@ impl Database {
         Ok(table.get(id.as_str()).map_err(access("read a job"))?.is_some())
     }
 
-    /// Deletes the records of ended jobs that nobody will ask for any more.
-    pub(crate) fn forget_jobs(&self, ids: &[JobId]) -> Result<(), StoreError> {
+    pub(crate) fn delete_jobs(&self, ids: &[JobId]) -> Result<(), StoreError> {
         if ids.is_empty() {
             return Ok(());
         }
@@ -168,7 +166,7 @@ impl Database {
         self.commit(&Changes { jobs: Vec::new(), documents: vec![(key.to_owned(), value)] })
     }
 
-    /// The documents whose keys begin with `prefix`; those that cannot be read are reported and left out.
+    /// The documents whose keys start with `prefix`; those that cannot be read are logged and skipped.
     pub(crate) fn documents<T: serde::de::DeserializeOwned>(&self, prefix: &str) -> Result<Vec<T>, StoreError> {
         let database = self.handle()?;
         let transaction = database.begin_read().map_err(access("begin reading"))?;
@@ -250,84 +248,83 @@ fn commit(database: &redb::Database, changes: &Changes) -> Result<(), StoreError
     transaction.commit().map_err(access("commit a change"))
 }
 
-enum Damage {
+enum OpenFailure {
     Damaged(String),
     Other(StoreError),
 }
 
-fn open_checked(path: &Path) -> Result<redb::Database, Damage> {
+fn open_checked(path: &Path) -> Result<redb::Database, OpenFailure> {
     // redb may panic on damaged files; it must not take the daemon with it.
     let owned = path.to_owned();
     let opened = std::panic::catch_unwind(move || prepare(&owned));
     match opened {
         Ok(result) => result,
-        Err(_) => Err(Damage::Damaged("its contents make no sense".into())),
+        Err(_) => Err(OpenFailure::Damaged("reading it caused a panic".into())),
     }
 }
 
-fn prepare(path: &Path) -> Result<redb::Database, Damage> {
+fn prepare(path: &Path) -> Result<redb::Database, OpenFailure> {
     let database = match redb::Database::create(path) {
         Ok(database) => database,
         Err(redb::DatabaseError::DatabaseAlreadyOpen) => {
-            return Err(Damage::Other(StoreError::Locked(path.to_owned())));
+            return Err(OpenFailure::Other(StoreError::Locked(path.to_owned())));
         }
         Err(redb::DatabaseError::Storage(redb::StorageError::Corrupted(reason))) => {
-            return Err(Damage::Damaged(reason));
+            return Err(OpenFailure::Damaged(reason));
         }
         Err(redb::DatabaseError::Storage(redb::StorageError::Io(err)))
             if matches!(err.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
         {
-            return Err(Damage::Damaged(err.to_string()));
+            return Err(OpenFailure::Damaged(err.to_string()));
         }
-        Err(err) => return Err(Damage::Other(StoreError::Open { path: path.to_owned(), err: Box::new(err) })),
+        Err(err) => return Err(OpenFailure::Other(StoreError::Open { path: path.to_owned(), err: Box::new(err) })),
     };
     match recorded_format(&database)? {
         Some(version) if version != FORMAT_VERSION => {
             let found = String::from_utf8_lossy(&version).into_owned();
-            Err(Damage::Other(StoreError::Format { path: path.to_owned(), found }))
+            Err(OpenFailure::Other(StoreError::Format { path: path.to_owned(), found }))
         }
         Some(_) => Ok(database),
         None => {
-            begin(&database)?;
+            create_tables(&database)?;
             Ok(database)
         }
     }
 }
 
-/// Only reads: a full disk keeps no daemon from its jobs.
-fn recorded_format(database: &redb::Database) -> Result<Option<Vec<u8>>, Damage> {
-    let transaction = database.begin_read().map_err(damage("begin reading"))?;
+/// Does not write, so that a daemon can restore its jobs on a full disk.
+fn recorded_format(database: &redb::Database) -> Result<Option<Vec<u8>>, OpenFailure> {
+    let transaction = database.begin_read().map_err(classify("begin reading"))?;
     if let Err(err) = transaction.open_table(JOBS)
         && !matches!(err, redb::TableError::TableDoesNotExist(_))
     {
-        return Err(damage("open the jobs")(err));
+        return Err(classify("open the jobs")(err));
     }
     let documents = match transaction.open_table(DOCUMENTS) {
         Ok(documents) => documents,
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
-        Err(err) => return Err(damage("open the documents")(err)),
+        Err(err) => return Err(classify("open the documents")(err)),
     };
-    let version = documents.get(FORMAT).map_err(damage("read the format"))?;
+    let version = documents.get(FORMAT).map_err(classify("read the format"))?;
     Ok(version.map(|version| version.value().to_vec()))
 }
 
-/// Makes the tables of a new file.
-fn begin(database: &redb::Database) -> Result<(), Damage> {
-    let transaction = database.begin_write().map_err(damage("begin a change"))?;
-    transaction.open_table(JOBS).map_err(damage("make the jobs"))?;
-    let mut documents = transaction.open_table(DOCUMENTS).map_err(damage("make the documents"))?;
-    documents.insert(FORMAT, FORMAT_VERSION).map_err(damage("write the format"))?;
+fn create_tables(database: &redb::Database) -> Result<(), OpenFailure> {
+    let transaction = database.begin_write().map_err(classify("begin a change"))?;
+    transaction.open_table(JOBS).map_err(classify("create the jobs table"))?;
+    let mut documents = transaction.open_table(DOCUMENTS).map_err(classify("create the documents table"))?;
+    documents.insert(FORMAT, FORMAT_VERSION).map_err(classify("write the format"))?;
     drop(documents);
-    transaction.commit().map_err(damage("write the format"))
+    transaction.commit().map_err(classify("write the format"))
 }
 
-/// Tells a damaged file, which is given up, from a disk that does not do its work now.
-fn damage<E: Into<redb::Error>>(doing: &'static str) -> impl FnOnce(E) -> Damage {
+/// Distinguishes a damaged file, which is moved aside, from an I/O error, which may be temporary.
+fn classify<E: Into<redb::Error>>(action: &'static str) -> impl FnOnce(E) -> OpenFailure {
     move |err| match err.into() {
         redb::Error::Io(err) if !matches!(err.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
-            Damage::Other(StoreError::Access { doing, err: Box::new(redb::Error::Io(err)) })
+            OpenFailure::Other(StoreError::Access { action, err: Box::new(redb::Error::Io(err)) })
         }
-        err => Damage::Damaged(err.to_string()),
+        err => OpenFailure::Damaged(err.to_string()),
     }
 }
 
@@ -335,7 +332,7 @@ fn move_aside(path: &Path, reason: &str) -> Result<(), StoreError> {
     let stamp = chrono::Utc::now().format("%Y%m%dT%H%M%SZ");
     let mut aside = path.as_os_str().to_owned();
     aside.push(format!(".damaged-{stamp}"));
-    error!(path = %path.display(), aside = %Path::new(&aside).display(), reason, "state file is damaged, moving it aside and beginning a new one");
+    error!(path = %path.display(), aside = %Path::new(&aside).display(), reason, "state file is damaged, moving it aside and creating a new one");
     std::fs::rename(path, &aside).map_err(|err| StoreError::MoveAside { path: path.to_owned(), err })
 }
 
@@ -348,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_committed_is_there_after_opening_again() {
+    fn committed_changes_survive_reopening() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.redb");
         let database = Database::open(&path).unwrap();
@@ -366,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_an_error_closed_is_opened_again_by_who_needs_it_next() {
+    fn a_file_closed_by_an_error_is_reopened_on_the_next_use() {
         let directory = tempfile::tempdir().unwrap();
         let database = Database::open(&directory.path().join("state.redb")).unwrap();
         let reader = database.handle().unwrap();
@@ -380,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_kept_aside_and_a_new_one_begun() {
+    fn a_damaged_file_is_moved_aside_and_recreated() {
         for damage in [vec![0xff; 64 * 1024], b"short".to_vec()] {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path().join("state.redb");
@@ -418,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_daemon_is_told_that_the_file_is_in_use() {
+    fn a_second_daemon_cannot_open_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.redb");
         let _first = Database::open(&path).unwrap();

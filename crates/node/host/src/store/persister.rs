@@ -1,4 +1,4 @@
-//! The thread that writes.
+//! The thread that writes job state to disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use tracing::{info, warn};
 
 use super::database::{Changes, Database, StoreError};
 
-/// Pause before a failed write is tried again, for example because the disk was full.
+/// Delay before a failed write is retried, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns the newest version of a job; `None` when there is nothing (more) to write of it.
+/// Serializes the newest version of a job; `None` if the job is not in the table.
 type Snapshot = Box<dyn Fn(&JobId) -> Option<Vec<u8>> + Send>;
-type Answer = oneshot::Sender<Result<(), Arc<StoreError>>>;
+type Waiter = oneshot::Sender<Result<(), Arc<StoreError>>>;
 
 #[derive(Default)]
 struct Pending {
     jobs: BTreeSet<JobId>,
-    waiters: Vec<Answer>,
+    waiters: Vec<Waiter>,
     stopping: bool,
     failing: bool,
 }
@@ -33,7 +33,7 @@ impl Pending {
     }
 }
 
-/// Writes changes in the background and tells those who wait when they are safe.
+/// Writes changes in the background and notifies waiters once they are on disk.
 pub(crate) struct Persister {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -58,31 +58,31 @@ impl Persister {
         let thread = std::thread::Builder::new()
             .name("state-writer".into())
             .spawn(move || run(&worker, &database, &snapshot))
-            .expect("the kernel gives a daemon that starts its second thread");
+            .expect("the state writer's thread can be spawned at startup");
         Self { shared, thread: Mutex::new(Some(thread)) }
     }
 
-    /// The job changed; it is written soon.
+    /// Schedules a write of the job.
     pub(crate) fn job_changed(&self, id: &JobId) {
         self.shared.lock().jobs.insert(id.clone());
         self.shared.wake.notify_one();
     }
 
-    /// Waits until every change named before this call is on disk, or until writing them failed once.
-    pub(crate) async fn synced(&self) -> Result<(), Arc<StoreError>> {
-        let (answer, result) = oneshot::channel();
+    /// Waits until all earlier changes are on disk. Fails if the next attempt to write them fails.
+    pub(crate) async fn wait_until_synced(&self) -> Result<(), Arc<StoreError>> {
+        let (waiter, result) = oneshot::channel();
         {
             let mut pending = self.shared.lock();
             if pending.stopping {
                 return Err(Arc::new(StoreError::Closed));
             }
-            pending.waiters.push(answer);
+            pending.waiters.push(waiter);
         }
         self.shared.wake.notify_one();
         result.await.unwrap_or_else(|_| Err(Arc::new(StoreError::Closed)))
     }
 
-    /// Writes what is left and ends the thread.
+    /// Writes the pending changes and joins the thread.
     pub(crate) fn stop(&self) {
         self.shared.lock().stopping = true;
         self.shared.wake.notify_one();
@@ -90,7 +90,7 @@ impl Persister {
         if let Some(thread) = thread
             && thread.join().is_err()
         {
-            warn!("the state writer ended by a panic");
+            warn!("the state writer panicked");
         }
     }
 }
@@ -103,12 +103,12 @@ impl Drop for Persister {
 
 fn run(shared: &Shared, database: &Database, snapshot: &Snapshot) {
     loop {
-        let (taken, stopping) = next(shared);
-        if taken.is_empty() && stopping {
+        let (batch, stopping) = wait_for_batch(shared);
+        if batch.is_empty() && stopping {
             return;
         }
         let changes = Changes {
-            jobs: taken.jobs.iter().filter_map(|id| Some((id.clone(), Some(snapshot(id)?)))).collect(),
+            jobs: batch.jobs.iter().filter_map(|id| Some((id.clone(), Some(snapshot(id)?)))).collect(),
             documents: Vec::new(),
         };
         match database.commit(&changes) {
@@ -118,10 +118,10 @@ fn run(shared: &Shared, database: &Database, snapshot: &Snapshot) {
                     info!("state is written again");
                 }
                 drop(pending);
-                taken.waiters.into_iter().for_each(|waiter| drop(waiter.send(Ok(()))));
+                batch.waiters.into_iter().for_each(|waiter| drop(waiter.send(Ok(()))));
             }
             Err(err) => {
-                give_back(shared, taken, err);
+                requeue(shared, batch, err);
                 if stopping {
                     return;
                 }
@@ -130,27 +130,27 @@ fn run(shared: &Shared, database: &Database, snapshot: &Snapshot) {
     }
 }
 
-fn next(shared: &Shared) -> (Pending, bool) {
+fn wait_for_batch(shared: &Shared) -> (Pending, bool) {
     let mut pending = shared.lock();
     while pending.is_empty() && !pending.stopping {
         shared.wake.wait(&mut pending);
     }
-    let taken = Pending {
+    let batch = Pending {
         jobs: std::mem::take(&mut pending.jobs),
         waiters: std::mem::take(&mut pending.waiters),
         ..Pending::default()
     };
-    (taken, pending.stopping)
+    (batch, pending.stopping)
 }
 
-/// Keeps the changes for the next try.
-fn give_back(shared: &Shared, taken: Pending, err: StoreError) {
+/// Fails the waiters, requeues the changes and waits before the retry.
+fn requeue(shared: &Shared, batch: Pending, err: StoreError) {
     warn!(err = &err as &dyn std::error::Error, "state cannot be written, trying again");
     let err = Arc::new(err);
-    taken.waiters.into_iter().for_each(|waiter| drop(waiter.send(Err(Arc::clone(&err)))));
+    batch.waiters.into_iter().for_each(|waiter| drop(waiter.send(Err(Arc::clone(&err)))));
     let mut pending = shared.lock();
     pending.failing = true;
-    pending.jobs.extend(taken.jobs);
-    // Waiters that come during the pause are answered by the next try.
+    pending.jobs.extend(batch.jobs);
+    // Waiters that arrive during the delay get the result of the next attempt.
     shared.wake.wait_for(&mut pending, RETRY_DELAY);
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::{Dir, TestHost, job, patience, waiting_job};
+use crate::support::{Dir, TestHost, job, test_timeout, waiting_job};
 
 struct Attached(TcpStream);
 
@@ -16,19 +16,19 @@ impl Attached {
         let head = "POST /attach HTTP/1.1\r\nhost: test\r\nconnection: upgrade\r\nupgrade: flynn-attach/0\r\n";
         let length = format!("content-type: application/json\r\ncontent-length: {}\r\n\r\n", body.len());
         stream.write_all(format!("{head}{length}{body}").as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\n") {
-            answer.push(stream.read_u8().await.unwrap());
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
+            response.push(stream.read_u8().await.unwrap());
         }
-        let answer = String::from_utf8(answer).unwrap().to_lowercase();
-        assert!(answer.starts_with("http/1.1 101"), "{answer}");
-        assert!(answer.contains("upgrade: flynn-attach/0"), "{answer}");
+        let response = String::from_utf8(response).unwrap().to_lowercase();
+        assert!(response.starts_with("http/1.1 101"), "{response}");
+        assert!(response.contains("upgrade: flynn-attach/0"), "{response}");
         Self(stream)
     }
 
     async fn rest(&mut self) -> Vec<u8> {
         let mut rest = Vec::new();
-        tokio::time::timeout(patience(), self.0.read_to_end(&mut rest)).await.unwrap().unwrap();
+        tokio::time::timeout(test_timeout(), self.0.read_to_end(&mut rest)).await.unwrap().unwrap();
         rest
     }
 }
@@ -43,14 +43,14 @@ fn error(message: &str) -> Vec<u8> {
 const NO_PARTITION: &str = "host: invalid job partition \"nonexistent\"";
 
 #[tokio::test]
-async fn who_waits_for_a_job_that_fails_learns_why() {
+async fn a_waiting_client_receives_the_error_of_a_failed_job() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let mut waiting = Attached::new(&host, "host1-1", attach::FLAG_STDOUT).await;
     assert_eq!(waiting.0.read_u8().await.unwrap(), 1);
-    let mut odd = job("host1-1");
-    odd.partition = "nonexistent".into();
-    host.client.add_job(&odd).await.unwrap();
+    let mut invalid = job("host1-1");
+    invalid.partition = "nonexistent".into();
+    host.client.add_job(&invalid).await.unwrap();
     assert_eq!(waiting.rest().await, error(NO_PARTITION));
     let mut late = Attached::new(&host, "host1-1", attach::FLAG_STDOUT).await;
     assert_eq!(late.rest().await, error(NO_PARTITION));
@@ -58,7 +58,7 @@ async fn who_waits_for_a_job_that_fails_learns_why() {
 }
 
 #[tokio::test]
-async fn an_ended_job_gives_its_log_and_takes_no_input() {
+async fn an_ended_job_returns_its_log_and_refuses_input() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     for (id, tty) in [("host1-1", false), ("host1-tty", true)] {
@@ -66,9 +66,10 @@ async fn an_ended_job_gives_its_log_and_takes_no_input() {
         job.config.tty = tty;
         host.client.add_job(&job).await.unwrap();
         host.client.stop_job(id).await.unwrap();
-        host.ended(id).await;
+        host.wait_until_ended(id).await;
     }
-    let (out, err) = (attach::FLAG_STDOUT, attach::FLAG_STDERR);
+    let out = attach::FLAG_STDOUT;
+    let err = attach::FLAG_STDERR;
     for (id, flags, bytes) in [
         ("host1-1", out | err | attach::FLAG_LOGS, b"\0\x03\x01\0\0\0\0\x03\x02\0\0\0\0".to_vec()),
         ("host1-1", out | err | attach::FLAG_LOGS | attach::FLAG_STREAM, b"\0\x05\0\0\0\0".to_vec()),
@@ -82,7 +83,7 @@ async fn an_ended_job_gives_its_log_and_takes_no_input() {
 }
 
 #[tokio::test]
-async fn what_is_no_attach_request_is_refused() {
+async fn invalid_attach_requests_are_refused() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let upgrade = [("connection", "upgrade"), ("upgrade", "flynn-attach/0"), ("content-type", "application/json")];
@@ -93,32 +94,32 @@ async fn what_is_no_attach_request_is_refused() {
     let big = host.raw("POST", "/attach", &upgrade[1..], &vec![b' '; 1 << 20]).await;
     assert_eq!(big.status, 400);
     assert_eq!(host.raw("POST", "/attach", &[], b"{}").await.status, 400);
-    let mut odd = Attached::new(&host, "../etc", 1).await;
-    assert_eq!(odd.rest().await[0], 2);
+    let mut invalid = Attached::new(&host, "../etc", 1).await;
+    assert_eq!(invalid.rest().await[0], 2);
     host.leave().await;
 }
 
 #[tokio::test]
-async fn who_talks_while_waiting_is_still_told_and_who_leaves_holds_nothing() {
+async fn waiting_clients_may_send_early_or_disconnect() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
-    let mut talks = Attached::new(&host, "host1-1", attach::FLAG_STDIN).await;
-    let mut leaves = Attached::new(&host, "host1-1", attach::FLAG_STDOUT).await;
-    for waiting in [&mut talks, &mut leaves] {
+    let mut writer = Attached::new(&host, "host1-1", attach::FLAG_STDIN).await;
+    let mut disconnected = Attached::new(&host, "host1-1", attach::FLAG_STDOUT).await;
+    for waiting in [&mut writer, &mut disconnected] {
         assert_eq!(waiting.0.read_u8().await.unwrap(), 1);
     }
-    talks.0.write_all(b"\x03\x00\xff\xff\xff\xff\x99 this is no frame").await.unwrap();
-    drop(leaves);
-    let mut odd = job("host1-1");
-    odd.partition = "nonexistent".into();
-    host.client.add_job(&odd).await.unwrap();
-    assert_eq!(talks.rest().await, error(NO_PARTITION));
+    writer.0.write_all(b"\x03\x00\xff\xff\xff\xff\x99 this is no frame").await.unwrap();
+    drop(disconnected);
+    let mut invalid = job("host1-1");
+    invalid.partition = "nonexistent".into();
+    host.client.add_job(&invalid).await.unwrap();
+    assert_eq!(writer.rest().await, error(NO_PARTITION));
     // Every session belongs to a task that the host waits for.
     host.leave().await;
 }
 
 #[tokio::test]
-async fn a_daemon_that_leaves_lets_waiting_clients_go() {
+async fn shutdown_disconnects_waiting_clients() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let mut waiting = Attached::new(&host, "host1-1", attach::FLAG_STDOUT).await;

@@ -1,4 +1,4 @@
-//! What no client should send.
+//! Invalid requests.
 
 use serde_json::json;
 
@@ -18,7 +18,7 @@ const BODIES: [(&str, &str); 10] = [
 ];
 
 #[tokio::test]
-async fn no_body_ends_the_daemon_and_each_gets_the_answer_that_clients_know() {
+async fn invalid_bodies_get_the_errors_that_clients_expect() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let json_type = [("content-type", "application/json")];
@@ -27,7 +27,7 @@ async fn no_body_ends_the_daemon_and_each_gets_the_answer_that_clients_know() {
             ["", "{", "[1", "\"text\"", "12", "null", "{\"config\":{\"ports\":[{\"port\":70000}]},\"ports\":[7]"]
         {
             let reply = host.raw(method, path, &json_type, body.as_bytes()).await;
-            // `null` is an empty object to some.
+            // Some endpoints treat `null` as an empty object.
             if body != "null" {
                 let expected = (400, "syntax_error".into(), "The provided JSON input is invalid".into());
                 assert_eq!(reply.error(), expected, "{method} {path} {body}");
@@ -49,7 +49,7 @@ async fn no_body_ends_the_daemon_and_each_gets_the_answer_that_clients_know() {
 }
 
 #[tokio::test]
-async fn ids_do_not_lead_out_of_their_folders() {
+async fn ids_cannot_escape_their_directories() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let body = serde_json::to_value(job("")).unwrap();
@@ -66,14 +66,14 @@ async fn ids_do_not_lead_out_of_their_folders() {
     let mut escaping = job("");
     escaping.mountspecs[0].id = "../../escape".into();
     host.json("PUT", "/host/jobs/host1-1", &serde_json::to_value(escaping).unwrap()).await;
-    let failed = host.ended("host1-1").await;
+    let failed = host.wait_until_ended("host1-1").await;
     assert!(failed.error.unwrap().contains("invalid layer id"));
     assert_eq!(host.volumes.list().len(), 0);
     host.leave().await;
 }
 
 #[tokio::test]
-async fn unknown_paths_and_methods_are_answered_as_text() {
+async fn unknown_paths_and_methods_get_text_responses() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let unknown = host.get("/nothing").await;

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use crate::support::{Dir, Options, TestHost, job, kinds, waiting_job};
 
 #[tokio::test]
-async fn an_accepted_job_is_told_of_and_shown_before_it_runs() {
+async fn an_accepted_job_is_published_and_listed_before_it_runs() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let mut all = host.client.events(None).await.unwrap();
@@ -24,7 +24,7 @@ async fn an_accepted_job_is_told_of_and_shown_before_it_runs() {
     let shown = host.get("/host/jobs/host1-1").await.json();
     assert!(shown.get("status").is_none(), "{shown}");
     assert_eq!(shown["job"]["id"], "host1-1");
-    let waits = host.job_when("host1-1", |job| job.waiting_for.is_some()).await;
+    let waits = host.wait_for_job("host1-1", |job| job.waiting_for.is_some()).await;
     assert_eq!(waits.waiting_for.as_deref(), Some("network"));
 
     let again = host.json("PUT", "/host/jobs/host1-1", &serde_json::to_value(job("")).unwrap()).await;
@@ -43,12 +43,12 @@ async fn a_job_that_cannot_run_as_asked_fails_and_says_why() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let mut events = host.client.events(None).await.unwrap();
-    let mut odd = job("host1-1");
-    odd.partition = "nonexistent".into();
-    host.client.add_job(&odd).await.unwrap();
+    let mut invalid = job("host1-1");
+    invalid.partition = "nonexistent".into();
+    host.client.add_job(&invalid).await.unwrap();
     let expected = [JobEventKind::Create, JobEventKind::Error, JobEventKind::Cleanup];
     assert_eq!(kinds(&mut events, 3).await, expected);
-    let failed = host.ended("host1-1").await;
+    let failed = host.wait_until_ended("host1-1").await;
     assert_eq!(
         (failed.status, failed.error.as_deref()),
         (JobStatus::Failed, Some("host: invalid job partition \"nonexistent\""))
@@ -89,14 +89,14 @@ async fn signals_need_a_running_job_and_a_number() {
         ("/host/jobs/host1-1/discoverd-deregister", 409, "unknown container"),
         ("/host/jobs/host1-2/discoverd-deregister", 404, "host: unknown job"),
     ] {
-        let (got, _, text) = host.raw("PUT", path, &[], b"").await.error();
-        assert_eq!((got, text.as_str()), (status, message), "{path}");
+        let (actual, _, text) = host.raw("PUT", path, &[], b"").await.error();
+        assert_eq!((actual, text.as_str()), (status, message), "{path}");
     }
     host.leave().await;
 }
 
 #[tokio::test]
-async fn a_volume_is_one_active_jobs() {
+async fn a_volume_belongs_to_one_active_job() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     for id in ["a", "b"] {
@@ -124,7 +124,7 @@ async fn a_volume_is_one_active_jobs() {
     let busy = host.raw("DELETE", "/storage/volumes/a", &[], b"").await;
     assert_eq!(busy.error(), (409, "conflict".into(), "volume a is used by job host1-1".into()));
     host.client.stop_job("host1-1").await.unwrap();
-    host.ended("host1-1").await;
+    host.wait_until_ended("host1-1").await;
     assert_eq!(host.json("PUT", "/host/jobs/host1-2", &second).await.status, 200);
     host.leave().await;
 }
@@ -134,10 +134,10 @@ async fn only_the_newest_ended_jobs_are_listed_and_older_ones_are_still_found() 
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     for n in 0..26 {
-        let mut odd = job(&format!("host1-{n}"));
-        odd.partition = "nonexistent".into();
-        let mut events = host.client.events(Some(&odd.id)).await.unwrap();
-        host.client.add_job(&odd).await.unwrap();
+        let mut invalid = job(&format!("host1-{n}"));
+        invalid.partition = "nonexistent".into();
+        let mut events = host.client.events(Some(&invalid.id)).await.unwrap();
+        host.client.add_job(&invalid).await.unwrap();
         kinds(&mut events, 3).await;
     }
     host.client.add_job(&waiting_job("host1-active")).await.unwrap();
@@ -153,11 +153,11 @@ async fn only_the_newest_ended_jobs_are_listed_and_older_ones_are_still_found() 
     host.leave().await;
 }
 
-/// Opens layers once it may.
-struct Held(Arc<Semaphore>);
+/// A layer source that waits for a permit, then fails.
+struct BlockedSource(Arc<Semaphore>);
 
 #[async_trait]
-impl LayerSource for Held {
+impl LayerSource for BlockedSource {
     async fn open(&self, url: &str, _: u64) -> std::io::Result<LayerBody> {
         self.0.acquire().await.unwrap().forget();
         Err(std::io::Error::new(std::io::ErrorKind::NotFound, format!("{url} is not there")))
@@ -165,46 +165,48 @@ impl LayerSource for Held {
 }
 
 /// A job whose layer is held back.
-fn held_job(id: &str) -> Job {
-    let mut held = job(id);
-    held.mountspecs[0].url = "http://somewhere/layer".into();
-    held
+fn blocked_job(id: &str) -> Job {
+    let mut blocked = job(id);
+    blocked.mountspecs[0].url = "http://somewhere/layer".into();
+    blocked
 }
 
 #[tokio::test]
 async fn jobs_that_a_busy_host_accepted_start_one_after_the_other() {
-    let (dir, gate) = (Dir::new(), Arc::new(Semaphore::new(0)));
-    let layers: Option<Arc<dyn LayerSource>> = Some(Arc::new(Held(Arc::clone(&gate))));
+    let dir = Dir::new();
+    let gate = Arc::new(Semaphore::new(0));
+    let layers: Option<Arc<dyn LayerSource>> = Some(Arc::new(BlockedSource(Arc::clone(&gate))));
     let host = TestHost::start_with(&dir, Options { max_job_concurrency: 1, layers, ..Options::default() }).await;
     for n in 1..=3 {
-        host.client.add_job(&held_job(&format!("host1-{n}"))).await.unwrap();
+        host.client.add_job(&blocked_job(&format!("host1-{n}"))).await.unwrap();
     }
-    host.client.add_job(&held_job("host1-cancelled")).await.unwrap();
+    host.client.add_job(&blocked_job("host1-cancelled")).await.unwrap();
     host.client.stop_job("host1-cancelled").await.unwrap();
     assert_eq!(
-        host.ended("host1-cancelled").await.status,
+        host.wait_until_ended("host1-cancelled").await.status,
         JobStatus::Done,
         "a job that waits for its turn can be stopped"
     );
-    let repeated = host.client.add_job(&held_job("host1-3")).await.unwrap_err();
+    let repeated = host.client.add_job(&blocked_job("host1-3")).await.unwrap_err();
     assert_eq!(repeated.status(), Some(409), "a start whose answer was lost makes no second job");
     for n in 1..=3 {
         assert_eq!(host.host.status().jobs_active, 4 - n);
         gate.add_permits(1);
-        let failed = host.ended(&format!("host1-{n}")).await;
+        let failed = host.wait_until_ended(&format!("host1-{n}")).await;
         assert!(failed.error.unwrap().starts_with("error getting squashfs layer from http://somewhere/layer: "));
     }
     host.leave().await;
 }
 
 #[tokio::test]
-async fn a_host_with_a_thousand_waiting_jobs_answers_429() {
-    let (dir, gate) = (Dir::new(), Arc::new(Semaphore::new(0)));
-    let layers: Option<Arc<dyn LayerSource>> = Some(Arc::new(Held(Arc::clone(&gate))));
+async fn a_host_with_a_full_start_queue_returns_429() {
+    let dir = Dir::new();
+    let gate = Arc::new(Semaphore::new(0));
+    let layers: Option<Arc<dyn LayerSource>> = Some(Arc::new(BlockedSource(Arc::clone(&gate))));
     let host = TestHost::start_with(&dir, Options { max_job_concurrency: 1, layers, ..Options::default() }).await;
     let add = |n: usize| {
         let client = host.client.clone();
-        async move { client.add_job(&held_job(&format!("host1-{n}"))).await }
+        async move { client.add_job(&blocked_job(&format!("host1-{n}"))).await }
     };
     let added: Vec<_> = futures_util::stream::iter(0..1100).map(add).buffer_unordered(100).collect().await;
     let refused: Vec<_> = added.into_iter().filter_map(Result::err).map(|err| err.status()).collect();
@@ -214,8 +216,8 @@ async fn a_host_with_a_thousand_waiting_jobs_answers_429() {
     assert_eq!(refused.error(), (429, "ratelimited".into(), text.into()));
     assert_eq!(refused.json()["retry"], true);
     host.client.stop_job("host1-500").await.unwrap();
-    host.ended("host1-500").await;
-    host.client.add_job(&held_job("host1-more")).await.unwrap();
+    host.wait_until_ended("host1-500").await;
+    host.client.add_job(&blocked_job("host1-more")).await.unwrap();
     host.leave().await;
 }
 
@@ -241,6 +243,6 @@ async fn a_host_that_shuts_down_takes_no_jobs() {
     assert_eq!((refused.status, refused.text().as_str()), (500, "{}"));
     assert_eq!(host.host.metadata().borrow()["shutdown"], "true");
     host.host.stop_jobs().await;
-    assert_eq!(host.ended("host1-1").await.status, JobStatus::Done);
+    assert_eq!(host.wait_until_ended("host1-1").await.status, JobStatus::Done);
     host.leave().await;
 }

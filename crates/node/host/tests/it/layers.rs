@@ -1,4 +1,4 @@
-//! Layers over HTTP: what a job says when one cannot be had.
+//! Layer downloads over HTTP, and the errors of jobs whose download fails.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,12 +13,14 @@ use tokio::net::TcpListener;
 
 use crate::support::{Dir, TestHost, job, spec, squashfs};
 
-/// Serves bytes at `/layer`, half of them at `/cut`, refuses at `/secret`, leads from `/moved` to `/layer`, and from `/circle`
-/// nowhere.
+/// Serves `bytes` at `/layer` and half of them at `/cut`. `/secret` is forbidden, `/moved` redirects to `/layer`, and
+/// `/circle` to itself.
 async fn server(bytes: Vec<u8>) -> (String, Arc<AtomicUsize>) {
-    let (bytes, count) = (Bytes::from(bytes), Arc::new(AtomicUsize::new(0)));
+    let bytes = Bytes::from(bytes);
+    let count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&count);
-    let (whole, half) = (bytes.clone(), bytes.slice(..bytes.len() / 2));
+    let whole = bytes.clone();
+    let half = bytes.slice(..bytes.len() / 2);
     let app = Router::new()
         .route(
             "/layer",
@@ -41,13 +43,13 @@ async fn failure(host: &TestHost, id: &str, layer: Mountspec) -> String {
     let mut failing = job(id);
     failing.mountspecs = vec![layer];
     host.client.add_job(&failing).await.unwrap();
-    let ended = host.ended(id).await;
+    let ended = host.wait_until_ended(id).await;
     assert_eq!(ended.status, JobStatus::Failed);
     ended.error.unwrap()
 }
 
 #[tokio::test]
-async fn a_layer_that_is_not_what_was_promised_is_not_kept() {
+async fn a_layer_that_does_not_match_its_mountspec_is_not_stored() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let bytes = squashfs(&dir, &[("bin/sh", b"#!")]);
@@ -104,7 +106,7 @@ async fn a_layer_that_is_not_what_was_promised_is_not_kept() {
 }
 
 #[tokio::test]
-async fn a_layer_is_fetched_from_where_the_answer_leads() {
+async fn layer_downloads_follow_redirects() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let bytes = squashfs(&dir, &[("bin/sh", b"#!")]);
@@ -119,7 +121,7 @@ async fn a_layer_is_fetched_from_where_the_answer_leads() {
 }
 
 #[tokio::test]
-async fn jobs_share_one_download_and_what_is_stored_needs_no_network() {
+async fn jobs_share_one_download_and_stored_layers_need_no_network() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let bytes = squashfs(&dir, &[("bin/sh", b"#!")]);
@@ -130,11 +132,11 @@ async fn jobs_share_one_download_and_what_is_stored_needs_no_network() {
     for error in [both.0, both.1] {
         assert!(error.contains("/nonexistent/supervisor"), "{error}");
     }
-    let away = Mountspec { url: "http://127.0.0.1:9/layer".into(), ..layer };
-    assert!(failure(&host, "host1-3", away).await.contains("/nonexistent/supervisor"));
+    let unreachable = Mountspec { url: "http://127.0.0.1:9/layer".into(), ..layer };
+    assert!(failure(&host, "host1-3", unreachable).await.contains("/nonexistent/supervisor"));
     assert_eq!(count.load(Ordering::SeqCst), 1);
     for id in ["host1-1", "host1-2", "host1-3"] {
-        host.job_when(id, |_| !dir.join("run/container").join(id).exists()).await;
+        host.wait_for_job(id, |_| !dir.join("run/container").join(id).exists()).await;
     }
     assert!(dir.mounts().iter().all(|point| !point.starts_with(dir.join("run"))), "{:?}", dir.mounts());
     let removed = host.client.collect_garbage().await.unwrap();

@@ -1,12 +1,12 @@
-//! The host's API over real sockets, with real folders, volumes and mounts.
+//! The host's API over real sockets, with real directories, volumes and mounts.
 
 mod attach;
 mod containers;
 mod input;
 mod jobs;
-mod lasting;
 mod layers;
 mod restart;
+mod resumable_attach;
 mod settings;
 mod support;
 mod volumes;

@@ -1,4 +1,4 @@
-//! What a daemon finds when it starts: jobs of the last one, and what nobody knows.
+//! Daemon restarts: the previous daemon's jobs, and orphaned resources.
 
 use std::path::Path;
 
@@ -8,11 +8,12 @@ use serde_json::json;
 
 use crate::support::{Dir, Options, TestHost, job, waiting_job};
 
-/// Makes a job of the last daemon a running one, whose container only this record knows.
+/// Records a running job that has no container.
 fn record_running(state: &Path, id: &str, change: impl FnOnce(&mut ActiveJob)) {
     const JOBS: redb::TableDefinition<'_, &str, &[u8]> = redb::TableDefinition::new("jobs");
     let mut running = ActiveJob { job: waiting_job(id), host_id: "host1".into(), ..ActiveJob::default() };
-    (running.status, running.pid) = (JobStatus::Running, Some(1));
+    running.status = JobStatus::Running;
+    running.pid = Some(1);
     running.created_at = chrono::Utc::now().into();
     change(&mut running);
     let database = redb::Database::create(state).unwrap();
@@ -22,21 +23,21 @@ fn record_running(state: &Path, id: &str, change: impl FnOnce(&mut ActiveJob)) {
 }
 
 #[tokio::test]
-async fn an_accepted_job_waits_on_under_the_next_daemon() {
+async fn an_accepted_job_keeps_waiting_after_a_restart() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     host.client.add_job(&waiting_job("host1-1")).await.unwrap();
     host.leave().await;
     let host = TestHost::start(&dir).await;
-    let job = host.job_when("host1-1", |job| job.waiting_for.is_some()).await;
+    let job = host.wait_for_job("host1-1", |job| job.waiting_for.is_some()).await;
     assert_eq!(job.status, JobStatus::Starting);
     host.client.stop_job("host1-1").await.unwrap();
-    assert_eq!(host.ended("host1-1").await.status, JobStatus::Done);
+    assert_eq!(host.wait_until_ended("host1-1").await.status, JobStatus::Done);
     host.leave().await;
 }
 
 #[tokio::test]
-async fn a_lost_job_fails_alone() {
+async fn a_lost_job_fails_without_affecting_others() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     host.client.add_job(&waiting_job("host1-1")).await.unwrap();
@@ -44,17 +45,17 @@ async fn a_lost_job_fails_alone() {
     record_running(&dir.join("state.redb"), "host1-lost", |_| {});
     record_running(&dir.join("state.redb"), "host1-stopped", |job| job.force_stop = true);
     let host = TestHost::start(&dir).await;
-    let lost = host.ended("host1-lost").await;
+    let lost = host.wait_until_ended("host1-lost").await;
     assert_eq!(lost.status, JobStatus::Failed);
     assert!(lost.error.unwrap().starts_with("failed to connect to container"));
-    let stopped = host.ended("host1-stopped").await;
+    let stopped = host.wait_until_ended("host1-stopped").await;
     assert_eq!((stopped.status, stopped.exit_status), (JobStatus::Done, Some(0)));
     assert_eq!(host.client.job("host1-1").await.unwrap().status, JobStatus::Starting);
     host.leave().await;
 }
 
 #[tokio::test]
-async fn a_job_that_ended_while_no_daemon_was_there_has_its_true_end() {
+async fn a_job_that_exited_without_a_daemon_keeps_its_exit_status() {
     let dir = Dir::new();
     TestHost::start(&dir).await.leave().await;
     for (id, status, oom_kills) in [("host1-seven", 7, 0), ("host1-oom", 137, 1)] {
@@ -70,36 +71,36 @@ async fn a_job_that_ended_while_no_daemon_was_there_has_its_true_end() {
         std::fs::write(run_dir.join(files::EXIT), serde_json::to_vec(&record).unwrap()).unwrap();
     }
     let host = TestHost::start(&dir).await;
-    let seven = host.ended("host1-seven").await;
+    let seven = host.wait_until_ended("host1-seven").await;
     assert_eq!((seven.status, seven.exit_status, seven.error), (JobStatus::Crashed, Some(7), None));
     assert_eq!(serde_json::to_value(seven.ended_at).unwrap(), json!("2023-11-14T22:13:20Z"));
-    let oom = host.ended("host1-oom").await;
+    let oom = host.wait_until_ended("host1-oom").await;
     assert_eq!((oom.exit_status, oom.error.as_deref()), (Some(137), Some("killed: out of memory")));
     for id in ["host1-seven", "host1-oom"] {
-        host.job_when(id, |_| !dir.join("run/container").join(id).exists()).await;
+        host.wait_for_job(id, |_| !dir.join("run/container").join(id).exists()).await;
     }
     host.leave().await;
 }
 
 #[tokio::test]
-async fn what_belongs_to_no_known_job_is_removed() {
+async fn orphaned_run_directories_are_removed() {
     let dir = Dir::new();
     TestHost::start(&dir).await.leave().await;
     let stray = dir.join("run/container/host1-stray");
     std::fs::create_dir_all(&stray).unwrap();
     std::fs::write(stray.join(files::NETNS), "").unwrap();
     rustix::mount::mount_bind("/dev/null", stray.join(files::NETNS)).unwrap();
-    let kept = dir.join("run/container/not a job");
-    std::fs::create_dir_all(&kept).unwrap();
+    let unrelated = dir.join("run/container/not a job");
+    std::fs::create_dir_all(&unrelated).unwrap();
     let host = TestHost::start(&dir).await;
-    let gone = async {
+    let removed = async {
         while stray.exists() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(crate::support::patience(), gone).await.unwrap();
+    tokio::time::timeout(crate::support::test_timeout(), removed).await.unwrap();
     assert!(dir.mounts().is_empty(), "{:?}", dir.mounts());
-    assert!(kept.exists(), "what cannot be a job's is not ours");
+    assert!(unrelated.exists(), "what cannot be a job's is not ours");
     host.leave().await;
 }
 
@@ -132,10 +133,10 @@ async fn a_job_to_be_resurrected_starts_again_as_a_copy_with_its_volumes() {
     });
     record_running(&dir.join("state.redb"), "host1-mortal", |job| with_volume(job, "other"));
     let host = TestHost::start(&dir).await;
-    assert_eq!(host.ended("host1-old").await.status, JobStatus::Failed);
-    host.ended("host1-mortal").await;
-    host.job_when("host1-mortal", |_| host.volumes.get("other").is_none()).await;
-    host.job_when("host1-old", |_| host.host.status().jobs_active == 1).await;
+    assert_eq!(host.wait_until_ended("host1-old").await.status, JobStatus::Failed);
+    host.wait_until_ended("host1-mortal").await;
+    host.wait_for_job("host1-mortal", |_| host.volumes.get("other").is_none()).await;
+    host.wait_for_job("host1-old", |_| host.host.status().jobs_active == 1).await;
     let active = host.client.jobs(true).await.unwrap();
     let (id, copy) = active.first_key_value().unwrap();
     assert_ne!(id, "host1-old");
@@ -144,35 +145,35 @@ async fn a_job_to_be_resurrected_starts_again_as_a_copy_with_its_volumes() {
     assert_eq!(copy.job.config.volumes[0].volume, "temporary");
     assert!(host.volumes.get("temporary").is_some());
     host.client.stop_job(id).await.unwrap();
-    host.job_when(id, |_| host.volumes.get("temporary").is_none()).await;
+    host.wait_for_job(id, |_| host.volumes.get("temporary").is_none()).await;
     host.leave().await;
 }
 
 #[tokio::test]
-async fn nothing_is_resurrected_when_told_so() {
+async fn resurrection_can_be_disabled() {
     let dir = Dir::new();
     TestHost::start(&dir).await.leave().await;
     record_running(&dir.join("state.redb"), "host1-old", |job| job.job.resurrect = true);
     let host = TestHost::start_with(&dir, Options { resurrect: false, ..Options::default() }).await;
-    assert_eq!(host.ended("host1-old").await.status, JobStatus::Failed);
+    assert_eq!(host.wait_until_ended("host1-old").await.status, JobStatus::Failed);
     assert!(host.client.jobs(true).await.unwrap().is_empty());
     host.leave().await;
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_jobs_and_is_got_over() {
+async fn a_host_refuses_jobs_on_a_full_disk_and_recovers() {
     let dir = Dir::new();
     let disk = dir.tmpfs("disk", 8 << 20);
     let options = || Options { state: Some(disk.join("state.redb")), ..Options::default() };
     let host = TestHost::start_with(&dir, options()).await;
     host.client.add_job(&waiting_job("host1-1")).await.unwrap();
-    // Whatever is left, to the last byte.
+    // Fill the disk completely.
     let ballast = disk.join("ballast");
     let mut file = std::fs::File::create(&ballast).unwrap();
     let full = std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
     assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
     let mut refused = None;
-    // The file may have room of its own for some.
+    // The state file may still have free pages for a few jobs.
     for n in 0..10_000 {
         let mut big = waiting_job("");
         big.config.env.insert("BIG".into(), "x".repeat(100_000));
@@ -197,9 +198,9 @@ async fn a_full_disk_refuses_jobs_and_is_got_over() {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(crate::support::patience(), retried).await.unwrap();
+    tokio::time::timeout(crate::support::test_timeout(), retried).await.unwrap();
     host.client.stop_job("host1-1").await.unwrap();
-    assert_eq!(host.ended("host1-1").await.status, JobStatus::Done);
+    assert_eq!(host.wait_until_ended("host1-1").await.status, JobStatus::Done);
     host.leave().await;
     let host = TestHost::start_with(&dir, options()).await;
     assert_eq!(host.client.job("host1-1").await.unwrap().status, JobStatus::Done);
@@ -208,12 +209,15 @@ async fn a_full_disk_refuses_jobs_and_is_got_over() {
 }
 
 #[tokio::test]
-async fn a_job_without_a_command_or_with_a_missing_volume_says_so() {
+async fn a_job_without_a_command_fails() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let mut no_command = job("host1-1");
     no_command.config.args.clear();
     host.client.add_job(&no_command).await.unwrap();
-    assert_eq!(host.ended("host1-1").await.error.unwrap(), "host: no command given: the job's args are empty");
+    assert_eq!(
+        host.wait_until_ended("host1-1").await.error.unwrap(),
+        "host: no command given: the job's args are empty"
+    );
     host.leave().await;
 }

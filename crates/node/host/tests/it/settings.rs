@@ -1,17 +1,18 @@
 //! Status, tags, drain, key, webhooks, sinks, checks, replacement.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::extract::State;
 use flynn_host::Replacer;
 use flynn_types::host::Command;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use crate::support::{Dir, Options, TestHost, job, patience, waiting_job};
+use crate::support::{Dir, Options, TestHost, job, test_timeout, waiting_job};
 
 #[tokio::test]
 async fn tags_are_merged_and_survive_the_daemon() {
@@ -87,11 +88,11 @@ async fn with_a_key_only_the_status_is_open() {
         (limited.error().0, limited.error().1.as_str(), &limited.json()["retry"]),
         (429, "ratelimited", &json!(true))
     );
-    assert_eq!(host.client.jobs(false).await.unwrap().len(), 0, "who has the key is never limited");
+    assert_eq!(host.client.jobs(false).await.unwrap().len(), 0, "a client with the key is never limited");
     host.leave().await;
 }
 
-/// Collects what is POSTed to it.
+/// Starts a server that collects POSTed events.
 async fn receiver() -> (String, mpsc::Receiver<Value>) {
     let (sender, events) = mpsc::channel(64);
     let handler = async |State(sender): State<mpsc::Sender<Value>>, event: axum::Json<Value>| {
@@ -105,7 +106,7 @@ async fn receiver() -> (String, mpsc::Receiver<Value>) {
 }
 
 #[tokio::test]
-async fn webhooks_tell_of_jobs_and_of_the_daemon_without_secrets() {
+async fn webhooks_report_job_and_daemon_events_without_secrets() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let (url, mut events) = receiver().await;
@@ -113,12 +114,12 @@ async fn webhooks_tell_of_jobs_and_of_the_daemon_without_secrets() {
     assert_eq!(host.json("POST", "/host/webhooks", &json!({"url": "file:///etc/passwd"})).await.status, 400);
     let added = host.json("POST", "/host/webhooks", &json!({"id": "w", "url": url, "headers": {"x-a": "b"}})).await;
     assert_eq!((added.status, &added.json()["headers"]), (200, &json!({"x-a": "b"})));
-    let mut odd = job("host1-1");
-    odd.partition = "nonexistent".into();
-    odd.config.env.insert("PASSWORD".into(), "hunter2".into());
-    host.client.add_job(&odd).await.unwrap();
+    let mut invalid = job("host1-1");
+    invalid.partition = "nonexistent".into();
+    invalid.config.env.insert("PASSWORD".into(), "hunter2".into());
+    host.client.add_job(&invalid).await.unwrap();
     let mut next = async |code: &str| {
-        let event = tokio::time::timeout(patience(), events.recv()).await.unwrap().unwrap();
+        let event = tokio::time::timeout(test_timeout(), events.recv()).await.unwrap().unwrap();
         assert_eq!(event["code"], code, "{event}");
         assert!(!event.to_string().contains("hunter2"), "{event}");
     };
@@ -139,13 +140,14 @@ async fn webhooks_tell_of_jobs_and_of_the_daemon_without_secrets() {
 }
 
 #[tokio::test]
-async fn taken_ports_are_named() {
+async fn ports_in_use_are_reported() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let _tcp = std::net::TcpListener::bind(tcp).unwrap();
     let udp = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
-    let (tcp, port) = (tcp.port(), udp.local_addr().unwrap().port());
+    let tcp = tcp.port();
+    let port = udp.local_addr().unwrap().port();
     let check = async |ports: Value| host.json("POST", "/host/resource-check", &json!({ "ports": ports })).await;
     let reply = check(json!([{"port": tcp}, {"port": port, "proto": "udp"}, {"port": 0}])).await;
     assert_eq!(reply.error(), (409, "conflict".into(), "Conflicting resources found".into()));
@@ -172,31 +174,31 @@ async fn sinks_keep_their_configuration_byte_for_byte() {
     let host = TestHost::start(&dir).await;
     assert!(host.get("/sinks").await.text().contains(config));
     assert_eq!(host.raw("DELETE", "/sinks/s", &[], b"").await.text(), "{}");
-    let gone = host.raw("DELETE", "/sinks/s", &[], b"").await;
-    assert_eq!(gone.error(), (404, "object_not_found".into(), "sink with that id couldn't be found".into()));
+    let missing = host.raw("DELETE", "/sinks/s", &[], b"").await;
+    assert_eq!(missing.error(), (404, "object_not_found".into(), "sink with that id couldn't be found".into()));
     assert_eq!(host.get("/sinks").await.json(), json!([]));
     host.leave().await;
 }
 
-/// Answers once, then fails.
+/// Succeeds once, then fails.
 #[derive(Default)]
-struct Once(Mutex<Option<u32>>);
+struct OneShotReplacer(Mutex<Option<u32>>);
 
 #[async_trait]
-impl Replacer for Once {
+impl Replacer for OneShotReplacer {
     async fn replace(&self, command: Command) -> Result<Command, String> {
-        let pid = self.0.lock().unwrap().take();
+        let pid = self.0.lock().take();
         pid.map(|pid| Command { pid, ..command }).ok_or_else(|| "the new daemon ended before it served".to_owned())
     }
 }
 
 #[tokio::test]
-async fn a_replacement_gives_the_new_daemon_or_the_reason() {
+async fn a_replacement_returns_the_new_pid_or_the_error() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let command = json!({"path": "/bin/true", "args": ["daemon"]});
     assert_eq!(host.json("POST", "/host/update", &command).await.error().0, 503);
-    host.host.set_replacer(Arc::new(Once(Mutex::new(Some(42)))));
+    host.host.set_replacer(Arc::new(OneShotReplacer(Mutex::new(Some(42)))));
     let replaced = host.json("POST", "/host/update", &command).await;
     assert_eq!(
         (replaced.status, &replaced.json()["pid"], &replaced.json()["path"]),
@@ -209,7 +211,7 @@ async fn a_replacement_gives_the_new_daemon_or_the_reason() {
 }
 
 #[tokio::test]
-async fn status_and_statistics_say_how_the_host_is() {
+async fn status_and_statistics_describe_the_host() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     host.client.add_job(&waiting_job("host1-1")).await.unwrap();

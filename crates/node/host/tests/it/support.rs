@@ -1,4 +1,4 @@
-//! A host on a socket and in a folder of its own.
+//! A host on a socket and in a directory of its own.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,12 +20,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Longest that anything may take.
-pub(crate) fn patience() -> Duration {
+/// The timeout for every wait.
+pub(crate) fn test_timeout() -> Duration {
     flynn_test_support::timeout::seconds(30)
 }
 
-/// A folder that takes all its mounts with it, also when the test fails.
+/// A temporary directory that unmounts everything below it on drop, even if the test fails.
 pub(crate) struct Dir(PathBuf);
 
 impl Dir {
@@ -48,7 +48,7 @@ impl Dir {
         path
     }
 
-    /// Mount points below this folder.
+    /// Mount points below this directory.
     pub(crate) fn mounts(&self) -> Vec<PathBuf> {
         let info = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
         let points = info.lines().filter_map(|line| line.split(' ').nth(4)).map(PathBuf::from);
@@ -98,20 +98,20 @@ pub(crate) struct TestHost {
     pub(crate) address: SocketAddr,
     pub(crate) client: flynn_host_client::Client,
     pub(crate) volumes: VolumeManager,
-    /// Kept open: neither network nor discovery ever comes.
-    _never: (watch::Sender<Option<Arc<flynn_network::Network>>>, watch::Sender<Option<String>>),
+    /// Keeps the channels open. The network and discoverd never come up.
+    _senders: (watch::Sender<Option<Arc<flynn_network::Network>>>, watch::Sender<Option<String>>),
     database: Database,
     stop: CancellationToken,
     serving: tokio::task::JoinHandle<std::io::Result<()>>,
-    /// What it made for jobs that it never had.
+    /// Removes the cgroups that failed starts created.
     _cgroups: Cgroups,
 }
 
-/// Cgroups that are removed with it, and with them what a failed test left running.
+/// A cgroup tree that is removed on drop, with any processes that a failed test left running.
 pub(crate) struct Cgroups(pub(crate) String);
 
 impl Cgroups {
-    /// Of a name that no other test has.
+    /// Chooses a unique name.
     pub(crate) fn new() -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         Self(format!("flynn-host-test-{}-{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed)))
@@ -152,17 +152,19 @@ impl TestHost {
         let state = options.state.unwrap_or_else(|| dir.join("state.redb"));
         let database = Database::open(&state).unwrap();
         let mut volumes = VolumeConfig::new(dir.join("volumes"), id.clone());
-        (volumes.provider, volumes.min_free_bytes) = (ProviderChoice::Dir, 0);
+        volumes.provider = ProviderChoice::Dir;
+        volumes.min_free_bytes = 0;
         let volumes = VolumeManager::open(volumes, Arc::new(database.clone())).await.unwrap();
         let logs = LogMux::open(MuxConfig::new(dir.join("log"), dir.join("log-state"), id.clone())).await.unwrap();
-        // Without containers nothing runs: whoever starts one is told so.
+        // By default the supervisor does not exist, so every container fails to start.
         let cgroups = Cgroups::new();
         let runtime = options.runtime.unwrap_or_else(|| RuntimeConfig {
             supervisor: vec!["/nonexistent/supervisor".into()],
             cgroup_root: cgroups.0.clone(),
             ..RuntimeConfig::new("/bin/true")
         });
-        let (network, discoverd) = (watch::Sender::new(None), watch::Sender::new(None));
+        let network = watch::Sender::new(None);
+        let discoverd = watch::Sender::new(None);
         let discovery = flynn_discoverd_client::Client::from_list("http://127.0.0.1:9").unwrap();
         let parts = Parts {
             database: database.clone(),
@@ -204,7 +206,7 @@ impl TestHost {
             address,
             client,
             volumes,
-            _never: (network, discoverd),
+            _senders: (network, discoverd),
             database,
             stop,
             serving,
@@ -212,7 +214,7 @@ impl TestHost {
         }
     }
 
-    /// Ends this daemon; its jobs go on.
+    /// Shuts this daemon down. Its jobs keep running.
     pub(crate) async fn leave(self) {
         self.stop.cancel();
         self.serving.await.unwrap().unwrap();
@@ -221,7 +223,7 @@ impl TestHost {
         self.database.close();
     }
 
-    pub(crate) async fn raw(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Reply {
+    pub(crate) async fn raw(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> RawResponse {
         let mut request = format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
         for (name, value) in headers {
             request.push_str(&format!("{name}: {value}\r\n"));
@@ -230,28 +232,28 @@ impl TestHost {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         let (mut read, mut write) = stream.split();
         let send = async {
-            let _ = write.write_all(request.as_bytes()).await; // the server may answer and close before it has all
+            let _ = write.write_all(request.as_bytes()).await; // the server may respond and close early
             let _ = write.write_all(body).await;
         };
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         let receive = async {
-            let _ = read.read_to_end(&mut answer).await; // reset, when it did not want the rest
+            let _ = read.read_to_end(&mut response).await; // an early close resets the connection
         };
-        tokio::time::timeout(patience(), async { tokio::join!(send, receive) }).await.unwrap();
-        Reply::parse(&answer)
+        tokio::time::timeout(test_timeout(), async { tokio::join!(send, receive) }).await.unwrap();
+        RawResponse::parse(&response)
     }
 
-    pub(crate) async fn json(&self, method: &str, path: &str, body: &Value) -> Reply {
+    pub(crate) async fn json(&self, method: &str, path: &str, body: &Value) -> RawResponse {
         let headers = [("content-type", "application/json")];
         self.raw(method, path, &headers, body.to_string().as_bytes()).await
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Reply {
+    pub(crate) async fn get(&self, path: &str) -> RawResponse {
         self.raw("GET", path, &[], b"").await
     }
 
     /// Waits until a job satisfies a condition.
-    pub(crate) async fn job_when(&self, id: &str, condition: impl Fn(&ActiveJob) -> bool) -> ActiveJob {
+    pub(crate) async fn wait_for_job(&self, id: &str, condition: impl Fn(&ActiveJob) -> bool) -> ActiveJob {
         let events = self.client.events(Some(id)).await.unwrap();
         let mut events = std::pin::pin!(events);
         let wait = async {
@@ -260,34 +262,35 @@ impl TestHost {
                 if condition(&job) {
                     return job;
                 }
-                // An event or, for changes that give none, a short while.
+                // Also poll, because some changes have no event.
                 let _ = tokio::time::timeout(Duration::from_millis(50), events.next()).await;
             }
         };
-        match tokio::time::timeout(patience(), wait).await {
+        match tokio::time::timeout(test_timeout(), wait).await {
             Ok(job) => job,
             Err(_) => panic!("still {:?}", self.client.job(id).await),
         }
     }
 
-    pub(crate) async fn ended(&self, id: &str) -> ActiveJob {
-        self.job_when(id, |job| !job.status.is_active()).await
+    pub(crate) async fn wait_until_ended(&self, id: &str) -> ActiveJob {
+        self.wait_for_job(id, |job| !job.status.is_active()).await
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     pub(crate) head: String,
     pub(crate) body: Vec<u8>,
 }
 
-impl Reply {
-    fn parse(answer: &[u8]) -> Self {
-        let end = answer.windows(4).position(|w| w == b"\r\n\r\n").unwrap_or_else(|| panic!("no answer: {answer:?}"));
-        let head = String::from_utf8(answer[..end].to_vec()).unwrap().to_lowercase();
+impl RawResponse {
+    fn parse(response: &[u8]) -> Self {
+        let end =
+            response.windows(4).position(|w| w == b"\r\n\r\n").unwrap_or_else(|| panic!("no answer: {response:?}"));
+        let head = String::from_utf8(response[..end].to_vec()).unwrap().to_lowercase();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        Self { status, head, body: answer[end + 4..].to_vec() }
+        Self { status, head, body: response[end + 4..].to_vec() }
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -353,7 +356,7 @@ pub(crate) fn pack(root: &Path, out: &Path) -> Vec<u8> {
     std::fs::read(out).unwrap()
 }
 
-/// How hosts are told of these bytes.
+/// Returns the mountspec of a layer with these bytes.
 pub(crate) fn spec(bytes: &[u8], url: &str) -> Mountspec {
     use sha2::Digest as _;
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
@@ -375,7 +378,8 @@ pub(crate) async fn kinds(
 ) -> Vec<JobEventKind> {
     let mut kinds = Vec::new();
     while kinds.len() < count {
-        let event = tokio::time::timeout(patience(), events.next()).await.unwrap_or_else(|_| panic!("only {kinds:?}"));
+        let event =
+            tokio::time::timeout(test_timeout(), events.next()).await.unwrap_or_else(|_| panic!("only {kinds:?}"));
         kinds.push(event.unwrap().unwrap().event);
     }
     kinds

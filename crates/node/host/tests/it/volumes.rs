@@ -19,13 +19,16 @@ impl Peers for OneHost {
 }
 
 #[tokio::test]
-async fn a_volume_is_made_shown_and_destroyed() {
+async fn a_volume_is_created_listed_and_destroyed() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     let mut events = host.client.volume_events().await.unwrap();
-    let made = host.json("POST", "/storage/providers/default/volumes", &json!({"meta": {"a": "b"}})).await;
-    assert_eq!((made.status, &made.json()["type"], &made.json()["meta"]), (200, &json!("data"), &json!({"a": "b"})));
-    let id = made.json()["id"].as_str().unwrap().to_owned();
+    let created = host.json("POST", "/storage/providers/default/volumes", &json!({"meta": {"a": "b"}})).await;
+    assert_eq!(
+        (created.status, &created.json()["type"], &created.json()["meta"]),
+        (200, &json!("data"), &json!({"a": "b"}))
+    );
+    let id = created.json()["id"].as_str().unwrap().to_owned();
     assert!(host.volumes.mount_path(&id).unwrap().is_dir());
     assert_eq!(host.get("/storage/volumes").await.json()[0]["id"], id.as_str());
     let again = host.json("POST", "/storage/providers/default/volumes", &json!({ "id": id })).await;
@@ -47,7 +50,7 @@ async fn a_volume_is_made_shown_and_destroyed() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_named() {
+async fn invalid_storage_requests_get_specific_errors() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     host.json("POST", "/storage/providers/default/volumes", &json!({"id": "v"})).await;
@@ -79,15 +82,16 @@ async fn what_is_not_there_is_named() {
         (json!({"id": "p", "kind": "floppy"}), 400, "kind \"floppy\" is not known"),
         (json!({"id": "default", "kind": "zfs"}), 409, "provider \"default\" already exists"),
     ] {
-        let (got, _, text) = host.json("POST", "/storage/providers", &spec).await.error();
-        assert_eq!((got, text.as_str()), (status, message));
+        let (actual, _, text) = host.json("POST", "/storage/providers", &spec).await.error();
+        assert_eq!((actual, text.as_str()), (status, message));
     }
     host.leave().await;
 }
 
 #[tokio::test]
 async fn a_snapshot_moves_between_hosts_and_later_ones_are_smaller() {
-    let (source_dir, target_dir) = (Dir::new(), Dir::new());
+    let source_dir = Dir::new();
+    let target_dir = Dir::new();
     let source = TestHost::start(&source_dir).await;
     let target = TestHost::start_with(&target_dir, Options { id: "host2", ..Options::default() }).await;
     target.host.set_peers(Arc::new(OneHost(format!("http://{}", source.address))));

@@ -1,4 +1,4 @@
-//! What a job's container is built from: layers, root file system, volumes, network, and the init's configuration.
+//! Builds a job's container spec: prepares layers, root file system, volumes, network and init's configuration.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -19,11 +19,11 @@ use super::prepare;
 use super::runner::Runner;
 use crate::rootfs;
 
-/// Most output of one job that waits on disk for a daemon that is away.
+/// Maximum size of one job's output that waits on disk while no daemon is running.
 const SPOOL_LIMIT_BYTES: u64 = 256 << 20;
 
 impl Runner {
-    /// Gets everything that the container needs into place. The text of an error is for the job's owner.
+    /// Prepares everything that the container needs. Errors are shown to the user.
     pub(super) async fn prepare(
         &self,
         id: &JobId,
@@ -33,8 +33,8 @@ impl Runner {
     ) -> Result<ContainerSpec, String> {
         let run_dir = self.run_dir(id);
         let mut init = self.init_config(id, job);
-        let builds = job.job.meta(metadata::TYPE) == "slugbuilder";
-        let access = if builds {
+        let is_build = job.job.meta(metadata::TYPE) == "slugbuilder";
+        let access = if is_build {
             Access::Nothing
         } else if job.job.is_system() {
             Access::Platform
@@ -47,9 +47,10 @@ impl Runner {
             let attachment = network.attach(id, address, access, &path).await.map_err(|err| with_causes(&err))?;
             Ok::<_, String>(Some((attachment, path)))
         };
-        // Both to their ends, also when one fails: what is half made would be made behind the back of the cleaning up.
+        // Wait for both even if one fails: abandoned work could create resources after the cleanup has run.
         let (root, attached) = tokio::join!(self.root_file_system(id, job), attached);
-        let (root, attached) = (root?, attached?);
+        let root = root?;
+        let attached = attached?;
         let netns = attached.map(|(attachment, path)| {
             init.mac = attachment.mac.to_string();
             init.ip = format!("{}/{}", attachment.ip, attachment.prefix_len);
@@ -62,7 +63,7 @@ impl Runner {
             run_dir,
             rootfs: root,
             hostname: id.hostname().to_owned(),
-            resolv_conf: netns.is_some().then(|| self.resolv_conf.clone()),
+            resolv_conf: netns.is_some().then(|| self.config.resolv_conf.clone()),
             netns,
             host_pid: config.host_pid_namespace,
             partition: job.job.partition().to_owned(),
@@ -78,7 +79,7 @@ impl Runner {
             created_devices: config.auto_created_devices.clone(),
             writeable_cgroups: config.writeable_cgroups,
             system: job.job.is_system(),
-            builder: builds || job.job.meta(metadata::APP_NAME) == "builder",
+            builder: is_build || job.job.meta(metadata::APP_NAME) == "builder",
             profiles: job.job.profiles.clone(),
             init,
             disable_log: config.disable_log,
@@ -94,9 +95,10 @@ impl Runner {
             .rootfs(id, &layers, prepare::scratch_bytes(&job.job), self.mount_dir(id))
             .await
             .map_err(|err| with_causes(&err))?;
-        let (root, overrides) = (mounted.path, self.bin_overrides.clone());
+        let root = mounted.path;
+        let overrides = self.config.bin_overrides.clone();
         let own_network = !job.job.config.host_network;
-        tokio::task::spawn_blocking(move || {
+        flynn_tasks::blocking(move || {
             if own_network {
                 rootfs::make_resolv_conf_mountable(&root)?;
             }
@@ -112,7 +114,7 @@ impl Runner {
         if spec.kind != Mountspec::SQUASHFS {
             return Err(format!("unknown mountspec type: {:?}", spec.kind));
         }
-        self.volumes.layer(spec, Arc::clone(&self.layers)).await.map_err(|err| with_causes(&err))
+        self.volumes.layer(spec, Arc::clone(&self.layer_source)).await.map_err(|err| with_causes(&err))
     }
 
     fn volume_mounts(&self, id: &JobId, job: &ActiveJob) -> Result<Vec<flynn_container::Mount>, String> {
@@ -124,8 +126,8 @@ impl Runner {
                 }
                 let source = self.volumes.mount_path(&binding.volume).map_err(|err| with_causes(&err))?;
                 if binding.writeable {
-                    let given = give_new(&source, &job.job.config);
-                    given.map_err(|err| format!("give volume {} to the job's user: {err}", binding.volume))?;
+                    let chowned = chown_new_volume(&source, &job.job.config);
+                    chowned.map_err(|err| format!("give volume {} to the job's user: {err}", binding.volume))?;
                 }
                 Ok(flynn_container::Mount {
                     source,
@@ -138,8 +140,8 @@ impl Runner {
 
     fn init_config(&self, id: &JobId, job: &ActiveJob) -> InitConfig {
         let config = &job.job.config;
-        let facts = self.facts();
-        let env = prepare::environment(id, config, &facts);
+        let host_environment = self.host_environment();
+        let env = prepare::environment(id, config, &host_environment);
         let discoverd = env.get("DISCOVERD").filter(|urls| *urls != "none").map(String::as_str).unwrap_or_default();
         InitConfig {
             args: config.args.clone(),
@@ -151,7 +153,7 @@ impl Runner {
             hostname: id.hostname().to_owned(),
             host_network: config.host_network,
             ports: config.ports.clone(),
-            log_level: self.init_log_level.clone(),
+            log_level: self.config.init_log_level.clone(),
             discoverd: discoverd.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect(),
             external_ip: env.get("EXTERNAL_IP").cloned().unwrap_or_default(),
             rlimits: prepare::rlimits(&job.job),
@@ -165,8 +167,8 @@ impl Runner {
     }
 }
 
-/// Has a new volume belong to whom its first job runs as: who is not root could not write to it.
-fn give_new(volume: &Path, config: &ContainerConfig) -> io::Result<()> {
+/// Changes the owner of an empty, root-owned volume to the job's user, which could otherwise not write to it.
+fn chown_new_volume(volume: &Path, config: &ContainerConfig) -> io::Result<()> {
     let Some(uid) = config.uid.filter(|uid| *uid != 0) else { return Ok(()) };
     if volume.metadata()?.uid() != 0 || std::fs::read_dir(volume)?.next().is_some() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! A job's own client, whose streams outlive its connections: its frames are between it and the job's monitor
-//! (`flynn_types::host::lasting`).
+//! Resumable attach, whose streams survive reconnects. The daemon relays frames between the client and the job's
+//! monitor (`flynn_types::host::lasting`).
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -14,32 +14,33 @@ use tokio::net::UnixStream;
 use tracing::debug;
 
 use super::io::{FrameReader, FrameWriter};
-use super::{Disconnected, Point, Session};
-use crate::jobs::{Live, Runner};
+use super::{AttachTarget, Disconnected, Session};
+use crate::jobs::{JobHandle, Runner};
 
-/// Between two looks for the monitor of a job that has ended.
+/// How often to check for the monitor of an ended job.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a daemon that has just started may take to find it again.
-const FIND_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a restarted daemon may take to reconnect to that monitor.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Joins a job's own client with the job's monitor, until either ends the connection.
-pub(crate) async fn serve_own<S>(runner: Arc<Runner>, request: AttachRequest, stream: S)
+/// Relays bytes between the client and the job's monitor until either disconnects.
+pub(crate) async fn serve_resumable<S>(runner: Arc<Runner>, request: AttachRequest, stream: S)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (reader, writer) = tokio::io::split(stream);
-    let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
+    let mut reader = FrameReader::new(reader);
+    let mut writer = FrameWriter::new(writer);
     let found = match request.job_id.parse::<JobId>() {
         Ok(id) => {
             let session = Session { runner, id, flags: request.flags, size: (request.height, request.width) };
-            session.find_monitor(&mut reader, &mut writer).await
+            session.connect_to_monitor(&mut reader, &mut writer).await
         }
         Err(err) => refuse(&mut writer, err.to_string()).await,
     };
     match found {
         Ok(Some(monitor)) => {
-            let (early, reader) = reader.into_rest();
-            let joined = join(reader.unsplit(writer.into_rest()), &early, monitor).await;
+            let (buffered, reader) = reader.into_inner();
+            let joined = join(reader.unsplit(writer.into_inner()), &buffered, monitor).await;
             debug!(job_id = request.job_id, ?joined, "the connection with the job's client has ended");
         }
         Ok(None) => writer.close().await,
@@ -47,11 +48,11 @@ where
     }
 }
 
-async fn join<S: AsyncRead + AsyncWrite + Unpin>(client: S, early: &[u8], monitor: OwnedFd) -> std::io::Result<()> {
+async fn join<S: AsyncRead + AsyncWrite + Unpin>(client: S, buffered: &[u8], monitor: OwnedFd) -> std::io::Result<()> {
     let monitor = std::os::unix::net::UnixStream::from(monitor);
     monitor.set_nonblocking(true)?;
     let mut monitor = UnixStream::from_std(monitor)?;
-    monitor.write_all(early).await?;
+    monitor.write_all(buffered).await?;
     flynn_http::join(client, monitor).await
 }
 
@@ -64,53 +65,53 @@ async fn refuse<W: AsyncWrite + Unpin>(
 }
 
 impl Session {
-    /// A connection with the job's monitor. The client is told that it is there, or why there is none.
-    async fn find_monitor<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    /// Connects to the job's monitor, and sends the client `Success` or the error.
+    async fn connect_to_monitor<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         &self,
         reader: &mut FrameReader<R>,
         writer: &mut FrameWriter<W>,
     ) -> Result<Option<OwnedFd>, Disconnected> {
-        let (live, turn) = match self.find(reader, writer).await? {
-            Point::Container(_, live, turn) => (live, turn),
-            Point::Past(job) => match self.left_behind().await {
-                Some(live) => (live, None),
-                None => return refuse(writer, ending(&job)).await,
+        let (handle, guard) = match self.wait_for_job(reader, writer).await? {
+            AttachTarget::Container(_, handle, guard) => (handle, guard),
+            AttachTarget::Ended(job) => match self.wait_for_ended_container().await {
+                Some(handle) => (handle, None),
+                None => return refuse(writer, ended_message(&job)).await,
             },
         };
         let (height, width) = self.size;
         if height > 0 && width > 0 {
-            let _ = live.container.resize(height, width).await; // a terminal of unknown size still works
+            let _ = handle.container.resize(height, width).await; // a terminal of unknown size still works
         }
-        let monitor = match live.container.take_client().await {
+        let monitor = match handle.container.take_client().await {
             Ok(monitor) => monitor,
             Err(err @ CallError::Refused(_)) => return refuse(writer, format!("host: {err}")).await,
-            // Just now it ends, or belongs to the next daemon: who comes again learns which.
+            // The monitor is exiting or now serves the next daemon. The client finds out when it reconnects.
             Err(CallError::Disconnected | CallError::Timeout) => return Err(Disconnected),
         };
         writer.send(Frame::Success).await?;
-        drop(turn);
+        drop(guard);
         Ok(Some(monitor))
     }
 
-    /// The container of an ended job, as long as its monitor may have something for the client. A daemon that has just
-    /// started may have to find it first.
-    async fn left_behind(&self) -> Option<Live> {
+    /// Returns the container of an ended job while its monitor may still hold output for the client. Waits if a
+    /// restarted daemon has not reconnected to it yet.
+    async fn wait_for_ended_container(&self) -> Option<JobHandle> {
         let run_dir = self.runner.run_dir(&self.id);
         let found = async {
             loop {
-                let live = self.runner.live.get(&self.id);
-                if live.is_some() || !run_dir.exists() {
-                    return live;
+                let handle = self.runner.handles.get(&self.id);
+                if handle.is_some() || !run_dir.exists() {
+                    return handle;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(FIND_TIMEOUT, found).await.ok().flatten()
+        tokio::time::timeout(RECONNECT_TIMEOUT, found).await.ok().flatten()
     }
 }
 
-/// What can still be told of a job whose monitor is gone.
-fn ending(job: &ActiveJob) -> String {
+/// Returns the error for a client that attaches after the job's monitor has exited.
+fn ended_message(job: &ActiveJob) -> String {
     match (job.status, &job.error) {
         (JobStatus::Failed, Some(error)) => error.clone(),
         _ => {

@@ -1,25 +1,26 @@
-//! Jobs with a client of their own, whose connections break at any byte. They need what `containers` does.
+//! Resumable attach over connections that break at any byte. Has the same requirements as `containers`.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use flynn_http::{Attached, Attachment, ClientError};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{Frame, STREAM_STDERR, STREAM_STDIN, STREAM_STDOUT};
 use flynn_types::host::{Job, JobStatus, lasting};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::containers::{World, children, has_trap};
-use crate::support::patience;
+use crate::containers::{Fixture, children, has_trap};
+use crate::support::test_timeout;
 
-/// Where hosts listen now.
+/// The current address of the host.
 type Address = Arc<Mutex<SocketAddr>>;
 
-/// A connection with the job's monitor, as a controller has it before it passes it on.
+/// Opens a connection to the job's monitor, as the controller does for a client.
 async fn open(address: SocketAddr, id: &str) -> Result<TcpStream, ClientError> {
     let broken = |err: std::io::Error| ClientError::Broken { url: address.to_string(), reason: err.to_string() };
     let mut stream = TcpStream::connect(address).await.map_err(broken)?;
@@ -30,12 +31,12 @@ async fn open(address: SocketAddr, id: &str) -> Result<TcpStream, ClientError> {
         body.len()
     );
     stream.write_all(head.as_bytes()).await.map_err(broken)?;
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"\r\n\r\n") {
-        answer.push(stream.read_u8().await.map_err(broken)?);
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") {
+        response.push(stream.read_u8().await.map_err(broken)?);
     }
-    let answer = String::from_utf8(answer).unwrap().to_lowercase();
-    assert!(answer.starts_with("http/1.1 101") && answer.contains("upgrade: flynn-attach/1\r\n"), "{answer}");
+    let response = String::from_utf8(response).unwrap().to_lowercase();
+    assert!(response.starts_with("http/1.1 101") && response.contains("upgrade: flynn-attach/1\r\n"), "{response}");
     loop {
         match stream.read_u8().await.map_err(broken)? {
             0 => return Ok(stream),
@@ -53,7 +54,7 @@ async fn open(address: SocketAddr, id: &str) -> Result<TcpStream, ClientError> {
 
 async fn attach(address: Address, id: &'static str) -> Attachment<TcpStream> {
     let again = move || -> std::pin::Pin<Box<dyn Future<Output = Result<TcpStream, ClientError>> + Send>> {
-        let address = *address.lock().unwrap();
+        let address = *address.lock();
         Box::pin(async move { open(address, id).await })
     };
     let connected = async {
@@ -63,11 +64,11 @@ async fn attach(address: Address, id: &'static str) -> Attachment<TcpStream> {
             }
         }
     };
-    let connection = tokio::time::timeout(patience(), connected).await.unwrap();
+    let connection = tokio::time::timeout(test_timeout(), connected).await.unwrap();
     Attachment::lasting(connection, again)
 }
 
-/// What a job has said to its end.
+/// A job's complete output.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct JobOutput {
     stdout: Vec<u8>,
@@ -75,9 +76,10 @@ struct JobOutput {
     end: Option<Frame>,
 }
 
-/// Gives the job its input, and takes all that it says.
-async fn converse(job: &mut Attachment<TcpStream>, input: &[u8]) -> JobOutput {
-    let (mut heard, mut pieces) = (JobOutput::default(), input.chunks(50_000).chain([&[][..]]));
+/// Sends the input and collects all output.
+async fn exchange(job: &mut Attachment<TcpStream>, input: &[u8]) -> JobOutput {
+    let mut output = JobOutput::default();
+    let mut pieces = input.chunks(50_000).chain([&[][..]]);
     let all = async {
         loop {
             while job.has_room()
@@ -86,35 +88,37 @@ async fn converse(job: &mut Attachment<TcpStream>, input: &[u8]) -> JobOutput {
                 job.send_data(STREAM_STDIN, piece);
             }
             match job.next().await.unwrap() {
-                Attached::Frame(Frame::Data { stream: STREAM_STDOUT, payload }) => heard.stdout.extend(payload),
-                Attached::Frame(Frame::Data { stream: STREAM_STDERR, payload }) => heard.stderr.extend(payload),
-                Attached::Frame(end) => return heard.end = Some(end),
+                Attached::Frame(Frame::Data { stream: STREAM_STDOUT, payload }) => output.stdout.extend(payload),
+                Attached::Frame(Frame::Data { stream: STREAM_STDERR, payload }) => output.stderr.extend(payload),
+                Attached::Frame(end) => return output.end = Some(end),
                 Attached::Room | Attached::Away | Attached::Back => {}
             }
             job.finish(job.received());
         }
     };
-    tokio::time::timeout(patience(), all).await.unwrap();
-    heard
+    tokio::time::timeout(test_timeout(), all).await.unwrap();
+    output
 }
 
-/// Passes connections on, each for a random number of bytes, both ways together. Returns how many there were.
-async fn cutter(host: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
+/// Starts a proxy that cuts each connection after a random number of bytes. Returns its address and a connection
+/// counter.
+async fn flaky_proxy(host: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, count) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let address = listener.local_addr().unwrap();
+    let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             counted.fetch_add(1, Ordering::Relaxed);
-            // Every fourth does not get far.
-            let most = if rand::random_ratio(1, 4) { 600 } else { 1 << 20 };
-            let left = AtomicUsize::new(rand::random_range(0..most));
+            // Cut one in four connections early.
+            let limit = if rand::random_ratio(1, 4) { 600 } else { 1 << 20 };
+            let remaining = AtomicUsize::new(rand::random_range(0..limit));
             tokio::spawn(async move {
                 let Ok(mut host) = TcpStream::connect(host).await else { return };
                 let ((from_client, to_client), (from_host, to_host)) = (client.split(), host.split());
                 tokio::select! {
-                    () = pass_on(from_client, to_host, &left) => {}
-                    () = pass_on(from_host, to_client, &left) => {}
+                    () = relay(from_client, to_host, &remaining) => {}
+                    () = relay(from_host, to_client, &remaining) => {}
                 }
             });
         }
@@ -122,16 +126,16 @@ async fn cutter(host: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
     (address, count)
 }
 
-async fn pass_on(
+async fn relay(
     mut from: impl tokio::io::AsyncRead + Unpin,
     mut to: impl tokio::io::AsyncWrite + Unpin,
-    left: &AtomicUsize,
+    remaining: &AtomicUsize,
 ) {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
-        let most = left.load(Ordering::Relaxed);
-        let passed = length.min(most);
-        left.store(most - passed, Ordering::Relaxed);
+        let limit = remaining.load(Ordering::Relaxed);
+        let passed = length.min(limit);
+        remaining.store(limit - passed, Ordering::Relaxed);
         if to.write_all(&buffer[..passed]).await.is_err() || passed < length {
             return;
         }
@@ -139,90 +143,92 @@ async fn pass_on(
 }
 
 fn with_client(mut job: Job, absence: Duration) -> Job {
-    (job.config.stdin, job.config.disable_log, job.config.client_absence) = (true, true, Some(absence));
+    job.config.stdin = true;
+    job.config.disable_log = true;
+    job.config.client_absence = Some(absence);
     job
 }
 
 #[tokio::test]
-async fn streams_go_on_wherever_their_connections_are_cut() {
-    let world = World::new();
-    let host = world.host().await;
-    // More than is ever under way.
-    let input: Vec<u8> = (0..lasting::WINDOW + 1_000_001).map(|place| (place / 7 % 251) as u8).collect();
+async fn streams_resume_wherever_their_connections_are_cut() {
+    let fixture = Fixture::new();
+    let host = fixture.host().await;
+    // More than the flow control window.
+    let input: Vec<u8> = (0..lasting::WINDOW + 1_000_001).map(|index| (index / 7 % 251) as u8).collect();
     for (id, script, stdout, stderr) in [
         ("host1-echo", "cat; echo end >&2; exit 7", &input[..], "end\n"),
-        // Nothing comes back that would tell of room for more.
+        // Without output, acknowledgements must be sent on their own.
         ("host1-sink", "cat > /dev/null; exit 7", &[], ""),
     ] {
-        let (address, connections) = cutter(host.address).await;
-        host.client.add_job(&with_client(world.job(id, script), patience())).await.unwrap();
+        let (address, connections) = flaky_proxy(host.address).await;
+        host.client.add_job(&with_client(fixture.job(id, script), test_timeout())).await.unwrap();
         let mut job = attach(Arc::new(Mutex::new(address)), id).await;
-        let heard = converse(&mut job, &input).await;
+        let output = exchange(&mut job, &input).await;
         job.leave().await;
-        assert!(heard.stdout == stdout, "{id}: {} bytes", heard.stdout.len());
+        assert!(output.stdout == stdout, "{id}: {} bytes", output.stdout.len());
         assert_eq!(
-            (String::from_utf8(heard.stderr).unwrap().as_str(), heard.end),
+            (String::from_utf8(output.stderr).unwrap().as_str(), output.end),
             (stderr, Some(Frame::Exit(7))),
             "{id}"
         );
         assert!(connections.load(Ordering::Relaxed) > 3, "{id}: {connections:?} connections");
-        host.job_when(id, |_| !world.dir.join("run/container").join(id).exists()).await;
+        host.wait_for_job(id, |_| !fixture.dir.join("run/container").join(id).exists()).await;
     }
-    world.expect_nothing_left();
+    fixture.assert_no_leftovers();
     host.leave().await;
 }
 
 #[tokio::test]
 async fn a_client_learns_how_its_job_ended_while_no_daemon_was_there() {
-    let world = World::new();
-    let host = world.host().await;
+    let fixture = Fixture::new();
+    let host = fixture.host().await;
     let script = "trap 'echo last; exit 5' USR1; echo first; while true; do sleep 0.05; done";
-    host.client.add_job(&with_client(world.job("host1-1", script), patience())).await.unwrap();
+    host.client.add_job(&with_client(fixture.job("host1-1", script), test_timeout())).await.unwrap();
     let address = Arc::new(Mutex::new(host.address));
     let mut job = attach(Arc::clone(&address), "host1-1").await;
     let first = Frame::Data { stream: STREAM_STDOUT, payload: b"first\n".to_vec() };
-    assert_eq!(tokio::time::timeout(patience(), job.next()).await.unwrap().unwrap(), Attached::Frame(first));
-    let running = host.job_when("host1-1", |job| job.pid.is_some_and(|pid| has_trap(pid, 10))).await;
+    assert_eq!(tokio::time::timeout(test_timeout(), job.next()).await.unwrap().unwrap(), Attached::Frame(first));
+    let running = host.wait_for_job("host1-1", |job| job.pid.is_some_and(|pid| has_trap(pid, 10))).await;
     host.leave().await;
     let shell = rustix::process::Pid::from_raw(children(running.pid.unwrap())[0]).unwrap();
     rustix::process::kill_process(shell, rustix::process::Signal::USR1).unwrap();
 
-    let host = world.host().await;
-    assert_eq!(host.ended("host1-1").await.exit_status, Some(5));
-    *address.lock().unwrap() = host.address;
-    let heard = converse(&mut job, b"").await;
-    assert_eq!(heard, JobOutput { stdout: b"last\n".to_vec(), stderr: vec![], end: Some(Frame::Exit(5)) });
+    let host = fixture.host().await;
+    assert_eq!(host.wait_until_ended("host1-1").await.exit_status, Some(5));
+    *address.lock() = host.address;
+    let output = exchange(&mut job, b"").await;
+    assert_eq!(output, JobOutput { stdout: b"last\n".to_vec(), stderr: vec![], end: Some(Frame::Exit(5)) });
     job.leave().await;
-    host.job_when("host1-1", |_| !world.dir.join("run/container/host1-1").exists()).await;
-    let gone = loop {
+    host.wait_for_job("host1-1", |_| !fixture.dir.join("run/container/host1-1").exists()).await;
+    let missing = loop {
         match open(host.address, "host1-1").await {
             Err(err) if err.is_retryable() => {} // its last files are being removed
-            answer => break answer.unwrap_err(),
+            response => break response.unwrap_err(),
         }
     };
-    assert_eq!(gone.to_string(), "host: the job has ended with status 5, and what was left of its output is gone");
-    world.expect_nothing_left();
+    assert_eq!(missing.to_string(), "host: the job has ended with status 5, and what was left of its output is gone");
+    fixture.assert_no_leftovers();
     host.leave().await;
 }
 
 #[tokio::test]
-async fn a_job_does_not_begin_without_its_client_and_goes_on_when_that_has_left() {
-    let world = World::new();
-    let host = world.host().await;
-    let alone = with_client(world.job("host1-alone", "echo ran"), Duration::from_millis(1));
+async fn a_job_needs_its_client_to_start_but_not_to_continue() {
+    let fixture = Fixture::new();
+    let host = fixture.host().await;
+    let alone = with_client(fixture.job("host1-alone", "echo ran"), Duration::from_millis(1));
     host.client.add_job(&alone).await.unwrap();
-    let ended = host.ended("host1-alone").await;
+    let ended = host.wait_until_ended("host1-alone").await;
     assert_eq!(
         (ended.status, ended.error.as_deref()),
         (JobStatus::Failed, Some("the job was not started: its client did not come"))
     );
-    host.client.add_job(&with_client(world.job("host1-left", "cat; exit 3"), patience())).await.unwrap();
+    host.client.add_job(&with_client(fixture.job("host1-left", "cat; exit 3"), test_timeout())).await.unwrap();
     let job = attach(Arc::new(Mutex::new(host.address)), "host1-left").await;
     job.leave().await;
-    assert_eq!(host.ended("host1-left").await.exit_status, Some(3), "its input ended");
+    assert_eq!(host.wait_until_ended("host1-left").await.exit_status, Some(3), "its input ended");
     for id in ["host1-alone", "host1-left"] {
-        host.job_when(id, |_| !world.dir.join("run/container").join(id).exists()).await;
+        host.wait_for_job(id, |_| !fixture.dir.join("run/container").join(id).exists()).await;
     }
-    world.expect_nothing_left();
+    fixture.assert_no_leftovers();
     host.leave().await;
 }

@@ -16,16 +16,16 @@ use crate::store::{Database, Persister, StoreError};
 
 /// Events that a slow subscriber may fall behind before its stream ends with an error.
 const EVENT_BUFFER: usize = 4096;
-/// Ended jobs are forgotten after this time, or when there are more than [`KEPT_JOBS`].
-const KEEP_ENDED: TimeDelta = TimeDelta::days(30);
-const KEPT_JOBS: usize = 10_000;
+/// Records of ended jobs are deleted after this time, or when there are more than [`MAX_ENDED_JOBS`].
+const ENDED_JOB_RETENTION: TimeDelta = TimeDelta::days(30);
+const MAX_ENDED_JOBS: usize = 10_000;
 
 /// Every change goes through here: table, event and record stay in step.
 ///
-/// **Invariant:** events are sent in the order of the changes, under the table's lock. **Invariant:** a job is announced
-/// (`create`) only after it is on disk.
+/// **Invariant:** events are sent in the order of the changes, under the table's lock. **Invariant:** a job is
+/// announced (`create`) only after it is on disk.
 #[derive(Clone)]
-pub(crate) struct JobBook {
+pub(crate) struct JobRegistry {
     table: Arc<Mutex<JobTable>>,
     events: broadcast::Sender<Arc<JobEvent>>,
     persister: Arc<Persister>,
@@ -41,7 +41,7 @@ pub(crate) enum RecordError {
     Store(Arc<StoreError>),
 }
 
-impl JobBook {
+impl JobRegistry {
     /// Reads the recorded jobs and starts the writer.
     pub(crate) fn open(database: Database, host: &str, now: DateTime<Utc>) -> Result<Self, StoreError> {
         let mut table = JobTable::default();
@@ -52,8 +52,8 @@ impl JobBook {
                 table.restore(id, job);
             }
         }
-        table.restored();
-        database.forget_jobs(&expired)?;
+        table.finish_restore();
+        database.delete_jobs(&expired)?;
         let table = Arc::new(Mutex::new(table));
         let snapshot = Arc::clone(&table);
         let persister = Persister::start(
@@ -86,8 +86,9 @@ impl JobBook {
 
     /// Accepts a job: on return it is on disk and announced.
     pub(crate) async fn add(&self, id: &JobId, job: Job) -> Result<(), RecordError> {
-        let (database, old) = (self.database.clone(), id.clone());
-        let recorded = tokio::task::spawn_blocking(move || database.has_job(&old)).await;
+        let database = self.database.clone();
+        let old = id.clone();
+        let recorded = flynn_tasks::blocking(move || database.has_job(&old)).await;
         match recorded.unwrap_or(Err(StoreError::Closed)) {
             Ok(false) => {}
             Ok(true) => return Err(AddError::Exists.into()),
@@ -95,7 +96,7 @@ impl JobBook {
         }
         let event = self.table().add(id.clone(), job, &self.host, Utc::now())?;
         self.persister.job_changed(id);
-        if let Err(err) = self.persister.synced().await {
+        if let Err(err) = self.persister.wait_until_synced().await {
             self.table().remove(id);
             return Err(RecordError::Store(err));
         }
@@ -106,14 +107,14 @@ impl JobBook {
     fn send(&self, event: Option<JobEvent>) -> bool {
         match event {
             Some(event) => {
-                let _ = self.events.send(Arc::new(event)); // nobody may listen
+                let _ = self.events.send(Arc::new(event)); // there may be no subscribers
                 true
             }
             None => false,
         }
     }
 
-    /// Applies a change that may give an event; tells whether it did.
+    /// Applies a change and publishes its event, if any. Returns whether there was one.
     fn change(&self, id: &JobId, change: impl FnOnce(&mut JobTable) -> Option<JobEvent>) -> bool {
         let mut table = self.table();
         let changed = self.send(change(&mut table));
@@ -122,20 +123,20 @@ impl JobBook {
         changed
     }
 
-    pub(crate) fn started(&self, id: &JobId, pid: i32, at: DateTime<Utc>) -> bool {
-        self.change(id, |table| table.started(id, pid, at))
+    pub(crate) fn mark_started(&self, id: &JobId, pid: i32, at: DateTime<Utc>) -> bool {
+        self.change(id, |table| table.mark_started(id, pid, at))
     }
 
-    pub(crate) fn exited(&self, id: &JobId, status: i32, error: Option<String>, at: DateTime<Utc>) -> bool {
-        self.change(id, |table| table.exited(id, status, error, at))
+    pub(crate) fn mark_exited(&self, id: &JobId, status: i32, error: Option<String>, at: DateTime<Utc>) -> bool {
+        self.change(id, |table| table.mark_exited(id, status, error, at))
     }
 
-    pub(crate) fn failed(&self, id: &JobId, error: String) -> bool {
-        self.change(id, |table| table.failed(id, error, Utc::now()))
+    pub(crate) fn mark_failed(&self, id: &JobId, error: String) -> bool {
+        self.change(id, |table| table.mark_failed(id, error, Utc::now()))
     }
 
-    pub(crate) fn cleaned_up(&self, id: &JobId) {
-        self.change(id, |table| table.cleaned_up(id));
+    pub(crate) fn mark_cleaned_up(&self, id: &JobId) {
+        self.change(id, |table| table.mark_cleaned_up(id));
     }
 
     pub(crate) fn update(&self, id: &JobId, change: impl FnOnce(&mut ActiveJob)) {
@@ -165,8 +166,9 @@ impl JobBook {
         if let Some(job) = self.get(id) {
             return Some(job);
         }
-        let (database, unlisted) = (self.database.clone(), id.clone());
-        let recorded = tokio::task::spawn_blocking(move || database.job(&unlisted)).await;
+        let database = self.database.clone();
+        let unlisted = id.clone();
+        let recorded = flynn_tasks::blocking(move || database.job(&unlisted)).await;
         match recorded.unwrap_or(Err(StoreError::Closed)) {
             Ok(job) => job,
             Err(err) => {
@@ -176,12 +178,12 @@ impl JobBook {
         }
     }
 
-    /// Forgets ended jobs that nobody will ask for any more. Blocks.
-    pub(crate) fn forget_expired(&self, now: DateTime<Utc>) -> Result<usize, StoreError> {
+    /// Deletes the records of expired jobs. Blocks.
+    pub(crate) fn delete_expired(&self, now: DateTime<Utc>) -> Result<usize, StoreError> {
         let mut expired = expired(&self.database.jobs()?, now);
-        // Those still listed go with the next start.
+        // Jobs that are still listed are deleted at the daemon's next start.
         expired.retain(|id| self.get(id).is_none());
-        self.database.forget_jobs(&expired)?;
+        self.database.delete_jobs(&expired)?;
         Ok(expired.len())
     }
 
@@ -189,8 +191,8 @@ impl JobBook {
         self.table().list(active)
     }
 
-    /// Whether the active job with this address is one of the platform.
-    pub(crate) fn is_platforms(&self, ip: IpAddr) -> bool {
+    /// Whether the active job with this address belongs to a system app.
+    pub(crate) fn is_system_address(&self, ip: IpAddr) -> bool {
         self.table().user_of_address(&ip.to_string()).is_some_and(Job::is_system)
     }
 
@@ -209,12 +211,12 @@ impl JobBook {
     }
 }
 
-/// Ended jobs that nobody will ask for any more.
+/// Returns the ended jobs that are too old or beyond the newest [`MAX_ENDED_JOBS`].
 fn expired(jobs: &[(JobId, ActiveJob)], now: DateTime<Utc>) -> Vec<JobId> {
     let mut ended: Vec<_> = jobs.iter().filter(|(_, job)| !job.status.is_active()).collect();
     ended.sort_by_key(|(_, job)| std::cmp::Reverse(job.ended_at));
-    let is_old = |job: &ActiveJob| job.ended_at.0.is_some_and(|at| now - at > KEEP_ENDED);
-    let beyond = |index: usize| index >= KEPT_JOBS;
+    let is_old = |job: &ActiveJob| job.ended_at.0.is_some_and(|at| now - at > ENDED_JOB_RETENTION);
+    let beyond = |index: usize| index >= MAX_ENDED_JOBS;
     ended.iter().enumerate().filter(|(n, (_, job))| beyond(*n) || is_old(job)).map(|(_, (id, _))| id.clone()).collect()
 }
 
@@ -228,14 +230,14 @@ mod tests {
         let path = directory.path().join("state.redb");
         let id: JobId = "h-1".parse().unwrap();
         {
-            let book = JobBook::open(Database::open(&path).unwrap(), "h", Utc::now()).unwrap();
-            let mut events = book.subscribe();
-            book.add(&id, Job { id: id.to_string(), ..Job::default() }).await.unwrap();
+            let registry = JobRegistry::open(Database::open(&path).unwrap(), "h", Utc::now()).unwrap();
+            let mut events = registry.subscribe();
+            registry.add(&id, Job { id: id.to_string(), ..Job::default() }).await.unwrap();
             assert_eq!(events.recv().await.unwrap().job_id, "h-1");
-            book.persister().stop();
+            registry.persister().stop();
         }
-        let book = JobBook::open(Database::open(&path).unwrap(), "h", Utc::now()).unwrap();
-        assert_eq!(book.list(true).len(), 1);
+        let registry = JobRegistry::open(Database::open(&path).unwrap(), "h", Utc::now()).unwrap();
+        assert_eq!(registry.list(true).len(), 1);
     }
 
     #[test]

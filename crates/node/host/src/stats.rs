@@ -12,13 +12,13 @@ struct CpuTicks {
     total: u64,
 }
 
-/// Remembers the last reading, so that the next one can give a rate.
+/// Keeps the previous reading to compute the CPU rate.
 #[derive(Debug, Default)]
-pub(crate) struct HostMeter {
+pub(crate) struct StatsReader {
     last: Mutex<CpuTicks>,
 }
 
-impl HostMeter {
+impl StatsReader {
     /// Reads the machine's figures; those that cannot be read stay zero.
     pub(crate) fn read(&self, disk: &Path) -> HostStats {
         let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
@@ -33,8 +33,8 @@ impl HostMeter {
         stats.cpu_usage_percent = percent(*last, ticks);
         *last = ticks;
         drop(last);
-        // The folder may not have been made yet.
-        if let Some(fs) = disk.ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok()) {
+        // The directory may not exist yet.
+        if let Some(fs) = disk.ancestors().find_map(|directory| rustix::fs::statvfs(directory).ok()) {
             stats.disk_total_bytes = fs.f_blocks * fs.f_frsize;
             stats.disk_free_bytes = fs.f_bavail * fs.f_frsize;
             stats.disk_used_bytes = stats.disk_total_bytes.saturating_sub(fs.f_bfree * fs.f_frsize);
@@ -45,7 +45,8 @@ impl HostMeter {
 
 /// Share of busy time between two readings, of all cores together.
 fn percent(before: CpuTicks, after: CpuTicks) -> f64 {
-    let (busy, total) = (after.busy.saturating_sub(before.busy), after.total.saturating_sub(before.total));
+    let busy = after.busy.saturating_sub(before.busy);
+    let total = after.total.saturating_sub(before.total);
     if total == 0 { 0.0 } else { busy as f64 * 100.0 / total as f64 }
 }
 
@@ -86,7 +87,9 @@ fn memory(meminfo: &str, stats: &mut HostStats) {
 fn load(loadavg: &str, stats: &mut HostStats) {
     let mut numbers = loadavg.split_whitespace().map(|n| n.parse().unwrap_or(0.0));
     let mut next = || numbers.next().unwrap_or(0.0);
-    (stats.load_avg_1, stats.load_avg_5, stats.load_avg_15) = (next(), next(), next());
+    stats.load_avg_1 = next();
+    stats.load_avg_5 = next();
+    stats.load_avg_15 = next();
 }
 
 /// All interfaces but loopback. Columns: bytes, packets and six more received, then the same sent.
@@ -128,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_machine_has_memory_and_cores() {
-        let stats = HostMeter::default().read(Path::new("/"));
+        let stats = StatsReader::default().read(Path::new("/"));
         assert!(
             stats.memory_total_bytes > stats.memory_used_bytes && stats.cpu_count > 0 && stats.disk_total_bytes > 0
         );
