@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use flynn_types::id::HostId;
 
-/// Which provider is the default one of a node.
+/// Selects a host's default provider.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProviderChoice {
-    /// What the node's volumes are in already. At first ZFS where the kernel has it and the `zfs` command is there, else
-    /// folders.
+    /// The provider that already holds the host's volumes. On a new host: ZFS if its kernel module and command exist,
+    /// else directories.
     #[default]
     Auto,
     Zfs,
@@ -16,14 +16,14 @@ pub enum ProviderChoice {
 }
 
 impl ProviderChoice {
-    /// Decides for the volumes below `root`. A node whose kernel has lost ZFS, or got it, must not look for its volumes
-    /// in the wrong place, find none and forget them: it stays with what it began with, and says so if that is missing.
-    pub(crate) fn settled(self, root: &Path, zfs_is_possible: bool) -> Self {
-        let begun = |provider: &str| root.join(provider).is_dir();
+    /// Resolves `Auto` for the volumes below `root`. A host keeps its first provider even if ZFS is later installed or
+    /// removed. Otherwise it would find no volumes in the other provider and delete their records.
+    pub(crate) fn resolve(self, root: &Path, zfs_available: bool) -> Self {
+        let existing = |provider: &str| root.join(provider).is_dir();
         match self {
-            Self::Auto if begun("zfs") => Self::Zfs,
-            Self::Auto if begun("dir") => Self::Dir,
-            Self::Auto if zfs_is_possible => Self::Zfs,
+            Self::Auto if existing("zfs") => Self::Zfs,
+            Self::Auto if existing("dir") => Self::Dir,
+            Self::Auto if zfs_available => Self::Zfs,
             Self::Auto => Self::Dir,
             chosen => chosen,
         }
@@ -33,15 +33,15 @@ impl ProviderChoice {
 /// Settings of a [`crate::VolumeManager`].
 #[derive(Clone, Debug)]
 pub struct VolumeConfig {
-    /// Folder of everything; made when missing.
+    /// The directory for all volumes, layers and scratch space. Created if missing.
     pub root: PathBuf,
     pub provider: ProviderChoice,
-    /// Pool of the ZFS provider. Used as it is when it exists, else made on a file below `root`.
+    /// The ZFS pool. If it does not exist, it is created on a file below `root`.
     pub zfs_pool: String,
     /// Largest file for a new file-backed pool, in bytes. `None`: 70 % of the file system.
     pub max_zpool_bytes: Option<u64>,
     pub host_id: HostId,
-    /// Free bytes below which no layer is pulled and no root file system made.
+    /// With less free space, no layer is pulled and no root file system is created.
     pub min_free_bytes: u64,
 }
 
@@ -64,8 +64,8 @@ mod tests {
     use super::ProviderChoice::{Auto, Dir, Zfs};
 
     #[test]
-    fn a_node_stays_with_the_provider_it_began_with() {
-        for (begun, zfs_is_possible, expected) in [
+    fn a_host_keeps_its_first_provider() {
+        for (existing, zfs_available, expected) in [
             (None, true, Zfs),
             (None, false, Dir),
             (Some("zfs"), false, Zfs), // an upgraded kernel without the module
@@ -74,11 +74,11 @@ mod tests {
             (Some("dir"), false, Dir),
         ] {
             let root = tempfile::tempdir().unwrap();
-            if let Some(begun) = begun {
-                std::fs::create_dir(root.path().join(begun)).unwrap();
+            if let Some(existing) = existing {
+                std::fs::create_dir(root.path().join(existing)).unwrap();
             }
-            assert_eq!(Auto.settled(root.path(), zfs_is_possible), expected, "{begun:?} {zfs_is_possible}");
-            assert_eq!(Dir.settled(root.path(), zfs_is_possible), Dir, "as told");
+            assert_eq!(Auto.resolve(root.path(), zfs_available), expected, "{existing:?} {zfs_available}");
+            assert_eq!(Dir.resolve(root.path(), zfs_available), Dir, "an explicit choice wins");
         }
     }
 }

@@ -9,7 +9,7 @@ use flynn_types::error::ErrorCode;
 use crate::provider::ProviderError;
 use crate::record::StoreFailure;
 
-/// Why something could not be done with a volume.
+/// Why a volume operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
     #[error("no volume with id {id:?}")]
@@ -30,7 +30,7 @@ pub enum VolumeError {
     Failed { id: String, reason: String },
     #[error("not enough space in {}: {free_bytes} bytes are free, {needed_bytes} are needed", path.display())]
     NoSpace { path: PathBuf, needed_bytes: u64, free_bytes: u64 },
-    #[error("the volume folder {} is used by another process", root.display())]
+    #[error("the volume directory {} is used by another process", root.display())]
     Locked { root: PathBuf },
     #[error(transparent)]
     Provider(#[from] ProviderError),
@@ -38,9 +38,9 @@ pub enum VolumeError {
     Store(#[from] StoreFailure),
     #[error(transparent)]
     Stream(#[from] StreamError),
-    #[error("{what} {}", path.display())]
+    #[error("{action} {}", path.display())]
     Io {
-        what: &'static str,
+        action: &'static str,
         path: PathBuf,
         #[source]
         err: io::Error,
@@ -50,7 +50,7 @@ pub enum VolumeError {
 }
 
 impl VolumeError {
-    /// What the HTTP API answers with.
+    /// Returns the error code for the HTTP response.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NotFound { .. } | Self::NoProvider { .. } => ErrorCode::ObjectNotFound,
@@ -62,13 +62,13 @@ impl VolumeError {
         }
     }
 
-    pub(crate) fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
-        move |err| Self::Io { what, path, err }
+        move |err| Self::Io { action, path, err }
     }
 }
 
-/// What is wrong with a snapshot stream of the `dir` provider.
+/// Why a snapshot stream of the `dir` provider failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
     #[error("this is no snapshot stream of the `dir` provider")]
@@ -85,9 +85,9 @@ pub enum StreamError {
     HasSnapshots,
     #[error("snapshot {name} is here already")]
     Duplicate { name: String },
-    #[error("snapshot stream: {what} {}", path.display())]
+    #[error("snapshot stream: {action} {}", path.display())]
     Io {
-        what: &'static str,
+        action: &'static str,
         path: PathBuf,
         #[source]
         err: io::Error,
@@ -99,28 +99,28 @@ impl StreamError {
         !matches!(self, Self::Io { .. })
     }
 
-    pub(crate) fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
-        move |err| Self::Io { what, path, err }
+        move |err| Self::Io { action, path, err }
     }
 }
 
-/// Why a layer's content is not what was promised (the texts are those of Go Flynn).
+/// Why a layer does not match its mountspec. The texts are those of the Go implementation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     #[error("verify: invalid data size: {0}")]
     Size(i64),
     #[error("verify: data too short")]
     TooShort,
-    #[error("verify: expected {algorithm} hash {expected:?} but got {got:?}")]
-    Hash { algorithm: String, expected: String, got: String },
+    #[error("verify: expected {algorithm} hash {expected:?} but got {actual:?}")]
+    Hash { algorithm: String, expected: String, actual: String },
     #[error("verify: no hashes provided")]
     NoHashes,
     #[error("verify: the data is no squashfs file system")]
     NoSquashfs,
 }
 
-/// Why a layer cannot be had. Cloned for everybody who waits for the same pull.
+/// Why a layer is unavailable. Cloned for every caller that waits for the same pull.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LayerError {
     #[error("unknown mountspec type: {0:?}")]
@@ -157,10 +157,10 @@ pub enum LayerError {
     NoSpace { url: String, path: PathBuf, needed_bytes: u64, free_bytes: u64 },
     #[error("layer {id} cannot be mounted: {reason}")]
     Mount { id: String, reason: String },
-    #[error("layer {id}: {what} {}: {err}", path.display())]
+    #[error("layer {id}: {action} {}: {err}", path.display())]
     Io {
         id: String,
-        what: &'static str,
+        action: &'static str,
         path: PathBuf,
         #[source]
         err: Arc<io::Error>,
@@ -169,7 +169,7 @@ pub enum LayerError {
     Stopped,
 }
 
-/// Why a job's root file system cannot be made or removed.
+/// Why a job's root file system cannot be created or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RootfsError {
     #[error("a root file system needs at least one layer")]
@@ -185,11 +185,11 @@ pub enum RootfsError {
     NoSpace { path: PathBuf, needed_bytes: u64, free_bytes: u64 },
     #[error("make scratch space with mkfs.ext4: {reason}")]
     Mkfs { reason: String },
-    #[error("{what} {}: {reason}", path.display())]
-    Mount { what: &'static str, path: PathBuf, reason: String },
-    #[error("{what} {}", path.display())]
+    #[error("{action} {}: {reason}", path.display())]
+    Mount { action: &'static str, path: PathBuf, reason: String },
+    #[error("{action} {}", path.display())]
     Io {
-        what: &'static str,
+        action: &'static str,
         path: PathBuf,
         #[source]
         err: io::Error,
@@ -199,8 +199,8 @@ pub enum RootfsError {
 }
 
 impl RootfsError {
-    pub(crate) fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
-        move |err| Self::Io { what, path, err }
+        move |err| Self::Io { action, path, err }
     }
 }

@@ -1,28 +1,27 @@
-//! Which layers go when space is needed.
+//! Selects the layers that garbage collection removes. Pure.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use flynn_types::host::VolumeInfo;
 
-/// What may be collected. Layers that a root file system or a preparation holds, and layers of system images, never
-/// go; data volumes are no business of this at all.
+/// Limits garbage collection. Layers in use, layers of system images and data volumes are never removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GcPolicy {
-    /// Layers not used for this long go.
+    /// Layers that were unused for this long are removed.
     pub unused_for: Duration,
-    /// While more than this share of the file system is used (percent), layers go that were not used for
-    /// [`Self::unused_for_when_full`], those that were not used for the longest time first.
+    /// While the file system is fuller than this, layers that were unused for [`Self::unused_for_when_full`] are
+    /// removed too, least recently used first.
     pub full_percent: u8,
     pub unused_for_when_full: Duration,
-    /// Ids of layers to keep besides.
+    /// Ids of additional layers to keep.
     pub keep: BTreeSet<String>,
-    /// Only say what would go.
+    /// Report the layers without removing them.
     pub dry_run: bool,
 }
 
 impl Default for GcPolicy {
-    /// What the daemon does by itself: a week; an hour when 85 % are used.
+    /// The daemon's periodic policy: unused for a week, or for an hour when the disk is 85 % full.
     fn default() -> Self {
         Self {
             unused_for: Duration::from_secs(7 * 86400),
@@ -35,33 +34,33 @@ impl Default for GcPolicy {
 }
 
 impl GcPolicy {
-    /// What an operator's `volume gc` does: everything unused, now.
+    /// The policy of `volume gc`: removes all unused layers.
     pub fn everything_unused() -> Self {
         Self { unused_for: Duration::ZERO, ..Self::default() }
     }
 }
 
-/// What a collection did.
+/// The result of a garbage collection.
 #[derive(Debug, Default)]
 pub struct GcReport {
-    /// Removed, or what would be removed.
+    /// The removed layers or, in a dry run, those that would be removed.
     pub removed: Vec<VolumeInfo>,
     pub freed_bytes: u64,
     /// Layers that could not be removed, with the reason.
     pub failed: Vec<(String, String)>,
 }
 
-/// A layer as the decision sees it.
+/// A layer's input to [`plan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub(crate) id: String,
     pub(crate) size_bytes: u64,
     pub(crate) last_used: SystemTime,
-    /// Held by somebody, or of a system image.
+    /// In use, or part of a system image.
     pub(crate) pinned: bool,
 }
 
-/// The layers that go, those not used for the longest time first. Space is that of the file system, in bytes.
+/// Returns the layers to remove, least recently used first. The byte counts are those of the file system.
 pub(crate) fn plan(
     mut layers: Vec<Candidate>,
     policy: &GcPolicy,
@@ -70,19 +69,19 @@ pub(crate) fn plan(
     total_bytes: u64,
 ) -> Vec<Candidate> {
     layers.sort_by(|a, b| a.last_used.cmp(&b.last_used).then_with(|| a.id.cmp(&b.id)));
-    let wanted_free = total_bytes / 100 * u64::from(100_u8.saturating_sub(policy.full_percent));
+    let target_free = total_bytes / 100 * u64::from(100_u8.saturating_sub(policy.full_percent));
     let mut free = free_bytes;
     layers.retain(|layer| {
         if layer.pinned || policy.keep.contains(&layer.id) {
             return false;
         }
-        // A clock that was set back gives no age: nothing goes.
+        // If the clock was set back, the age is unknown: keep the layer.
         let Ok(age) = now.duration_since(layer.last_used) else { return false };
-        let goes = age >= policy.unused_for || (free < wanted_free && age >= policy.unused_for_when_full);
-        if goes {
+        let remove = age >= policy.unused_for || (free < target_free && age >= policy.unused_for_when_full);
+        if remove {
             free = free.saturating_add(layer.size_bytes);
         }
-        goes
+        remove
     });
     layers
 }
@@ -105,9 +104,9 @@ mod tests {
     }
 
     #[test]
-    fn old_layers_go_and_younger_ones_only_while_space_is_short() {
+    fn old_layers_are_removed_and_newer_ones_only_when_space_is_low() {
         let keep = GcPolicy { keep: ["k".to_owned()].into(), ..GcPolicy::default() };
-        for (name, layers, policy, free, gone) in [
+        for (name, layers, policy, free, removed) in [
             ("nothing is old", vec![layer("a", DAY)], GcPolicy::default(), 50, vec![]),
             ("a week", vec![layer("a", DAY), layer("b", 8 * DAY)], GcPolicy::default(), 50, vec!["b"]),
             ("in use", vec![pinned("a", 90 * DAY)], GcPolicy::everything_unused(), 0, vec![]),
@@ -116,14 +115,14 @@ mod tests {
                 "full: oldest first, until there is enough",
                 vec![layer("a", 2 * DAY), layer("b", 3 * DAY), layer("c", DAY)],
                 GcPolicy::default(),
-                4, // 15 of 100 are wanted: two layers of 10
+                4, // 15 of 100 must be free: two layers of 10
                 vec!["b", "a"],
             ),
             ("full, but just used", vec![layer("a", HOUR - 1)], GcPolicy::default(), 0, vec![]),
             ("the operator's", vec![layer("a", 0), layer("b", 5)], GcPolicy::everything_unused(), 90, vec!["b", "a"]),
         ] {
             let plan = plan(layers, &policy, SystemTime::UNIX_EPOCH + NOW, free, 100);
-            assert_eq!(plan.iter().map(|c| c.id.as_str()).collect::<Vec<_>>(), gone, "{name}");
+            assert_eq!(plan.iter().map(|c| c.id.as_str()).collect::<Vec<_>>(), removed, "{name}");
         }
     }
 

@@ -17,29 +17,30 @@ use rustix::mount::{
     fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen, move_mount, open_tree, unmount,
 };
 
-/// Longest value that `fsconfig` takes for a string, without its end (`strndup_user(.., 256)` in the kernel).
+/// Longest value that `fsconfig` takes for a string, without the final NUL (`strndup_user(.., 256)` in the kernel).
 const MAX_FSCONFIG_LEN: usize = 255;
-/// Longest option string of mount(2): a page, without its end.
+/// Longest option string of mount(2): a page, without the final NUL.
 const MAX_OPTIONS_LEN: usize = 4095;
-/// How long a busy mount is asked again before it is detached: containers end a little later than their processes.
+/// How long a busy mount is retried before it is detached: a container's mounts are freed shortly after its processes
+/// exit.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Why something could not be mounted: the call's error and the kernel's own words, if it had any.
+/// A failed mount: the system call's error and the kernel's messages, if any.
 #[derive(Debug)]
 pub(crate) struct MountError {
     pub(crate) err: io::Error,
-    words: String,
+    messages: String,
 }
 
 impl std::fmt::Display for MountError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.words.is_empty() { write!(f, "{}", self.err) } else { write!(f, "{} ({})", self.words, self.err) }
+        if self.messages.is_empty() { write!(f, "{}", self.err) } else { write!(f, "{} ({})", self.messages, self.err) }
     }
 }
 
 impl From<Errno> for MountError {
     fn from(err: Errno) -> Self {
-        Self { err: err.into(), words: String::new() }
+        Self { err: err.into(), messages: String::new() }
     }
 }
 
@@ -59,7 +60,7 @@ impl Context {
         fsconfig_set_flag(&self.0, key).map_err(|err| self.explain(err))
     }
 
-    /// Creates it and mounts it at `target` in one step: nobody sees anything half-made.
+    /// Creates the file system and attaches it at `target` atomically.
     fn mount(&self, attributes: MountAttrFlags, target: &Path) -> Result<(), MountError> {
         fsconfig_create(&self.0).map_err(|err| self.explain(err))?;
         let mount = fsmount(&self.0, FsMountFlags::FSMOUNT_CLOEXEC, attributes).map_err(|err| self.explain(err))?;
@@ -67,16 +68,16 @@ impl Context {
         Ok(())
     }
 
-    /// The kernel leaves messages to be read from the context.
+    /// Adds the kernel's messages from the context to the error.
     fn explain(&self, err: Errno) -> MountError {
-        let mut words = String::new();
+        let mut messages = String::new();
         let mut buffer = [0; 1024];
         while let Ok(read) = rustix::io::read(&self.0, &mut buffer) {
             let message = String::from_utf8_lossy(&buffer[..read]);
             let message = message.trim_end().split_once(' ').map_or("", |(_, text)| text); // "e text"
-            let _ = write!(words, "{}{message}", if words.is_empty() { "" } else { "; " });
+            let _ = write!(messages, "{}{message}", if messages.is_empty() { "" } else { "; " });
         }
-        MountError { err: err.into(), words }
+        MountError { err: err.into(), messages }
     }
 }
 
@@ -113,7 +114,7 @@ pub(crate) fn overlay(lowers: &[PathBuf], upper: &Path, work: &Path, target: &Pa
 fn overlay_by_parts(lowers: &[PathBuf], upper: &Path, work: &Path, target: &Path) -> Result<(), MountError> {
     let context = Context::new("overlay")?;
     context.set("source", "overlay")?;
-    let mut short = Shortened::default();
+    let mut short = ShortPaths::default();
     for lower in lowers {
         context.set("lowerdir+", &*short.name(lower, MAX_FSCONFIG_LEN)?)?;
     }
@@ -126,11 +127,11 @@ fn overlay_by_parts(lowers: &[PathBuf], upper: &Path, work: &Path, target: &Path
 /// With mount(2), whose options are one string of at most a page.
 fn overlay_by_string(lowers: &[PathBuf], upper: &Path, work: &Path, target: &Path) -> Result<(), MountError> {
     let plain = |path: &Path| !path.as_os_str().as_bytes().iter().any(|b| matches!(b, b':' | b',' | b'\\'));
-    let whole: usize =
+    let total_len: usize =
         lowers.iter().chain([&upper.to_owned(), &work.to_owned()]).map(|p| p.as_os_str().len() + 1).sum();
-    let fits = whole + 64 < MAX_OPTIONS_LEN && lowers.iter().all(|p| plain(p)) && plain(upper) && plain(work);
+    let fits = total_len + 64 < MAX_OPTIONS_LEN && lowers.iter().all(|p| plain(p)) && plain(upper) && plain(work);
     let limit = if fits { usize::MAX } else { 0 };
-    let mut short = Shortened::default();
+    let mut short = ShortPaths::default();
     let mut options = b"lowerdir=".to_vec();
     for (index, lower) in lowers.iter().enumerate() {
         if index > 0 {
@@ -151,11 +152,11 @@ fn overlay_by_string(lowers: &[PathBuf], upper: &Path, work: &Path, target: &Pat
     Ok(())
 }
 
-/// Names for paths that are too long: of descriptors, which are closed when this is dropped.
+/// Replaces overlong paths with `/proc/self/fd/N`. The descriptors are closed when this is dropped.
 #[derive(Default)]
-struct Shortened(Vec<OwnedFd>);
+struct ShortPaths(Vec<OwnedFd>);
 
-impl Shortened {
+impl ShortPaths {
     fn name(&mut self, path: &Path, limit: usize) -> Result<PathBuf, MountError> {
         if path.as_os_str().len() <= limit {
             return Ok(path.to_owned());
@@ -167,11 +168,11 @@ impl Shortened {
     }
 }
 
-/// Makes a folder read-only for everybody who comes by its path, by mounting it over itself.
-pub(crate) fn read_only_over_itself(dir: &Path) -> Result<(), MountError> {
+/// Makes a directory read-only by bind-mounting it over itself.
+pub(crate) fn bind_read_only(dir: &Path) -> Result<(), MountError> {
     let tree = open_tree(CWD, dir, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
-    // mount_setattr(2) would be one call, but rustix has none; this way nobody sees a writable mount that was not there
-    // before: it is the folder itself until the remount.
+    // mount_setattr(2) would be one call, but rustix lacks it. The mount is writable until the remount, but so was the
+    // directory.
     move_mount(&tree, "", CWD, dir, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
     let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOATIME;
     if let Err(err) = rustix::mount::mount_remount(dir, flags, "") {
@@ -181,8 +182,8 @@ pub(crate) fn read_only_over_itself(dir: &Path) -> Result<(), MountError> {
     Ok(())
 }
 
-/// Unmounts everything that is mounted at `target`. A mount that stays busy is detached: it goes away with its last
-/// user. Nothing mounted, or nothing there, is success.
+/// Unmounts everything at `target`. A mount that stays busy is detached, and freed when its last user closes it.
+/// Succeeds if `target` is missing or not mounted.
 pub(crate) fn release(target: &Path) -> io::Result<()> {
     let start = Instant::now();
     loop {
@@ -237,29 +238,24 @@ fn unescape(field: &[u8]) -> PathBuf {
     PathBuf::from(std::ffi::OsString::from_vec(out))
 }
 
-/// Free bytes (for us, who are root) and size of the file system of `path`.
+/// Returns the available and total bytes of the file system that holds `path`.
 pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
     let stat = rustix::fs::statvfs(path)?;
     Ok((stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize))
 }
 
-/// Opens a folder.
 pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Makes renames and unlinks in a folder durable.
-pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
-}
-
-/// Makes everything of the file system durable.
+/// Syncs the whole file system.
 pub(crate) fn sync_fs(fd: BorrowedFd<'_>) -> io::Result<()> {
     Ok(rustix::fs::syncfs(fd.as_fd())?)
 }
 
-/// Writes a small file so that a reader, also one after a power cut, sees the old or the new content.
-pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Replaces a small file atomically and durably. The temporary file's name starts with a dot, by which the layer store
+/// recognizes leftovers.
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     AtomicFile::new(path).concurrent().write(bytes)
 }
 

@@ -1,4 +1,4 @@
-//! What is remembered of a data volume, and where.
+//! Records of data volumes, and their store.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ pub struct VolumeRecord {
     /// Present for snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotOf>,
-    /// Destroying was begun: it is finished at the next start.
+    /// Destruction has started. If it is interrupted, the next start completes it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub destroying: bool,
     /// Fields of a newer version.
@@ -24,7 +24,7 @@ pub struct VolumeRecord {
     pub extra: BTreeMap<String, serde_json::Value>,
 }
 
-/// What a snapshot is one of.
+/// A snapshot's source volume and name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SnapshotOf {
@@ -45,7 +45,7 @@ impl VolumeRecord {
     }
 }
 
-/// Why the store did not do its work.
+/// An error from the [`VolumeStore`].
 #[derive(Debug, thiserror::Error)]
 #[error("volume store: {0}")]
 pub struct StoreFailure(#[source] pub Box<dyn std::error::Error + Send + Sync>);
@@ -56,7 +56,7 @@ impl StoreFailure {
     }
 }
 
-/// Where records of data volumes are kept. Methods may block; they are called on blocking threads.
+/// Stores the records of data volumes. Methods may block; they are called on blocking threads.
 pub trait VolumeStore: Send + Sync {
     fn load(&self) -> Result<Vec<VolumeRecord>, StoreFailure>;
     /// Replaces or removes (`None`) a record; durable when it returns.

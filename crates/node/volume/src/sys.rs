@@ -1,4 +1,4 @@
-//! The kernel calls for which no safe wrapper exists: loop devices, and giving an ext4 up.
+//! System calls without a safe wrapper: loop devices and ext4 shutdown.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,7 +16,7 @@ const LO_FLAGS_AUTOCLEAR: u32 = 4;
 const LO_FLAGS_DIRECT_IO: u32 = 16;
 const LOOP_MAJOR: u32 = 7;
 
-/// Other processes take free devices too: how long we go on asking for one.
+/// How long to retry while other processes take the free devices first.
 const LOOP_DEVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `struct loop_info64`
@@ -50,12 +50,12 @@ const _: () = assert!(size_of::<LoopInfo>() == 232 && size_of::<LoopConfig>() ==
 
 nix::ioctl_none_bad!(loop_ctl_get_free, LOOP_CTL_GET_FREE);
 nix::ioctl_write_ptr_bad!(loop_configure, LOOP_CONFIGURE, LoopConfig);
-// EXT4_IOC_SHUTDOWN, <linux/ext4.h> since 6.? and fs/ext4/ext4.h before: _IOR('X', 125, __u32)
+// EXT4_IOC_SHUTDOWN, <linux/ext4.h> (fs/ext4/ext4.h in older kernels): _IOR('X', 125, __u32)
 nix::ioctl_read!(ext4_ioc_shutdown, b'X', 125, u32);
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`
 const EXT4_GOING_FLAGS_NOLOGFLUSH: u32 = 2;
 
-/// A loop device that is freed when the last of this handle and of its mounts is gone.
+/// A loop device that is freed once this handle is dropped and it is no longer mounted.
 #[derive(Debug)]
 pub(crate) struct LoopDevice {
     pub(crate) path: PathBuf,
@@ -63,7 +63,7 @@ pub(crate) struct LoopDevice {
 }
 
 impl LoopDevice {
-    /// Returns `file` a block device. Direct I/O is used where the file's own file system can (no second page cache).
+    /// Attaches `file` to a free loop device. Uses direct I/O where possible, to avoid caching pages twice.
     pub(crate) fn attach(file: &File, read_only: bool) -> io::Result<Self> {
         let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
         let flags = LO_FLAGS_AUTOCLEAR | LO_FLAGS_DIRECT_IO | if read_only { LO_FLAGS_READ_ONLY } else { 0 };
@@ -93,15 +93,15 @@ impl LoopDevice {
             let number = unsafe { loop_ctl_get_free(control.as_raw_fd()) }?;
             let number = u32::try_from(number).map_err(io::Error::other)?;
             let path = PathBuf::from(format!("/dev/loop{number}"));
-            let tried = open_device(&path, number, read_only).and_then(|device| {
+            let result = open_device(&path, number, read_only).and_then(|device| {
                 // SAFETY: `config` is a valid `struct loop_config` for the whole call, which only reads it, and both
                 // descriptors are open.
                 unsafe { loop_configure(device.as_raw_fd(), &config) }?;
                 Ok(device)
             });
-            match tried {
+            match result {
                 Ok(device) => return Ok(Self { path, _device: device }),
-                Err(err) if taken_meanwhile(&err) && start.elapsed() < LOOP_DEVICE_TIMEOUT => {
+                Err(err) if is_device_busy(&err) && start.elapsed() < LOOP_DEVICE_TIMEOUT => {
                     std::thread::sleep(Duration::from_micros(200));
                 }
                 Err(err) => return Err(err),
@@ -110,7 +110,7 @@ impl LoopDevice {
     }
 }
 
-fn taken_meanwhile(err: &io::Error) -> bool {
+fn is_device_busy(err: &io::Error) -> bool {
     [libc_errno::EBUSY, libc_errno::ENXIO, libc_errno::EAGAIN].iter().any(|e| err.raw_os_error() == Some(*e))
 }
 
@@ -124,7 +124,7 @@ mod libc_errno {
 fn open_device(path: &Path, number: u32, read_only: bool) -> io::Result<File> {
     let open = || OpenOptions::new().read(true).write(!read_only).open(path);
     match open() {
-        // A `/dev` that is no devtmpfs does not get the nodes of new devices.
+        // If `/dev` is not a devtmpfs, new devices get no node automatically.
         Err(err) if err.kind() == io::ErrorKind::NotFound => {
             let mode = Mode::from_raw_mode(0o600);
             match rustix::fs::mknodat(CWD, path, FileType::BlockDevice, mode, makedev(LOOP_MAJOR, number)) {
@@ -136,9 +136,8 @@ fn open_device(path: &Path, number: u32, read_only: bool) -> io::Result<File> {
     }
 }
 
-/// Makes an ext4 drop what it has not written yet and refuse everything from now on, so that unmounting it writes
-/// nothing. `dir` is any folder of it.
-pub(crate) fn abandon_ext4(dir: BorrowedFd<'_>) -> io::Result<()> {
+/// Shuts down the ext4 that contains `dir` and discards unwritten data, so that unmounting it writes nothing.
+pub(crate) fn shut_down_ext4(dir: BorrowedFd<'_>) -> io::Result<()> {
     let mut flags = EXT4_GOING_FLAGS_NOLOGFLUSH;
     // SAFETY: the request reads one `__u32` at the pointer, which is valid for the call; the descriptor is open.
     unsafe { ext4_ioc_shutdown(dir.as_fd().as_raw_fd(), &mut flags) }?;

@@ -28,11 +28,11 @@ use source::LayerSource;
 /// Loop devices count in sectors: the file is padded with zeros to a multiple of this.
 const PADDING: u64 = 4096;
 
-/// `<id>.json`: what is known of a stored layer.
+/// A stored layer's metadata, in `<id>.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct LayerFile {
-    /// Version of this file's form.
+pub(crate) struct LayerMetadata {
+    /// Version of this file's format.
     pub(crate) format: u32,
     pub(crate) created_at: GoTime,
     /// Bytes without padding.
@@ -43,14 +43,14 @@ pub(crate) struct LayerFile {
     pub(crate) extra: BTreeMap<String, serde_json::Value>,
 }
 
-pub(crate) const LAYER_FILE_FORMAT: u32 = 1;
+pub(crate) const METADATA_FORMAT: u32 = 1;
 
 /// A stored layer.
 #[derive(Debug)]
 pub(crate) struct Layer {
     pub(crate) id: String,
-    pub(crate) file: LayerFile,
-    /// Root file systems and preparations that hold it.
+    pub(crate) file: LayerMetadata,
+    /// The number of [`LayerGuard`]s.
     uses: AtomicUsize,
     /// Whether it is mounted; held while that changes.
     mounted: Mutex<bool>,
@@ -109,7 +109,7 @@ impl Drop for LayerGuard {
     }
 }
 
-/// The last use of a layer is its file's time of modification: no record to write, and it survives everything.
+/// Records a layer's last use as its file's modification time, which survives restarts without a separate record.
 fn touch(file: &Path) {
     if let Ok(file) = fs::File::open(file) {
         let _ = file.set_modified(SystemTime::now());
@@ -118,20 +118,20 @@ fn touch(file: &Path) {
 
 type Pull = Shared<BoxFuture<'static, Result<(), LayerError>>>;
 
-/// All layers below one folder.
+/// All layers below one directory.
 #[derive(Debug)]
-pub(crate) struct Layers {
+pub(crate) struct LayerStore {
     pub(crate) dir: PathBuf,
     pub(crate) min_free_bytes: u64,
     state: Mutex<HashMap<String, Arc<Layer>>>,
     pulls: Mutex<HashMap<String, Pull>>,
-    /// Held while a layer's files come or go.
+    /// Per-layer locks, held while a layer's files are created or removed.
     ids: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
     pub(crate) events: tokio::sync::broadcast::Sender<flynn_types::host::VolumeEvent>,
 }
 
-impl Layers {
-    /// Finds what is stored and mounted. Files that are not complete are removed.
+impl LayerStore {
+    /// Loads the stored layers and their mounts, and removes incomplete files.
     pub(crate) fn open(
         dir: PathBuf,
         min_free_bytes: u64,
@@ -151,7 +151,7 @@ impl Layers {
                 }
                 continue;
             };
-            match read_layer_file(&dir, id) {
+            match read_metadata(&dir, id) {
                 Some(file) => {
                     let mounted = mounts.contains_key(&dir.join("mnt").join(id));
                     let layer =
@@ -201,7 +201,7 @@ impl Layers {
     }
 
     /// Holds a stored layer so that it is not collected.
-    fn hold(&self, id: &str) -> Option<LayerGuard> {
+    fn acquire(&self, id: &str) -> Option<LayerGuard> {
         let state = self.state.lock();
         let layer = state.get(id)?.clone();
         layer.uses.fetch_add(1, Ordering::SeqCst);
@@ -209,24 +209,26 @@ impl Layers {
     }
 
     /// Holds a stored layer and mounts it if it is not. Blocks.
-    pub(crate) fn hold_mounted(&self, id: &str) -> Result<Option<LayerGuard>, LayerError> {
-        let Some(guard) = self.hold(id) else { return Ok(None) };
+    pub(crate) fn acquire_mounted(&self, id: &str) -> Result<Option<LayerGuard>, LayerError> {
+        let Some(guard) = self.acquire(id) else { return Ok(None) };
         self.ensure_mounted(&guard.layer)?;
         Ok(Some(guard))
     }
 
     fn ensure_mounted(&self, layer: &Layer) -> Result<(), LayerError> {
         let id = &layer.id;
-        let io = |what, path: &Path| {
-            let (id, path) = (id.clone(), path.to_owned());
-            move |err: io::Error| LayerError::Io { id, what, path, err: Arc::new(err) }
+        let io = |action, path: &Path| {
+            let id = id.clone();
+            let path = path.to_owned();
+            move |err: io::Error| LayerError::Io { id, action, path, err: Arc::new(err) }
         };
         let mut mounted = layer.mounted.lock();
         if *mounted {
             return Ok(());
         }
-        let (file, target) = (self.squashfs_path(id), self.mount_path(id));
-        fs::create_dir_all(&target).map_err(io("make folder", &target))?;
+        let file = self.squashfs_path(id);
+        let target = self.mount_path(id);
+        fs::create_dir_all(&target).map_err(io("create directory", &target))?;
         let opened = fs::File::open(&file).map_err(io("open", &file))?;
         let device = LoopDevice::attach(&opened, true).map_err(io("attach a loop device to", &file))?;
         mount::squashfs(&device.path, &target)
@@ -247,8 +249,8 @@ impl Layers {
         lock
     }
 
-    /// The layer of a mountspec: stored, or pulled from `source` first. All who want the same layer at the same time
-    /// wait for the same pull, which goes on when they go away.
+    /// Returns the layer of a mountspec, pulling it from `source` if necessary. Concurrent callers share one pull,
+    /// which continues if they are cancelled.
     pub(crate) async fn get_or_pull(
         self: &Arc<Self>,
         spec: &Mountspec,
@@ -260,21 +262,22 @@ impl Layers {
         if !flynn_types::id::is_path_safe(&spec.id) {
             return Err(LayerError::Id(spec.id.clone()));
         }
-        let mut damaged_before = false;
+        let mut retried = false;
         loop {
-            let (this, id) = (self.clone(), spec.id.clone());
-            let held =
-                tokio::task::spawn_blocking(move || this.hold_mounted(&id)).await.map_err(|_| LayerError::Stopped)?;
-            match held {
+            let this = self.clone();
+            let id = spec.id.clone();
+            let acquired =
+                flynn_tasks::blocking(move || this.acquire_mounted(&id)).await.map_err(|_| LayerError::Stopped)?;
+            match acquired {
                 Ok(Some(guard)) => {
-                    verify::same_content(&guard.layer.file.hashes, &spec.hashes)
+                    verify::check_same_digests(&guard.layer.file.hashes, &spec.hashes)
                         .map_err(|err| LayerError::Different { id: spec.id.clone(), err })?;
                     return Ok(guard);
                 }
                 Ok(None) => self.pull(spec, source.clone()).await?,
-                // Verified once, no file system now: the disk has lost it. Get it anew, once.
-                Err(err @ LayerError::Mount { .. }) if !damaged_before && !spec.url.is_empty() => {
-                    damaged_before = true;
+                // The layer was verified but cannot be mounted, so it may be corrupt on disk. Pull it again, once.
+                Err(err @ LayerError::Mount { .. }) if !retried && !spec.url.is_empty() => {
+                    retried = true;
                     warn!(layer = %spec.id, error = %err, "a stored layer is damaged, removing it");
                     if !self.remove(&spec.id).await? {
                         return Err(err);
@@ -291,7 +294,9 @@ impl Layers {
             match pulls.get(&spec.id) {
                 Some(pull) => pull.clone(),
                 None => {
-                    let (this, spec, id) = (self.clone(), spec.clone(), spec.id.clone());
+                    let this = self.clone();
+                    let id = spec.id.clone();
+                    let spec = spec.clone();
                     let task = tokio::spawn(async move {
                         let result = pull::pull(&this, &spec, source).await;
                         this.pulls.lock().remove(&spec.id);
@@ -306,8 +311,8 @@ impl Layers {
         pull.await
     }
 
-    /// Takes a layer in whose files are complete.
-    pub(crate) fn add(&self, id: &str, file: LayerFile) {
+    /// Registers a layer whose files are complete.
+    pub(crate) fn add(&self, id: &str, file: LayerMetadata) {
         let layer = Layer { id: id.to_owned(), file, uses: AtomicUsize::new(0), mounted: Mutex::new(false) };
         let volume = layer.info();
         self.state.lock().insert(id.to_owned(), Arc::new(layer));
@@ -317,21 +322,21 @@ impl Layers {
             .send(flynn_types::host::VolumeEvent { kind: flynn_types::host::VolumeEventKind::Create, volume });
     }
 
-    /// Removes a layer unless somebody holds it; whether it is gone.
+    /// Removes a layer. Returns false if it is in use.
     pub(crate) async fn remove(self: &Arc<Self>, id: &str) -> Result<bool, LayerError> {
         let this = self.clone();
         let id = id.to_owned();
         let id_lock = self.id_lock(&id).lock_owned().await;
-        tokio::task::spawn_blocking(move || {
+        flynn_tasks::blocking(move || {
             let _id_lock = id_lock;
-            this.remove_now(&id)
+            this.remove_locked(&id)
         })
         .await
         .map_err(|_| LayerError::Stopped)?
     }
 
-    /// As [`Self::remove`], by a caller that has the id's lock.
-    fn remove_now(&self, id: &str) -> Result<bool, LayerError> {
+    /// Like [`Self::remove`]. The caller holds the id's lock.
+    fn remove_locked(&self, id: &str) -> Result<bool, LayerError> {
         let layer = {
             let mut state = self.state.lock();
             match state.get(id) {
@@ -342,20 +347,21 @@ impl Layers {
         };
         let Some(layer) = layer else { return Ok(true) };
         let target = self.mount_path(id);
-        let io = |what, path: &Path| {
-            let (id, path) = (id.to_owned(), path.to_owned());
-            move |err: io::Error| LayerError::Io { id, what, path, err: Arc::new(err) }
+        let io = |action, path: &Path| {
+            let id = id.to_owned();
+            let path = path.to_owned();
+            move |err: io::Error| LayerError::Io { id, action, path, err: Arc::new(err) }
         };
-        let gone = |result: io::Result<()>| match result {
+        let ignore_not_found = |result: io::Result<()>| match result {
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
         };
         mount::release(&target).map_err(io("unmount", &target))?;
-        // The description first: without it the rest is an incomplete layer, which the next start removes.
+        // Remove the metadata first: without it the rest is an incomplete layer, which the next start removes.
         for path in [self.json_path(id), self.squashfs_path(id)] {
-            gone(fs::remove_file(&path)).map_err(io("remove", &path))?;
+            ignore_not_found(fs::remove_file(&path)).map_err(io("remove", &path))?;
         }
-        gone(fs::remove_dir(&target)).map_err(io("remove", &target))?;
+        ignore_not_found(fs::remove_dir(&target)).map_err(io("remove", &target))?;
         info!(layer = %id, "layer removed");
         let _ = self.events.send(flynn_types::host::VolumeEvent {
             kind: flynn_types::host::VolumeEventKind::Destroy,
@@ -364,7 +370,7 @@ impl Layers {
         Ok(true)
     }
 
-    /// Unmounts every layer that nobody holds; it is mounted again when wanted. Blocks.
+    /// Unmounts all unused layers. They are mounted again on demand. Blocks.
     pub(crate) fn unmount_idle(&self) {
         for layer in self.all() {
             let mut mounted = layer.mounted.lock();
@@ -375,9 +381,9 @@ impl Layers {
     }
 }
 
-fn read_layer_file(dir: &Path, id: &str) -> Option<LayerFile> {
+fn read_metadata(dir: &Path, id: &str) -> Option<LayerMetadata> {
     let bytes = fs::read(dir.join(format!("{id}.json"))).ok()?;
-    let file: LayerFile = serde_json::from_slice(&bytes).ok()?;
+    let file: LayerMetadata = serde_json::from_slice(&bytes).ok()?;
     let length = fs::metadata(dir.join(format!("{id}.squashfs"))).ok()?.len();
     (length == file.size_bytes.next_multiple_of(PADDING)).then_some(file)
 }

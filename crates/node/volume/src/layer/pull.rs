@@ -1,5 +1,5 @@
-//! Gets a layer to this node: streamed to a partial file while being hashed, resumed after a break, put in place when
-//! it is complete and verified.
+//! Downloads a layer: hashes it while writing a partial file, resumes after interruptions, and installs it once it is
+//! verified.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,21 +14,22 @@ use tracing::{debug, warn};
 
 use super::source::{FileSource, LayerBody, LayerSource, scheme};
 use super::verify::Verifier;
-use super::{LAYER_FILE_FORMAT, LayerFile, Layers, PADDING};
+use super::{LayerMetadata, LayerStore, METADATA_FORMAT, PADDING};
 use crate::error::{LayerError, VerifyError};
 use crate::mount;
 
-/// Breaks in a row without a new byte that end a pull; others are bridged.
-const ATTEMPTS: u32 = 5;
-/// Wait before another attempt; doubled each time.
-const BACKOFF: Duration = Duration::from_millis(200);
-/// A source that sends nothing for this long is asked again.
+/// A pull fails after this many consecutive attempts without progress.
+const MAX_ATTEMPTS: u32 = 5;
+/// The first retry delay, which doubles with every retry.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// A download that receives nothing for this long is retried.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Pulls the layer of `spec` unless it is stored meanwhile.
 pub(super) async fn pull(
-    layers: &Arc<Layers>,
+    layers: &Arc<LayerStore>,
     spec: &Mountspec,
     source: Arc<dyn LayerSource>,
 ) -> Result<(), LayerError> {
@@ -51,8 +52,8 @@ pub(super) async fn pull(
     let resumed = transfer.verifier.seen_bytes() > 0;
     let mut result = pull.transfer(&mut transfer, &*source).await;
     if resumed && matches!(result, Err(LayerError::Verify { .. })) {
-        // What an earlier attempt left may have been wrong.
-        warn!(layer = %spec.id, "a resumed pull gave wrong content, starting again");
+        // The partial file of an earlier pull may have been corrupt.
+        warn!(layer = %spec.id, "a resumed pull failed verification, restarting it");
         pull.discard().await;
         transfer = pull.resume(verifier).await?;
         result = pull.transfer(&mut transfer, &*source).await;
@@ -60,7 +61,7 @@ pub(super) async fn pull(
     match result {
         Ok(file) => pull.install(transfer, file).await,
         Err(err) => {
-            // A break leaves the partial file for the next one who wants this layer; everything else is of no use.
+            // After a source error, the next pull can resume the partial file. After other errors it is useless.
             if !matches!(err, LayerError::Source { .. }) {
                 pull.discard().await;
             }
@@ -69,8 +70,8 @@ pub(super) async fn pull(
     }
 }
 
-/// Partial files are told apart by content, not only by id.
-fn partial_path(layers: &Layers, spec: &Mountspec) -> PathBuf {
+/// The name includes the expected hashes, so that different content under the same id is never resumed.
+fn partial_path(layers: &LayerStore, spec: &Mountspec) -> PathBuf {
     use sha2::{Digest, Sha256};
     let hashes = spec.hashes.iter().flat_map(|(k, v)| [k.as_str(), "=", v.as_str(), ";"]).collect::<String>();
     let tag = hex::encode(&Sha256::digest(hashes)[..8]);
@@ -78,7 +79,7 @@ fn partial_path(layers: &Layers, spec: &Mountspec) -> PathBuf {
 }
 
 struct Pull<'a> {
-    layers: &'a Arc<Layers>,
+    layers: &'a Arc<LayerStore>,
     spec: &'a Mountspec,
     partial: PathBuf,
 }
@@ -89,12 +90,12 @@ struct Transfer {
 }
 
 impl Pull<'_> {
-    fn io<'e>(&'e self, what: &'static str, path: &'e Path) -> impl Fn(io::Error) -> LayerError + 'e {
+    fn io<'e>(&'e self, action: &'static str, path: &'e Path) -> impl Fn(io::Error) -> LayerError + 'e {
         move |err| {
             if err.kind() == io::ErrorKind::StorageFull || err.kind() == io::ErrorKind::QuotaExceeded {
                 return self.no_space(u64::try_from(self.spec.size).unwrap_or(0));
             }
-            LayerError::Io { id: self.spec.id.clone(), what, path: path.to_owned(), err: Arc::new(err) }
+            LayerError::Io { id: self.spec.id.clone(), action, path: path.to_owned(), err: Arc::new(err) }
         }
     }
 
@@ -105,15 +106,15 @@ impl Pull<'_> {
     }
 
     fn check_space(&self, missing_bytes: u64) -> Result<(), LayerError> {
-        let have = std::fs::metadata(&self.partial).map_or(0, |m| m.len());
-        let needed = missing_bytes.saturating_sub(have).saturating_add(self.layers.min_free_bytes);
+        let downloaded = std::fs::metadata(&self.partial).map_or(0, |m| m.len());
+        let needed = missing_bytes.saturating_sub(downloaded).saturating_add(self.layers.min_free_bytes);
         match mount::space(&self.layers.dir) {
             Ok((free, _)) if free < needed => Err(self.no_space(needed)),
             _ => Ok(()),
         }
     }
 
-    /// Opens the partial file and hashes what it has.
+    /// Opens the partial file and hashes its content.
     async fn resume(&self, mut verifier: Verifier) -> Result<Transfer, LayerError> {
         let open = self.io("open", &self.partial);
         let mut file = OpenOptions::new()
@@ -126,8 +127,8 @@ impl Pull<'_> {
             .map_err(&open)?;
         let mut buffer = vec![0; BUFFER_BYTES];
         while verifier.missing_bytes() > 0 {
-            let most = usize::try_from(verifier.missing_bytes()).unwrap_or(usize::MAX).min(buffer.len());
-            match file.read(&mut buffer[..most]).await.map_err(&open)? {
+            let limit = usize::try_from(verifier.missing_bytes()).unwrap_or(usize::MAX).min(buffer.len());
+            match file.read(&mut buffer[..limit]).await.map_err(&open)? {
                 0 => break,
                 read => verifier.update(&buffer[..read]),
             }
@@ -136,95 +137,104 @@ impl Pull<'_> {
         Ok(Transfer { file, verifier })
     }
 
-    /// Gets the missing bytes, over breaks, and verifies.
-    async fn transfer(&self, transfer: &mut Transfer, source: &dyn LayerSource) -> Result<LayerFile, LayerError> {
-        let (mut failures, mut backoff) = (0, BACKOFF);
+    /// Downloads the missing bytes with retries, then verifies the layer.
+    async fn transfer(&self, transfer: &mut Transfer, source: &dyn LayerSource) -> Result<LayerMetadata, LayerError> {
+        let mut failures = 0;
+        let mut retries = 0;
         while transfer.verifier.missing_bytes() > 0 {
             let before = transfer.verifier.seen_bytes();
             match self.attempt(transfer, source).await {
                 Ok(()) => break,
-                Err(Broken::Final(err)) => return Err(err),
-                Err(Broken::Again(err)) => {
+                Err(AttemptError::Permanent(err)) => return Err(err),
+                Err(AttemptError::Retryable(err)) => {
                     failures = if transfer.verifier.seen_bytes() > before { 0 } else { failures + 1 };
-                    if failures >= ATTEMPTS {
+                    if failures >= MAX_ATTEMPTS {
                         return Err(LayerError::Source { url: self.spec.url.clone(), err: Arc::new(err) });
                     }
-                    debug!(layer = %self.spec.id, error = %err, "a layer's transfer broke, going on");
-                    tokio::time::sleep(backoff).await;
-                    backoff = (backoff * 2).min(Duration::from_secs(5));
+                    debug!(layer = %self.spec.id, error = %err, "layer download was interrupted, retrying");
+                    tokio::time::sleep(flynn_tasks::exponential_delay(RETRY_DELAY, MAX_RETRY_DELAY, retries)).await;
+                    retries += 1;
                 }
             }
         }
         let size_bytes = transfer.verifier.seen_bytes();
-        let hashes = transfer.verifier.clone().finish().map_err(|err| self.verify(err))?;
-        Ok(LayerFile {
-            format: LAYER_FILE_FORMAT,
+        let hashes = transfer.verifier.clone().finish().map_err(|err| self.verify_error(err))?;
+        Ok(LayerMetadata {
+            format: METADATA_FORMAT,
             created_at: Utc::now().into(),
             size_bytes,
             hashes,
             meta: self.spec.meta.clone(),
-            ..LayerFile::default()
+            ..LayerMetadata::default()
         })
     }
 
-    fn verify(&self, err: VerifyError) -> LayerError {
+    fn verify_error(&self, err: VerifyError) -> LayerError {
         LayerError::Verify { url: self.spec.url.clone(), err }
     }
 
-    async fn attempt(&self, transfer: &mut Transfer, source: &dyn LayerSource) -> Result<(), Broken> {
-        let wanted = transfer.verifier.seen_bytes();
+    async fn attempt(&self, transfer: &mut Transfer, source: &dyn LayerSource) -> Result<(), AttemptError> {
+        let resume_offset = transfer.verifier.seen_bytes();
         let LayerBody { mut reader, offset, len } =
-            stalling(source.open(&self.spec.url, wanted)).await.map_err(|err| {
+            with_stall_timeout(source.open(&self.spec.url, resume_offset)).await.map_err(|err| {
                 use io::ErrorKind::{NotFound, PermissionDenied, Unsupported};
                 if matches!(err.kind(), NotFound | PermissionDenied | Unsupported) {
-                    return Broken::Final(LayerError::Source { url: self.spec.url.clone(), err: Arc::new(err) });
+                    return AttemptError::Permanent(LayerError::Source {
+                        url: self.spec.url.clone(),
+                        err: Arc::new(err),
+                    });
                 }
-                Broken::Again(err)
+                AttemptError::Retryable(err)
             })?;
-        // Extra bytes are not read, missing ones will never come.
-        if len.is_some_and(|len| len < wanted + transfer.verifier.missing_bytes()) {
-            return Err(Broken::Final(self.verify(VerifyError::TooShort)));
+        // A longer source is fine, because extra bytes are not read.
+        if len.is_some_and(|len| len < resume_offset + transfer.verifier.missing_bytes()) {
+            return Err(AttemptError::Permanent(self.verify_error(VerifyError::TooShort)));
         }
-        let mut skip = wanted.checked_sub(offset).ok_or_else(|| {
-            Broken::Again(io::Error::new(io::ErrorKind::InvalidData, "the source began behind what was asked for"))
+        let mut skip = resume_offset.checked_sub(offset).ok_or_else(|| {
+            AttemptError::Retryable(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the source started after the requested offset",
+            ))
         })?;
         let mut buffer = vec![0; BUFFER_BYTES];
         while transfer.verifier.missing_bytes() > 0 {
-            let left = skip.saturating_add(transfer.verifier.missing_bytes());
-            let most = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-            let read = stalling(reader.read(&mut buffer[..most])).await.map_err(Broken::Again)?;
+            let remaining = skip.saturating_add(transfer.verifier.missing_bytes());
+            let limit = usize::try_from(remaining).unwrap_or(usize::MAX).min(buffer.len());
+            let read = with_stall_timeout(reader.read(&mut buffer[..limit])).await.map_err(AttemptError::Retryable)?;
             if read == 0 && len.is_none() {
-                // A source that does not know its length ends here, and says so by ending.
-                return Err(Broken::Final(self.verify(VerifyError::TooShort)));
+                // Without a declared length, EOF means that the source has no more data.
+                return Err(AttemptError::Permanent(self.verify_error(VerifyError::TooShort)));
             }
             if read == 0 {
-                return Err(Broken::Again(io::ErrorKind::UnexpectedEof.into()));
+                return Err(AttemptError::Retryable(io::ErrorKind::UnexpectedEof.into()));
             }
             let dropped = usize::try_from(skip).unwrap_or(usize::MAX).min(read);
             skip -= dropped as u64;
             let bytes = &buffer[dropped..read];
             let write = transfer.file.write_all(bytes).await;
-            write.map_err(self.io("write", &self.partial)).map_err(Broken::Final)?;
+            write.map_err(self.io("write", &self.partial)).map_err(AttemptError::Permanent)?;
             transfer.verifier.update(bytes);
         }
-        // tokio writes behind: an error may only show now.
-        transfer.file.flush().await.map_err(self.io("write", &self.partial)).map_err(Broken::Final)
+        // Tokio writes in the background, so an error may surface only here.
+        transfer.file.flush().await.map_err(self.io("write", &self.partial)).map_err(AttemptError::Permanent)
     }
 
-    /// Puts the verified file in place: data, then description, each durable before the next.
-    async fn install(&self, transfer: Transfer, file: LayerFile) -> Result<(), LayerError> {
+    /// Installs the verified data, then its metadata. Each is durable before the next step.
+    async fn install(&self, transfer: Transfer, file: LayerMetadata) -> Result<(), LayerError> {
         let id = self.spec.id.clone();
         let padded = file.size_bytes.next_multiple_of(PADDING);
-        let (layers, partial) = (self.layers.clone(), self.partial.clone());
+        let layers = self.layers.clone();
+        let partial = self.partial.clone();
         let opened = transfer.file.into_std().await;
-        let installed = tokio::task::spawn_blocking(move || {
-            let (squashfs, json) = (layers.squashfs_path(&id), layers.json_path(&id));
+        let installed = flynn_tasks::blocking(move || {
+            let squashfs = layers.squashfs_path(&id);
+            let json = layers.json_path(&id);
             opened.set_len(padded)?;
             opened.set_modified(std::time::SystemTime::now())?;
             opened.sync_all()?;
             std::fs::rename(&partial, &squashfs)?;
-            mount::sync_dir(&layers.dir)?;
-            mount::write_whole(&json, &serde_json::to_vec_pretty(&file)?)?;
+            flynn_durable::sync_parent(&squashfs)?;
+            mount::write_atomically(&json, &serde_json::to_vec_pretty(&file)?)?;
             layers.add(&id, file);
             Ok(())
         });
@@ -241,16 +251,15 @@ impl Pull<'_> {
     }
 }
 
-/// How an attempt ended.
-enum Broken {
-    /// Another attempt may succeed.
-    Again(io::Error),
-    Final(LayerError),
+/// Why a download attempt failed.
+enum AttemptError {
+    Retryable(io::Error),
+    Permanent(LayerError),
 }
 
-async fn stalling<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_stall_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     match tokio::time::timeout(STALL_TIMEOUT, work).await {
         Ok(result) => result,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("nothing came for {STALL_TIMEOUT:?}"))),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no data received for {STALL_TIMEOUT:?}"))),
     }
 }

@@ -10,14 +10,14 @@ use tokio::io::{AsyncRead, AsyncSeekExt};
 /// A layer's bytes.
 pub struct LayerBody {
     pub reader: Pin<Box<dyn AsyncRead + Send>>,
-    /// Position in the layer of the reader's first byte: what was asked for, or 0 where the source cannot resume.
+    /// Position in the layer of the reader's first byte: the requested offset, or 0 where the source cannot resume.
     pub offset: u64,
-    /// Length of the whole layer, if the source says it.
+    /// Length of the whole layer, if the source reports it.
     pub len: Option<u64>,
 }
 
 /// Opens layers at `http://` and `https://` addresses. Errors of kinds `NotFound`, `PermissionDenied` and `Unsupported`
-/// are final, others are tried again.
+/// are permanent; others are retried.
 #[async_trait]
 pub trait LayerSource: Send + Sync + 'static {
     /// Opens the bytes at `url` from `offset` on.
@@ -31,8 +31,7 @@ pub struct FileSource;
 #[async_trait]
 impl LayerSource for FileSource {
     async fn open(&self, url: &str, offset: u64) -> io::Result<LayerBody> {
-        let path =
-            file_path(url).ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, "it is no file:// address"))?;
+        let path = file_path(url).ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, "not a file:// URL"))?;
         let mut file = tokio::fs::File::open(&path).await?;
         let len = file.metadata().await?.len();
         file.seek(SeekFrom::Start(offset)).await?;
@@ -47,17 +46,17 @@ fn file_path(url: &str) -> Option<PathBuf> {
     let rest = rest.split(['?', '#']).next().unwrap_or(rest);
     let rest = rest.strip_prefix("localhost").unwrap_or(rest);
     let mut bytes = Vec::with_capacity(rest.len());
-    let mut left = rest.as_bytes();
-    while let Some((&first, tail)) = left.split_first() {
+    let mut remaining = rest.as_bytes();
+    while let Some((&first, tail)) = remaining.split_first() {
         let hex = tail.get(..2).and_then(|t| std::str::from_utf8(t).ok()).and_then(|t| u8::from_str_radix(t, 16).ok());
         match (first, hex) {
             (b'%', Some(byte)) => {
                 bytes.push(byte);
-                left = &tail[2..];
+                remaining = &tail[2..];
             }
             _ => {
                 bytes.push(first);
-                left = tail;
+                remaining = tail;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Whether a layer is what its mountspec says.
+//! Verifies a layer against its mountspec.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const SQUASHFS_MAGIC: &[u8] = b"hsqs";
 /// Names of digests in mountspecs.
 const ALGORITHMS: [(&str, &Algorithm); 3] = [("sha256", &SHA256), ("sha512", &SHA512), ("sha512_256", &SHA512_256)];
 
-/// The digests that a mountspec names, in the making. Cheap to clone.
+/// Computes the digests that a mountspec lists. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Verifier {
     size_bytes: u64,
@@ -25,13 +25,13 @@ pub(crate) struct Verifier {
 impl Verifier {
     pub(crate) fn new(spec: &Mountspec) -> Result<Self, VerifyError> {
         let size_bytes = u64::try_from(spec.size).ok().filter(|s| *s > 0).ok_or(VerifyError::Size(spec.size))?;
-        let wanted = ALGORITHMS.iter().filter(|(name, _)| spec.hashes.contains_key(*name));
+        let algorithms = ALGORITHMS.iter().filter(|(name, _)| spec.hashes.contains_key(*name));
         let this = Self {
             size_bytes,
             seen_bytes: 0,
             magic: Vec::new(),
             expected: spec.hashes.clone(),
-            digests: wanted.map(|(name, algorithm)| (*name, Context::new(algorithm))).collect(),
+            digests: algorithms.map(|(name, algorithm)| (*name, Context::new(algorithm))).collect(),
         };
         if this.digests.is_empty() {
             return Err(VerifyError::NoHashes);
@@ -39,7 +39,6 @@ impl Verifier {
         Ok(this)
     }
 
-    /// How many bytes are still wanted.
     pub(crate) fn missing_bytes(&self) -> u64 {
         self.size_bytes - self.seen_bytes
     }
@@ -56,14 +55,14 @@ impl Verifier {
         self.digests.iter_mut().for_each(|(_, digest)| digest.update(bytes));
     }
 
-    /// The digests, when all is as it should be.
+    /// Checks size, digests and magic number, and returns the digests.
     pub(crate) fn finish(self) -> Result<BTreeMap<String, String>, VerifyError> {
         if self.missing_bytes() > 0 {
             return Err(VerifyError::TooShort);
         }
         let digests = self.digests.into_iter().map(|(name, digest)| (name.to_owned(), hex::encode(digest.finish())));
         let digests: BTreeMap<String, String> = digests.collect();
-        same_content(&digests, &self.expected)?;
+        check_same_digests(&digests, &self.expected)?;
         if self.magic != SQUASHFS_MAGIC {
             return Err(VerifyError::NoSquashfs);
         }
@@ -71,17 +70,19 @@ impl Verifier {
     }
 }
 
-/// Whether no digest that both sides know differs.
-pub(crate) fn same_content(
-    known: &BTreeMap<String, String>,
+/// Fails if the digests of an algorithm that both maps contain differ.
+pub(crate) fn check_same_digests(
+    digests: &BTreeMap<String, String>,
     expected: &BTreeMap<String, String>,
 ) -> Result<(), VerifyError> {
-    for (algorithm, got) in known {
+    for (algorithm, actual) in digests {
         if let Some(expected) = expected.get(algorithm)
-            && expected != got
+            && expected != actual
         {
-            let (algorithm, expected, got) = (algorithm.clone(), expected.clone(), got.clone());
-            return Err(VerifyError::Hash { algorithm, expected, got });
+            let algorithm = algorithm.clone();
+            let expected = expected.clone();
+            let actual = actual.clone();
+            return Err(VerifyError::Hash { algorithm, expected, actual });
         }
     }
     Ok(())
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_the_words_that_clients_know() {
+    fn errors_have_the_texts_that_clients_expect() {
         let wrong = "0".repeat(64);
         let right = hex::encode(Sha256::digest(b"hsqs!"));
         let not_squashfs = hex::encode(Sha256::digest(b"12345"));

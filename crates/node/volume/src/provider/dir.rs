@@ -1,8 +1,8 @@
-//! Volumes as plain folders, on any file system. Snapshots are copies, which cost nothing where files can share blocks
-//! (btrfs, XFS).
+//! Volumes as plain directories, on any file system. Snapshots are copies, which cost nothing where files can share
+//! blocks (btrfs, XFS).
 //!
-//! `<id>` folders hold `info.json` beside `tree`, so that they come and go by one rename. Copies of a volume that is
-//! written to meanwhile are not of one instant.
+//! `<id>` directories hold `info.json` beside `tree`, so that one rename creates or removes both. A snapshot of a
+//! volume that is being written is not point-in-time consistent.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use flynn_types::host::VolumeInfo;
 use tracing::warn;
 
-use super::{Presence, Provider, ProviderError, ProviderKind, Received};
+use super::{Presence, Provider, ProviderError, ProviderKind, ReceivedSnapshot};
 use crate::error::{StreamError, VolumeError};
 use crate::mount;
 use crate::record::{SnapshotOf, VolumeRecord};
 use crate::stream::{self, copy, send};
 
-/// Says that the folder is there, as opposed to an empty place where a disk should be mounted.
+/// Distinguishes the provider's directory from an empty mount point whose disk is missing.
 const MARKER: &str = "provider.json";
 const INFO: &str = "info.json";
 const TREE: &str = "tree";
@@ -28,17 +28,17 @@ pub(crate) struct DirProvider {
 }
 
 impl DirProvider {
-    /// Opens the folder, or sets it up when `fresh`: nobody has a record of a volume in it.
+    /// Opens the directory, and initializes it if `fresh`, which means that no volume records exist.
     pub(crate) fn open(root: &Path, fresh: bool) -> Result<Self, VolumeError> {
         for sub in ["data", "snap", "tmp"] {
             let path = root.join(sub);
-            fs::create_dir_all(&path).map_err(ProviderError::path("make folder", &path))?;
+            fs::create_dir_all(&path).map_err(ProviderError::path("create directory", &path))?;
         }
         let marker = root.join(MARKER);
         if fresh && !marker.exists() {
-            mount::write_whole(&marker, b"{\"format\":1}\n").map_err(ProviderError::path("write", &marker))?;
+            mount::write_atomically(&marker, b"{\"format\":1}\n").map_err(ProviderError::path("write", &marker))?;
         }
-        // Half-made and half-removed things: none of them has a record.
+        // Remove partly created and partly removed volumes.
         let tmp = root.join("tmp");
         for entry in fs::read_dir(&tmp).map_err(ProviderError::path("read", &tmp))?.flatten() {
             if let Err(err) = fs::remove_dir_all(entry.path()) {
@@ -53,46 +53,45 @@ impl DirProvider {
             return Ok(());
         }
         let reason = format!("{MARKER} is missing there although volumes are recorded: is the right disk mounted?");
-        Err(ProviderError::Path { what: "use", path: self.root.clone(), reason }.into())
+        Err(ProviderError::Path { action: "use", path: self.root.clone(), reason }.into())
     }
 
-    fn place(&self, id: &str, snapshot: bool) -> PathBuf {
+    fn volume_dir(&self, id: &str, snapshot: bool) -> PathBuf {
         self.root.join(if snapshot { "snap" } else { "data" }).join(id)
     }
 
     fn tree(&self, record: &VolumeRecord) -> PathBuf {
-        self.place(&record.info.id, record.snapshot.is_some()).join(TREE)
+        self.volume_dir(&record.info.id, record.snapshot.is_some()).join(TREE)
     }
 
-    /// A new folder in `tmp`.
-    fn scratch(&self) -> Result<PathBuf, VolumeError> {
+    /// Creates a directory in `tmp`.
+    fn create_temp_dir(&self) -> Result<PathBuf, VolumeError> {
         let path = self.root.join("tmp").join(uuid::Uuid::new_v4().to_string());
-        fs::create_dir(&path).map_err(ProviderError::path("make folder", &path))?;
+        fs::create_dir(&path).map_err(ProviderError::path("create directory", &path))?;
         Ok(path)
     }
 
-    /// Puts a folder made in `tmp` to its place, durably.
-    fn install(&self, made: &Path, record: &VolumeRecord) -> Result<(), VolumeError> {
-        let info = made.join(INFO);
+    /// Moves a directory from `tmp` to its final path, durably.
+    fn install(&self, staged: &Path, record: &VolumeRecord) -> Result<(), VolumeError> {
+        let info = staged.join(INFO);
         let json = serde_json::to_vec_pretty(record).map_err(|err| ProviderError::path("write", &info)(err.into()))?;
-        mount::write_whole(&info, &json).map_err(ProviderError::path("write", &info))?;
-        let place = self.place(&record.info.id, record.snapshot.is_some());
-        let parent = place.parent().unwrap_or(&self.root);
+        mount::write_atomically(&info, &json).map_err(ProviderError::path("write", &info))?;
+        let volume_dir = self.volume_dir(&record.info.id, record.snapshot.is_some());
         let install = || {
-            mount::sync_fs(std::os::fd::AsFd::as_fd(&mount::open_dir(made)?))?;
-            fs::rename(made, &place)?;
-            mount::sync_dir(parent)
+            mount::sync_fs(std::os::fd::AsFd::as_fd(&mount::open_dir(staged)?))?;
+            fs::rename(staged, &volume_dir)?;
+            flynn_durable::sync_parent(&volume_dir)
         };
         install().map_err(|err| match err.kind() {
             io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists => {
                 VolumeError::Exists { id: record.info.id.clone() }
             }
-            _ => ProviderError::path("install", &place)(err),
+            _ => ProviderError::path("install", &volume_dir)(err),
         })
     }
 
     /// Makes a snapshot's path read-only.
-    fn protect(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
+    fn make_read_only(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
         if record.snapshot.is_none() {
             return Ok(());
         }
@@ -101,14 +100,14 @@ impl DirProvider {
         if mounted.contains_key(&tree) {
             return Ok(());
         }
-        mount::read_only_over_itself(&tree)
-            .map_err(|err| ProviderError::Path { what: "make read-only", path: tree, reason: err.to_string() }.into())
+        mount::bind_read_only(&tree)
+            .map_err(|err| ProviderError::Path { action: "make read-only", path: tree, reason: err.to_string() }.into())
     }
 
-    /// Runs `make` with a new folder, which is removed when that fails.
-    fn make<T>(&self, make: impl FnOnce(&Path) -> Result<T, VolumeError>) -> Result<T, VolumeError> {
-        let dir = self.scratch()?;
-        make(&dir).inspect_err(|_| {
+    /// Runs `fill` on a new temporary directory, which is removed if `fill` fails.
+    fn with_temp_dir<T>(&self, fill: impl FnOnce(&Path) -> Result<T, VolumeError>) -> Result<T, VolumeError> {
+        let dir = self.create_temp_dir()?;
+        fill(&dir).inspect_err(|_| {
             let _ = fs::remove_dir_all(&dir);
         })
     }
@@ -121,28 +120,28 @@ impl Provider for DirProvider {
 
     fn create(&self, info: &VolumeInfo) -> Result<(), VolumeError> {
         self.check_marker()?;
-        self.make(|dir| {
+        self.with_temp_dir(|dir| {
             let tree = dir.join(TREE);
-            fs::create_dir(&tree).map_err(ProviderError::path("make folder", &tree))?;
+            fs::create_dir(&tree).map_err(ProviderError::path("create directory", &tree))?;
             self.install(dir, &VolumeRecord::new(info.clone(), "", None))
         })
     }
 
     fn destroy(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
-        let place = self.place(&record.info.id, record.snapshot.is_some());
-        let tree = place.join(TREE);
+        let volume_dir = self.volume_dir(&record.info.id, record.snapshot.is_some());
+        let tree = volume_dir.join(TREE);
         if record.snapshot.is_some() {
             mount::release(&tree).map_err(ProviderError::path("unmount", &tree))?;
         }
         let trash = self.root.join("tmp").join(uuid::Uuid::new_v4().to_string());
-        match fs::rename(&place, &trash) {
+        match fs::rename(&volume_dir, &trash) {
             Ok(()) => {}
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(err) => return Err(ProviderError::path("remove", &place)(err)),
+            Err(err) => return Err(ProviderError::path("remove", &volume_dir)(err)),
         }
-        let parent = place.parent().unwrap_or(&self.root);
-        mount::sync_dir(parent).map_err(ProviderError::path("sync", parent))?;
-        // Gone for everybody; what cannot be removed now is removed at the next start.
+        let parent = volume_dir.parent().unwrap_or(&self.root);
+        flynn_durable::sync_parent(&volume_dir).map_err(ProviderError::path("sync", parent))?;
+        // The volume no longer exists. The next start removes any remaining files.
         if let Err(err) = fs::remove_dir_all(&trash) {
             warn!(path = %trash.display(), error = %err, "a destroyed volume's files could not all be removed");
         }
@@ -150,13 +149,13 @@ impl Provider for DirProvider {
     }
 
     fn snapshot(&self, info: &VolumeInfo, of: &SnapshotOf) -> Result<(), VolumeError> {
-        let source = self.place(&of.volume, false).join(TREE);
+        let source = self.volume_dir(&of.volume, false).join(TREE);
         let record = VolumeRecord::new(info.clone(), "", Some(of.clone()));
-        self.make(|dir| {
+        self.with_temp_dir(|dir| {
             copy::tree(&source, &dir.join(TREE))?;
             self.install(dir, &record)
         })?;
-        self.protect(&record)
+        self.make_read_only(&record)
     }
 
     fn send(
@@ -177,7 +176,7 @@ impl Provider for DirProvider {
         info: &VolumeInfo,
         snapshots: &[VolumeRecord],
         input: &mut dyn Read,
-    ) -> Result<Received, VolumeError> {
+    ) -> Result<ReceivedSnapshot, VolumeError> {
         let mut receiver = stream::receive::Receiver::open(input)?;
         let header = receiver.header().clone();
         let named = |name: &str| snapshots.iter().find(|r| r.snapshot.as_ref().is_some_and(|s| s.name == name));
@@ -191,20 +190,20 @@ impl Provider for DirProvider {
         };
         let of = SnapshotOf { volume: volume.info.id.clone(), name: header.name.clone() };
         let record = VolumeRecord::new(info.clone(), "", Some(of));
-        // Both are whole before either takes its place.
-        let live = self.make(|dir| {
-            let live = self.make(|snapshot| {
+        // Build both the snapshot and the volume's new tree completely before installing either.
+        let live = self.with_temp_dir(|dir| {
+            let live = self.with_temp_dir(|snapshot| {
                 let tree = snapshot.join(TREE);
                 match base {
                     Some(base) => copy::tree(&self.tree(base), &tree)?,
-                    None => fs::create_dir(&tree).map_err(ProviderError::path("make folder", &tree))?,
+                    None => fs::create_dir(&tree).map_err(ProviderError::path("create directory", &tree))?,
                 }
                 receiver.apply(&tree)?;
                 copy::tree(&tree, &dir.join(TREE))?;
                 self.install(snapshot, &record)?;
                 Ok(dir.join(TREE))
             })?;
-            self.protect(&record)?;
+            self.make_read_only(&record)?;
             Ok(live)
         })?;
         let target = self.tree(volume);
@@ -212,7 +211,7 @@ impl Provider for DirProvider {
             mount::sync_fs(std::os::fd::AsFd::as_fd(&mount::open_dir(&live)?))?;
             let flags = rustix::fs::RenameFlags::EXCHANGE;
             rustix::fs::renameat_with(rustix::fs::CWD, &live, rustix::fs::CWD, &target, flags)?;
-            mount::sync_dir(target.parent().unwrap_or(&self.root))
+            flynn_durable::sync_parent(&target)
         };
         let swapped = swap().map_err(ProviderError::path("replace", &target));
         if let Some(dir) = live.parent() {
@@ -222,7 +221,7 @@ impl Provider for DirProvider {
             self.destroy(&record)?;
             return Err(err);
         }
-        Ok(Received { name: header.name })
+        Ok(ReceivedSnapshot { name: header.name })
     }
 
     fn path(&self, record: &VolumeRecord) -> PathBuf {
@@ -231,19 +230,19 @@ impl Provider for DirProvider {
 
     fn restore(&self, record: &VolumeRecord) -> Presence {
         match fs::metadata(self.tree(record)) {
-            Ok(_) => match self.protect(record) {
+            Ok(_) => match self.make_read_only(record) {
                 Ok(()) => Presence::Ready,
                 Err(err) => Presence::Failed(err.to_string()),
             },
             Err(err) if err.kind() == io::ErrorKind::NotFound => match self.check_marker() {
-                Ok(()) => Presence::Gone,
+                Ok(()) => Presence::Missing,
                 Err(err) => Presence::Failed(err.to_string()),
             },
             Err(err) => Presence::Failed(err.to_string()),
         }
     }
 
-    fn found(&self) -> Result<Vec<VolumeRecord>, VolumeError> {
+    fn list(&self) -> Result<Vec<VolumeRecord>, VolumeError> {
         let mut records = Vec::new();
         for (sub, snapshots) in [("data", false), ("snap", true)] {
             let dir = self.root.join(sub);
@@ -254,7 +253,7 @@ impl Provider for DirProvider {
                     Some(record) if record.snapshot.is_some() == snapshots && entry.file_name() == *record.info.id => {
                         records.push(record);
                     }
-                    _ => warn!(path = %entry.path().display(), "this is no volume"),
+                    _ => warn!(path = %entry.path().display(), "ignoring a directory that is not a volume"),
                 }
             }
         }
@@ -262,7 +261,7 @@ impl Provider for DirProvider {
     }
 
     fn space(&self) -> Result<(u64, u64), VolumeError> {
-        mount::space(&self.root).map_err(ProviderError::path("ask for space in", &self.root))
+        mount::space(&self.root).map_err(ProviderError::path("read free space of", &self.root))
     }
 
     fn unmount(&self, record: &VolumeRecord) -> Result<(), VolumeError> {

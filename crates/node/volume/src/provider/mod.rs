@@ -1,4 +1,4 @@
-//! Where data volumes lie.
+//! Storage backends for data volumes.
 
 pub(crate) mod dir;
 pub(crate) mod zfs;
@@ -15,7 +15,7 @@ use crate::record::{SnapshotOf, VolumeRecord};
 /// Id of the provider that every node has.
 pub const DEFAULT_PROVIDER: &str = "default";
 
-/// What a provider is.
+/// A provider's type and location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProviderKind {
     Zfs { pool: String },
@@ -38,7 +38,7 @@ impl fmt::Display for ProviderKind {
     }
 }
 
-/// What went wrong in a provider.
+/// Why a provider failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProviderError {
     #[error("`{command}` failed: {stderr}")]
@@ -49,43 +49,43 @@ pub enum ProviderError {
     Missing { program: &'static str },
     #[error("the pool's file {} is there, but holds no pool that can be imported: {reason}", path.display())]
     Pool { path: PathBuf, reason: String },
-    #[error("{what} {}: {reason}", path.display())]
-    Path { what: &'static str, path: PathBuf, reason: String },
+    #[error("{action} {}: {reason}", path.display())]
+    Path { action: &'static str, path: PathBuf, reason: String },
 }
 
 impl ProviderError {
-    pub(crate) fn path(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> VolumeError {
+    pub(crate) fn path(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> VolumeError {
         let path = path.into();
-        move |err| Self::Path { what, path, reason: err.to_string() }.into()
+        move |err| Self::Path { action, path, reason: err.to_string() }.into()
     }
 }
 
-/// Whether a volume is there.
+/// The state of a recorded volume in its provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
     Ready,
-    /// The provider works, and does not have it.
-    Gone,
+    /// The provider works, but does not have the volume.
+    Missing,
     Failed(String),
 }
 
-/// A snapshot that came in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Received {
-    /// As the stream calls it.
+pub(crate) struct ReceivedSnapshot {
+    /// The snapshot's name in the stream.
     pub(crate) name: String,
 }
 
-/// One kind of place for data volumes. All methods block; the manager lets no two of them work on one volume at once.
+/// A storage backend for data volumes. All methods block. The manager never runs conflicting operations on one volume
+/// concurrently.
 pub(crate) trait Provider: Send + Sync + fmt::Debug {
     fn kind(&self) -> ProviderKind;
-    /// Makes an empty volume.
+    /// Creates an empty volume.
     fn create(&self, info: &VolumeInfo) -> Result<(), VolumeError>;
-    /// Removes a volume or snapshot; one that is not there is success.
+    /// Removes a volume or snapshot. Succeeds if it does not exist.
     fn destroy(&self, record: &VolumeRecord) -> Result<(), VolumeError>;
-    /// Makes a read-only copy of the volume `of.volume`, called `of.name`, as volume `info.id`.
+    /// Creates a read-only copy of the volume `of.volume`, called `of.name`, as volume `info.id`.
     fn snapshot(&self, info: &VolumeInfo, of: &SnapshotOf) -> Result<(), VolumeError>;
-    /// Writes a snapshot, as a difference to `base` if given.
+    /// Writes a snapshot's stream, incremental from `base` if given.
     fn send(
         &self,
         snapshot: &VolumeRecord,
@@ -100,13 +100,13 @@ pub(crate) trait Provider: Send + Sync + fmt::Debug {
         info: &VolumeInfo,
         snapshots: &[VolumeRecord],
         input: &mut dyn Read,
-    ) -> Result<Received, VolumeError>;
-    /// Where the content is.
+    ) -> Result<ReceivedSnapshot, VolumeError>;
+    /// Returns the path of the volume's content.
     fn path(&self, record: &VolumeRecord) -> PathBuf;
-    /// Mounts what has to be mounted.
+    /// Checks that the volume exists, and mounts it if necessary.
     fn restore(&self, record: &VolumeRecord) -> Presence;
-    /// Volumes that are there, whether anybody has a record or not; and removes what was left half-made.
-    fn found(&self) -> Result<Vec<VolumeRecord>, VolumeError>;
+    /// Lists the volumes that exist in the provider, whether or not the store has their records.
+    fn list(&self) -> Result<Vec<VolumeRecord>, VolumeError>;
     /// Free and total bytes.
     fn space(&self) -> Result<(u64, u64), VolumeError>;
     /// Unmounts what [`Self::restore`] mounted.

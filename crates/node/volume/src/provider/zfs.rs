@@ -1,8 +1,8 @@
-//! Volumes as ZFS datasets, by way of the `zfs` and `zpool` commands.
+//! Volumes as ZFS datasets, managed through the `zfs` and `zpool` commands.
 //!
 //! `<pool>/data/<id>` are the volumes, mounted at `zfs/mnt/data/<id>`. Layers and scratch space are files, so `<pool>`
-//! also has `layers` and `scratch`, mounted over the manager's folders of these names: everything large lies in the pool.
-//! Each dataset and snapshot carries its record in the user property `flynn:record`.
+//! also has `layers` and `scratch`, mounted over the manager's directories of these names: everything large is stored
+//! in the pool. Each dataset and snapshot carries its record in the user property `flynn:record`.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -16,7 +16,7 @@ use flynn_types::host::VolumeInfo;
 use rustix::mount::MountFlags;
 use tracing::{info, warn};
 
-use super::{Presence, Provider, ProviderError, ProviderKind, Received};
+use super::{Presence, Provider, ProviderError, ProviderKind, ReceivedSnapshot};
 use crate::config::VolumeConfig;
 use crate::error::VolumeError;
 use crate::mount;
@@ -26,7 +26,7 @@ use crate::record::{SnapshotOf, VolumeRecord};
 const RECORD_PROPERTY: &str = "flynn:record";
 /// Longest time for one command; transfers have none.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
-/// A dataset that is busy is tried again.
+/// How often destroying a busy dataset is attempted.
 const BUSY_ATTEMPTS: u32 = 5;
 const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Size of a new pool's file when that of the file system is not known.
@@ -39,40 +39,40 @@ pub(crate) struct ZfsProvider {
     root: PathBuf,
 }
 
-/// What a message of `zfs` means. There is nothing else to tell errors apart by.
+/// The kind of a `zfs` error. Only the message distinguishes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Class {
+enum ErrorClass {
     Missing,
     Exists,
     Busy,
     Other,
 }
 
-fn classify(stderr: &str) -> Class {
+fn classify(stderr: &str) -> ErrorClass {
     if stderr.contains("does not exist")
         || stderr.contains("no such pool")
         || stderr.contains("could not find any snapshots")
     {
-        Class::Missing
+        ErrorClass::Missing
     } else if stderr.contains("already exists") {
-        Class::Exists
+        ErrorClass::Exists
     } else if stderr.contains("is busy") || stderr.contains("pool or dataset is busy") {
-        Class::Busy
+        ErrorClass::Busy
     } else {
-        Class::Other
+        ErrorClass::Other
     }
 }
 
-fn class_of(err: &VolumeError) -> Class {
+fn class_of(err: &VolumeError) -> ErrorClass {
     match err {
         VolumeError::Provider(ProviderError::Command { stderr, .. }) => classify(stderr),
-        _ => Class::Other,
+        _ => ErrorClass::Other,
     }
 }
 
 impl ZfsProvider {
-    /// Whether kernel and commands are there.
-    pub(crate) fn is_possible() -> bool {
+    /// Whether the kernel module and the `zfs` command exist.
+    pub(crate) fn is_available() -> bool {
         let path = std::env::var_os("PATH").unwrap_or_default();
         Path::new("/dev/zfs").exists() && std::env::split_paths(&path).any(|dir| dir.join("zfs").is_file())
     }
@@ -81,25 +81,25 @@ impl ZfsProvider {
         let this = Self { pool: config.zfs_pool.clone(), root: root.join("zfs") };
         for sub in ["mnt/data", "vdev"] {
             let path = this.root.join(sub);
-            fs::create_dir_all(&path).map_err(ProviderError::path("make folder", &path))?;
+            fs::create_dir_all(&path).map_err(ProviderError::path("create directory", &path))?;
         }
         this.open_pool(config)?;
-        this.dataset("data", &["-o", "mountpoint=none"])?;
+        this.ensure_dataset("data", &["-o", "mountpoint=none"])?;
         for (name, options) in
             [("layers", &["-o", "atime=off"][..]), ("scratch", &["-o", "sync=disabled", "-o", "atime=off"])]
         {
             let mountpoint = format!("mountpoint={}", root.join(name).display());
-            this.dataset(name, &[&["-o", &mountpoint], options].concat())?;
+            this.ensure_dataset(name, &[&["-o", &mountpoint], options].concat())?;
             this.mount(&format!("{}/{name}", this.pool))?;
         }
         Ok(this)
     }
 
-    /// A pool that exists is used as it is. Else its file is imported, or made.
+    /// Uses the pool if it exists. Otherwise imports it from its file, or creates the file and the pool.
     fn open_pool(&self, config: &VolumeConfig) -> Result<(), VolumeError> {
         match run("zfs", ["list", "-H", "-o", "name", &self.pool]) {
             Ok(_) => return Ok(()),
-            Err(err) if class_of(&err) == Class::Missing => {}
+            Err(err) if class_of(&err) == ErrorClass::Missing => {}
             Err(err) => return Err(err),
         }
         let dir = self.root.join("vdev");
@@ -110,33 +110,33 @@ impl ZfsProvider {
                 "zpool",
                 [OsStr::new("import"), "-f".as_ref(), "-N".as_ref(), "-d".as_ref(), file.as_ref(), self.pool.as_ref()],
             );
-            // Never made anew: whatever is in there may be somebody's data.
+            // Never recreate the file: it may hold user data.
             return imported
                 .map(|_| ())
                 .map_err(|err| ProviderError::Pool { path: file, reason: err.to_string() }.into());
         }
         let default = mount::space(&dir).map_or(FALLBACK_POOL_BYTES, |(_, total)| total / 10 * 7);
         let size = config.max_zpool_bytes.map_or(default, |max| default.min(max));
-        info!(pool = %self.pool, file = %file.display(), size_bytes = size, "making a pool on a file");
+        info!(pool = %self.pool, file = %file.display(), size_bytes = size, "creating a file-backed pool");
         let make = || fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&file)?.set_len(size);
-        make().map_err(ProviderError::path("make", &file))?;
+        make().map_err(ProviderError::path("create", &file))?;
         let created =
             run("zpool", [OsStr::new("create"), "-m".as_ref(), "none".as_ref(), self.pool.as_ref(), file.as_ref()]);
         created.map(|_| ()).inspect_err(|_| {
-            let _ = fs::remove_file(&file); // made by us a moment ago, nothing is in it
+            let _ = fs::remove_file(&file); // it was just created and holds no data
         })
     }
 
-    fn dataset(&self, name: &str, options: &[&str]) -> Result<(), VolumeError> {
+    fn ensure_dataset(&self, name: &str, options: &[&str]) -> Result<(), VolumeError> {
         let name = format!("{}/{name}", self.pool);
         match run("zfs", [&["create"][..], options, &[&name]].concat()) {
-            Err(err) if class_of(&err) != Class::Exists => Err(err),
-            // A mount point of another installation's folder is corrected. What is right is left alone: setting a mount
-            // point unmounts, also when it is the same one, and running jobs have their layers in there.
+            Err(err) if class_of(&err) != ErrorClass::Exists => Err(err),
+            // Correct properties that differ, such as another installation's mount point. Skip the others: setting even
+            // the same mount point unmounts the dataset, which holds the layers of running jobs.
             Err(_) => {
-                for (option, (property, wanted)) in options.iter().filter_map(|it| Some((it, it.split_once('=')?))) {
-                    let is = run("zfs", ["get", "-H", "-p", "-o", "value", property, &name])?;
-                    if is.trim_end() != wanted {
+                for (option, (property, desired)) in options.iter().filter_map(|it| Some((it, it.split_once('=')?))) {
+                    let current = run("zfs", ["get", "-H", "-p", "-o", "value", property, &name])?;
+                    if current.trim_end() != desired {
                         run("zfs", ["set", option, &name])?;
                     }
                 }
@@ -171,7 +171,7 @@ impl ZfsProvider {
 
     fn mount_snapshot(&self, record: &VolumeRecord) -> Result<(), VolumeError> {
         let path = self.path(record);
-        fs::create_dir_all(&path).map_err(ProviderError::path("make folder", &path))?;
+        fs::create_dir_all(&path).map_err(ProviderError::path("create directory", &path))?;
         let mounts = mount::below(&path).map_err(ProviderError::path("look for mounts of", &path))?;
         if mounts.contains_key(&path) {
             return Ok(());
@@ -187,19 +187,19 @@ impl ZfsProvider {
 }
 
 /// Feeds a stream to `zfs recv`.
-fn take_in(name: &str, input: &mut dyn Read) -> Result<(), VolumeError> {
-    let mut transfer = Transfer::start("zfs", &["recv", "-F", name], Stdio::piped(), Stdio::null())?;
-    let mut stdin = transfer.child.stdin.take();
+fn receive_stream(name: &str, input: &mut dyn Read) -> Result<(), VolumeError> {
+    let mut process = Subprocess::start("zfs", &["recv", "-F", name], Stdio::piped(), Stdio::null())?;
+    let mut stdin = process.child.stdin.take();
     let copied = stdin.as_mut().map_or(Ok(0), |stdin| copy(input, stdin));
     if copied.as_ref().is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {
-        // The stream broke: zfs must not take its end for a whole one.
-        let _ = transfer.child.kill();
+        // Kill `zfs`, so that it cannot mistake the broken stream for a complete one.
+        let _ = process.child.kill();
     }
     drop(stdin);
-    let ended = transfer.end();
-    match (copied, ended) {
+    let result = process.wait();
+    match (copied, result) {
         (Err(err), _) if err.kind() != io::ErrorKind::BrokenPipe => Err(VolumeError::io("receive", name)(err)),
-        (_, ended) => ended,
+        (_, result) => result,
     }
 }
 
@@ -221,11 +221,11 @@ impl Provider for ZfsProvider {
         let name = self.volume(&info.id);
         match run("zfs", ["create", "-o", &mountpoint, "-o", &property, &name]) {
             Ok(_) => Ok(()),
-            Err(err) if class_of(&err) == Class::Exists => Err(VolumeError::Exists { id: info.id.clone() }),
+            Err(err) if class_of(&err) == ErrorClass::Exists => Err(VolumeError::Exists { id: info.id.clone() }),
             Err(err) => {
                 // It may exist, but not mounted.
                 if let Err(err) = run("zfs", ["destroy", &name]) {
-                    warn!(dataset = %name, error = %err, "a half-made dataset could not be removed");
+                    warn!(dataset = %name, error = %err, "a partly created dataset could not be removed");
                 }
                 Err(err)
             }
@@ -243,13 +243,14 @@ impl Provider for ZfsProvider {
             match run("zfs", ["destroy", "-f", &name]) {
                 Ok(_) => break,
                 Err(err) => match class_of(&err) {
-                    Class::Missing => break,
-                    Class::Busy if attempt < BUSY_ATTEMPTS => {
+                    ErrorClass::Missing => break,
+                    ErrorClass::Busy if attempt < BUSY_ATTEMPTS => {
                         attempt += 1;
                         std::thread::sleep(BUSY_RETRY_DELAY);
                     }
-                    Class::Busy => {
-                        let (id, operation) = (record.info.id.clone(), "somebody uses its files".to_owned());
+                    ErrorClass::Busy => {
+                        let id = record.info.id.clone();
+                        let operation = "its files are in use".to_owned();
                         return Err(VolumeError::Busy { id, operation });
                     }
                     _ => return Err(err),
@@ -280,13 +281,13 @@ impl Provider for ZfsProvider {
             args.extend(["-i", base.as_str()]);
         }
         args.push(&name);
-        let mut transfer = Transfer::start("zfs", &args, Stdio::null(), Stdio::piped())?;
-        let mut stdout = transfer.child.stdout.take();
+        let mut process = Subprocess::start("zfs", &args, Stdio::null(), Stdio::piped())?;
+        let mut stdout = process.child.stdout.take();
         let copied = stdout.as_mut().map_or(Ok(0), |stdout| copy(stdout, out));
-        drop(stdout); // a receiver that went away ends zfs by a broken pipe
-        let ended = transfer.end();
+        drop(stdout); // if the receiver disconnected, the broken pipe stops zfs
+        let result = process.wait();
         copied.map_err(VolumeError::io("send", name))?;
-        ended
+        result
     }
 
     fn receive(
@@ -295,30 +296,30 @@ impl Provider for ZfsProvider {
         info: &VolumeInfo,
         snapshots: &[VolumeRecord],
         input: &mut dyn Read,
-    ) -> Result<Received, VolumeError> {
+    ) -> Result<ReceivedSnapshot, VolumeError> {
         let name = self.volume(&volume.info.id);
-        // Received into while it is mounted, a file system may answer EIO for files whose inodes it knew before. One that
-        // is in use stays mounted.
+        // A file system that stays mounted during a receive may return EIO for cached inodes. If it is in use, the
+        // unmount fails and it stays mounted.
         let _ = run("zfs", ["unmount", &name]);
-        let taken = take_in(&name, input);
+        let received = receive_stream(&name, input);
         let mounted = self.mount(&name);
-        taken?;
+        received?;
         mounted?;
-        // The stream does not say its name beforehand: it is the snapshot that was not there.
+        // The snapshot's name is not known in advance, so look for the new one.
         let listing =
             run("zfs", ["list", "-H", "-p", "-t", "snapshot", "-d", "1", "-o", "name", "-s", "createtxg", &name])?;
-        let known = |name: &str| snapshots.iter().any(|r| r.snapshot.as_ref().is_some_and(|s| s.name == name));
+        let existed = |name: &str| snapshots.iter().any(|r| r.snapshot.as_ref().is_some_and(|s| s.name == name));
         let new =
-            listing.lines().filter_map(|line| line.split_once('@')).map(|(_, snap)| snap).rfind(|snap| !known(snap));
+            listing.lines().filter_map(|line| line.split_once('@')).map(|(_, snap)| snap).rfind(|snap| !existed(snap));
         let Some(new) = new else {
-            let reason = "the stream brought no new snapshot".to_owned();
+            let reason = "the stream contained no new snapshot".to_owned();
             return Err(VolumeError::Failed { id: volume.info.id.clone(), reason });
         };
         let of = SnapshotOf { volume: volume.info.id.clone(), name: new.to_owned() };
         let record = VolumeRecord::new(info.clone(), "", Some(of));
         self.set_record(&record)?;
         self.mount_snapshot(&record)?;
-        Ok(Received { name: new.to_owned() })
+        Ok(ReceivedSnapshot { name: new.to_owned() })
     }
 
     fn path(&self, record: &VolumeRecord) -> PathBuf {
@@ -333,12 +334,12 @@ impl Provider for ZfsProvider {
         });
         match restored {
             Ok(()) => Presence::Ready,
-            Err(err) if class_of(&err) == Class::Missing => Presence::Gone,
+            Err(err) if class_of(&err) == ErrorClass::Missing => Presence::Missing,
             Err(err) => Presence::Failed(err.to_string()),
         }
     }
 
-    fn found(&self) -> Result<Vec<VolumeRecord>, VolumeError> {
+    fn list(&self) -> Result<Vec<VolumeRecord>, VolumeError> {
         let data = format!("{}/data", self.pool);
         let columns = format!("name,{RECORD_PROPERTY}");
         let listing = run("zfs", ["list", "-H", "-p", "-r", "-t", "filesystem,snapshot", "-o", &columns, &data])?;
@@ -348,7 +349,8 @@ impl Provider for ZfsProvider {
     fn space(&self) -> Result<(u64, u64), VolumeError> {
         let listing = run("zfs", ["list", "-H", "-p", "-o", "available,used", &self.pool])?;
         let mut numbers = listing.split_whitespace().map(|n| n.parse::<u64>().unwrap_or(0));
-        let (free, used) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        let free = numbers.next().unwrap_or(0);
+        let used = numbers.next().unwrap_or(0);
         Ok((free, free + used))
     }
 
@@ -393,17 +395,17 @@ fn copy(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<u64> {
     }
 }
 
-/// Runs a command to its end and gives its output.
+/// Runs a command with a timeout and returns its standard output.
 fn run<A: AsRef<OsStr>>(program: &'static str, args: impl IntoIterator<Item = A>) -> Result<String, VolumeError> {
     let args: Vec<_> = args.into_iter().map(|a| a.as_ref().to_owned()).collect();
-    let mut transfer = Transfer::start(program, &args, Stdio::null(), Stdio::piped())?;
-    let stdout = transfer.child.stdout.take().map(reader);
-    let ended = transfer.end_within(COMMAND_TIMEOUT);
+    let mut process = Subprocess::start(program, &args, Stdio::null(), Stdio::piped())?;
+    let stdout = process.child.stdout.take().map(spawn_reader);
+    let result = process.wait_timeout(COMMAND_TIMEOUT);
     let output = stdout.and_then(|thread| thread.join().ok()).unwrap_or_default();
-    ended.map(|()| output)
+    result.map(|()| output)
 }
 
-fn reader(mut from: impl Read + Send + 'static) -> std::thread::JoinHandle<String> {
+fn spawn_reader(mut from: impl Read + Send + 'static) -> std::thread::JoinHandle<String> {
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         let _ = from.read_to_end(&mut bytes);
@@ -411,14 +413,14 @@ fn reader(mut from: impl Read + Send + 'static) -> std::thread::JoinHandle<Strin
     })
 }
 
-/// A running command whose messages are collected. Killed when dropped.
-struct Transfer {
+/// A running command whose standard error is collected. Killed when dropped.
+struct Subprocess {
     child: Child,
     command: String,
     stderr: Option<std::thread::JoinHandle<String>>,
 }
 
-impl Transfer {
+impl Subprocess {
     fn start<A: AsRef<OsStr>>(
         program: &'static str,
         args: &[A],
@@ -438,28 +440,32 @@ impl Transfer {
             io::ErrorKind::NotFound => ProviderError::Missing { program },
             _ => ProviderError::Command { command: command.clone(), stderr: err.to_string() },
         })?;
-        let stderr = child.stderr.take().map(reader);
+        let stderr = child.stderr.take().map(spawn_reader);
         Ok(Self { child, command, stderr })
     }
 
-    fn end(mut self) -> Result<(), VolumeError> {
+    fn wait(mut self) -> Result<(), VolumeError> {
         let status = self.child.wait().map_err(VolumeError::io("wait for", &self.command))?;
         self.result(status)
     }
 
-    fn end_within(mut self, limit: Duration) -> Result<(), VolumeError> {
+    fn wait_timeout(mut self, timeout: Duration) -> Result<(), VolumeError> {
         let start = Instant::now();
-        let mut pause = Duration::from_millis(1);
+        let mut polls = 0;
         loop {
             if let Some(status) = self.child.try_wait().map_err(VolumeError::io("wait for", &self.command))? {
                 return self.result(status);
             }
-            if start.elapsed() > limit {
+            if start.elapsed() > timeout {
                 let command = self.command.clone();
-                return Err(ProviderError::Timeout { command, seconds: limit.as_secs() }.into());
+                return Err(ProviderError::Timeout { command, seconds: timeout.as_secs() }.into());
             }
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(50));
+            std::thread::sleep(flynn_tasks::exponential_delay(
+                Duration::from_millis(1),
+                Duration::from_millis(50),
+                polls,
+            ));
+            polls += 1;
         }
     }
 
@@ -473,7 +479,7 @@ impl Transfer {
     }
 }
 
-impl Drop for Transfer {
+impl Drop for Subprocess {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
             let _ = self.child.kill();
@@ -487,14 +493,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_zfs_are_told_apart() {
+    fn zfs_errors_are_classified() {
         for (text, class) in [
-            ("cannot open 'p/data/x': dataset does not exist", Class::Missing),
-            ("cannot import 'p': no such pool available", Class::Missing),
-            ("could not find any snapshots to destroy; check snapshot names.", Class::Missing),
-            ("cannot create 'p/data/x': dataset already exists", Class::Exists),
-            ("cannot destroy 'p/data/x': dataset is busy", Class::Busy),
-            ("cannot destroy 'p/data/x': filesystem has children", Class::Other),
+            ("cannot open 'p/data/x': dataset does not exist", ErrorClass::Missing),
+            ("cannot import 'p': no such pool available", ErrorClass::Missing),
+            ("could not find any snapshots to destroy; check snapshot names.", ErrorClass::Missing),
+            ("cannot create 'p/data/x': dataset already exists", ErrorClass::Exists),
+            ("cannot destroy 'p/data/x': dataset is busy", ErrorClass::Busy),
+            ("cannot destroy 'p/data/x': filesystem has children", ErrorClass::Other),
         ] {
             assert_eq!(classify(text), class, "{text}");
         }
@@ -517,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_program_and_a_failing_one_say_so() {
+    fn missing_and_failing_programs_are_reported() {
         let err = run("no-such-zfs-program", ["x"]).unwrap_err().to_string();
         assert!(err.starts_with("no-such-zfs-program command is not available"), "{err}");
         let err = run("ls", ["/no/such/path"]).unwrap_err().to_string();
@@ -525,10 +531,10 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_hangs_is_ended() {
-        let transfer = Transfer::start("sleep", &["100"], Stdio::null(), Stdio::null()).unwrap();
-        let pid = transfer.child.id();
-        let err = transfer.end_within(Duration::from_millis(20)).unwrap_err();
+    fn a_command_that_hangs_is_killed() {
+        let process = Subprocess::start("sleep", &["100"], Stdio::null(), Stdio::null()).unwrap();
+        let pid = process.child.id();
+        let err = process.wait_timeout(Duration::from_millis(20)).unwrap_err();
         assert!(err.to_string().starts_with("`sleep 100` did not end within"), "{err}");
         assert!(!Path::new(&format!("/proc/{pid}")).exists());
     }

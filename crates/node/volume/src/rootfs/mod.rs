@@ -1,7 +1,6 @@
 //! Root file systems of jobs: layers below, a scratch file system of limited size on top.
 //!
-//! What exists is told by the folder `scratch`: `<job>.json` is written before anything else of a job and removed after
-//! everything else.
+//! The directory `scratch` is the source of truth: a job's `<job>.json` is written first and removed last.
 
 mod scratch;
 
@@ -20,25 +19,26 @@ use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
 use crate::error::RootfsError;
-use crate::layer::{LayerGuard, Layers};
+use crate::layer::{LayerGuard, LayerStore};
 use crate::mount;
 use crate::sys;
-use scratch::Scratches;
+use scratch::ScratchImages;
 
-/// Most layers of one root file system (`OVL_MAX_STACK` in the kernel).
+/// Maximum number of layers of one root file system (`OVL_MAX_STACK` in the kernel).
 pub(crate) const MAX_LAYERS: usize = 500;
 /// Smallest scratch space: below, ext4 has no room for its own tables.
 pub(crate) const MIN_SCRATCH_BYTES: u64 = 1 << 20;
-/// Names of the overlay's folders in the scratch file system.
+/// Names of the overlay's directories in the scratch file system.
 const UPPER: &str = "overlay-upperdir";
 const WORK: &str = "overlay-workdir";
 
-/// A job's mounted root file system. It stays when this is dropped: [`crate::VolumeManager::release_rootfs`] ends it.
+/// A job's mounted root file system. It stays when this is dropped: [`crate::VolumeManager::release_rootfs`] removes
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rootfs {
     /// Where it is mounted.
     pub path: PathBuf,
-    /// What the job wrote: the overlay's upper folder. Not to be changed while the job runs.
+    /// The overlay's upper directory, which holds the job's writes. Do not modify it while the job runs.
     pub upper: PathBuf,
     /// Size of the scratch space in bytes.
     pub scratch_bytes: u64,
@@ -60,17 +60,17 @@ const PLAN_FORMAT: u32 = 1;
 #[derive(Debug)]
 struct Entry {
     plan: Plan,
-    /// Keeps the layers; empty for what was found broken.
-    _held: Vec<LayerGuard>,
+    /// Keeps the layers from being collected. May be empty for a broken entry.
+    _layers: Vec<LayerGuard>,
     mounted: bool,
 }
 
-/// All root file systems with scratch space below one folder.
+/// All root file systems with scratch space below one directory.
 #[derive(Debug)]
 pub(crate) struct RootfsTable {
     dir: PathBuf,
     min_free_bytes: u64,
-    scratches: Scratches,
+    scratch_images: ScratchImages,
     jobs: Mutex<HashMap<JobId, Slot>>,
     events: tokio::sync::broadcast::Sender<VolumeEvent>,
 }
@@ -79,10 +79,10 @@ pub(crate) struct RootfsTable {
 type Slot = Arc<Mutex<Option<Entry>>>;
 
 impl RootfsTable {
-    /// Finds what earlier managers made.
+    /// Loads the root file systems that earlier managers created.
     pub(crate) fn open(
         dir: PathBuf,
-        layers: &Layers,
+        layers: &LayerStore,
         min_free_bytes: u64,
         events: tokio::sync::broadcast::Sender<VolumeEvent>,
     ) -> io::Result<Self> {
@@ -93,7 +93,7 @@ impl RootfsTable {
         for file in fs::read_dir(&dir)? {
             let path = file?.path();
             if path.extension().is_some_and(|e| e == "new") {
-                fs::remove_file(&path)?; // a template in the making
+                fs::remove_file(&path)?; // an unfinished template
                 continue;
             }
             let Some(job) = path.file_stem().and_then(|n| n.to_str()).and_then(|n| n.parse::<JobId>().ok()) else {
@@ -112,11 +112,18 @@ impl RootfsTable {
             });
             let mounted = mounts.get(&plan.target).is_some_and(|kind| kind == "overlay")
                 && mounts.contains_key(&dir.join("mnt").join(job.as_str()));
-            let held: Vec<_> = plan.layers.iter().filter_map(|id| layers.hold_mounted(id).ok().flatten()).collect();
-            let entry = Entry { plan, _held: held, mounted };
+            let acquired: Vec<_> =
+                plan.layers.iter().filter_map(|id| layers.acquire_mounted(id).ok().flatten()).collect();
+            let entry = Entry { plan, _layers: acquired, mounted };
             jobs.insert(job, Arc::new(Mutex::new(Some(entry))));
         }
-        Ok(Self { scratches: Scratches::new(dir.clone()), dir, min_free_bytes, jobs: Mutex::new(jobs), events })
+        Ok(Self {
+            scratch_images: ScratchImages::new(dir.clone()),
+            dir,
+            min_free_bytes,
+            jobs: Mutex::new(jobs),
+            events,
+        })
     }
 
     fn plan_path(&self, job: &JobId) -> PathBuf {
@@ -143,21 +150,21 @@ impl RootfsTable {
     pub(crate) fn infos(&self) -> Vec<VolumeInfo> {
         let slots: Vec<_> = self.jobs.lock().iter().map(|(job, slot)| (job.clone(), slot.clone())).collect();
         let info = |(job, slot): (JobId, Slot)| {
-            // What is being changed right now is not waited for.
+            // Skip entries that are being changed, instead of blocking.
             let created_at = slot.try_lock()?.as_ref()?.plan.created_at;
             Some(info(&job, created_at))
         };
         slots.into_iter().filter_map(info).collect()
     }
 
-    /// Makes scratch space for the next job ready, so that it need not wait for `mkfs`. Blocks.
+    /// Prepares the scratch template, so that the next job need not wait for `mkfs`. Blocks.
     pub(crate) fn warm_up(&self, scratch_bytes: u64) {
-        if let Err(err) = self.scratches.template(scratch_bytes) {
+        if let Err(err) = self.scratch_images.template(scratch_bytes) {
             warn!(error = %err, "scratch space could not be prepared");
         }
     }
 
-    /// Makes a root file system, or finds the one that the job has. Blocks.
+    /// Creates a root file system, or returns the job's existing one. Blocks.
     pub(crate) fn create(
         &self,
         job: &JobId,
@@ -196,15 +203,15 @@ impl RootfsTable {
         let built = self.build(job, layers, &plan);
         if let Err(err) = built {
             if let Err(err) = self.tear_down(job, &plan) {
-                warn!(job_id = %job, error = %err, "a half-made root file system could not be removed");
-                *slot = Some(Entry { plan, _held: Vec::new(), mounted: false });
+                warn!(job_id = %job, error = %err, "a partly created root file system could not be removed");
+                *slot = Some(Entry { plan, _layers: Vec::new(), mounted: false });
                 return Err(err);
             }
             return Err(err);
         }
         let rootfs = self.rootfs(job, &plan);
-        self.tell(VolumeEventKind::Create, job, plan.created_at);
-        *slot = Some(Entry { plan, _held: layers.to_vec(), mounted: true });
+        self.publish(VolumeEventKind::Create, job, plan.created_at);
+        *slot = Some(Entry { plan, _layers: layers.to_vec(), mounted: true });
         Ok(rootfs)
     }
 
@@ -219,7 +226,7 @@ impl RootfsTable {
         slot.as_ref().filter(|entry| entry.mounted).map(|entry| self.rootfs(job, &entry.plan))
     }
 
-    fn tell(&self, kind: VolumeEventKind, job: &JobId, created_at: GoTime) {
+    fn publish(&self, kind: VolumeEventKind, job: &JobId, created_at: GoTime) {
         let _ = self.events.send(VolumeEvent { kind, volume: info(job, created_at) });
     }
 
@@ -237,21 +244,23 @@ impl RootfsTable {
         // Not synced: after a power cut there are no mounts either, and leftovers are found by their names.
         let json = serde_json::to_vec(plan).map_err(|err| RootfsError::io("write", &plan_path)(err.into()))?;
         fs::write(&plan_path, json).map_err(RootfsError::io("write", &plan_path))?;
-        let (image, scratch) = (self.image_path(job), self.mount_path(job));
-        let image_file = self.scratches.create(&image, plan.scratch_bytes)?;
+        let image = self.image_path(job);
+        let scratch = self.mount_path(job);
+        let image_file = self.scratch_images.create(&image, plan.scratch_bytes)?;
         let device =
             sys::LoopDevice::attach(&image_file, false).map_err(RootfsError::io("attach a loop device to", &image))?;
         make_dir(&scratch)?;
         mount::scratch_ext4(&device.path, &scratch).map_err(|err| RootfsError::Mount {
-            what: "mount scratch space at",
+            action: "mount scratch space at",
             path: scratch.clone(),
             reason: err.to_string(),
         })?;
-        let (upper, work) = (scratch.join(UPPER), scratch.join(WORK));
+        let upper = scratch.join(UPPER);
+        let work = scratch.join(WORK);
         for dir in [&upper, &work] {
-            fs::create_dir(dir).map_err(RootfsError::io("make folder", dir))?;
+            fs::create_dir(dir).map_err(RootfsError::io("create directory", dir))?;
         }
-        // The root folder of an overlay has the attributes of the upper one.
+        // The root directory of an overlay has the attributes of the upper one.
         if let Some(meta) = layers.last().and_then(|top| fs::metadata(top.path()).ok()) {
             let set = std::os::unix::fs::chown(&upper, Some(meta.uid()), Some(meta.gid()))
                 .and_then(|()| fs::set_permissions(&upper, fs::Permissions::from_mode(meta.mode() & 0o7777)));
@@ -260,24 +269,24 @@ impl RootfsTable {
         make_dir(&plan.target)?;
         let lowers: Vec<_> = layers.iter().rev().map(|l| l.path().to_owned()).collect();
         mount::overlay(&lowers, &upper, &work, &plan.target).map_err(|err| RootfsError::Mount {
-            what: "mount the root file system at",
+            action: "mount the root file system at",
             path: plan.target.clone(),
             reason: err.to_string(),
         })
     }
 
-    /// Unmounts and frees everything of a job; doing so again is success. Blocks.
+    /// Unmounts a job's root file system and frees its scratch space. Idempotent. Blocks.
     pub(crate) fn release(&self, job: &JobId) -> Result<(), RootfsError> {
         let slot = self.jobs.lock().get(job).cloned();
         let Some(slot) = slot else { return Ok(()) };
         let mut guard = slot.lock();
         if let Some(entry) = &*guard {
             self.tear_down(job, &entry.plan)?;
-            self.tell(VolumeEventKind::Destroy, job, entry.plan.created_at);
+            self.publish(VolumeEventKind::Destroy, job, entry.plan.created_at);
             *guard = None;
         }
         let mut jobs = self.jobs.lock();
-        // Somebody who waits for this slot keeps it in the table.
+        // Keep the slot in the table if another thread is waiting for it.
         if jobs.get(job).is_some_and(|s| Arc::ptr_eq(s, &slot)) && Arc::strong_count(&slot) == 2 {
             jobs.remove(job);
         }
@@ -288,41 +297,41 @@ impl RootfsTable {
         let scratch = self.mount_path(job);
         if !plan.target.as_os_str().is_empty() {
             mount::release(&plan.target).map_err(RootfsError::io("unmount", &plan.target))?;
-            let _ = fs::remove_dir(&plan.target); // whoever chose it may keep something there
+            let _ = fs::remove_dir(&plan.target); // the caller may keep other files there
         }
         if let Ok(dir) = mount::open_dir(&scratch.join(UPPER))
-            && let Err(err) = sys::abandon_ext4(std::os::fd::AsFd::as_fd(&dir))
+            && let Err(err) = sys::shut_down_ext4(std::os::fd::AsFd::as_fd(&dir))
         {
-            debug!(job_id = %job, error = %err, "scratch space is written out before it is dropped");
+            debug!(job_id = %job, error = %err, "cannot shut down the scratch file system; unmounting will flush it");
         }
         mount::release(&scratch).map_err(RootfsError::io("unmount", &scratch))?;
-        gone(fs::remove_dir(&scratch)).map_err(RootfsError::io("remove", &scratch))?;
+        ignore_not_found(fs::remove_dir(&scratch)).map_err(RootfsError::io("remove", &scratch))?;
         for path in [self.image_path(job), self.plan_path(job)] {
-            gone(fs::remove_file(&path)).map_err(RootfsError::io("remove", &path))?;
+            ignore_not_found(fs::remove_file(&path)).map_err(RootfsError::io("remove", &path))?;
         }
         Ok(())
     }
 
-    /// Removes what belongs to none of `live`: jobs of the table, and files and mounts that are in no table. Blocks.
+    /// Releases all jobs except `live`, and removes files and mounts that have no entry in the table. Blocks.
     pub(crate) fn clean(&self, live: &[JobId]) -> Vec<RootfsError> {
         let mut errors = Vec::new();
         for job in self.jobs().iter().filter(|job| !live.contains(job)) {
             errors.extend(self.release(job).err());
         }
-        let known = self.jobs();
-        let unknown = |name: &str| name.parse::<JobId>().ok().filter(|job| !known.contains(job));
-        let mut strays = Vec::new();
+        let tracked = self.jobs();
+        let unknown = |name: &str| name.parse::<JobId>().ok().filter(|job| !tracked.contains(job));
+        let mut orphans = Vec::new();
         for (dir, extension) in [(self.dir.join("mnt"), ""), (self.dir.clone(), "img")] {
             for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {
                 let path = entry.path();
                 let matches = extension.is_empty() || path.extension().is_some_and(|e| e == extension);
                 let name = if extension.is_empty() { path.file_name() } else { path.file_stem() };
                 if let Some(job) = name.and_then(|n| n.to_str()).filter(|_| matches).and_then(unknown) {
-                    strays.push(job);
+                    orphans.push(job);
                 }
             }
         }
-        for job in strays {
+        for job in orphans {
             let plan = Plan {
                 format: PLAN_FORMAT,
                 created_at: GoTime::UNSET,
@@ -342,10 +351,10 @@ fn info(job: &JobId, created_at: GoTime) -> VolumeInfo {
 }
 
 fn make_dir(path: &Path) -> Result<(), RootfsError> {
-    fs::create_dir_all(path).map_err(RootfsError::io("make folder", path))
+    fs::create_dir_all(path).map_err(RootfsError::io("create directory", path))
 }
 
-fn gone(result: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,

@@ -1,4 +1,4 @@
-//! Empty ext4 images, quickly: `mkfs` once per size, then only its few blocks that are not zero are written.
+//! Creates empty ext4 images quickly: runs `mkfs` once per size, then copies only its few non-zero blocks.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Read;
@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 
 use crate::error::RootfsError;
 
-/// Sizes whose templates are kept.
+/// Maximum number of cached templates, one per size.
 const MAX_TEMPLATES: usize = 16;
 const BLOCK: usize = 4096;
 
-/// No journal: what is in there is dropped after a crash. Tables are not written beforehand.
-const MKFS: [&str; 9] =
+/// No journal, because the content is discarded after a crash. Inode tables are initialized lazily.
+const MKFS_ARGS: [&str; 9] =
     ["-q", "-F", "-m", "0", "-L", "rootfs", "-O", "^has_journal,^resize_inode", "-Elazy_itable_init=1,nodiscard"];
 
 /// The blocks of an empty file system of one size.
@@ -28,13 +28,13 @@ pub(super) struct Template {
 }
 
 #[derive(Debug)]
-pub(super) struct Scratches {
+pub(super) struct ScratchImages {
     dir: PathBuf,
-    /// Most recently made last.
+    /// Oldest first.
     templates: Mutex<Vec<Arc<Template>>>,
 }
 
-impl Scratches {
+impl ScratchImages {
     pub(super) fn new(dir: PathBuf) -> Self {
         Self { dir, templates: Mutex::default() }
     }
@@ -55,11 +55,11 @@ impl Scratches {
 
     pub(super) fn template(&self, size_bytes: u64) -> Result<Arc<Template>, RootfsError> {
         let size_bytes = size_bytes / BLOCK as u64 * BLOCK as u64;
-        let found = self.templates.lock().iter().find(|t| t.size_bytes == size_bytes).cloned();
-        if let Some(template) = found {
+        let cached = self.templates.lock().iter().find(|t| t.size_bytes == size_bytes).cloned();
+        if let Some(template) = cached {
             return Ok(template);
         }
-        let template = Arc::new(self.make(size_bytes)?);
+        let template = Arc::new(self.build_template(size_bytes)?);
         let mut templates = self.templates.lock();
         templates.retain(|t| t.size_bytes != size_bytes);
         if templates.len() == MAX_TEMPLATES {
@@ -69,28 +69,28 @@ impl Scratches {
         Ok(template)
     }
 
-    fn make(&self, size_bytes: u64) -> Result<Template, RootfsError> {
+    fn build_template(&self, size_bytes: u64) -> Result<Template, RootfsError> {
         let path = self.dir.join(format!("template-{}.new", uuid::Uuid::new_v4()));
-        let made = mkfs(&path, size_bytes).and_then(|()| {
+        let template = mkfs(&path, size_bytes).and_then(|()| {
             read_runs(&path).map(|runs| Template { size_bytes, runs }).map_err(RootfsError::io("read", &path))
         });
         let _ = fs::remove_file(&path);
-        made
+        template
     }
 }
 
 fn mkfs(path: &Path, size_bytes: u64) -> Result<(), RootfsError> {
     File::create(path).and_then(|f| f.set_len(size_bytes)).map_err(RootfsError::io("write", path))?;
-    let output = Command::new("mkfs.ext4").args(MKFS).arg(path).stdin(Stdio::null()).output().map_err(|err| {
+    let output = Command::new("mkfs.ext4").args(MKFS_ARGS).arg(path).stdin(Stdio::null()).output().map_err(|err| {
         let hint = if err.kind() == std::io::ErrorKind::NotFound { "install e2fsprogs" } else { "" };
         RootfsError::Mkfs { reason: format!("{err} {hint}").trim_end().to_owned() }
     })?;
     if output.status.success() {
         return Ok(());
     }
-    // One that was killed says nothing itself.
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(RootfsError::Mkfs { reason: format!("{}: {}", output.status, said.trim()) })
+    // Include the status, because a killed process prints nothing.
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(RootfsError::Mkfs { reason: format!("{}: {}", output.status, stderr.trim()) })
 }
 
 /// Blocks that are not zero.
@@ -101,7 +101,7 @@ fn read_runs(path: &Path) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
     let mut offset = 0;
     let mut block = [0; BLOCK];
     while offset < len {
-        // Holes are skipped where the file system can tell them.
+        // Skip holes if the file system reports them.
         match rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(offset)) {
             Ok(data) => offset = data / BLOCK as u64 * BLOCK as u64,
             Err(rustix::io::Errno::NXIO) => break,

@@ -8,7 +8,7 @@ use crate::error::StreamError;
 
 /// Begins every stream; the digit is the version.
 pub(crate) const MAGIC: &[u8] = b"flynn-volume-stream 1\n";
-/// Most bytes of one piece of data; files are compared in blocks of this size.
+/// Maximum size of one data item. Files are compared in blocks of this size.
 pub(crate) const BLOCK_BYTES: usize = 128 << 10;
 /// `PATH_MAX`
 const MAX_PATH_LEN: usize = 4096;
@@ -16,12 +16,12 @@ const MAX_PATH_LEN: usize = 4096;
 const MAX_XATTR_LEN: usize = 64 << 10;
 const MAX_XATTRS: u32 = 16 << 10;
 
-/// What the stream is of.
+/// Identifies the stream's snapshot and its base.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     /// Name of the snapshot.
     pub(crate) name: String,
-    /// Name of the snapshot that the stream is a difference to.
+    /// Name of the base snapshot of an incremental stream.
     pub(crate) base: Option<String>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) enum Kind {
 /// Everything about a file but its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    /// Relative to the tree; empty for the tree's own folder.
+    /// Relative to the tree; empty for the tree's own directory.
     pub(crate) path: Vec<u8>,
     pub(crate) kind: Kind,
     /// Permission bits, with set-uid, set-gid and sticky.
@@ -79,7 +79,7 @@ pub(crate) enum Item {
         offset: u64,
         len: u64,
     },
-    /// The base's file or folder is not in the snapshot.
+    /// The base's file or directory is not in the snapshot.
     Remove {
         path: Vec<u8>,
     },
@@ -205,7 +205,7 @@ impl<R: Read> Decoder<R> {
         }
         let mut name = || {
             let bytes = this.bytes(MAX_PATH_LEN, "a snapshot's name is too long")?;
-            String::from_utf8(bytes).map_err(|_| StreamError::Invalid("a snapshot's name is no text"))
+            String::from_utf8(bytes).map_err(|_| StreamError::Invalid("a snapshot's name is not valid UTF-8"))
         };
         let header = Header { name: name()?, base: Some(name()?).filter(|base| !base.is_empty()) };
         if header.name.is_empty() {
@@ -228,9 +228,9 @@ impl<R: Read> Decoder<R> {
             b'R' => Item::Remove { path: self.path()? },
             b'Z' => {
                 let expected = self.hash.clone().finalize();
-                let mut got = [0; 32];
-                read_exact(&mut self.input, &mut got)?;
-                return if got[..] == expected[..] { Ok(None) } else { Err(StreamError::Checksum) };
+                let mut actual = [0; 32];
+                read_exact(&mut self.input, &mut actual)?;
+                return if actual[..] == expected[..] { Ok(None) } else { Err(StreamError::Checksum) };
             }
             _ => return Err(StreamError::Invalid("unknown item")),
         }))
@@ -251,7 +251,10 @@ impl<R: Read> Decoder<R> {
             b'h' => Kind::HardLink { to: self.path()? },
             _ => return Err(StreamError::Invalid("unknown kind of file")),
         };
-        let (mode, uid, gid, nanos) = (self.u32()?, self.u32()?, self.u32()?, self.u32()?);
+        let mode = self.u32()?;
+        let uid = self.u32()?;
+        let gid = self.u32()?;
+        let nanos = self.u32()?;
         let secs = self.u64()?.cast_signed();
         if mode > 0o7777 || nanos >= 1_000_000_000 {
             return Err(StreamError::Invalid("a file's mode or time is impossible"));

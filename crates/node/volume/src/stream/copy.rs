@@ -11,9 +11,9 @@ use super::scan::Tree;
 use super::write::Writer;
 use crate::error::StreamError;
 
-/// Copies the tree `from` to the new folder `to`.
+/// Copies the tree `from` to the new directory `to`.
 pub(crate) fn tree(from: &Path, to: &Path) -> Result<(), StreamError> {
-    fs::create_dir(to).map_err(StreamError::io("make folder", to))?;
+    fs::create_dir(to).map_err(StreamError::io("create directory", to))?;
     let source = Tree::open(from)?;
     let mut writer = Writer::open(to)?;
     let mut skipped = Vec::new();
@@ -23,10 +23,10 @@ pub(crate) fn tree(from: &Path, to: &Path) -> Result<(), StreamError> {
             Kind::File { .. } => match source.open_at(&path, OFlags::RDONLY | OFlags::NOFOLLOW) {
                 Ok(fd) => Some(File::from(fd)),
                 Err(Errno::NOENT) => {
-                    skipped.push(path); // it went away meanwhile
+                    skipped.push(path); // deleted meanwhile
                     continue;
                 }
-                Err(err) => return Err(StreamError::io("open", source.full(&path))(err.into())),
+                Err(err) => return Err(StreamError::io("open", source.full_path(&path))(err.into())),
             },
             Kind::HardLink { to } if skipped.contains(to) => continue,
             _ => None,

@@ -1,8 +1,8 @@
 //! File trees: copied, and sent as streams between nodes.
 //!
 //! A stream is [`MAGIC`], a header, then for each file, sorted by path, an entry and its data; at the end a SHA-256 of
-//! everything before. It keeps what a file system keeps: owners, modes, times, extended attributes (ACLs, capabilities),
-//! links of both kinds, devices, holes. A stream with a base holds only differences, of files' content in blocks.
+//! everything before. It preserves owners, modes, times, extended attributes (ACLs, capabilities), links of both kinds,
+//! devices, holes. An incremental stream holds only the changes, and only the changed blocks of files.
 
 mod codec;
 pub(crate) mod copy;

@@ -1,4 +1,4 @@
-//! Makes a tree of a stream.
+//! Applies a stream to a file tree.
 
 use std::io::{BufReader, Read};
 use std::path::Path;
@@ -23,7 +23,8 @@ impl<'a> Receiver<'a> {
         &self.header
     }
 
-    /// Changes the tree at `root`, which holds the base or nothing, into the snapshot. After an error it is of no use.
+    /// Changes the tree at `root`, which holds the base or nothing, into the snapshot. After an error the tree must be
+    /// discarded.
     pub(crate) fn apply(&mut self, root: &Path) -> Result<(), StreamError> {
         let mut writer = Writer::open(root)?;
         while let Some(item) = self.decoder.item()? {

@@ -1,5 +1,5 @@
-//! Reads a tree: what is in it, and where its files have data. Nothing outside is ever reached, whatever a job puts
-//! into its volume meanwhile: every path is opened beneath the tree and through no link.
+//! Lists a tree's entries and the data ranges of its files. A job that modifies its volume meanwhile cannot redirect
+//! the scan outside it: every path is opened beneath the root, without following symbolic links.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -30,8 +30,8 @@ impl Tree {
         self.root.as_fd()
     }
 
-    /// For messages.
-    pub(super) fn full(&self, path: &[u8]) -> PathBuf {
+    /// Returns the full path, for error messages.
+    pub(super) fn full_path(&self, path: &[u8]) -> PathBuf {
         if path.is_empty() { self.path.clone() } else { self.path.join(OsStr::from_bytes(path)) }
     }
 
@@ -39,8 +39,8 @@ impl Tree {
         open_beneath(self.fd(), path, flags)
     }
 
-    /// Everything in the tree, sorted by path, folders before what is in them. What vanishes meanwhile is left out.
-    /// Files that have several names appear once as what they are, then as links to that.
+    /// Returns all entries sorted by path, so directories precede their contents. Skips files that are deleted
+    /// meanwhile. A file with several names appears once as a file, then as hard links to it.
     pub(super) fn scan(&self) -> Result<Vec<Entry>, StreamError> {
         let mut entries = Vec::new();
         let mut pending = vec![Vec::new()];
@@ -107,7 +107,7 @@ impl Tree {
         match read() {
             Ok(found) => Ok(Some(found)),
             Err(Errno::NOENT) if !path.is_empty() => Ok(None),
-            Err(err) => Err(StreamError::io("read", self.full(path))(err.into())),
+            Err(err) => Err(StreamError::io("read", self.full_path(path))(err.into())),
         }
     }
 
@@ -115,7 +115,7 @@ impl Tree {
         let read = || {
             let mut children = Vec::new();
             let dir = match self.open_at(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW) {
-                Err(Errno::NOENT | Errno::NOTDIR) => return Ok(children), // it went away
+                Err(Errno::NOENT | Errno::NOTDIR) => return Ok(children), // deleted meanwhile
                 dir => dir?,
             };
             for entry in Dir::new(dir)? {
@@ -127,7 +127,7 @@ impl Tree {
             }
             Ok(children)
         };
-        read().map_err(|err: Errno| StreamError::io("list", self.full(path))(err.into()))
+        read().map_err(|err: Errno| StreamError::io("list", self.full_path(path))(err.into()))
     }
 }
 
@@ -139,7 +139,7 @@ pub(super) fn open_beneath(root: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> 
     openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve)
 }
 
-/// Extended attributes, sorted, by way of the descriptor's name, which also works for those that cannot be read from.
+/// Returns the sorted extended attributes. Uses `/proc/self/fd`, which also works for `O_PATH` descriptors.
 fn xattrs(fd: &OwnedFd) -> rustix::io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let name = format!("/proc/self/fd/{}", fd.as_raw_fd());
     let mut list = vec![0; 64 << 10];
@@ -159,7 +159,7 @@ fn xattrs(fd: &OwnedFd) -> rustix::io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     Ok(xattrs)
 }
 
-/// Where a file has data: ranges `(start, end)` without holes, in order.
+/// Returns a file's data ranges `(start, end)`, in order and without holes.
 pub(super) fn data_ranges(file: BorrowedFd<'_>, size_bytes: u64) -> io::Result<Vec<(u64, u64)>> {
     use rustix::fs::{SeekFrom, seek};
     let mut ranges = Vec::new();
@@ -168,7 +168,7 @@ pub(super) fn data_ranges(file: BorrowedFd<'_>, size_bytes: u64) -> io::Result<V
         let start = match seek(file, SeekFrom::Data(at)) {
             Ok(start) => start,
             Err(Errno::NXIO) => break,
-            Err(Errno::INVAL) => return Ok(vec![(0, size_bytes)]), // a file system that knows no holes
+            Err(Errno::INVAL) => return Ok(vec![(0, size_bytes)]), // the file system does not report holes
             Err(err) => return Err(err.into()),
         };
         let end = seek(file, SeekFrom::Hole(start))?.min(size_bytes);

@@ -1,4 +1,4 @@
-//! Makes a stream of a snapshot, or of its difference to an older one.
+//! Encodes a snapshot as a full or incremental stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -22,20 +22,20 @@ pub(crate) fn send(
 ) -> Result<(), StreamError> {
     let snapshot = Tree::open(snapshot)?;
     let entries = snapshot.scan()?;
-    let encoder = Encoder::new(BufWriter::with_capacity(2 * BLOCK_BYTES, out), header).map_err(lost)?;
+    let encoder = Encoder::new(BufWriter::with_capacity(2 * BLOCK_BYTES, out), header).map_err(write_error)?;
     let mut sender = Sender { snapshot: &snapshot, encoder };
     match base {
         None => {
             for entry in entries {
-                sender.whole(entry)?;
+                sender.send_full(entry)?;
             }
         }
-        Some(base) => sender.difference(entries, &Tree::open(base)?)?,
+        Some(base) => sender.send_incremental(entries, &Tree::open(base)?)?,
     }
-    sender.encoder.finish().map_err(lost)
+    sender.encoder.finish().map_err(write_error)
 }
 
-fn lost(err: std::io::Error) -> StreamError {
+fn write_error(err: std::io::Error) -> StreamError {
     StreamError::io("write to", "the receiver")(err)
 }
 
@@ -45,43 +45,43 @@ struct Sender<'a, W: Write> {
 }
 
 impl<W: Write> Sender<'_, W> {
-    fn whole(&mut self, entry: Entry) -> Result<(), StreamError> {
+    fn send_full(&mut self, entry: Entry) -> Result<(), StreamError> {
         let file = match entry.kind {
             Kind::File { size_bytes, .. } => Some((entry.path.clone(), size_bytes)),
             _ => None,
         };
-        self.encoder.item(&Item::Entry(entry)).map_err(lost)?;
+        self.encoder.item(&Item::Entry(entry)).map_err(write_error)?;
         let Some((path, size_bytes)) = file else { return Ok(()) };
         let file = open(self.snapshot, &path)?;
-        let fail = || StreamError::io("read", self.snapshot.full(&path));
+        let fail = || StreamError::io("read", self.snapshot.full_path(&path));
         for (start, end) in data_ranges(file.as_fd(), size_bytes).map_err(fail())? {
             for (offset, len) in blocks(start, end) {
                 let mut buffer = vec![0; len];
                 file.read_exact_at(&mut buffer, offset).map_err(fail())?;
-                self.encoder.data(offset, &buffer).map_err(lost)?;
+                self.encoder.data(offset, &buffer).map_err(write_error)?;
             }
         }
         Ok(())
     }
 
-    fn difference(&mut self, entries: Vec<Entry>, base: &Tree) -> Result<(), StreamError> {
+    fn send_incremental(&mut self, entries: Vec<Entry>, base: &Tree) -> Result<(), StreamError> {
         let old: BTreeMap<Vec<u8>, Entry> = base.scan()?.into_iter().map(|e| (e.path.clone(), e)).collect();
         let (links, old_links) = (links(entries.iter()), links(old.values()));
         let new: BTreeSet<&[u8]> = entries.iter().map(|e| e.path.as_slice()).collect();
         let mut removed: Option<&[u8]> = None;
         for path in old.keys().filter(|path| !new.contains(path.as_slice())) {
-            // What is in a removed folder goes with it.
+            // Removing a directory also removes its contents.
             if removed.is_some_and(|dir| path.starts_with(dir) && path.get(dir.len()) == Some(&b'/')) {
                 continue;
             }
             removed = Some(path);
-            self.encoder.item(&Item::Remove { path: path.clone() }).map_err(lost)?;
+            self.encoder.item(&Item::Remove { path: path.clone() }).map_err(write_error)?;
         }
         let files = |entry: &&Entry| matches!(entry.kind, Kind::File { .. });
         let new_files: BTreeSet<Vec<u8>> = entries.iter().filter(files).map(|e| e.path.clone()).collect();
         let old_files: BTreeSet<&[u8]> = old.values().filter(files).map(|e| e.path.as_slice()).collect();
         for entry in entries {
-            // What has several names is only compared when it was and is a file of the same names.
+            // Compare a hard-linked file only if it was and is a regular file with the same set of names.
             let group = match &entry.kind {
                 Kind::HardLink { to } => to.clone(),
                 _ => entry.path.clone(),
@@ -93,67 +93,70 @@ impl<W: Write> Sender<'_, W> {
             match (&entry.kind, before.map(|b| &b.kind)) {
                 (Kind::HardLink { .. }, Some(Kind::HardLink { .. })) => {}
                 (Kind::File { .. }, Some(Kind::File { size_bytes: old_bytes, .. })) => {
-                    let (old_bytes, unchanged) = (*old_bytes, before == Some(&entry));
+                    let old_bytes = *old_bytes;
+                    let unchanged = before == Some(&entry);
                     self.patch(entry, base, old_bytes, unchanged)?;
                 }
-                // A folder's time changes with what is done in it: it is always said.
-                (Kind::Dir, _) => self.encoder.item(&Item::Entry(entry)).map_err(lost)?,
+                // Always send directories, because applying changes inside them alters their modification time.
+                (Kind::Dir, _) => self.encoder.item(&Item::Entry(entry)).map_err(write_error)?,
                 (kind, Some(old)) if kind == old && before == Some(&entry) => {}
-                _ => self.whole(entry)?,
+                _ => self.send_full(entry)?,
             }
         }
         Ok(())
     }
 
-    /// Sends the blocks of a file that differ. `unchanged`: all but its data is as it was, so that nothing is sent when
-    /// no block differs. Times are not trusted: a file can change and have its time set back.
+    /// Sends the blocks of a file that differ. `unchanged`: its metadata is the same, so nothing is sent when no block
+    /// differs. Times are not trusted: a file can change and have its time set back.
     fn patch(&mut self, mut entry: Entry, base: &Tree, old_bytes: u64, unchanged: bool) -> Result<(), StreamError> {
         let path = entry.path.clone();
         let Kind::File { size_bytes, patch } = &mut entry.kind else { return Ok(()) };
         let size_bytes = *size_bytes;
         *patch = true;
-        let (file, old) = (open(self.snapshot, &path)?, open(base, &path)?);
-        let fail = || StreamError::io("read", self.snapshot.full(&path));
+        let file = open(self.snapshot, &path)?;
+        let old = open(base, &path)?;
+        let fail = || StreamError::io("read", self.snapshot.full_path(&path));
         let ranges = data_ranges(file.as_fd(), size_bytes).map_err(fail())?;
         let old_ranges = data_ranges(old.as_fd(), old_bytes.min(size_bytes)).map_err(fail())?;
-        let mut begun = !unchanged;
-        if begun {
-            self.encoder.item(&Item::Entry(entry.clone())).map_err(lost)?;
+        let mut entry_sent = !unchanged;
+        if entry_sent {
+            self.encoder.item(&Item::Entry(entry.clone())).map_err(write_error)?;
         }
         for (start, end) in holes_over_data(&ranges, &old_ranges) {
-            self.begin(&mut begun, &entry)?;
-            self.encoder.item(&Item::Hole { offset: start, len: end - start }).map_err(lost)?;
+            self.send_entry_once(&mut entry_sent, &entry)?;
+            self.encoder.item(&Item::Hole { offset: start, len: end - start }).map_err(write_error)?;
         }
-        let (mut new_block, mut old_block) = (vec![0; BLOCK_BYTES], vec![0; BLOCK_BYTES]);
+        let mut new_block = vec![0; BLOCK_BYTES];
+        let mut old_block = vec![0; BLOCK_BYTES];
         for (start, end) in ranges {
             for (offset, len) in blocks(start, end) {
                 let block = &mut new_block[..len];
                 file.read_exact_at(block, offset).map_err(fail())?;
-                // Behind the old end there are zeros after the file is made longer.
-                let known = usize::try_from(old_bytes.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
-                old.read_exact_at(&mut old_block[..known], offset).map_err(fail())?;
-                old_block[known..len].fill(0);
+                // The receiver extends the old file with zeros.
+                let old_len = usize::try_from(old_bytes.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
+                old.read_exact_at(&mut old_block[..old_len], offset).map_err(fail())?;
+                old_block[old_len..len].fill(0);
                 if *block != old_block[..len] {
-                    self.begin(&mut begun, &entry)?;
-                    self.encoder.data(offset, &new_block[..len]).map_err(lost)?;
+                    self.send_entry_once(&mut entry_sent, &entry)?;
+                    self.encoder.data(offset, &new_block[..len]).map_err(write_error)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn begin(&mut self, begun: &mut bool, entry: &Entry) -> Result<(), StreamError> {
-        if *begun {
+    fn send_entry_once(&mut self, entry_sent: &mut bool, entry: &Entry) -> Result<(), StreamError> {
+        if *entry_sent {
             return Ok(());
         }
-        *begun = true;
-        self.encoder.item(&Item::Entry(entry.clone())).map_err(lost)
+        *entry_sent = true;
+        self.encoder.item(&Item::Entry(entry.clone())).map_err(write_error)
     }
 }
 
 fn open(tree: &Tree, path: &[u8]) -> Result<File, StreamError> {
     let fd = tree.open_at(path, OFlags::RDONLY | OFlags::NOFOLLOW);
-    fd.map(File::from).map_err(|err| StreamError::io("open", tree.full(path))(err.into()))
+    fd.map(File::from).map_err(|err| StreamError::io("open", tree.full_path(path))(err.into()))
 }
 
 /// Names of each file that has several, by the first of them.

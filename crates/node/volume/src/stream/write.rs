@@ -18,10 +18,10 @@ use super::codec::{Entry, Kind};
 use super::scan::Tree;
 use crate::error::StreamError;
 
-/// Writes entries in the order of their paths. A file's attributes are set after its data, a folder's at the end.
+/// Writes entries in the order of their paths. A file's attributes are set after its data, a directory's at the end.
 pub(super) struct Writer {
     tree: Tree,
-    /// The file whose data comes now.
+    /// The file that the next data items belong to.
     open: Option<(File, Entry)>,
     dirs: Vec<Entry>,
 }
@@ -31,12 +31,12 @@ impl Writer {
         Ok(Self { tree: Tree::open(root)?, open: None, dirs: Vec::new() })
     }
 
-    fn fail<'e>(&'e self, what: &'static str, path: &'e [u8]) -> impl Fn(Errno) -> StreamError + 'e {
-        move |err| StreamError::io(what, self.tree.full(path))(err.into())
+    fn fail<'e>(&'e self, action: &'static str, path: &'e [u8]) -> impl Fn(Errno) -> StreamError + 'e {
+        move |err| StreamError::io(action, self.tree.full_path(path))(err.into())
     }
 
-    /// The folder of `path`, and its last part.
-    fn place<'p>(&self, path: &'p [u8]) -> Result<(OwnedFd, &'p OsStr), StreamError> {
+    /// Opens the parent directory of `path`, and returns it with the file name.
+    fn open_parent<'p>(&self, path: &'p [u8]) -> Result<(OwnedFd, &'p OsStr), StreamError> {
         let split = path.iter().rposition(|b| *b == b'/');
         let (parent, name) = split.map_or((&path[..0], path), |at| (&path[..at], &path[at + 1..]));
         let flags = OFlags::PATH | OFlags::DIRECTORY;
@@ -44,30 +44,30 @@ impl Writer {
         Ok((parent_fd, OsStr::from_bytes(name)))
     }
 
-    /// Makes what `entry` says, in place of whatever was there; a file that is patched stays.
+    /// Creates `entry`, replacing an existing one. Existing directories and patched files are kept.
     pub(super) fn put(&mut self, entry: Entry) -> Result<(), StreamError> {
         self.close_file()?;
         let path = entry.path.clone();
         if path.is_empty() {
             if entry.kind != Kind::Dir {
-                return Err(StreamError::Invalid("the volume itself is no folder"));
+                return Err(StreamError::Invalid("the volume's root is not a directory"));
             }
             self.dirs.push(entry);
             return Ok(());
         }
-        let (parent, name) = self.place(&path)?;
+        let (parent, name) = self.open_parent(&path)?;
         let fail = self.fail("write", &path);
-        let there = match statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW) {
+        let existing = match statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => Some(FileType::from_raw_mode(stat.st_mode)),
             Err(Errno::NOENT) => None,
             Err(err) => return Err(fail(err)),
         };
         let patch = matches!(entry.kind, Kind::File { patch: true, .. });
-        if patch && there != Some(FileType::RegularFile) {
-            return Err(StreamError::Invalid("a difference is of a file that is not there"));
+        if patch && existing != Some(FileType::RegularFile) {
+            return Err(StreamError::Invalid("a patch refers to a missing file"));
         }
-        let keep = patch || (entry.kind == Kind::Dir && there == Some(FileType::Directory));
-        if there.is_some() && !keep {
+        let keep = patch || (entry.kind == Kind::Dir && existing == Some(FileType::Directory));
+        if existing.is_some() && !keep {
             self.remove(&path)?;
         }
         let private = Mode::from_raw_mode(0o600);
@@ -84,7 +84,7 @@ impl Writer {
                 let create = if patch { OFlags::empty() } else { OFlags::CREATE | OFlags::EXCL };
                 let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC | create;
                 let file = File::from(openat(&parent, name, flags, private).map_err(&fail)?);
-                file.set_len(*size_bytes).map_err(StreamError::io("write", self.tree.full(&path)))?;
+                file.set_len(*size_bytes).map_err(StreamError::io("write", self.tree.full_path(&path)))?;
                 drop(fail);
                 self.open = Some((file, entry));
                 return Ok(());
@@ -97,18 +97,18 @@ impl Writer {
             Kind::Fifo => mknodat(&parent, name, FileType::Fifo, private, 0).map_err(&fail)?,
             Kind::Socket => mknodat(&parent, name, FileType::Socket, private, 0).map_err(&fail)?,
             Kind::HardLink { to } => {
-                let (to_parent, to_name) = self.place(to)?;
+                let (to_parent, to_name) = self.open_parent(to)?;
                 // Its attributes are those of the other name.
                 return linkat(&to_parent, to_name, &parent, name, AtFlags::empty()).map_err(&fail);
             }
         }
-        self.attributes(&entry)
+        self.set_attributes(&entry)
     }
 
     /// Writes into the file of the last entry.
     pub(super) fn data(&mut self, offset: u64, bytes: &[u8]) -> Result<(), StreamError> {
         let (file, entry) = self.file(offset, bytes.len() as u64)?;
-        file.write_all_at(bytes, offset).map_err(StreamError::io("write", self.tree.full(&entry.path)))
+        file.write_all_at(bytes, offset).map_err(StreamError::io("write", self.tree.full_path(&entry.path)))
     }
 
     pub(super) fn hole(&mut self, offset: u64, len: u64) -> Result<(), StreamError> {
@@ -122,7 +122,8 @@ impl Writer {
         let mut at = offset;
         while at < offset + len {
             let piece = usize::try_from(offset + len - at).unwrap_or(usize::MAX).min(zeros.len());
-            file.write_all_at(&zeros[..piece], at).map_err(StreamError::io("write", self.tree.full(&entry.path)))?;
+            file.write_all_at(&zeros[..piece], at)
+                .map_err(StreamError::io("write", self.tree.full_path(&entry.path)))?;
             at += piece as u64;
         }
         Ok(())
@@ -134,12 +135,12 @@ impl Writer {
         let Kind::File { size_bytes, .. } = entry.kind else { return Err(StreamError::Invalid("data without a file")) };
         match offset.checked_add(len) {
             Some(end) if end <= size_bytes => Ok((file, entry)),
-            _ => Err(StreamError::Invalid("data behind a file's end")),
+            _ => Err(StreamError::Invalid("data beyond the end of a file")),
         }
     }
 
-    /// The content of the last entry's file is that of `source`, as far as it still has it. Blocks are shared where the
-    /// file system can do that.
+    /// Copies the last entry's content from `source`, which may have shrunk meanwhile. Uses a reflink if the file
+    /// system supports it.
     pub(super) fn data_from(&mut self, source: &File) -> Result<(), StreamError> {
         let Some((file, entry)) = &self.open else { return Err(StreamError::Invalid("data without a file")) };
         let Kind::File { size_bytes, .. } = entry.kind else { return Err(StreamError::Invalid("data without a file")) };
@@ -155,16 +156,16 @@ impl Writer {
             }
             Ok(())
         };
-        copy().map_err(StreamError::io("write", self.tree.full(&entry.path)))
+        copy().map_err(StreamError::io("write", self.tree.full_path(&entry.path)))
     }
 
-    /// Removes a file or a folder with all that is in it. What is not there is gone.
+    /// Removes a file, or a directory recursively. Succeeds if it does not exist.
     pub(super) fn remove(&self, path: &[u8]) -> Result<(), StreamError> {
         if path.is_empty() {
             return Err(StreamError::Invalid("the volume itself cannot be removed"));
         }
-        let (parent, name) = match self.place(path) {
-            Ok(place) => place,
+        let (parent, name) = match self.open_parent(path) {
+            Ok(opened) => opened,
             Err(StreamError::Io { err, .. }) if err.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(err) => return Err(err),
         };
@@ -189,18 +190,19 @@ impl Writer {
         match self.open.take() {
             Some((file, entry)) => {
                 drop(file);
-                self.attributes(&entry)
+                self.set_attributes(&entry)
             }
             None => Ok(()),
         }
     }
 
     /// Owner first, as a change of it clears capabilities and set-id bits; time last.
-    fn attributes(&self, entry: &Entry) -> Result<(), StreamError> {
+    fn set_attributes(&self, entry: &Entry) -> Result<(), StreamError> {
         let fail = self.fail("set attributes of", &entry.path);
         let fd = self.tree.open_at(&entry.path, OFlags::PATH | OFlags::NOFOLLOW).map_err(&fail)?;
         let name = format!("/proc/self/fd/{}", fd.as_raw_fd());
-        let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
+        let uid = Uid::from_raw(entry.uid);
+        let gid = Gid::from_raw(entry.gid);
         chownat(&fd, "", Some(uid), Some(gid), AtFlags::EMPTY_PATH).map_err(&fail)?;
         let symlink = matches!(entry.kind, Kind::Symlink { .. });
         if !symlink {
@@ -210,11 +212,11 @@ impl Writer {
         let omit = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
         let modified = Timespec { tv_sec: entry.secs, tv_nsec: i64::from(entry.nanos) };
         let times = Timestamps { last_access: omit, last_modification: modified };
-        // AT_EMPTY_PATH on descriptors without access came with Linux 6.?; the parent always works.
+        // Older kernels reject `AT_EMPTY_PATH` here. Going through the parent always works.
         if entry.path.is_empty() {
             return utimensat(CWD, &*name, &times, AtFlags::empty()).map_err(&fail);
         }
-        let (parent, last) = self.place(&entry.path)?;
+        let (parent, last) = self.open_parent(&entry.path)?;
         utimensat(&parent, last, &times, AtFlags::SYMLINK_NOFOLLOW).map_err(&fail)
     }
 
@@ -238,22 +240,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Sets the folders' attributes, the deepest first.
+    /// Sets the directories' attributes, the deepest first.
     pub(super) fn finish(mut self) -> Result<(), StreamError> {
         self.close_file()?;
         self.dirs.sort_by(|a, b| a.path.cmp(&b.path));
         for entry in self.dirs.iter().rev() {
-            self.attributes(entry)?;
+            self.set_attributes(entry)?;
         }
         Ok(())
     }
 }
 
 fn copy_range(source: &File, target: &File, start: u64, end: u64) -> io::Result<()> {
-    let (mut from, mut to) = (start, start);
+    let mut from = start;
+    let mut to = start;
     while from < end {
-        let wanted = usize::try_from(end - from).unwrap_or(usize::MAX).min(64 << 20);
-        match rustix::fs::copy_file_range(source, Some(&mut from), target, Some(&mut to), wanted) {
+        let len = usize::try_from(end - from).unwrap_or(usize::MAX).min(64 << 20);
+        match rustix::fs::copy_file_range(source, Some(&mut from), target, Some(&mut to), len) {
             Ok(0) => return Ok(()), // it became shorter meanwhile
             Ok(_) => {}
             Err(Errno::XDEV | Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => {
@@ -268,8 +271,8 @@ fn copy_range(source: &File, target: &File, start: u64, end: u64) -> io::Result<
 fn copy_bytes(source: &File, target: &File, mut at: u64, end: u64) -> io::Result<()> {
     let mut buffer = vec![0; super::codec::BLOCK_BYTES];
     while at < end {
-        let wanted = usize::try_from(end - at).unwrap_or(usize::MAX).min(buffer.len());
-        let read = source.read_at(&mut buffer[..wanted], at)?;
+        let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(buffer.len());
+        let read = source.read_at(&mut buffer[..len], at)?;
         if read == 0 {
             return Ok(());
         }

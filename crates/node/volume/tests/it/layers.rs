@@ -24,7 +24,8 @@ fn noise(len: usize) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_layer_is_stored_and_mounted_and_needs_no_source_again() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let mut events = manager.events();
     let mut layer = file_layer(&dir, &[("etc/motd", b"hello")]);
@@ -47,18 +48,19 @@ async fn a_layer_is_stored_and_mounted_and_needs_no_source_again() {
     assert_eq!(dir.mounts().len(), 1);
     drop(guard);
     manager.unmount_idle().await.unwrap();
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
     manager.layer(&layer, no_source()).await.unwrap();
-    assert_eq!(dir.mounts().len(), 1, "it is mounted again when wanted");
+    assert_eq!(dir.mounts().len(), 1, "it is mounted again on demand");
 }
 
 #[tokio::test]
-async fn wrong_content_is_refused_in_known_words_and_leaves_nothing() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn invalid_layers_get_specific_errors_and_leave_no_files() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let bytes = squashfs(&dir, &[("a", &noise(10_000))]);
     let right = spec(&bytes, URL);
-    let got = &right.hashes["sha256"];
+    let actual = &right.hashes["sha256"];
     let text = b"<html>404</html>".to_vec();
     let with = |change: &dyn Fn(&mut Mountspec)| {
         let mut spec = right.clone();
@@ -71,7 +73,7 @@ async fn wrong_content_is_refused_in_known_words_and_leaves_nothing() {
             "hash",
             &bytes,
             with(&|s| s.hashes = [("sha256".into(), "00".into())].into()),
-            format!("{from}verify: expected sha256 hash \"00\" but got \"{got}\""),
+            format!("{from}verify: expected sha256 hash \"00\" but got \"{actual}\""),
         ),
         ("short", &bytes[..5000].to_vec(), right.clone(), format!("{from}verify: data too short")),
         ("size", &bytes, with(&|s| s.size = 0), format!("{from}verify: invalid data size: 0")),
@@ -116,16 +118,17 @@ async fn wrong_content_is_refused_in_known_words_and_leaves_nothing() {
         assert_eq!(fs::metadata(e.unwrap().path()).unwrap().len(), 0, "only what a break left may stay");
     });
     assert!(manager.list().is_empty());
-    // A block of zeros where the tables should be: right hash, right beginning, and yet nothing to mount.
+    // The hash and the magic number are right, but the tables are zeros, so mounting fails.
     let fake = [&b"hsqs"[..], &[0; 8188]].concat();
     let err = manager.layer(&spec(&fake, URL), Arc::new(TestSource::new(fake.clone()))).await.unwrap_err();
     assert!(matches!(err, LayerError::Mount { .. }), "{err}");
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
 }
 
 #[tokio::test]
-async fn a_layer_wanted_by_many_at_once_comes_once() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn concurrent_requests_share_one_pull() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let bytes = squashfs(&dir, &[("a", b"1")]);
     let layer = spec(&bytes, URL);
@@ -133,14 +136,16 @@ async fn a_layer_wanted_by_many_at_once_comes_once() {
     let source = Arc::new(TestSource { bytes, gate: Some(gate.clone()), ..TestSource::default() });
     let waiting: Vec<_> = (0..20)
         .map(|_| {
-            let (manager, layer, source) = (manager.clone(), layer.clone(), source.clone());
+            let manager = manager.clone();
+            let layer = layer.clone();
+            let source = source.clone();
             tokio::spawn(async move { manager.layer(&layer, source).await.map(|g| g.path().to_owned()) })
         })
         .collect();
     while source.opened.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
-    // The one who began it goes away: it goes on.
+    // The pull continues after the caller that started it is cancelled.
     waiting[0].abort();
     gate.add_permits(20);
     for waiting in waiting.into_iter().skip(1) {
@@ -157,25 +162,27 @@ async fn a_transfer_that_breaks_is_resumed() {
         ("resuming", Behaviour { break_after: Some(30_000), ..Behaviour::default() }, 4),
         ("breaking just at the end", Behaviour { break_after: Some(51_000), ..Behaviour::default() }, 2),
     ] {
-        let (dir, store) = (Dir::new(), MemoryStore::new());
+        let dir = Dir::new();
+        let store = MemoryStore::new();
         let manager = dir.manager(&store).await;
         let bytes = bytes_of(&dir);
         let source = Arc::new(TestSource { bytes: bytes.clone(), behaviour, ..TestSource::default() });
         let guard = manager.layer(&spec(&bytes, URL), source.clone()).await.unwrap();
         assert_eq!(fs::read(guard.path().join("a")).unwrap(), noise(100_000), "{name}");
         assert_eq!(source.opened.load(Ordering::SeqCst), opened, "{name}");
-        let offsets = source.offsets.lock().unwrap().clone();
+        let offsets = source.offsets.lock().clone();
         assert!(offsets.windows(2).all(|w| w[0] < w[1]), "{name}: {offsets:?}");
     }
 }
 
 #[tokio::test]
-async fn what_a_broken_transfer_left_is_used_by_the_next_and_checked() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn a_partial_download_is_resumed_and_verified() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let bytes = squashfs(&dir, &[("a", &noise(100_000))]);
     let layer = spec(&bytes, URL);
     let manager = dir.manager(&store).await;
-    // Never comes beyond its first bytes, as it does not resume.
+    // This source cannot resume, so it never gets past its first bytes.
     let behaviour = Behaviour { break_after: Some(30_000), no_resume: true, ..Behaviour::default() };
     let stuck = Arc::new(TestSource { bytes: bytes.clone(), behaviour, ..TestSource::default() });
     let err = manager.layer(&layer, stuck.clone()).await.unwrap_err();
@@ -186,10 +193,10 @@ async fn what_a_broken_transfer_left_is_used_by_the_next_and_checked() {
     let manager = dir.manager(&store).await;
     let good = Arc::new(TestSource::new(bytes.clone()));
     drop(manager.layer(&layer, good.clone()).await.unwrap());
-    assert_eq!(*good.offsets.lock().unwrap(), [30_000]);
+    assert_eq!(*good.offsets.lock(), [30_000]);
     manager.destroy(&layer.id).await.unwrap();
 
-    // The same, but the disk changed a byte meanwhile: all is fetched anew.
+    // Repeat with a corrupt partial file: the whole layer is downloaded again.
     let again = Arc::new(TestSource { bytes: bytes.clone(), behaviour, ..TestSource::default() });
     manager.layer(&layer, again).await.unwrap_err();
     let partial = dir.join("volumes/layers/partial");
@@ -199,17 +206,18 @@ async fn what_a_broken_transfer_left_is_used_by_the_next_and_checked() {
     fs::write(&file, content).unwrap();
     let good = Arc::new(TestSource::new(bytes.clone()));
     let guard = manager.layer(&layer, good.clone()).await.unwrap();
-    assert_eq!(*good.offsets.lock().unwrap(), [30_000, 0]);
+    assert_eq!(*good.offsets.lock(), [30_000, 0]);
     assert_eq!(fs::read(guard.path().join("a")).unwrap(), noise(100_000));
     assert!(names(&partial).is_empty());
 }
 
 #[tokio::test]
-async fn a_full_disk_is_said_and_overcome_when_there_is_space_again() {
+async fn a_pull_fails_on_a_full_disk_and_succeeds_once_space_is_free() {
     let source_dir = Dir::new();
     let bytes = squashfs(&source_dir, &[("a", &noise(6 * MIB as usize))]);
     let layer = spec(&bytes, URL);
-    let (dir, store) = (Dir::on_tmpfs(8 * MIB), MemoryStore::new());
+    let dir = Dir::on_tmpfs(8 * MIB);
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     fs::write(dir.join("filler"), vec![1; 4 * MIB as usize]).unwrap();
     let source = Arc::new(TestSource::new(bytes.clone()));
@@ -218,12 +226,14 @@ async fn a_full_disk_is_said_and_overcome_when_there_is_space_again() {
     assert_eq!(source.opened.load(Ordering::SeqCst), 0, "it is known before anything is fetched");
     assert!(err.to_string().contains("not enough space in "), "{err}");
 
-    // Space vanishes while the layer comes.
+    // The disk fills up during the download.
     fs::remove_file(dir.join("filler")).unwrap();
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let slow = Arc::new(TestSource { bytes: bytes.clone(), gate: Some(gate.clone()), ..TestSource::default() });
     let pull = tokio::spawn({
-        let (manager, layer, slow) = (manager.clone(), layer.clone(), slow.clone());
+        let manager = manager.clone();
+        let layer = layer.clone();
+        let slow = slow.clone();
         async move { manager.layer(&layer, slow).await.map(drop) }
     });
     while slow.opened.load(Ordering::SeqCst) == 0 {
@@ -241,15 +251,16 @@ async fn a_full_disk_is_said_and_overcome_when_there_is_space_again() {
 }
 
 #[tokio::test]
-async fn a_stored_layer_that_the_disk_has_lost_is_fetched_again() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn a_corrupt_stored_layer_is_pulled_again() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let bytes = squashfs(&dir, &[("a", b"1")]);
     let layer = spec(&bytes, URL);
     let manager = dir.manager(&store).await;
     let source: Arc<dyn LayerSource> = Arc::new(TestSource::new(bytes));
     drop(manager.layer(&layer, source.clone()).await.unwrap());
     manager.unmount_idle().await.unwrap();
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
     let file = dir.join(&format!("volumes/layers/{}.squashfs", layer.id));
     fs::write(&file, vec![0; fs::metadata(&file).unwrap().len() as usize]).unwrap();
     let guard = manager.layer(&layer, source).await.unwrap();
@@ -258,7 +269,8 @@ async fn a_stored_layer_that_the_disk_has_lost_is_fetched_again() {
 
 #[tokio::test]
 async fn an_id_with_other_content_is_an_error() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let layer = file_layer(&dir, &[("a", b"1")]);
     drop(manager.layer(&layer, no_source()).await.unwrap());
@@ -270,7 +282,8 @@ async fn an_id_with_other_content_is_an_error() {
 
 #[tokio::test]
 async fn files_that_were_never_finished_are_removed_at_the_start() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let layer = file_layer(&dir, &[("a", b"1")]);
     drop(manager.layer(&layer, no_source()).await.unwrap());
@@ -288,8 +301,9 @@ async fn files_that_were_never_finished_are_removed_at_the_start() {
 }
 
 #[tokio::test]
-async fn only_layers_that_nobody_needs_are_collected() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn only_unused_layers_are_collected() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let used = file_layer(&dir, &[("a", b"used")]);
     let unused = file_layer(&dir, &[("a", b"unused")]);

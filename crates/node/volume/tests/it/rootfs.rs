@@ -15,7 +15,8 @@ async fn layer(dir: &Dir, manager: &VolumeManager, files: &[(&str, &[u8])]) -> L
 
 #[tokio::test]
 async fn later_layers_hide_earlier_ones_and_the_job_writes_on_top() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let layers = [
         layer(&dir, &manager, &[("etc/a", b"bottom"), ("etc/b", b"bottom")]).await,
@@ -47,10 +48,10 @@ async fn later_layers_hide_earlier_ones_and_the_job_writes_on_top() {
     assert!(names(&dir.join("volumes/scratch/mnt")).is_empty());
     drop(layers);
     manager.unmount_idle().await.unwrap();
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
 }
 
-/// Writes until it cannot; returns how much went.
+/// Writes until an error occurs. Returns the number of bytes written and the error's kind.
 fn fill(path: &Path) -> (u64, std::io::ErrorKind) {
     let mut file = File::create(path).unwrap();
     let block = vec![7; 64 << 10];
@@ -65,7 +66,8 @@ fn fill(path: &Path) -> (u64, std::io::ErrorKind) {
 
 #[tokio::test]
 async fn a_job_gets_the_space_it_was_promised_and_no_more() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let layers = [layer(&dir, &manager, &[("a", b"1")]).await];
     let other = manager.rootfs(&job("other"), &layers, 16 * MIB, dir.join("other")).await.unwrap();
@@ -81,7 +83,6 @@ async fn a_job_gets_the_space_it_was_promised_and_no_more() {
         fs::write(other.path.join("small"), "fits").unwrap();
         fs::remove_file(rootfs.path.join("full")).unwrap();
         fs::write(rootfs.path.join("again"), "there is space again").unwrap();
-        // Small files use up what describes them: an error of the same kind.
         manager.release_rootfs(&id).await.unwrap();
         assert!(!dir.join(&format!("volumes/scratch/{id}.img")).exists());
     }
@@ -89,10 +90,12 @@ async fn a_job_gets_the_space_it_was_promised_and_no_more() {
 
 #[tokio::test]
 async fn root_file_systems_outlive_the_manager() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let layers = [layer(&dir, &manager, &[("a", b"1")]).await];
-    let (live, dead) = (job("host1-live"), job("host1-dead"));
+    let live = job("host1-live");
+    let dead = job("host1-dead");
     let before = manager.rootfs(&live, &layers, 16 * MIB, dir.join("live")).await.unwrap();
     manager.rootfs(&dead, &layers, 16 * MIB, dir.join("dead")).await.unwrap();
     let open = File::create(before.path.join("open")).unwrap();
@@ -103,7 +106,7 @@ async fn root_file_systems_outlive_the_manager() {
     (&open).write_all(b"written after the restart").unwrap();
     assert_eq!(fs::read(before.upper.join("open")).unwrap(), b"written after the restart");
     assert_eq!(manager.status().rootfs, 2);
-    // Their layers are held, although nobody has asked for them since.
+    // Their layers stay in use, although no caller has requested them since the restart.
     assert!(manager.collect_garbage(&flynn_volume::GcPolicy::everything_unused()).await.removed.is_empty());
 
     manager.clean_leftovers(std::slice::from_ref(&live)).await.unwrap();
@@ -112,12 +115,13 @@ async fn root_file_systems_outlive_the_manager() {
     drop(open);
     manager.clean_leftovers(&[]).await.unwrap();
     manager.unmount_idle().await.unwrap();
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
 }
 
 #[tokio::test]
-async fn whatever_step_a_crash_came_after_the_leftovers_go() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn leftovers_are_removed_after_a_crash_at_any_step() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let scratch = dir.join("volumes/scratch");
     for step in ["plan", "torn plan", "image without plan", "scratch mounted", "no plan, scratch mounted", "template"] {
         let manager = dir.manager(&store).await;
@@ -126,7 +130,8 @@ async fn whatever_step_a_crash_came_after_the_leftovers_go() {
         let rootfs = manager.rootfs(&id, &layers, 16 * MIB, dir.join("root")).await.unwrap();
         let unmount = |path: &Path| rustix::mount::unmount(path, rustix::mount::UnmountFlags::empty()).unwrap();
         let plan = scratch.join("host1-1.json");
-        let (image, mount) = (scratch.join("host1-1.img"), scratch.join("mnt/host1-1"));
+        let image = scratch.join("host1-1.img");
+        let mount = scratch.join("mnt/host1-1");
         unmount(&rootfs.path);
         if !step.contains("mounted") {
             unmount(&mount);
@@ -152,13 +157,14 @@ async fn whatever_step_a_crash_came_after_the_leftovers_go() {
         manager.release_rootfs(&id).await.unwrap();
         drop(layers);
         manager.unmount_idle().await.unwrap();
-        dir.expect_nothing_mounted();
+        dir.wait_until_unmounted();
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_made_is_said_and_leaves_nothing() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn a_failed_creation_is_reported_and_leaves_nothing() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let spec = file_layer(&dir, &[("a", b"1")]);
     let one = [manager.layer(&spec, no_source()).await.unwrap()];
@@ -167,7 +173,7 @@ async fn what_cannot_be_made_is_said_and_leaves_nothing() {
     for (name, layers, size, target, expected) in [
         ("no layers", &[][..], MIB, "root", "a root file system needs at least one layer"),
         ("small", &one, 100, "root", "scratch space of 100 bytes is too small: it must be at least 1048576 bytes"),
-        ("in the way", &one, 2 * MIB, "file", "make folder "),
+        ("in the way", &one, 2 * MIB, "file", "create directory "),
         ("huge", &one, u64::MAX / 2, "root", "write "),
     ] {
         let err = manager.rootfs(&id, layers, size, dir.join(target)).await.unwrap_err().to_string();
@@ -193,7 +199,8 @@ async fn what_cannot_be_made_is_said_and_leaves_nothing() {
 
 #[tokio::test]
 async fn more_layers_than_fit_in_a_page_of_options_work() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let mut layers = Vec::new();
     for number in 0..60_u8 {
@@ -209,13 +216,16 @@ async fn more_layers_than_fit_in_a_page_of_options_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_jobs_of_one_layer_start_and_end_at_once() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let spec = Arc::new(file_layer(&dir, &[("bin/app", b"app")]));
     let root = dir.join("roots");
     let jobs: Vec<_> = (0..20)
         .map(|number| {
-            let (manager, spec, target) = (manager.clone(), spec.clone(), root.join(number.to_string()));
+            let manager = manager.clone();
+            let spec = spec.clone();
+            let target = root.join(number.to_string());
             tokio::spawn(async move {
                 let layers = [manager.layer(&spec, no_source()).await?];
                 let rootfs = manager.rootfs(&job(&format!("j{number}")), &layers, 16 * MIB, target).await.unwrap();
@@ -224,11 +234,11 @@ async fn twenty_jobs_of_one_layer_start_and_end_at_once() {
             })
         })
         .collect();
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     for job in jobs {
-        made.push(job.await.unwrap().unwrap());
+        created.push(job.await.unwrap().unwrap());
     }
-    for (number, rootfs) in made.iter().enumerate() {
+    for (number, rootfs) in created.iter().enumerate() {
         assert_eq!(fs::read_to_string(rootfs.path.join("mine")).unwrap(), number.to_string());
         assert_eq!(fs::read(rootfs.path.join("bin/app")).unwrap(), b"app");
     }
@@ -243,12 +253,13 @@ async fn twenty_jobs_of_one_layer_start_and_end_at_once() {
         end.await.unwrap().unwrap();
     }
     manager.unmount_idle().await.unwrap();
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
 }
 
 #[tokio::test]
-async fn a_root_file_system_that_is_still_busy_goes_with_its_last_user() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn a_busy_root_file_system_is_freed_after_its_last_user() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let layers = [layer(&dir, &manager, &[("a", b"1")]).await];
     let rootfs = manager.rootfs(&job("j"), &layers, 16 * MIB, dir.join("root")).await.unwrap();
@@ -260,17 +271,18 @@ async fn a_root_file_system_that_is_still_busy_goes_with_its_last_user() {
     manager.release_rootfs(&job("j")).await.unwrap();
     drop((open, layers));
     manager.unmount_idle().await.unwrap();
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
 }
 
 #[tokio::test]
-async fn special_bits_and_devices_are_no_way_out() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn setuid_files_work_but_scratch_space_is_private() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let layers = [layer(&dir, &manager, &[("a", b"1")]).await];
     let rootfs = manager.rootfs(&job("j"), &layers, 16 * MIB, dir.join("root")).await.unwrap();
     // A set-user-id program works inside, as in any system.
     fs::set_permissions(rootfs.path.join("a"), fs::Permissions::from_mode(0o4755)).unwrap();
     assert_eq!(fs::metadata(rootfs.path.join("a")).unwrap().mode() & 0o7777, 0o4755);
-    assert_eq!(fs::metadata(dir.join("volumes/scratch")).unwrap().mode() & 0o777, 0o700, "nobody else comes by");
+    assert_eq!(fs::metadata(dir.join("volumes/scratch")).unwrap().mode() & 0o777, 0o700, "only root has access");
 }

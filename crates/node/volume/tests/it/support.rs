@@ -1,12 +1,12 @@
-//! Folders, layers, stores and sources for the tests.
+//! Directories, layers, stores and sources for the tests.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use flynn_types::host::Mountspec;
@@ -14,12 +14,13 @@ use flynn_types::id::JobId;
 use flynn_volume::{
     LayerBody, LayerSource, ProviderChoice, StoreFailure, VolumeConfig, VolumeManager, VolumeRecord, VolumeStore,
 };
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256, Sha512_256};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 pub(crate) const MIB: u64 = 1 << 20;
 
-/// A folder that takes all its mounts with it, also when the test fails.
+/// A temporary directory that unmounts everything below it on drop, even if the test fails.
 pub(crate) struct Dir(PathBuf);
 
 impl Dir {
@@ -52,14 +53,14 @@ impl Dir {
         VolumeManager::open(self.config(), store.clone()).await.unwrap()
     }
 
-    /// Mount points below this folder.
+    /// Mount points below this directory.
     pub(crate) fn mounts(&self) -> Vec<PathBuf> {
         let info = fs::read_to_string("/proc/self/mountinfo").unwrap();
         let points = info.lines().filter_map(|line| line.split(' ').nth(4)).map(PathBuf::from);
         points.filter(|p| p.starts_with(&self.0) && *p != self.0).collect()
     }
 
-    /// Files below this folder that have a loop device.
+    /// Files below this directory that have a loop device.
     pub(crate) fn loops(&self) -> Vec<PathBuf> {
         let devices = fs::read_dir("/sys/block").unwrap().flatten();
         let files = devices.filter_map(|d| fs::read_to_string(d.path().join("loop/backing_file")).ok());
@@ -67,10 +68,10 @@ impl Dir {
     }
 
     /// Waits for the kernel to have freed everything.
-    pub(crate) fn expect_nothing_mounted(&self) {
+    pub(crate) fn wait_until_unmounted(&self) {
         wait_until(|| {
-            let left = (self.mounts(), self.loops());
-            if left.0.is_empty() && left.1.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+            let remaining = (self.mounts(), self.loops());
+            if remaining.0.is_empty() && remaining.1.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
         });
     }
 }
@@ -110,15 +111,15 @@ impl MemoryStore {
     }
 
     pub(crate) fn ids(&self) -> Vec<String> {
-        self.records.lock().unwrap().keys().cloned().collect()
+        self.records.lock().keys().cloned().collect()
     }
 
     pub(crate) fn forget_all(&self) {
-        self.records.lock().unwrap().clear();
+        self.records.lock().clear();
     }
 
     pub(crate) fn edit(&self, id: &str, edit: impl FnOnce(&mut VolumeRecord)) {
-        let mut records = self.records.lock().unwrap();
+        let mut records = self.records.lock();
         let mut record = serde_json::from_str(&records[id]).unwrap();
         edit(&mut record);
         records.insert(id.to_owned(), serde_json::to_string(&record).unwrap());
@@ -127,14 +128,14 @@ impl MemoryStore {
 
 impl VolumeStore for MemoryStore {
     fn load(&self) -> Result<Vec<VolumeRecord>, StoreFailure> {
-        Ok(self.records.lock().unwrap().values().map(|text| serde_json::from_str(text).unwrap()).collect())
+        Ok(self.records.lock().values().map(|text| serde_json::from_str(text).unwrap()).collect())
     }
 
     fn save(&self, id: &str, record: Option<&VolumeRecord>) -> Result<(), StoreFailure> {
         if self.broken.load(Ordering::SeqCst) {
             return Err(StoreFailure::new("the disk is full"));
         }
-        let mut records = self.records.lock().unwrap();
+        let mut records = self.records.lock();
         match record {
             Some(record) => records.insert(id.to_owned(), serde_json::to_string(record).unwrap()),
             None => records.remove(id),
@@ -146,7 +147,8 @@ impl VolumeStore for MemoryStore {
 /// Packs files into a layer; returns its bytes.
 pub(crate) fn squashfs(dir: &Dir, files: &[(&str, &[u8])]) -> Vec<u8> {
     let work = tempfile::tempdir_in(dir.join("")).unwrap();
-    let (root, out) = (work.path().join("root"), work.path().join("out"));
+    let root = work.path().join("root");
+    let out = work.path().join("out");
     fs::create_dir(&root).unwrap();
     for (path, content) in files {
         let path = root.join(path);
@@ -159,7 +161,7 @@ pub(crate) fn squashfs(dir: &Dir, files: &[(&str, &[u8])]) -> Vec<u8> {
     fs::read(out).unwrap()
 }
 
-/// How hosts are told of these bytes.
+/// Returns the mountspec of a layer with these bytes.
 pub(crate) fn spec(bytes: &[u8], url: &str) -> Mountspec {
     let id = hex::encode(Sha512_256::digest(bytes));
     Mountspec {
@@ -190,9 +192,9 @@ pub(crate) fn job(name: &str) -> JobId {
 pub(crate) struct Behaviour {
     /// Break after this many bytes, each time.
     pub(crate) break_after: Option<usize>,
-    /// Always begin at the beginning.
+    /// Ignore the requested offset.
     pub(crate) no_resume: bool,
-    /// Say no length.
+    /// Do not report the length.
     pub(crate) no_len: bool,
 }
 
@@ -203,7 +205,7 @@ pub(crate) struct TestSource {
     pub(crate) behaviour: Behaviour,
     pub(crate) opened: AtomicUsize,
     pub(crate) offsets: Mutex<Vec<u64>>,
-    /// What comes waits for this, if set.
+    /// If set, each request waits for a permit.
     pub(crate) gate: Option<Arc<tokio::sync::Semaphore>>,
 }
 
@@ -234,7 +236,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for Breaking<R> {
 impl LayerSource for TestSource {
     async fn open(&self, _url: &str, offset: u64) -> io::Result<LayerBody> {
         self.opened.fetch_add(1, Ordering::SeqCst);
-        self.offsets.lock().unwrap().push(offset);
+        self.offsets.lock().push(offset);
         if let Some(gate) = &self.gate {
             gate.acquire().await.unwrap().forget();
         }
@@ -249,7 +251,7 @@ impl LayerSource for TestSource {
     }
 }
 
-/// A source for what needs none.
+/// A source that always fails, for layers that need no download.
 pub(crate) fn no_source() -> Arc<dyn LayerSource> {
     struct None;
     #[async_trait::async_trait]

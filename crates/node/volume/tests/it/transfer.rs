@@ -12,7 +12,7 @@ use rustix::fs::{CWD, FileType, Mode, XattrFlags, makedev, mknodat};
 
 use crate::support::{Dir, MIB, MemoryStore};
 
-/// Everything that a file system keeps of a tree, by path.
+/// Returns the metadata and content hash of every entry in a tree.
 fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut described = BTreeMap::new();
     let mut inodes = BTreeMap::new();
@@ -66,7 +66,7 @@ fn age(path: &Path, secs: u64) {
     File::open(path).unwrap().set_modified(time).unwrap();
 }
 
-/// One of everything.
+/// Creates one file of every kind.
 fn populate(root: &Path) {
     fs::create_dir_all(root.join("dir/sub")).unwrap();
     fs::create_dir(root.join("empty")).unwrap();
@@ -120,7 +120,8 @@ impl Pair {
     /// Two hosts, with a volume `v` each.
     async fn new() -> Self {
         let dirs = [Dir::new(), Dir::new()];
-        let (a, b) = (dirs[0].manager(&MemoryStore::new()).await, dirs[1].manager(&MemoryStore::new()).await);
+        let a = dirs[0].manager(&MemoryStore::new()).await;
+        let b = dirs[1].manager(&MemoryStore::new()).await;
         for manager in [&a, &b] {
             manager.create(VolumeInfo { id: "v".into(), ..VolumeInfo::default() }, "default").await.unwrap();
         }
@@ -155,7 +156,8 @@ async fn stream(from: &VolumeManager, id: &str, haves: &[SnapshotHave]) -> Resul
 
 #[tokio::test]
 async fn a_snapshot_is_a_faithful_copy_with_its_holes() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(VolumeInfo { id: "v".into(), ..VolumeInfo::default() }, "default").await.unwrap();
     let live = manager.mount_path("v").unwrap();
@@ -168,7 +170,7 @@ async fn a_snapshot_is_a_faithful_copy_with_its_holes() {
 }
 
 #[tokio::test]
-async fn a_volume_comes_over_whole_then_by_its_changes() {
+async fn a_volume_is_sent_in_full_then_incrementally() {
     let pair = Pair::new().await;
     let (a, b) = pair.live();
     populate(&a);
@@ -178,7 +180,7 @@ async fn a_volume_comes_over_whole_then_by_its_changes() {
 
     fs::write(b.join("local"), "discarded by the next").unwrap();
     let nothing = pair.sync().await;
-    assert!(nothing < 3000, "only folders are told again: {nothing}");
+    assert!(nothing < 3000, "only directories are sent again: {nothing}");
 
     // A page in the middle, with the time set back.
     let large = File::options().write(true).open(a.join("large")).unwrap();
@@ -188,7 +190,7 @@ async fn a_volume_comes_over_whole_then_by_its_changes() {
     fs::remove_dir_all(a.join("dir/sub")).unwrap(); // with one name of three
     fs::remove_file(a.join("fifo")).unwrap();
     fs::create_dir(a.join("fifo")).unwrap();
-    fs::write(a.join("fifo/in"), "a folder now").unwrap();
+    fs::write(a.join("fifo/in"), "a directory now").unwrap();
     fs::remove_dir(a.join("empty")).unwrap();
     fs::write(a.join("empty"), "a file now").unwrap();
     fs::remove_file(a.join("relative")).unwrap();
@@ -276,8 +278,9 @@ async fn a_receiver_without_space_keeps_what_it_had() {
 }
 
 #[tokio::test]
-async fn links_that_a_job_made_lead_nowhere_else() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn symbolic_links_in_a_volume_are_not_followed() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(VolumeInfo { id: "v".into(), ..VolumeInfo::default() }, "default").await.unwrap();
     let live = manager.mount_path("v").unwrap();
@@ -292,9 +295,9 @@ async fn links_that_a_job_made_lead_nowhere_else() {
     assert!(fs::symlink_metadata(copy.join("dir")).unwrap().is_symlink());
 }
 
-/// Random changes, each followed by a transfer: what arrives is always what was there.
+/// After each round of random changes, the received tree equals the sent one.
 #[tokio::test]
-async fn any_sequence_of_changes_comes_over() {
+async fn any_sequence_of_changes_is_replicated() {
     let pair = Pair::new().await;
     let (a, _) = pair.live();
     let mut state = 42_u64;
@@ -310,8 +313,10 @@ async fn any_sequence_of_changes_comes_over() {
                 0 => format!("n{}", next(5)),
                 _ => format!("n{}/m{}", next(3), next(4)),
             };
-            let (one, two) = (name(), name());
-            let (path, other) = (a.join(&one), a.join(&two));
+            let one = name();
+            let two = name();
+            let path = a.join(&one);
+            let other = a.join(&two);
             let change = next(8);
             history.push(format!("{change} {one} {two}"));
             // Changes that are not possible are left out.

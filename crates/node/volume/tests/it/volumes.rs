@@ -11,8 +11,9 @@ fn named(id: &str) -> VolumeInfo {
 }
 
 #[tokio::test]
-async fn a_volume_is_made_kept_and_destroyed() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn a_volume_is_created_restored_and_destroyed() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let mut events = manager.events();
     let meta = [("k".to_owned(), "v".to_owned())].into();
@@ -38,8 +39,9 @@ async fn a_volume_is_made_kept_and_destroyed() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_request_is_said() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn invalid_requests_get_specific_errors() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(named("v"), "default").await.unwrap();
     for (id, provider, status, text) in [
@@ -67,7 +69,8 @@ async fn what_is_wrong_with_a_request_is_said() {
 
 #[tokio::test]
 async fn a_snapshot_keeps_the_content_of_its_time_and_cannot_be_changed() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let meta = [("k".to_owned(), "v".to_owned())].into();
     manager.create(VolumeInfo { meta, ..named("v") }, "default").await.unwrap();
@@ -97,12 +100,13 @@ async fn a_snapshot_keeps_the_content_of_its_time_and_cannot_be_changed() {
     assert_eq!(manager.haves("v").unwrap()[0].snap_id, snapshot.id);
     manager.destroy(&snapshot.id).await.unwrap();
     manager.destroy("v").await.unwrap();
-    dir.expect_nothing_mounted();
+    dir.wait_until_unmounted();
 }
 
 #[tokio::test]
 async fn a_volume_that_cannot_be_recorded_does_not_exist() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(named("old"), "default").await.unwrap();
     store.broken.store(true, Ordering::SeqCst);
@@ -120,14 +124,15 @@ async fn a_volume_that_cannot_be_recorded_does_not_exist() {
 
 #[tokio::test]
 async fn a_destruction_is_finished_after_a_crash_at_any_step() {
-    for gone in [false, true] {
-        let (dir, store) = (Dir::new(), MemoryStore::new());
+    for removed in [false, true] {
+        let dir = Dir::new();
+        let store = MemoryStore::new();
         let manager = dir.manager(&store).await;
         manager.create(named("v"), "default").await.unwrap();
         let path = manager.mount_path("v").unwrap();
         drop(manager);
         store.edit("v", |record| record.destroying = true);
-        if gone {
+        if removed {
             fs::remove_dir_all(path.parent().unwrap()).unwrap();
         }
         fs::create_dir(dir.join("volumes/dir/tmp/half-removed")).unwrap();
@@ -138,8 +143,9 @@ async fn a_destruction_is_finished_after_a_crash_at_any_step() {
 }
 
 #[tokio::test]
-async fn a_volume_removed_behind_our_back_is_forgotten() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn the_record_of_an_externally_removed_volume_is_deleted() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(named("gone"), "default").await.unwrap();
     manager.create(named("here"), "default").await.unwrap();
@@ -153,7 +159,8 @@ async fn a_volume_removed_behind_our_back_is_forgotten() {
 
 #[tokio::test]
 async fn volumes_whose_disk_is_missing_are_failed_but_not_forgotten() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(named("v"), "default").await.unwrap();
     fs::write(manager.mount_path("v").unwrap().join("f"), "data").unwrap();
@@ -177,8 +184,9 @@ async fn volumes_whose_disk_is_missing_are_failed_but_not_forgotten() {
 }
 
 #[tokio::test]
-async fn volumes_come_back_when_all_records_are_lost() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn volumes_are_adopted_when_all_records_are_lost() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let meta = [("k".to_owned(), "v".to_owned())].into();
     manager.create(VolumeInfo { meta, ..named("v") }, "default").await.unwrap();
@@ -196,7 +204,8 @@ async fn volumes_come_back_when_all_records_are_lost() {
 
 #[tokio::test]
 async fn fields_of_a_newer_version_survive() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(named("v"), "default").await.unwrap();
     drop(manager);
@@ -208,13 +217,14 @@ async fn fields_of_a_newer_version_survive() {
 }
 
 #[tokio::test]
-async fn one_folder_has_one_manager() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+async fn one_directory_has_one_manager() {
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     let err = VolumeManager::open(dir.config(), store.clone()).await.unwrap_err();
     assert!(matches!(err, VolumeError::Locked { .. }), "{err}");
     assert!(matches!(&manager.providers()[..], [(id, ProviderKind::Dir { .. })] if id == "default"));
-    // One that is about to end is waited for.
+    // A new manager waits for one that is about to be dropped.
     let waiting = tokio::spawn(VolumeManager::open(dir.config(), store));
     tokio::task::yield_now().await;
     drop(manager);
@@ -223,22 +233,24 @@ async fn one_folder_has_one_manager() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operations_on_one_volume_exclude_each_other() {
-    let (dir, store) = (Dir::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let store = MemoryStore::new();
     let manager = dir.manager(&store).await;
     manager.create(named("v"), "default").await.unwrap();
     fs::write(manager.mount_path("v").unwrap().join("f"), vec![1; 1 << 20]).unwrap();
     let snapshot = manager.snapshot("v").await.unwrap();
-    // A receiver that takes nothing keeps the snapshot busy.
+    // A receiver that does not read keeps the snapshot busy.
     let (mut near, far) = tokio::io::duplex(64);
     let sending = tokio::spawn({
-        let (manager, id) = (manager.clone(), snapshot.id.clone());
+        let manager = manager.clone();
+        let id = snapshot.id.clone();
         async move { manager.send(&id, &[], far).await }
     });
     tokio::io::AsyncReadExt::read_exact(&mut near, &mut [0; 8]).await.unwrap();
     let err = manager.destroy(&snapshot.id).await.unwrap_err();
     assert_eq!(err.to_string(), format!("volume {} is busy: it is being sent", snapshot.id));
     assert_eq!(err.code().status(), 409);
-    // Two can be sent the same.
+    // A snapshot can be sent to two receivers at once.
     manager.send(&snapshot.id, &[], tokio::io::sink()).await.unwrap();
     drop(near);
     sending.await.unwrap().unwrap_err();

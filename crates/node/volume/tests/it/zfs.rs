@@ -8,10 +8,10 @@ use flynn_volume::{ProviderChoice, ProviderKind, VolumeManager};
 
 use crate::support::{Dir, MIB, MemoryStore, file_layer, job, no_source};
 
-/// Whether these tests are to run; says why not.
-fn wanted() -> bool {
+/// Whether these tests are enabled. Prints the reason if not.
+fn is_enabled() -> bool {
     if std::env::var_os("FLYNN_TEST_ZFS").is_none() {
-        #[expect(clippy::print_stderr, reason = "whoever runs the tests shall know")]
+        #[expect(clippy::print_stderr, reason = "a skipped test must be visible")]
         {
             eprintln!("not run: FLYNN_TEST_ZFS is not set; the virtual machine tier sets it");
         }
@@ -40,8 +40,8 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        // Busy for as long as the kernel takes to let go of what was mounted.
-        let gone = || {
+        // The pool stays busy until the kernel has freed its mounts.
+        let try_destroy = || {
             let run = |args: &[&str]| std::process::Command::new("zpool").args(args).arg(&self.0).output();
             let _ = run(&["destroy", "-f"]);
             run(&["list", "-H"]).is_ok_and(|listed| !listed.status.success()).then_some(())
@@ -51,7 +51,7 @@ impl Drop for Pool {
                 "the pool is destroyed",
                 flynn_test_support::timeout::seconds(30),
                 Duration::from_millis(100),
-                gone,
+                try_destroy,
             );
         }
     }
@@ -59,10 +59,11 @@ impl Drop for Pool {
 
 #[tokio::test]
 async fn volumes_snapshots_and_streams_between_two_pools() {
-    if !wanted() {
+    if !is_enabled() {
         return;
     }
-    let (dirs, pools) = ([Dir::new(), Dir::new()], [Pool::new(), Pool::new()]);
+    let dirs = [Dir::new(), Dir::new()];
+    let pools = [Pool::new(), Pool::new()];
     let stores = [MemoryStore::new(), MemoryStore::new()];
     let a = pools[0].manager(&dirs[0], &stores[0]).await;
     let b = pools[1].manager(&dirs[1], &stores[1]).await;
@@ -99,10 +100,12 @@ async fn volumes_snapshots_and_streams_between_two_pools() {
 
 #[tokio::test]
 async fn a_pool_is_found_again_also_in_use_and_a_lost_dataset_stops_nothing() {
-    if !wanted() {
+    if !is_enabled() {
         return;
     }
-    let (dir, pool, store) = (Dir::new(), Pool::new(), MemoryStore::new());
+    let dir = Dir::new();
+    let pool = Pool::new();
+    let store = MemoryStore::new();
     let manager = pool.manager(&dir, &store).await;
     for id in ["kept", "lost"] {
         manager.create(VolumeInfo { id: id.into(), ..VolumeInfo::default() }, "default").await.unwrap();
@@ -133,10 +136,11 @@ async fn a_pool_is_found_again_also_in_use_and_a_lost_dataset_stops_nothing() {
 
 #[tokio::test]
 async fn a_pool_file_without_a_pool_is_left_alone() {
-    if !wanted() {
+    if !is_enabled() {
         return;
     }
-    let (dir, pool) = (Dir::new(), Pool::new());
+    let dir = Dir::new();
+    let pool = Pool::new();
     let file = dir.join(&format!("volumes/zfs/vdev/{}-zpool.vdev", pool.0));
     fs::create_dir_all(file.parent().unwrap()).unwrap();
     fs::write(&file, "somebody's data").unwrap();

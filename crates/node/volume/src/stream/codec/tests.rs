@@ -66,10 +66,10 @@ fn item() -> impl Strategy<Value = Item> {
 
 proptest! {
     #[test]
-    fn what_was_written_is_read(items in prop::collection::vec(item(), 0..20)) {
-        let (got_header, got) = decode(&encode(&items)).unwrap();
+    fn items_round_trip(items in prop::collection::vec(item(), 0..20)) {
+        let (got_header, actual) = decode(&encode(&items)).unwrap();
         prop_assert_eq!(got_header, header());
-        prop_assert_eq!(got, items);
+        prop_assert_eq!(actual, items);
     }
 
     #[test]
