@@ -1,5 +1,6 @@
-//! A backend for tests: a process of its own, so that it can be killed and frozen. It answers each GET with its name, each
-//! POST with the body that it got, and a WebSocket with an echo of each message. `GET /-/MODE` changes how it answers from then on: `good`, `slow` or `garbage`. Arguments: the name, and a port.
+//! A test backend in its own process, so that it can be killed and frozen. It responds to a GET with its name, and
+//! echoes POST bodies and WebSocket messages. `GET /-/MODE` switches the mode: `good`, `slow` or `garbage`. Arguments:
+//! the name, and a port.
 
 #![expect(clippy::print_stdout, reason = "tells its port to the test that started it")]
 
@@ -21,7 +22,6 @@ enum Mode {
     Garbage,
 }
 
-/// How long a slow answer takes.
 const SLOW_RESPONSE_DELAY: Duration = Duration::from_millis(500);
 
 fn main() -> io::Result<()> {
@@ -35,7 +35,7 @@ fn main() -> io::Result<()> {
         loop {
             let (stream, _) = listener.accept().await?;
             let (name, mode) = (name.clone(), Rc::clone(&mode));
-            // A client that goes away is no failure of ours.
+            // Clients may disconnect at any time.
             tokio::task::spawn_local(async move { drop(answer(stream, &name, &mode).await) });
         }
     })
@@ -105,7 +105,7 @@ async fn body(stream: &mut BufReader<TcpStream>, head: &str) -> io::Result<Vec<u
     Ok(body)
 }
 
-/// The answer to a client's key (RFC 6455 section 1.3).
+/// Returns `Sec-WebSocket-Accept` for a client's key (RFC 6455 section 1.3).
 fn accept_of(head: &str) -> String {
     const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
     let mut fields = head.lines().filter_map(|line| line.split_once(':'));

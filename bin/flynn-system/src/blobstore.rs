@@ -13,7 +13,7 @@ use crate::component::{self, Component, var};
 const NAME: &str = "blobstore";
 /// Port without `PORT`.
 const DEFAULT_PORT: u16 = 3000;
-/// Keys of writers, separated by commas; without any, everybody writes.
+/// Comma-separated keys for write access. Without any, writes need no key.
 const KEYS: &str = "BLOBSTORE_KEY";
 const BROKEN_OFF: &str = "broken off: run it again to go on";
 
@@ -25,21 +25,21 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Serves files; what is done without a command
+    /// Serves files (the default command)
     Server,
     /// Moves files to the default backend, while they are served
     Migrate {
         /// Files at a time
         #[arg(short, long, default_value_t = 4)]
         concurrency: usize,
-        /// Remove contents from where they were
+        /// Delete the contents from their old backend
         #[arg(long)]
         delete: bool,
-        /// Only files whose names begin so
+        /// Only files whose names start with this prefix
         #[arg(short, long, default_value = "")]
         prefix: String,
     },
-    /// Removes what deleted and moved files have left
+    /// Removes the leftover contents of deleted and moved files
     Cleanup {
         /// Contents at a time
         #[arg(short, long, default_value_t = 4)]
@@ -49,7 +49,7 @@ enum Command {
     Unknown(Vec<OsString>),
 }
 
-/// Serves until it is told to end, or does what an operator wants.
+/// Serves until shutdown, or runs an operator's command.
 pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     match options.command {
         None | Some(Command::Server) => component::run(NAME, start),
@@ -103,7 +103,7 @@ fn config() -> anyhow::Result<Config> {
     })
 }
 
-/// Tells an operator how it goes; nobody may be there to read it.
+/// Prints a progress line. Ignores errors, because stdout may be closed.
 fn tell(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -10,7 +10,7 @@ use flynn_types::build::BUILD_URL;
 
 use crate::component::var;
 
-/// Builds the slug that the receiver orders.
+/// Builds the slug that gitreceive requests.
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
     in_job(|url| async move {
         let built = flynn_slugbuilder::build(&url, &Folders::default()).await;
@@ -18,13 +18,13 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Builds the image that the receiver orders.
+/// Builds the image that gitreceive requests.
 pub(crate) fn run_dockerfile() -> anyhow::Result<ExitCode> {
     in_job(|url| async move { flynn_dockerfile::build(&url).await.map_err(|err| (err.exit_status(), err.into())) })
 }
 
-/// Builds for the receiver that the job's environment names. The job's output is what the developer reads. A build that
-/// fails says what the job ends with.
+/// Runs a build against the URL in the job's environment. The developer sees the job's output. A failed `build` returns
+/// the job's exit status with its error.
 fn in_job<F>(build: impl FnOnce(String) -> F) -> anyhow::Result<ExitCode>
 where
     F: Future<Output = Result<(), (u8, anyhow::Error)>>,
@@ -32,7 +32,7 @@ where
     let url = var(BUILD_URL).with_context(|| format!("{BUILD_URL} does not say who ordered a build"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let built = runtime.block_on(build(url));
-    // What a build that nobody waits for still does ends with its job.
+    // Do not wait for leftover build tasks; they stop with the job.
     runtime.shutdown_background();
     let Err((status, err)) = built else { return Ok(ExitCode::SUCCESS) };
     #[expect(clippy::print_stderr, reason = "for the developer, who reads the job's output")]
@@ -50,7 +50,7 @@ pub(crate) fn is_runner(program: &Path) -> bool {
     program.ends_with("runner/init")
 }
 
-/// Becomes the command of a slug's job.
+/// Replaces this process with the command of a slug's job.
 pub(crate) fn start(arguments: &[String]) -> anyhow::Result<Infallible> {
     Ok(flynn_slugrunner::start(&Folders::default().app, arguments)?)
 }

@@ -1,4 +1,4 @@
-//! What all components begin with: a log, a runtime, their place in the cluster, and an end on a signal.
+//! Start-up shared by all components: logging, the runtime, service discovery and shutdown on a signal.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -11,14 +11,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-/// What a component is given.
+/// The context of a running component.
 #[derive(Clone, Debug)]
 pub(crate) struct Component {
     /// Cancelled by SIGTERM and SIGINT.
     pub(crate) shutdown: CancellationToken,
 }
 
-/// Runs a component until it ends by itself or is told to; `name` is its name in the log.
+/// Runs a component until it returns or is shut down. `name` identifies it in the log.
 pub(crate) fn run<F: Future<Output = anyhow::Result<()>>>(
     name: &'static str,
     start: impl FnOnce(Component) -> F,
@@ -31,17 +31,17 @@ pub(crate) fn run<F: Future<Output = anyhow::Result<()>>>(
         tokio::spawn(signals.cancel(shutdown.clone()));
         start(Component { shutdown }).await
     });
-    // What still blocks a thread, such as a name being looked up, is not waited for.
+    // Do not wait for blocking tasks such as DNS lookups.
     runtime.shutdown_background();
     ended
 }
 
-/// A variable of the environment; empty ones count as unset.
+/// Reads an environment variable. An empty one counts as unset.
 pub(crate) fn var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Where others reach this process.
+/// Returns the address at which other processes reach this one.
 pub(crate) fn address() -> anyhow::Result<IpAddr> {
     let ip = ["EXTERNAL_IP", "LISTEN_IP"].into_iter().find_map(var);
     let ip = ip.context("neither EXTERNAL_IP nor LISTEN_IP says at which address this process is")?;
@@ -54,7 +54,7 @@ impl Component {
         self.listen_at("PORT", default_port).await
     }
 
-    /// Listens on the port that a variable names.
+    /// Listens on the port in the environment variable `name`.
     pub(crate) async fn listen_at(&self, name: &str, default_port: u16) -> anyhow::Result<TcpListener> {
         let port = var(name).map_or(Ok(default_port), |text| text.parse());
         let port = port.with_context(|| format!("{name} is no port"))?;
@@ -62,12 +62,12 @@ impl Component {
         listener.with_context(|| format!("listen on port {port}"))
     }
 
-    /// The servers of discovery that `DISCOVERD` names; none without it.
+    /// Returns a client for the servers in `DISCOVERD`, or `None` if it is unset.
     pub(crate) fn discovery(&self) -> anyhow::Result<Option<Client>> {
         var("DISCOVERD").map(|servers| Client::from_list(&servers).context("read DISCOVERD")).transpose()
     }
 
-    /// This process as others find it, at a port of its own address.
+    /// Returns the discoverd instance for a port of this process.
     pub(crate) fn instance(&self, proto: &str, port: u16) -> anyhow::Result<Instance> {
         Ok(own_instance(proto, &SocketAddr::new(address()?, port).to_string(), var))
     }

@@ -7,7 +7,7 @@ use crate::component::{self, Component, var};
 /// Port of the API without `PORT`.
 const DEFAULT_PORT: u16 = 3000;
 
-/// Runs the controller's API until it is told to end.
+/// Runs the controller's API until shutdown.
 pub(crate) fn run() -> anyhow::Result<()> {
     component::run("controller", start)
 }
@@ -21,7 +21,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     Ok(serve(config, database, listener, discovery, component.shutdown).await?)
 }
 
-/// How others find this process, and one key for them: each of them takes a single one.
+/// Returns the discoverd registration. It carries only the first API key, because clients expect a single one.
 fn discovery(component: &Component, config: &Config, port: u16) -> anyhow::Result<Option<Discovery>> {
     let Some(client) = component.discovery()? else { return Ok(None) };
     let mut instance = component.instance("http", port)?;

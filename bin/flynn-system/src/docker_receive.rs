@@ -10,7 +10,7 @@ const DEFAULT_PORT: u16 = 3000;
 /// Where the controller is found without `CONTROLLER_URL`.
 const CONTROLLER: &str = "http://controller.discoverd";
 
-/// Takes images in until it is told to end.
+/// Receives images until shutdown.
 pub(crate) fn run() -> anyhow::Result<()> {
     component::run("docker-receive", start)
 }

@@ -1,4 +1,4 @@
-//! `flynn-system gitreceive`, and what it starts and people start: git's hook, `flynn-receiver` and `taffy`.
+//! `flynn-system gitreceive` and its related commands: the git hook, `flynn-receiver` and `taffy`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,9 +21,9 @@ use crate::component::{self, Component, var};
 const DEFAULT_PORT: u16 = 5000;
 /// Where the controller is found without `CONTROLLER_URL`.
 const CONTROLLER: &str = "http://controller.discoverd";
-/// Where images are taken in without `TARRECEIVE_URL`.
+/// The default of `TARRECEIVE_URL`.
 const IMAGES: &str = "http://tarreceive.discoverd";
-/// For a base image on its way from a registry, and for layers that are packed.
+/// Covers pulling a base image from a registry and packing layers.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// `flynn-receiver APP REVISION`, with the code as a tar at the standard input.
@@ -63,13 +63,13 @@ fn pair(text: &str) -> Result<(String, String), String> {
     Ok((pair.0.to_owned(), pair.1.to_owned()))
 }
 
-/// Serves git until it is told to end.
+/// Serves git until shutdown.
 pub(crate) fn run() -> anyhow::Result<()> {
     component::run("gitreceive", start)
 }
 
 async fn start(component: Component) -> anyhow::Result<()> {
-    // What pushes need is looked for now, and not when somebody pushes.
+    // Check the configuration at start-up instead of on the first push.
     let receiver = config()?;
     let config = ServerConfig {
         controller: controller(),
@@ -83,7 +83,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     Ok(serve(config, listener, component.shutdown).await?)
 }
 
-/// What git runs for a push.
+/// Runs git's pre-receive hook.
 pub(crate) fn run_hook() -> ExitCode {
     let out = Output::for_git(std::io::stdout());
     let deployed = runtime().and_then(|runtime| {
@@ -117,7 +117,7 @@ pub(crate) fn run_receiver(options: Options) -> ExitCode {
     ended(deployed, &out)
 }
 
-/// Deploys code that is in a git repository somewhere else.
+/// Deploys code from a remote git repository.
 pub(crate) fn run_taffy(options: TaffyOptions) -> ExitCode {
     let out = Output::plain(std::io::stdout());
     let deployed = runtime().and_then(|runtime| {

@@ -11,7 +11,7 @@ const SYSLOG_PORT: u16 = 3000;
 /// Memory of all messages, in bytes.
 const MEMORY: &str = "LOGAGGREGATOR_MEMORY_BYTES";
 
-/// Runs the log aggregator until it is told to end.
+/// Runs the log aggregator until shutdown.
 pub(crate) fn run() -> anyhow::Result<()> {
     component::run("logaggregator", start)
 }

@@ -38,32 +38,32 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Component {
-    /// Keeps files: slugs, layers of images, repositories
+    /// Stores files: slugs, image layers, repositories
     Blobstore(blobstore::Options),
-    /// Builds the code of an app, in a job that a receiver of code started
+    /// Builds an app's code, in a job that gitreceive started
     Build,
-    /// Builds an image by the Dockerfile of an app, in a job that a receiver of code started
+    /// Builds an image from an app's Dockerfile, in a job that gitreceive started
     Dockerfile,
     /// Serves the API of the cluster
     Controller,
-    /// Takes container images in
+    /// Receives container images
     DockerReceive,
     /// Receives code by `git push`, has it built, and deploys it
     Gitreceive,
-    /// What git runs for a push
+    /// Runs git's pre-receive hook
     #[command(hide = true)]
     PreReceive,
-    /// Builds and deploys the code that comes as a tar at the standard input
+    /// Builds and deploys a tar archive of code from standard input
     Receiver(gitreceive::Options),
-    /// Builds and deploys code that is in a git repository somewhere else
+    /// Builds and deploys code from a remote git repository
     Taffy(gitreceive::TaffyOptions),
     /// Runs a PostgreSQL server as a peer of its cluster
     Postgres(postgres::Options),
-    /// Makes and removes databases for apps
+    /// Creates and removes databases for apps
     PostgresApi,
-    /// Brings the apps of a backup that comes at the standard input into the cluster, in a job of `flynn cluster restore`
+    /// Restores the apps of a backup from standard input, in a job of `flynn cluster restore`
     Restore(restore::Options),
-    /// What backs a cluster up
+    /// Dumps the databases for a cluster backup
     #[command(hide = true)]
     PgDumpall(pg_dumpall::Options),
     /// Keeps the last log lines of every app
@@ -72,16 +72,16 @@ enum Component {
     Router(Box<router::Options>),
     /// Decides which jobs run on which hosts
     Scheduler,
-    /// Tells whether all components are well
+    /// Reports the health of all components
     Status,
-    /// Carries out what the controller orders: deployments, deletions
+    /// Runs the controller's background jobs: deployments, deletions
     Worker,
-    /// What becomes of a process that a child has replaced
+    /// Supervises the child that has replaced this process
     #[command(name = supervise::NAME, hide = true)]
     Supervise(supervise::Options),
 }
 
-/// Names of the program that say which component it is.
+/// Program names that select a component.
 const PROGRAMS: [(&str, &str); 4] = [
     ("flynn-blobstore", "blobstore"),
     ("flynn-receiver", "receiver"),
@@ -89,7 +89,7 @@ const PROGRAMS: [(&str, &str); 4] = [
     ("taffy", "taffy"),
 ];
 
-/// The arguments, those of the router in one form, with the component that the program's name says.
+/// Returns the arguments with the component that the program's name selects. Normalizes the router's single-dash flags.
 fn arguments() -> Vec<std::ffi::OsString> {
     let mut arguments: Vec<_> = std::env::args_os().collect();
     let program = arguments.first().map(PathBuf::from).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! `pg_dumpall` in the image of PostgreSQL: that of PostgreSQL, and with the files of the blob store where it dumps a whole
-//! cluster (`docs/blobstore.md`).
+//! `pg_dumpall` in the PostgreSQL image. Runs the real one, and adds the blob store's files to a cluster backup
+//! (`docs/blobstore.md`).
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -14,7 +14,7 @@ use tokio::process::Command;
 use crate::component::var;
 
 const REAL: &str = "/usr/bin/pg_dumpall";
-/// How clients back a cluster up. Whoever wants something else gets exactly that.
+/// The arguments of a cluster backup. Any other call goes to the real program unchanged.
 const BACKUP: [&str; 2] = ["--clean", "--if-exists"];
 
 /// Arguments are passed on as they are.

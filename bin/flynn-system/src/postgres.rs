@@ -16,7 +16,7 @@ use crate::component::{self, Component, var};
 const SERVER_PORT: u16 = 5432;
 const PEER_PORT: u16 = SERVER_PORT + 1;
 const PROVIDER_PORT: u16 = 3000;
-/// How long a peer that a deployment took out of its cluster may wait for the end of its job.
+/// How long a peer that a deployment removed from its cluster waits for its job to be stopped.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Service of the peers without `FLYNN_POSTGRES`.
 const SERVICE: &str = "postgres";
@@ -31,7 +31,7 @@ pub(crate) struct Options {
     listen: IpAddr,
 }
 
-/// Runs a peer until it is told to end, or its server crashes.
+/// Runs a peer until shutdown, or until its server crashes.
 pub(crate) fn run_peer(options: &Options) -> anyhow::Result<()> {
     component::run("postgres", |component| start_peer(options, component))
 }

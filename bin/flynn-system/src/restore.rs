@@ -9,18 +9,18 @@ use flynn_restore::{CONTROLLER, Config};
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// An empty folder with room for all databases of the backup
+    /// An empty directory with room for all databases of the backup
     #[arg(long, default_value = "/data")]
     folder: PathBuf,
 }
 
-/// Runs to its end; 1 when some apps could not be restored.
+/// Restores the backup. Exits with 1 if some apps could not be restored.
 pub(crate) fn run(options: Options) -> anyhow::Result<ExitCode> {
     let program = std::env::current_exe().context("find this program")?;
     let config = Config { program, folder: options.folder, controller: CONTROLLER.to_owned() };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let restored = runtime.block_on(flynn_restore::run(&config));
-    // Standard input may still be waited for.
+    // A thread may still be blocked on standard input.
     runtime.shutdown_background();
     Ok(if restored? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

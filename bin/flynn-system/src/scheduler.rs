@@ -1,5 +1,5 @@
-//! `flynn-system scheduler`: `AUTH_KEY` is a key of the controller, which discovery
-//! names, `FLYNN_HOST_AUTH_KEY` that of hosts, where they ask for one.
+//! `flynn-system scheduler`. `AUTH_KEY` is a key of the controller in discoverd; `FLYNN_HOST_AUTH_KEY` is the hosts'
+//! key, if they require one.
 
 use anyhow::Context as _;
 use flynn_http::ServerOptions;
@@ -11,7 +11,7 @@ const CONTROLLER: &str = "http://controller.discoverd";
 /// Port of the API without `PORT`.
 const DEFAULT_PORT: u16 = 3001;
 
-/// Schedules until it is told to end.
+/// Runs the scheduler until shutdown.
 pub(crate) fn run() -> anyhow::Result<()> {
     component::run("scheduler", start)
 }
@@ -28,7 +28,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
         job_id: var("FLYNN_JOB_ID").unwrap_or_default(),
         seed: uuid::Uuid::new_v4().as_u128(),
     };
-    // The end of one half is the end of the other.
+    // The API and the scheduler stop together.
     let stop = component.shutdown.child_token();
     let scheduler = Scheduler::new(config, &stop);
     let api = router(scheduler.handle(), concat!("v", env!("CARGO_PKG_VERSION")));

@@ -8,7 +8,7 @@ use crate::component::{self, Component, var};
 /// Port without `PORT`.
 const DEFAULT_PORT: u16 = 3000;
 
-/// Runs the status service until it is told to end.
+/// Runs the status service until shutdown.
 pub(crate) fn run() -> anyhow::Result<()> {
     component::run("status", start)
 }

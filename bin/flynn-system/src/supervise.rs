@@ -1,6 +1,5 @@
-//! What becomes of a process that a child has replaced: it waits for that child and passes signals on, so that who
-//! started the program sees one process with one number, however often it is replaced. It is the same process with
-//! nothing left in it but this.
+//! The supervisor that a process execs into after a child has replaced it. It waits for the child and forwards signals,
+//! so that the parent sees a single process id however often the router is replaced.
 
 mod replacement;
 
@@ -20,29 +19,29 @@ pub(crate) const NAME: &str = "supervise-children";
 
 /// Lets orphaned grandchildren become our children: the successors of our successor.
 pub(crate) fn adopt_grandchildren() -> anyhow::Result<()> {
-    // Only whether there is a number counts.
+    // Any process id enables the flag.
     rustix::process::set_child_subreaper(Some(rustix::process::getpid())).context("adopt grandchildren")
 }
 
-/// Its options.
+/// Options that the replaced process passes. It may be of an older release, so the flags must not change.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The end was told already
+    /// A shutdown signal has already arrived
     #[arg(long)]
     told: bool,
-    /// When a replacement was asked for that has not begun, in clock ticks since the machine's start
+    /// Time of a pending replacement request, in clock ticks since boot
     #[arg(long)]
     replace: Option<u64>,
 }
 
-/// Holds back what a process may be told, for this thread and all that it starts. Call before there are others: a signal
-/// then waits until it is taken, even by the program that this process becomes.
+/// Blocks the handled signals in this thread and those it starts. Call it before starting any thread: a signal then
+/// stays pending until it is read, even across exec.
 pub(crate) fn hold_orders() -> anyhow::Result<()> {
     orders().thread_block().context("hold signals back")
 }
 
-/// Becomes the program that only supervises; `told`: the children are to end. Gives its error when it cannot. Only after
-/// [`hold_orders`] is no signal lost.
+/// Execs into the supervisor, which stops the children if `shutting_down`. Returns only on error. Call
+/// [`block_signals`] first, or signals may be lost.
 pub(crate) fn become_supervisor(program: &Path, told: bool, replacement: Replacement) -> anyhow::Error {
     let mut command = Command::new(program);
     command.arg(NAME).args(told.then_some("--told"));
@@ -51,10 +50,10 @@ pub(crate) fn become_supervisor(program: &Path, told: bool, replacement: Replace
     anyhow::Error::new(command.exec()).context(format!("become {} {NAME}", program.display()))
 }
 
-/// Waits until the last child ends, and ends as that did.
+/// Waits until the last child exits, and returns its exit code.
 ///
-/// Who is told to end may have been replaced a moment ago, and end without passing it on to its child, which becomes ours
-/// then. So those that are left are told again whenever one has ended.
+/// A child that was just replaced may exit without forwarding a shutdown signal to its own child, which we then adopt.
+/// So the signal is repeated whenever a child exits.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let signals = orders();
     signals.thread_block().context("hold signals back")?;
@@ -89,7 +88,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// To end, to be replaced, and the end of a child, which may be all that is left of such an order.
+/// Returns the signals for shutdown and replacement, and SIGCHLD, after which one of them may have to be repeated.
 pub(crate) fn orders() -> SigSet {
     [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR2, Signal::SIGCHLD].into_iter().collect()
 }
@@ -99,7 +98,7 @@ fn code(status: WaitStatus) -> ExitCode {
     u8::try_from(number).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
-/// Passes a signal on to all children: one that is ending already takes it for the wish to hurry.
+/// Forwards a signal to all children. A shutdown signal makes a draining child use the shorter timeout.
 pub(crate) fn signal_children(signal: rustix::process::Signal) {
     children(std::process::id()).into_iter().for_each(|child| signal_to(child, signal));
 }

@@ -11,10 +11,10 @@ const DEFAULT_PORT: u16 = 3000;
 /// Where the controller is found without `CONTROLLER_URL`.
 const CONTROLLER: &str = "http://controller.discoverd";
 
-/// Where files are kept without `BLOBSTORE_URL`.
+/// The default of `BLOBSTORE_URL`.
 const BLOBSTORE: &str = "http://blobstore.discoverd";
 
-/// Takes jobs from the controller's queue until it is told to end.
+/// Runs jobs from the controller's queue until shutdown.
 pub(crate) fn run() -> anyhow::Result<()> {
     component::run("worker", start)
 }
@@ -39,7 +39,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     Ok(serve(config, database, listener, discovery, component.shutdown).await?)
 }
 
-/// Of several keys one is sent.
+/// Returns the first key of a comma-separated list.
 fn first(keys: &str) -> Option<&str> {
     keys.split(',').map(str::trim).find(|key| !key.is_empty())
 }

@@ -1,4 +1,4 @@
-//! `flynn-system router` with automatic certificates: killed at any time, it goes on where it was.
+//! `flynn-system router` resumes a certificate order after being killed at any step.
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ impl Drop for Program {
     }
 }
 
-/// A route file, ports, an authority that asks at them, and a folder for certificates.
+/// A route file, ports, a certificate authority that validates at them, and a directory for certificates.
 struct AcmeSetup {
     folder: tempfile::TempDir,
     ports: [u16; 2],
@@ -49,14 +49,14 @@ impl AcmeSetup {
         command.env("COOKIE_KEY", "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=").env("LISTEN_IP", "127.0.0.1");
         command.args(["--http-port", &self.ports[0].to_string(), "--https-port", &self.ports[1].to_string()]);
         command.args(["--api-port", "0", "--workers", "1", "--acme-agree-tos"]);
-        // Each setting in one of its two ways.
+        // Some settings are flags, and some are environment variables.
         command.arg("--acme-folder").arg(self.certificates()).args(["--acme-email", "operator@example.com"]);
         command.env("ACME_DIRECTORY", self.pebble.directory()).env("ACME_CA", self.pebble.server_root());
         command.stdout(Stdio::null()).stderr(Stdio::null());
         Program(command.spawn().expect("the program starts"))
     }
 
-    /// Whether curl, trusting the authority's root only, gets an answer over HTTPS: no backend is there, so it is 503.
+    /// Whether curl, trusting only the test root, gets a response over HTTPS. There is no backend, so it is 503.
     fn is_served(&self) -> bool {
         let root = self.folder.path().join("issuer.pem");
         std::fs::write(&root, self.pebble.issuer_root()).expect("the folder is ours");
@@ -69,7 +69,7 @@ impl AcmeSetup {
         curl.output().expect("curl starts").stdout == b"503"
     }
 
-    /// Each file of the folder is a whole one.
+    /// Checks that no stored file is truncated.
     fn check_files(&self) {
         for part in ["accounts", "certificates", "challenges", "wanted"] {
             for entry in std::fs::read_dir(self.certificates().join(part)).into_iter().flatten() {
@@ -92,7 +92,7 @@ fn check_json(path: &Path) {
     }
 }
 
-/// Looks again and again, for a limited time.
+/// Polls until the check succeeds or times out.
 fn until(what: &str, pause: Duration, mut look: impl FnMut() -> bool) {
     flynn_test_support::timeout::wait_until(what, WAIT_TIMEOUT, pause, || look().then_some(()));
 }
@@ -100,7 +100,7 @@ fn until(what: &str, pause: Duration, mut look: impl FnMut() -> bool) {
 #[test]
 fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
     let place = AcmeSetup::new();
-    // What the authority logs, in the order of its coming: the router is killed when it has seen this.
+    // The certificate authority's log lines, in order. The router is killed after each.
     let steps = [
         "POST /sign-me-up",
         "POST /order-plz",
@@ -112,7 +112,7 @@ fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
     for step in steps {
         let router = place.router();
         let before = place.pebble.logged(step);
-        // A step that was taken already does not come again: then the certificate does.
+        // A completed step is not repeated, so also accept the finished certificate.
         let seen = || place.pebble.logged(step) > before || place.pebble.logged("POST /certZ/") > 0;
         until(step, Duration::from_millis(1), seen);
         drop(router);

@@ -1,4 +1,4 @@
-//! `flynn-system blobstore` as a program: a violent end in the middle of an upload or of a migration loses nothing.
+//! `flynn-system blobstore` loses nothing when it is killed during an upload or a migration.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use flynn_test_buckets::{Bucket, Language};
 use flynn_test_postgres::Database;
 
-/// New contents go to `backend`, of which one is a folder.
+/// New contents go to `backend`. One of the backends is a directory.
 fn command(database: &Database, backend: &str, folder: &Path) -> Command {
     let options = database.options();
     let socket = options.get_socket().expect("a folder").to_str().expect("a path of ours");
@@ -20,7 +20,7 @@ fn command(database: &Database, backend: &str, folder: &Path) -> Command {
     command
 }
 
-/// Ended with the test.
+/// Killed on drop.
 struct Program {
     child: Child,
     port: u16,
@@ -86,7 +86,7 @@ async fn a_violent_end_in_the_middle_of_an_upload_leaves_the_old_content() {
     }
 }
 
-/// Runs a command and kills it when it has told of this many files; returns whether it ended well before.
+/// Runs a command and kills it once it has reported `files` files. Returns whether it succeeded before that.
 fn migrate(command: &mut Command, files: usize) -> bool {
     let child = command.args(["migrate", "--delete", "--concurrency", "2"]).stdout(Stdio::piped()).spawn();
     let mut child = child.expect("start flynn-system");
@@ -116,7 +116,7 @@ async fn a_migration_that_is_killed_again_and_again_loses_nothing() {
         }
     };
     for backend in ["local", "postgres", "local"] {
-        // Files that are on their way when it is killed are begun anew.
+        // Files in transit at the kill are copied again.
         let mut kills = 0;
         while !migrate(&mut command(&database, backend, folder.path()), 4) {
             kills += 1;
@@ -148,7 +148,7 @@ async fn a_bucket_of_google_needs_no_key_on_a_machine_with_a_service_account() {
     let mut command = command(&database, "gcs", folder.path());
     command.envs([("BACKEND", "gcs"), ("GCS_BUCKET", &*bucket.name), ("GCS_ATTACHED_SERVICE_ACCOUNT", "true")]);
     command.env("GCS_ENDPOINT", bucket.endpoint(bucket.port()));
-    // Both: nobody else may be asked.
+    // Set both, so that only the mock is contacted.
     command.envs([("GCE_METADATA_HOST", &metadata), ("GCE_METADATA_IP", &metadata)]);
     let program = Program::run(command);
     let stored = program.request("PUT /f HTTP/1.0\r\ncontent-length: 3\r\n\r\nnew").expect("an answer");

@@ -1,5 +1,5 @@
-//! `flynn-system controller` as a program: it brings up an empty database, serves, and ends when it is told to. And
-//! `flynn-system router` with it.
+//! `flynn-system controller` migrates an empty database, serves, and exits on a signal. Also tests the router against
+//! it.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use flynn_test_postgres::Database;
 
-/// Ended with the test.
+/// Killed on drop.
 struct Program(Child);
 
 impl Drop for Program {
@@ -40,7 +40,7 @@ fn controller(database: &Database, port: u16) -> Program {
     Program(started.expect("start flynn-system"))
 }
 
-/// The status that a router answers with for a host; `None` while nothing listens.
+/// Returns a router's response status for a host, or `None` while nothing listens.
 fn asked(port: u16, host: &str) -> Option<u16> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     write!(stream, "GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").ok()?;
@@ -49,7 +49,7 @@ fn asked(port: u16, host: &str) -> Option<u16> {
     answer.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// The status and body of an answer; `None` while nothing listens.
+/// Returns the status and body of a response, or `None` while nothing listens.
 fn request(port: u16, head: &str, body: &str) -> Option<(String, String)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     let length = body.len();
@@ -61,7 +61,7 @@ fn request(port: u16, head: &str, body: &str) -> Option<(String, String)> {
     Some((head.lines().next()?.to_owned(), body.to_owned()))
 }
 
-/// Looks until there is something.
+/// Polls until the check returns a value.
 fn eventually<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     flynn_test_support::timeout::wait_until(
         what,

@@ -1,4 +1,4 @@
-//! Automatic certificates of the router: their options, where they are kept, and the engine that orders them.
+//! Configures and starts the router's automatic certificates.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,23 +20,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-/// How long the controller's certificates are waited for when its routes are there, or it does not answer.
+/// How long start-up waits for the controller's certificates once the routes are loaded.
 const CERTIFICATES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Options of automatic certificates; what they leave open, variables of the same names in capitals say.
+/// Options for automatic certificates. Each defaults to the environment variable of the same name.
 #[derive(Args, Debug)]
 pub(crate) struct AcmeOptions {
-    /// Folder of automatic certificates, which routers may share; switches them on where routes come from a file, and is
-    /// used in place of the controller [variable: ACME_FOLDER]
+    /// Directory for automatic certificates, which routers may share; enables them with a route file, and replaces the
+    /// controller as their store [variable: ACME_FOLDER]
     #[arg(long, value_name = "DIR")]
     acme_folder: Option<PathBuf>,
     /// Directory of the certificate authority [variable: ACME_DIRECTORY] [default: Let's Encrypt's]
     #[arg(long, value_name = "URL")]
     acme_directory: Option<String>,
-    /// Address for the certificate authority, which Let's Encrypt does not use [variable: ACME_EMAIL]
+    /// Contact address for the certificate authority; Let's Encrypt does not use it [variable: ACME_EMAIL]
     #[arg(long, value_name = "EMAIL")]
     acme_email: Option<String>,
-    /// Key id of your account on the authority's website, where it demands one [variable: ACME_EAB_KID]
+    /// Key id of the external account binding, if the certificate authority requires one [variable: ACME_EAB_KID]
     #[arg(long, value_name = "ID")]
     acme_eab_kid: Option<String>,
     /// Its HMAC key [variable: ACME_EAB_HMAC_KEY]
@@ -45,15 +45,15 @@ pub(crate) struct AcmeOptions {
     /// Agree to the certificate authority's terms of service [variable: ACME_AGREE_TOS=true]
     #[arg(long)]
     acme_agree_tos: bool,
-    /// PEM file of authorities to trust for the directory, in place of the system's [variable: ACME_CA]
+    /// PEM file of root certificates to trust for the ACME server, instead of the system's [variable: ACME_CA]
     #[arg(long, value_name = "FILE")]
     acme_ca: Option<PathBuf>,
-    /// How domains are proven first: http-01, or tls-alpn-01 [variable: ACME_CHALLENGE] [default: http-01]
+    /// Challenge to try first: http-01 or tls-alpn-01 [variable: ACME_CHALLENGE] [default: http-01]
     #[arg(long, value_name = "KIND")]
     acme_challenge: Option<String>,
 }
 
-/// Where certificates are kept, and how they are ordered.
+/// Where certificates are stored, and how they are ordered.
 #[derive(Debug)]
 pub(crate) enum Automatic {
     Folder {
@@ -61,15 +61,15 @@ pub(crate) enum Automatic {
         external_account: Option<ExternalAccount>,
         settings: Settings,
     },
-    /// In the cluster's controller, which says by whom they are issued, and whether they are.
+    /// In the controller, whose configuration enables ordering and names the certificate authority.
     Controller {
         settings: Settings,
     },
 }
 
 impl AcmeOptions {
-    /// What options and variables say together; `None` when automatic certificates are off. `in_cluster`: whether routes
-    /// come from a controller.
+    /// Combines options and environment variables. Returns `None` if automatic certificates are disabled. `in_cluster`
+    /// means that routes come from a controller.
     pub(crate) fn automatic(
         &self,
         vars: &impl Fn(&str) -> Option<String>,
@@ -119,7 +119,7 @@ impl AcmeOptions {
     }
 }
 
-/// What the router's ports can answer, the wish first.
+/// Returns the challenges that the router's ports can serve, the preferred one first.
 fn challenges(wish: Option<ChallengeKind>, router: &flynn_router::Settings) -> Vec<ChallengeKind> {
     let served = |tls| router.http.iter().any(|port| port.default && port.tls == tls);
     let mut challenges = Vec::new();
@@ -141,18 +141,18 @@ fn roots_of(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     Ok(roots)
 }
 
-/// An open store, and what it knew when it was looked at last.
+/// An open store and its last view.
 pub(crate) struct Certificates {
     store: Arc<dyn Store>,
-    /// Where the store is the controller.
+    /// Set if the store is the controller.
     controller: Option<Arc<ControllerStore>>,
     settings: Settings,
     known: Arc<View>,
 }
 
 impl Certificates {
-    /// Opens the store, and tells the router what is there: to be done before it gets its routes, so that the first
-    /// connection finds the certificates that are there already. `kept`: where those of the controller are on disk.
+    /// Opens the store and sends its certificates to the router. Call this before loading routes, so that the first
+    /// connection finds them. `cache_dir` is the disk cache of the controller store.
     pub(crate) async fn open(
         automatic: Automatic,
         endpoints: Option<&Endpoints>,
@@ -178,7 +178,7 @@ impl Certificates {
         Ok(this)
     }
 
-    /// Tells the router what is known by now.
+    /// Sends the current view to the router.
     async fn tell(&mut self, router: &Router) -> anyhow::Result<()> {
         if let Some(controller) = &self.controller {
             self.known = Arc::new(controller.view());
@@ -187,7 +187,7 @@ impl Certificates {
         router.changes().send(known).await.context("take in the automatic certificates")
     }
 
-    /// Begins to order what the routes want, and to tell the router of it. The routes are there.
+    /// Starts ordering certificates and sending them to the router. The routes must be loaded.
     pub(crate) async fn start(
         mut self,
         router: &Router,
@@ -197,7 +197,7 @@ impl Certificates {
         let (wish, wishes) = watch::channel(None);
         match self.controller.clone() {
             Some(controller) => {
-                // The controller has just told the routes, or does not answer: then what was kept is all there is.
+                // The controller has just sent the routes, or it is unreachable and the disk cache must do.
                 let _ = tokio::time::timeout(CERTIFICATES_TIMEOUT, controller.ready()).await;
                 self.tell(router).await?;
                 sources.spawn(follow_config(controller, self.settings, wish));
@@ -211,7 +211,7 @@ impl Certificates {
     }
 }
 
-/// Tells how certificates are ordered, as the controller has it.
+/// Publishes new settings whenever the controller's ACME configuration changes.
 async fn follow_config(controller: Arc<ControllerStore>, settings: Settings, wish: watch::Sender<Option<Settings>>) {
     let mut last = None;
     loop {
@@ -228,7 +228,7 @@ async fn follow_config(controller: Arc<ControllerStore>, settings: Settings, wis
     }
 }
 
-/// Says that routes want what nobody does.
+/// Warns once if a route needs an automatic certificate while they are disabled.
 pub(crate) fn warn_when_wanted(router: &Router, sources: &mut JoinSet<()>) {
     let mut wanted = router.automatic_domains();
     sources.spawn(async move {
@@ -250,7 +250,7 @@ mod tests {
         options: AcmeOptions,
     }
 
-    /// What these arguments and variables say to a router with these default ports.
+    /// Parses these arguments and environment variables for a router with these default ports.
     fn automatic(arguments: &[&str], variables: &[(&str, &str)], tls: &[bool]) -> anyhow::Result<Option<Settings>> {
         Ok(asked(arguments, variables, tls, false)?.map(|automatic| match automatic {
             Automatic::Folder { folder, settings, .. } if folder.as_os_str() == "/acme" => settings,

@@ -1,4 +1,4 @@
-//! A router with its sources and registrations: everything between start and end, but for the listening sockets.
+//! A running router with its sources and registrations. Only the listening sockets outlive it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tracing::{error, info, warn};
 use super::acme::{self, Certificates};
 use super::{Options, Vars, registration, routes};
 
-/// How long the backends of all services are waited for. Without them a router that was alone would answer 503 anyway.
+/// How long start-up waits for the backends of all services. Without them, a lone router would respond with 503 anyway.
 const BACKENDS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Instance {
@@ -28,7 +28,7 @@ pub(super) struct Instance {
     registrations: Vec<Registration>,
 }
 
-/// What all routers of this process are made with.
+/// The configuration of every router instance in this process.
 pub(super) struct Setup<'a> {
     pub(super) options: &'a Options,
     pub(super) vars: Vars<'a>,
@@ -44,7 +44,7 @@ impl<'a> Setup<'a> {
 }
 
 impl Instance {
-    /// Takes routes and backends in, and then connections.
+    /// Loads routes and backends, then starts accepting connections.
     pub(super) async fn start(
         setup: &Setup<'_>,
         sockets: Sockets,
@@ -63,7 +63,7 @@ impl Instance {
         }
         let origin = setup.options.routes.origin(setup.vars)?;
         let endpoints = origin.endpoints(discovery.as_ref(), &mut sources);
-        // Before the routes: the first connection, and who takes over from another router, has what is issued already.
+        // Load certificates before routes, so that the first connection finds them, also after a handover.
         let automatic = setup.options.acme.automatic(&setup.vars, &setup.settings, endpoints.is_some())?;
         let certificates = match automatic {
             Some(automatic) => {
@@ -90,14 +90,14 @@ impl Instance {
         Ok(Self { serving, sources, engine, discovery, registrations: Vec::new() })
     }
 
-    /// Lets others find this router, which knows its routes by now.
+    /// Registers the router in discoverd, now that it has its routes.
     pub(super) fn register(&mut self, vars: Vars<'_>) {
         if let Some(client) = &self.discovery {
             self.registrations = registration::register(client, &self.serving, vars);
         }
     }
 
-    /// Hears what the process that this one has replaced does not use any more.
+    /// Records the backends that the predecessor releases.
     pub(super) fn hear(&mut self, control: Arc<Control>, former: Arc<PredecessorRequests>) {
         self.sources.spawn(async move {
             while let Some(backend) = control.released().await {
@@ -107,18 +107,18 @@ impl Instance {
         });
     }
 
-    /// Ends for good.
+    /// Deregisters, drains and stops the router.
     pub(super) async fn end(mut self) {
         futures_util::future::join_all(self.registrations.into_iter().map(Registration::deregister)).await;
         if let Some(engine) = self.engine {
-            // Who takes over may order already while we drain.
+            // Release the lease first, so that another router can order during the drain.
             engine.stop().await;
         }
         self.serving.drain().await;
         self.sources.shutdown().await;
     }
 
-    /// Ends slowly, because another process serves at the same addresses and is registered with them. Begins at once.
+    /// Drains slowly and stays registered, because the successor serves at the same addresses. Starts immediately.
     pub(super) fn hand_over(self) -> impl Future<Output = ()> + Send + 'static {
         let Self { serving, mut sources, engine, registrations, .. } = self;
         drop(registrations); // ends the heartbeats; what is registered stays
@@ -133,7 +133,7 @@ impl Instance {
     }
 }
 
-/// The operator's page. One that cannot be fetched is done without; a file that cannot be read is a mistake.
+/// Loads the custom 503 page. A failed download is only logged; an unreadable file is an error.
 async fn unavailable_page(options: &Options, url: Option<String>) -> anyhow::Result<Option<Page>> {
     if let Some(path) = &options.unavailable_page {
         return Ok(Some(Page::read(path).await?));

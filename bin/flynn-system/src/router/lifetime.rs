@@ -1,8 +1,8 @@
-//! From the first connection to the last, over any number of processes.
+//! The router process's main loop: serves, hands its sockets to a successor, and shuts down.
 //!
-//! A process serves until it is told to end or another one has its sockets. That other one is a child of the same
-//! program (SIGUSR2), or came by the meeting point (`--handover`). Whichever step fails, the process that served
-//! goes on serving; and when its successor ends early, it serves again.
+//! A process serves until it gets a shutdown signal or a successor has its sockets. The successor is a child (SIGUSR2)
+//! or connects to the handover socket (`--handover`). If any step fails, the old process keeps serving; if the
+//! successor exits early, the old process serves again.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -28,34 +28,34 @@ use super::successor::{Successor, inheritance};
 use super::{Options, Vars};
 use crate::supervise::{self, Replacement, signal_children};
 
-/// Pause after a failure to take a new process in, for example for want of descriptors.
+/// Delay after a failed accept on the handover socket, for example when file descriptors run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Pause after a failure to replace this process because it stands still.
+/// Delay between attempts to replace this process after a worker has stalled.
 const REPLACE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// How a process's work ends.
+/// Why the main loop returned.
 pub(super) enum End {
-    /// It was told to end, or its parent supervises.
+    /// The process got a shutdown signal, or its parent supervises the successor.
     Done,
-    /// A child serves, and is to be supervised. `told`: the end of all was told already.
+    /// A child serves and must be supervised. `shutting_down` means that a shutdown signal has already arrived.
     Replaced { told: bool, replacement: Replacement },
 }
 
-/// The signals that mean something.
+/// Reads the signals that the router handles.
 ///
-/// All threads hold them back, and they are taken one by one: one that nobody has taken when this process becomes a
-/// supervisor waits for that.
+/// All threads block them, and they are read one at a time. An unread signal stays pending for the supervisor that this
+/// process may become.
 struct Signals {
     waiting: AsyncFd<SignalFd>,
-    /// SIGUSR2 came at a moment when only the end counts.
+    /// SIGUSR2 arrived while only shutdown signals were handled.
     is_replace_due: bool,
 }
 
 enum Order {
     End,
     Replace,
-    /// Not an order by itself, but one may have been lost on it.
+    /// The child may have exited without acting on a forwarded signal.
     ChildEnded,
 }
 
@@ -88,7 +88,7 @@ impl Signals {
         }
     }
 
-    /// The wish to end. One to be replaced is kept for later.
+    /// Waits for a shutdown signal. Defers SIGUSR2.
     async fn end(&mut self) {
         loop {
             match self.read().await {
@@ -104,7 +104,7 @@ impl Signals {
     }
 }
 
-/// Runs routers until a signal ends the process, or another process has replaced it.
+/// Runs routers until a shutdown signal arrives or another process has replaced this one.
 pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> anyhow::Result<End> {
     let mut signals = Signals::new()?;
     let setup = Setup::new(options, vars).await?;
@@ -114,7 +114,8 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
         let open = |path: &PathBuf| MeetingPoint::open(path).with_context(|| format!("listen at {}", path.display()));
         options.handover.as_ref().map(open).transpose()
     };
-    // With nobody there before, who comes now has to wait for us; else for the one whose path it still is.
+    // Without a predecessor, listen now so that a successor waits for us. Otherwise the predecessor still owns the
+    // path.
     let mut point = if predecessor.is_none() { meeting_point()? } else { None };
     let mut former: Option<Arc<Control>> = None;
     // Routers of this process that have handed over and still have connections.
@@ -164,7 +165,7 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
     }
 }
 
-/// Serves until the end is told (`None`), or another process serves.
+/// Serves until a successor has taken over. Returns `None` on a shutdown signal.
 async fn serve(
     instance: &Instance,
     signals: &mut Signals,
@@ -206,7 +207,7 @@ async fn serve(
     }
 }
 
-/// The next process that comes by the meeting point.
+/// Waits for the next process that connects to the handover socket.
 async fn meet(point: Option<&MeetingPoint>) -> Successor {
     let Some(point) = point else { return std::future::pending().await };
     loop {
@@ -218,10 +219,10 @@ async fn meet(point: Option<&MeetingPoint>) -> Successor {
     }
 }
 
-/// The time after another process has taken over.
+/// Drains this process after a successor has taken over.
 struct Leave<'a> {
     drain: Duration,
-    /// In case the other process ends in its first moments: connections may wait in their queues.
+    /// Held in case the successor exits right away, because connections may wait in their queues.
     kept: Vec<OwnedFd>,
     ending: &'a mut JoinSet<()>,
     successor: Successor,
@@ -229,11 +230,11 @@ struct Leave<'a> {
 }
 
 enum Left {
-    /// The successor has ended. What sockets there still are.
+    /// The successor has exited. Holds the sockets that are still open.
     Abandoned(Vec<OwnedFd>),
-    /// Nothing is left to do. `told`: the end was told, also to the children.
+    /// This process is drained and has a child. If `shutting_down`, the signal was forwarded to the children.
     Done { told: bool, replacement: Replacement },
-    /// The end was told.
+    /// A shutdown signal arrived, and there is no child to supervise.
     Told,
 }
 
@@ -241,9 +242,9 @@ impl Leave<'_> {
     async fn run(self, signals: &mut Signals) -> Left {
         let Self { drain, mut kept, ending, successor: Successor { control, child }, instance } = self;
         let cut_off = instance.serving.cut_off();
-        // Of a worker that stands still nothing more is to be expected.
+        // A stalled worker will never finish its requests.
         let mut is_hurried = instance.serving.stalled().is_cancelled();
-        // It ends with the serving: what has ended must not be asked again.
+        // Fused, because the stream ends with the router and must not be polled afterwards.
         let mut drained = pin!(instance.serving.drained().fuse());
         ending.spawn(instance.hand_over());
         info!("another process takes the connections");
@@ -277,7 +278,7 @@ impl Leave<'_> {
                     Some(_) => {}
                     None if is_told && !is_parent => return Left::Told,
                     None if is_parent => return Left::Done { told: is_told, replacement },
-                    // Who started us shall end us: an end of our own would look like a failure.
+                    // Wait to be stopped: exiting by ourselves would look like a crash to the parent.
                     None => tokio::select! {
                         () = abandoned.as_mut() => return Left::Abandoned(kept),
                         () = signals.end() => return Left::Told,

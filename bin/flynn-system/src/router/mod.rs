@@ -19,10 +19,10 @@ pub(crate) use routes::with_two_dashes;
 
 use crate::supervise;
 
-/// How variables are read.
+/// Looks up an environment variable.
 pub(crate) type Vars<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Runs the router until it is told to end, or a child has replaced it and ends.
+/// Runs the router until shutdown. If a child replaces it, this process becomes the child's supervisor.
 pub(crate) fn run(options: &Options, vars: Vars<'_>) -> anyhow::Result<ExitCode> {
     supervise::hold_orders()?;
     let vars = |name: &str| vars(name).filter(|value| !value.is_empty());
@@ -31,7 +31,7 @@ pub(crate) fn run(options: &Options, vars: Vars<'_>) -> anyhow::Result<ExitCode>
         log.filter = log.filter.replacen("info", "debug", 1);
     }
     flynn_telemetry::init(log).context("set up the log")?;
-    // Before the file can be replaced: then the link of /proc names one that is gone.
+    // Resolve the path before an upgrade replaces the file; afterwards /proc names the deleted one.
     let program = std::env::current_exe().context("find this program")?;
     // Sources and the API only: requests have threads of their own.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;

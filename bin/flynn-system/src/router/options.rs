@@ -1,4 +1,4 @@
-//! Options and variables of the router.
+//! The router's options and environment variables.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use tracing::warn;
 use super::acme::AcmeOptions;
 use super::routes::RouteOptions;
 
-/// Options of the router; what they leave open, variables say.
+/// Options of the router. Environment variables supply the other settings.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     #[command(flatten)]
@@ -27,10 +27,10 @@ pub(crate) struct Options {
     /// Address of TCP routes [default: LISTEN_IP]
     #[arg(long)]
     tcp_ip: Option<IpAddr>,
-    /// Accepted, as existing releases say it: ports of TCP routes are opened as routes come
+    /// Ignored, but existing releases pass it; TCP ports are opened as routes are added
     #[arg(long, hide = true)]
     tcp_range_start: Option<u16>,
-    /// Like the other end of the range
+    /// Ignored, like --tcp-range-start
     #[arg(long, hide = true)]
     tcp_range_end: Option<u16>,
     /// PEM file of the default certificate's chain; wins over TLSCERT
@@ -42,7 +42,7 @@ pub(crate) struct Options {
     /// Port of status and metrics [default: PORT, else 5000]
     #[arg(long)]
     api_port: Option<u16>,
-    /// HTML file shown while a service cannot answer; wins over ERROR_503_PAGE_URL
+    /// HTML file shown while a service is unavailable; wins over ERROR_503_PAGE_URL
     #[arg(long, value_name = "FILE")]
     pub(crate) unavailable_page: Option<PathBuf>,
     /// Threads that serve connections [default: one per core]
@@ -51,28 +51,28 @@ pub(crate) struct Options {
     /// Write a line for each request, as DEBUG does
     #[arg(long)]
     access_log: bool,
-    /// Seconds that requests may still take when the router ends
+    /// Seconds that requests may still take on shutdown
     #[arg(long, default_value_t = 20, value_name = "SECONDS")]
     drain_seconds: u64,
-    /// Connections that one client may have, by its address [default: any number]
+    /// Maximum connections per client address [default: unlimited]
     #[arg(long, value_name = "COUNT")]
     connections_per_client: Option<u32>,
-    /// Seconds that a client may be waited for until another KiB of its request's body is there
+    /// Seconds to wait for the next KiB of a request body
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     body_pause_seconds: u64,
-    /// Seconds for which a client may take nothing of its response
+    /// Seconds that a client may leave its response unread
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     response_pause_seconds: u64,
     /// Seconds that requests and tunnels may still take when another process has taken over
     #[arg(long, default_value_t = 3600, value_name = "SECONDS")]
     tunnel_drain_seconds: u64,
-    /// Seconds that a worker may stand still until the process replaces itself; 0 is for ever
+    /// Seconds that a worker may stall before the process replaces itself; 0 disables this
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     stall_seconds: u64,
-    /// Seconds without a sign of life after which a backend where a request waits is asked whether it hangs; 0 is never
+    /// Seconds that a backend may be silent while a request waits before it is probed; 0 disables probes
     #[arg(long, default_value_t = 5, value_name = "SECONDS")]
     backend_silence_seconds: u64,
-    /// Socket at which the next router takes the listening sockets over, and this one those of a router that is there
+    /// Unix socket for taking the listening sockets from a running router and handing them to the next
     #[arg(long, value_name = "PATH")]
     pub(crate) handover: Option<PathBuf>,
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// What options and variables say together.
+    /// Combines options and environment variables.
     pub(crate) fn settings(&self, vars: &impl Fn(&str) -> Option<String>) -> anyhow::Result<Settings> {
         let listen = vars("LISTEN_IP").map(|text| text.parse().context("LISTEN_IP is no address")).transpose()?;
         if vars("LEGACY_TLS").is_some() {
@@ -150,7 +150,7 @@ impl Options {
     }
 }
 
-/// Networks and single addresses, commas between.
+/// Parses a comma-separated list of networks and addresses.
 fn trusted_proxies(vars: &impl Fn(&str) -> Option<String>) -> anyhow::Result<Vec<IpNet>> {
     let list = vars("TRUSTED_PROXIES").unwrap_or_default();
     let network = |text: &str| {
@@ -180,7 +180,7 @@ mod tests {
         options: Options,
     }
 
-    /// What these arguments and variables say; a cookie key is there unless it is given.
+    /// Parses these arguments and environment variables, with a default cookie key.
     fn settings(arguments: &[&str], variables: &[(&str, &str)]) -> anyhow::Result<Settings> {
         let arguments = ["router", "--routes", "r.json"].iter().chain(arguments);
         let options = Command::try_parse_from(arguments)?.options;

@@ -1,4 +1,4 @@
-//! Where others find this router: `router-api` and `router-http` in discoverd.
+//! Registers the router as `router-api` and `router-http` in discoverd.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,8 +6,8 @@ use flynn_discoverd_client::{Client, Registration, own_instance};
 use flynn_router::Serving;
 use tracing::warn;
 
-/// Registers the API, and the first HTTP port or, without one, the first HTTPS port. Heartbeats go on until the
-/// registrations are withdrawn.
+/// Registers the API and the first HTTP port, or the first HTTPS port without one. Heartbeats continue until the
+/// registrations are dropped.
 pub(super) fn register(client: &Client, serving: &Serving, vars: impl Fn(&str) -> Option<String>) -> Vec<Registration> {
     let ip: Option<IpAddr> = ["EXTERNAL_IP", "LISTEN_IP"].into_iter().find_map(|name| vars(name)?.parse().ok());
     let Some(ip) = ip else {

@@ -16,19 +16,19 @@ use tracing::{error, info, warn};
 
 use super::Vars;
 
-/// How long a router that knows its last routes waits for the present ones, before it serves with those.
+/// How long a router with cached routes waits for the controller before it serves them.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Options of where routes come from; what they leave open, variables say.
+/// Options for the route source. Environment variables supply the defaults.
 #[derive(Args, Debug)]
 pub(crate) struct RouteOptions {
     /// JSON file with routes and services, watched for changes; without it routes come from the cluster's controller
     #[arg(long, value_name = "FILE")]
     routes: Option<PathBuf>,
-    /// The controller, in place of those that are found in DISCOVERD [variable: CONTROLLER_URL]
+    /// Controller to use instead of those in DISCOVERD [variable: CONTROLLER_URL]
     #[arg(long, value_name = "URL", conflicts_with = "routes")]
     controller: Option<String>,
-    /// File in which the controller's routes are kept for a start while it does not answer [variable: ROUTES_KEPT]
+    /// File that caches the routes, for a start while the controller is unreachable [variable: ROUTES_KEPT]
     #[arg(long, value_name = "FILE", conflicts_with = "routes")]
     routes_kept: Option<PathBuf>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct RouteOptions {
 pub(crate) enum Origin {
     File(PathBuf),
     Controller {
-        /// `None`: those in discovery, with the key that they tell unless one is given.
+        /// `None` uses the controllers in discoverd, with the key from their metadata unless `key` is set.
         fixed: Option<Endpoint>,
         key: Option<String>,
         kept: Option<RouteCache>,
@@ -46,7 +46,7 @@ pub(crate) enum Origin {
 }
 
 impl RouteOptions {
-    /// What options and variables say together.
+    /// Combines options and environment variables.
     pub(crate) fn origin(&self, vars: Vars<'_>) -> anyhow::Result<Origin> {
         if let Some(path) = &self.routes {
             return Ok(Origin::File(path.clone()));
@@ -70,20 +70,20 @@ impl RouteOptions {
 }
 
 impl Origin {
-    /// The controllers, if routes come from them; those in discovery are followed from now on.
+    /// Returns the controllers if routes come from them, and starts following those in discoverd.
     pub(super) fn endpoints(&self, discovery: Option<&Client>, sources: &mut JoinSet<()>) -> Option<Endpoints> {
         let Self::Controller { fixed, key, .. } = self else { return None };
         let (told, endpoints) = watch::channel(fixed.clone().into_iter().collect());
         if let (None, Some(client)) = (fixed, discovery) {
             sources.spawn(locate(client.clone(), key.clone(), told));
         } else {
-            // Lives as long as it is looked at.
+            // Keep the sender alive as long as it has receivers.
             sources.spawn(async move { told.closed().await });
         }
         Some(endpoints)
     }
 
-    /// The folder beside the kept routes, for the automatic certificates among them.
+    /// Returns the directory next to the route cache in which automatic certificates are cached.
     pub(super) fn kept_certificates(&self) -> Option<PathBuf> {
         match self {
             Self::Controller { kept: Some(kept), .. } => Some(kept.path().with_extension("certificates")),
@@ -92,10 +92,10 @@ impl Origin {
     }
 }
 
-/// Begins to take routes in, and ends when there are some. `endpoints`: those of [`Origin::endpoints`].
+/// Starts the route source and waits for the first full list. `endpoints` comes from [`Origin::endpoints`].
 ///
 /// # Errors
-/// When a route file is wrong: that is a mistake of who starts us; later the last good state goes on.
+/// Fails if the route file is invalid at start-up. Later errors leave the last valid routes in place.
 pub(super) async fn start(
     origin: Origin,
     endpoints: Option<Endpoints>,
@@ -124,7 +124,7 @@ pub(super) async fn start(
     Ok(())
 }
 
-/// Takes in what was known last, if anything. What cannot be read is done without.
+/// Sends the cached routes to the router and returns whether there were any. An unreadable cache is only logged.
 async fn take_kept(kept: &RouteCache, router: &Router) -> anyhow::Result<bool> {
     let routes = kept.read().await.unwrap_or_else(|err| {
         error!(err = &err as &dyn std::error::Error, "the routes that were known last are lost");
@@ -136,7 +136,7 @@ async fn take_kept(kept: &RouteCache, router: &Router) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Options as the Go implementation takes them, with one dash, in the form with two.
+/// Converts a Go-style flag with one dash to the form with two.
 pub(crate) fn with_two_dashes(argument: std::ffi::OsString) -> std::ffi::OsString {
     match argument.to_str() {
         Some(text) if is_long_with_one_dash(text) => format!("-{text}").into(),

@@ -15,15 +15,15 @@ use crate::supervise;
 /// Name of the one descriptor that a child gets.
 const CONTROL: &str = "control";
 
-/// A process that wants our sockets.
+/// A process that is taking over our sockets.
 pub(super) struct Successor {
     pub(super) control: Control,
-    /// None of ours: it came by the meeting point.
+    /// `None` if it connected through the handover socket.
     pub(super) child: Option<Child>,
 }
 
 impl Successor {
-    /// Starts this program anew, as it is on disk now.
+    /// Starts the program that is now on disk as a child.
     pub(super) fn spawn(program: &Path) -> anyhow::Result<Self> {
         supervise::adopt_grandchildren()?;
         let (control, theirs) = Control::pair().context("make a pair of sockets")?;
@@ -47,7 +47,7 @@ impl Successor {
         offered
     }
 
-    /// Ends a child that does not take over. Says how it ended.
+    /// Stops a child that failed to take over. Returns a description of its exit.
     pub(super) async fn give_up(self) -> String {
         drop(self.control);
         let Some(mut child) = self.child else { return "is not ours".to_owned() };
@@ -56,15 +56,15 @@ impl Successor {
     }
 }
 
-/// What a process starts with.
+/// The sockets that a process inherits, and where they came from.
 pub(super) struct Inheritance {
     pub(super) sockets: Vec<OwnedFd>,
     pub(super) predecessor: Option<Predecessor>,
-    /// Whether this is the child of a process that it replaces, which then waits for its end.
+    /// Whether the predecessor is this process's parent, which then supervises it.
     pub(super) is_child: bool,
 }
 
-/// Takes the sockets of a process that is there. One that does not give them is done without: the ports may be shared.
+/// Takes the sockets of a running router. If that fails, starts without them, because the ports can be shared.
 pub(super) async fn inheritance(options: &Options, vars: Vars<'_>) -> anyhow::Result<Inheritance> {
     let passed = vars(NAMES).filter(|names| names == CONTROL);
     let control = match (&passed, &options.handover) {

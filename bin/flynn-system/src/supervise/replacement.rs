@@ -1,20 +1,20 @@
-//! The wish to be replaced, passed on to the process that serves.
+//! Forwards a replacement request (SIGUSR2) to the process that serves.
 
 use rustix::process::Signal;
 use rustix::time::ClockId;
 
 use super::signal_children;
 
-/// Stays until a process is there that began after it: who is told may be about to end, replaced a moment ago, and a signal
-/// is lost on it.
+/// A request that stays pending until a newer process exists, because a process that is about to exit ignores the
+/// signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Replacement {
-    /// When it was asked for, in clock ticks since the machine's start.
+    /// In clock ticks since boot.
     asked: Option<u64>,
 }
 
 impl Replacement {
-    /// Of another process that this program was before.
+    /// Restores the request that was pending before exec.
     pub(super) fn since(asked: Option<u64>) -> Self {
         Self { asked }
     }
@@ -28,7 +28,7 @@ impl Replacement {
         signal_children(Signal::USR2);
     }
 
-    /// To be called for each child that ends: what it left behind are our children now.
+    /// Call this whenever a child exits: we have adopted its children, which may still need the signal.
     pub(crate) fn child_ended(&mut self) {
         let Some(asked) = self.asked else { return };
         if descendants(std::process::id()).into_iter().filter_map(started).any(|started| started > asked) {
@@ -45,7 +45,7 @@ fn now() -> u64 {
     seconds * rate + u64::try_from(now.tv_nsec).unwrap_or_default() * rate / 1_000_000_000
 }
 
-/// When a process began, in the same ticks: field 22 of proc_pid_stat(5).
+/// Returns a process's start time in clock ticks: field 22 of proc_pid_stat(5).
 fn started(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name, in brackets, may contain anything. After it comes field 3.

@@ -22,7 +22,7 @@ impl Drop for Backend {
 }
 
 impl Backend {
-    /// One that answers with this name.
+    /// Starts a backend that responds with this name.
     pub(crate) fn start(name: &str) -> Self {
         let folder = Path::new(env!("CARGO_BIN_EXE_flynn-system")).parent().expect("programs are in a folder");
         let program = folder.join("examples/backend");
@@ -41,7 +41,7 @@ impl Backend {
         flynn_handover::signal_to(self.child.id(), signal);
     }
 
-    /// How it answers from now on.
+    /// Sets how it responds from now on.
     pub(crate) fn be(&self, mode: &str) {
         let mut stream = TcpStream::connect(self.address()).expect("it listens");
         stream.set_read_timeout(Some(limit())).expect("a limit");

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use crate::backend::Backend;
 use crate::rig::{Program, Router, limit, until};
 
-/// Tells the path `/said/…` what it got back.
+/// Reports the echo that it received by requesting `/said/…`.
 const PAGE: &str = "<script>
 const socket = new WebSocket(`wss://${location.host}/socket/`);
 socket.onopen = () => socket.send('hello');
@@ -16,7 +16,7 @@ socket.onmessage = event => fetch('/said/' + event.data);
 socket.onerror = () => fetch('/said/error');
 </script>";
 
-/// Serves the page, and tells the paths that are asked for.
+/// Serves the page and reports the requested paths.
 fn serve_page() -> (std::net::SocketAddr, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound");

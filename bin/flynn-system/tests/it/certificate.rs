@@ -12,7 +12,7 @@ pub(crate) struct Certificate {
 }
 
 impl Certificate {
-    /// For a name, by itself.
+    /// Returns a self-signed certificate for `name`.
     pub(crate) fn new(name: &str) -> Self {
         let made = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
         Self { chain: made.cert.pem(), key: made.signing_key.serialize_pem(), der: made.cert.der().clone() }

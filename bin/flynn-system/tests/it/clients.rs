@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use crate::backend::Backend;
 use crate::rig::Router;
 
-/// A router before one backend, and what clients have to know of it.
+/// A router in front of one backend.
 struct Site {
     router: Router,
     _backend: Backend,
@@ -18,7 +18,7 @@ impl Site {
         Self { router: Router::start(&[&backend], &[]), _backend: backend }
     }
 
-    /// Runs a client with the addresses and the certificate in its environment. What it prints, if all went well.
+    /// Runs a client with the addresses and the certificate in its environment. It must succeed; returns its output.
     fn run(&self, program: &str, arguments: &[&str]) -> String {
         let Output { status, stdout, stderr } = Command::new(program)
             .args(arguments)
@@ -63,7 +63,7 @@ fn curl_speaks_all_versions() {
         (vec!["--http2", "-d", "a body", &tls], "a body 200 2 1\n"),
         (vec!["-I", "-o", "/dev/null", &plain], " 200 1.1 1\n"),
     ] {
-        // Expected of HTTP/1.0 is an answer that says 1.1: the version is the sender's (RFC 9110 section 6.2).
+        // An HTTP/1.0 request gets a 1.1 response: the version is the sender's (RFC 9110 section 6.2).
         let output = site.run("curl", &[&told[..], &arguments[..]].concat());
         let output = output.replace(" 200 1 ", " 200 1.1 ").replace(" 200 1.0 ", " 200 1.1 ");
         assert_eq!(output, expected, "{arguments:?}");

@@ -1,4 +1,4 @@
-//! Whatever happens to backends, routes, certificates and the router itself: where a healthy backend is, no request fails.
+//! No request fails while a healthy backend exists, through changes to backends, routes, certificates and the router.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
@@ -14,10 +14,10 @@ use crate::handover::{is_thorough, repeat, serve_more};
 use crate::load::{Load, Plan};
 use crate::rig::{Router, routes_to, until, write_routes};
 
-/// What a router logs that another one has taken over from.
+/// The log message of a router that was replaced.
 const REPLACED: &str = "another process takes the connections";
 
-/// Requests per second at most: a machine that is slower carries what it can, which the test tells in the end.
+/// Maximum request rates. A slower machine serves fewer requests, which the test reports.
 fn plan() -> Plan {
     match is_thorough() {
         true => Plan { keep_alive: 1300, handshakes: 200, http2: 500, websockets: 0 },
@@ -25,7 +25,7 @@ fn plan() -> Plan {
     }
 }
 
-/// What happens, one after another.
+/// Number of events in the scenario.
 const EVENTS: u32 = 13;
 
 /// A minute for all events at 100 repetitions, and ten seconds at least.
@@ -33,14 +33,14 @@ fn after_each() -> Duration {
     (Duration::from_secs(60) * repeat() / 100).max(Duration::from_secs(10)) / EVENTS
 }
 
-/// Lets requests go on for the time of an event; some must be answered, however slow the machine is.
+/// Runs the load for the duration of one event. Some requests must complete, however slow the machine is.
 fn go_on(load: &Load) {
     let begin = Instant::now();
     serve_more(load, 50);
     std::thread::sleep(after_each().saturating_sub(begin.elapsed()));
 }
 
-/// Changes other routes and their certificates ten times per second, until it is told to stop.
+/// Changes other routes and their certificates ten times per second until stopped.
 fn change_other_routes(file: &Path, served: &Mutex<Vec<String>>, stop: &AtomicBool) {
     let certificates = [Certificate::new("other.example.com"), Certificate::new("other.example.com")];
     let mut round = 0;
@@ -69,7 +69,7 @@ fn no_request_fails_where_a_healthy_backend_is() {
     let address = |backend: &Backend| backend.address().to_string();
     let served = Mutex::new(backends.iter().map(address).collect::<Vec<_>>());
     let (stop, file) = (AtomicBool::new(false), router.routes_file());
-    // WebSockets are not what this is about: they end with their backends.
+    // This test leaves out WebSockets, which close with their backends.
     let (load, begin) = (Load::start(&router, plan()), Instant::now());
     // Lives until the load has ended.
     let mut upgraded = None;
@@ -81,7 +81,7 @@ fn no_request_fails_where_a_healthy_backend_is() {
             backends.push(Backend::start("backend 5"));
             served.lock().expect("no panic").push(address(&backends[4]));
             go_on(&load);
-            // Drained: taken from the list, and ended when it has nothing more to do.
+            // Drained: removed from the list, then stopped once idle.
             served.lock().expect("no panic").remove(0);
             go_on(&load);
             backends[0].signal(Signal::TERM);
@@ -89,7 +89,7 @@ fn no_request_fails_where_a_healthy_backend_is() {
             // Killed, while the list still has it.
             backends[1].signal(Signal::KILL);
             go_on(&load);
-            // Stopped: it goes on to take connections, and answers nothing.
+            // Stopped: it still accepts connections but never responds.
             backends[2].signal(Signal::STOP);
             until("it is noticed", || (router.logged("backend hangs") > 0).then_some(()));
             go_on(&load);
@@ -102,12 +102,12 @@ fn no_request_fails_where_a_healthy_backend_is() {
             go_on(&load);
             backends[3].signal(Signal::KILL);
             go_on(&load);
-            // The router starts anew.
+            // The router restarts.
             for _ in 0..2 {
                 router.replace();
                 go_on(&load);
             }
-            // And is upgraded as a deployment does it: the next one comes by itself, then the former is told to end.
+            // Upgraded as in a deployment: the successor starts separately, then the old process is stopped.
             let before = router.logged(REPLACED);
             upgraded = Some(router.again());
             until("the next router serves", || (router.logged(REPLACED) > before).then_some(()));

@@ -16,7 +16,7 @@ pub(crate) fn repeat() -> u32 {
     std::env::var("FLYNN_TEST_REPEAT").ok().and_then(|text| text.parse().ok()).unwrap_or(10)
 }
 
-/// The whole load from 100 on.
+/// Whether to run the full load, which applies from 100 repetitions.
 pub(crate) fn is_thorough() -> bool {
     repeat() >= 100
 }
@@ -68,11 +68,11 @@ fn a_router_that_comes_by_the_meeting_point_takes_over_and_gives_back() {
             (router.logged("another process takes the connections") == round).then_some(())
         });
         serve_more(&load, 50);
-        // Is rolled back: the first one has not been told to end.
+        // Roll back: the first process has not been stopped.
         second.signal(Signal::TERM);
         assert_eq!(second.wait(), 0);
         until("the first router serves again", || (router.logged("this one serves again") == round).then_some(()));
-        // It opens the meeting point only once.
+        // It opens the handover socket only once.
         drop(second);
         until("the meeting point is the first one's", || point.exists().then_some(()));
     }
@@ -93,7 +93,7 @@ fn a_successor_that_dies_changes_nothing() {
     until("the successor fails", || (router.logged("the other one does not take over") == 1).then_some(()));
     std::fs::write(router.routes_file(), routes).expect("the folder is ours");
     serve_more(&load, 50);
-    // Is killed the moment it has them.
+    // The successor is killed as soon as it has them.
     router.program.signal(Signal::USR2);
     until("the successor has the sockets", || (router.logged("took over the sockets") == 2).then_some(()));
     for child in descendants(router.program.pid()) {
@@ -107,7 +107,7 @@ fn a_successor_that_dies_changes_nothing() {
     router.replace();
     serve_more(&load, 50);
     let outcome = load.stop();
-    // Killed after it served, it takes the connections with it that it had accepted.
+    // A successor that is killed after it started serving loses the connections that it accepted.
     let lost_with_it = router.logged("this one serves again") > 0;
     assert!(outcome.failures.is_empty() || lost_with_it, "{:?}; {}", outcome.failures, router.log());
 }
@@ -123,7 +123,7 @@ fn a_predecessor_that_is_killed_leaves_its_sockets() {
     router.program.child.kill().expect("it is our child");
     router.program.child.wait().expect("it is our child");
     assert!(router.get().ends_with("\r\n\r\nbackend 1"), "{}", router.log());
-    // Before it gives anything: the third one finds a socket where nobody is.
+    // Killed before any handover: the third process finds a stale socket.
     drop(second);
     let third = router.again();
     assert!(router.get().ends_with("\r\n\r\nbackend 1"), "{}", router.log());
@@ -151,7 +151,7 @@ fn an_idle_connection_is_answered_after_the_router_was_replaced() {
     let mut last = String::new();
     idle.read_to_string(&mut last).expect("an answer, and the end");
     assert!(last.to_lowercase().contains("connection: close") && last.ends_with("backend 1"), "{last}");
-    // A tunnel ends with its own time.
+    // A tunnel has its own drain timeout.
     websocket.set_read_timeout(Some(Duration::from_secs(30))).expect("a limit");
     assert_eq!(websocket.read(&mut answer).expect("the connection ends well"), 0);
     until("the former process only supervises", || only_supervises(router.program.pid()).then_some(()));
@@ -227,7 +227,7 @@ fn what_a_test_has_started_ends_with_it() {
     let backend = Backend::start("backend 1");
     let mut router = Router::start(&[&backend], &[]);
     router.replace();
-    // Its successor is nobody's child.
+    // This orphans its successor.
     router.program.child.kill().expect("it is our child");
     router.program.child.wait().expect("it is our child");
     assert!(router.get().ends_with("backend 1"), "{}", router.log());

@@ -1,5 +1,5 @@
-//! Open-loop load: requests begin at their times, however long others take. Clients are strict: nothing is sent a second
-//! time but what HTTP/2 tells was never taken.
+//! Open-loop load: requests start on schedule, however long others take. Clients retry only requests that HTTP/2
+//! reports as unprocessed.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,18 +32,18 @@ pub(crate) struct Plan {
     pub(crate) websockets: usize,
 }
 
-/// Requests that are under way at once. More would only tell that the machine is too slow for the plan.
+/// Limit on requests in flight. More would only show that the machine is too slow for the plan.
 const UNDER_WAY: usize = 4000;
 /// Connections that the HTTP/2 requests share.
 const HTTP2_CONNECTIONS: usize = 4;
-/// A new connection for a request that was not taken, this many times.
+/// Attempts for an unprocessed request, each on a new connection.
 const HTTP2_ATTEMPTS: usize = 5;
 
 const KINDS: [&str; 3] = ["keep-alive", "handshake", "HTTP/2"];
 
 type Http2 = http2::SendRequest<Empty<&'static [u8]>>;
 
-/// What became of the requests.
+/// The results of the requests.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     /// By kind.
@@ -61,7 +61,7 @@ struct Clients {
     outcome: Mutex<Outcome>,
 }
 
-/// Load that goes on until it is stopped.
+/// Load that runs until it is stopped.
 pub(crate) struct Load {
     runtime: Runtime,
     stop: CancellationToken,
@@ -107,7 +107,7 @@ impl Load {
         self.clients.outcome.lock().expect("no panic").answered.iter().sum()
     }
 
-    /// Ends it, waits for all answers, and asks each WebSocket for a sign of life.
+    /// Stops the load, waits for all responses, and pings each WebSocket.
     pub(crate) fn stop(mut self) -> Outcome {
         self.stop.cancel();
         self.tasks.close();
@@ -125,7 +125,7 @@ impl Load {
     }
 }
 
-/// Begins a request at each of its times.
+/// Starts requests at a fixed rate.
 async fn offer(kind: usize, rate: u32, clients: Arc<Clients>, slots: Arc<Semaphore>, tasks: TaskTracker) {
     let mut times = tokio::time::interval(Duration::from_secs(1) / rate);
     let mut number = 0;
@@ -169,7 +169,7 @@ impl Clients {
         Ok(())
     }
 
-    /// The connection that was idle for longest, of those whose end is not known.
+    /// Returns the longest-idle connection that is not known to be closed.
     fn idle(&self) -> Option<TcpStream> {
         let mut idle = self.idle.lock().expect("no panic");
         while let Some(stream) = idle.pop_front() {
@@ -208,10 +208,9 @@ impl Clients {
                 }
                 Err(mut err) => match (err.take_message(), format!("{:?}", err.into_error())) {
                     (Some(_), reason) => last = reason,
-                    // GOAWAY without an error is told to streams that were not processed, and only to them (RFC 9113
-                    // section 6.8): never sent, or not taken.
+                    // Only unprocessed streams fail with a GOAWAY without error (RFC 9113 section 6.8).
                     (None, reason) if reason.contains("NO_ERROR, Remote") => last = reason,
-                    // What hyper still held when the connection ended, because of the limit of streams.
+                    // hyper still had the request queued, because of the stream limit, when the connection closed.
                     (None, reason) if reason.contains("DispatchGone") => last = reason,
                     (None, reason) => return Err(reason),
                 },
@@ -239,7 +238,7 @@ async fn connect_http2(address: SocketAddr, config: &Arc<ClientConfig>) -> Resul
     Ok(sender)
 }
 
-/// Sends a request and reads its answer. Whether the connection goes on.
+/// Sends a request and reads its response. Returns whether the connection stays open.
 async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, fields: &str) -> Result<bool, String> {
     let request = format!("GET / HTTP/1.1\r\nHost: localhost\r\n{fields}\r\n");
     stream.write_all(request.as_bytes()).await.map_err(|err| format!("send: {err}"))?;
@@ -285,7 +284,7 @@ async fn open_websocket(address: SocketAddr) -> io::Result<TcpStream> {
     if is_open { Ok(stream) } else { Err(io::Error::other(String::from_utf8_lossy(&head).into_owned())) }
 }
 
-/// A message there and back; the mask is of zeros.
+/// Sends a message with a zero mask and reads its echo.
 async fn ping(stream: &mut TcpStream) -> io::Result<()> {
     stream.write_all(b"\x81\x84\0\0\0\0ping").await?;
     let mut echo = [0; 6];

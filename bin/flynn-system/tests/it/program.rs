@@ -1,4 +1,4 @@
-//! The program's start, its mistakes, its end.
+//! Start-up, configuration errors and shutdown.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -40,8 +40,8 @@ fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
     assert_eq!(program.wait(), 0);
 }
 
-/// Reads requests, notes each with its body, and answers `{}`, as discoverd does to a registration. With a withdrawal it
-/// notes whether the router still listens.
+/// Mocks discoverd: records each request with its body and responds with `{}`. On deregistration, it also records
+/// whether the router still listens.
 fn note_requests(stream: &TcpStream, http: u16, notes: &Mutex<Vec<String>>) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
     loop {
@@ -98,7 +98,7 @@ fn the_router_is_registered_while_it_serves() {
         assert!(note.contains(&format!("10.0.0.9:{port}")) && note.contains("host1-5f2c"), "{note}");
         assert!(note.ends_with("listening=true"), "{note}");
     }
-    // Who replaces it is registered in its place.
+    // The successor takes over the registration.
     program.signal(Signal::USR2);
     until("another process serves", || only_supervises(program.pid()).then_some(()));
     let withdrawn = notes.lock().expect("no panic").iter().any(|note| note.starts_with("DELETE "));

@@ -19,7 +19,7 @@ pub(crate) fn limit() -> Duration {
     flynn_test_support::timeout::seconds(30)
 }
 
-/// Variable by which a program and all that it starts are known as one test's.
+/// Environment variable that marks a test's program and all of its descendants.
 const MARK: &str = "FLYNN_TEST_PROGRAM";
 
 /// A program that is killed when the test ends early, with all that it has started.
@@ -30,14 +30,14 @@ pub(crate) struct Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // A browser writes over its environment: children are found as such.
+        // A browser overwrites its environment, so find its children by parent.
         for pid in descendants(self.pid()) {
             flynn_handover::signal_to(pid, Signal::KILL);
         }
         let _ = self.child.kill();
         let _ = self.child.wait();
-        // Successors of a process that has died are nobody's children: they are known by their mark. One that is killed
-        // may just have started another, so that it is looked for until nobody is left.
+        // Find orphaned successors by their mark. A killed one may just have started another, so repeat until none
+        // remains.
         for _ in 0..500 {
             let left = marked(&self.mark);
             if left.is_empty() {
@@ -62,7 +62,7 @@ impl Program {
         self.child.id()
     }
 
-    /// By which [`marked`] finds it, and all that it has started.
+    /// Returns the mark by which [`marked`] finds the program and its descendants.
     pub(crate) fn mark(&self) -> &str {
         &self.mark
     }
@@ -71,14 +71,14 @@ impl Program {
         flynn_handover::signal_to(self.pid(), signal);
     }
 
-    /// The status that the program ends with by itself.
+    /// Waits until the program exits and returns its status.
     pub(crate) fn wait(&mut self) -> i32 {
         let status = until("the program ends", || self.child.try_wait().expect("it is our child"));
         status.code().expect("it ends by itself")
     }
 }
 
-/// Processes that have this mark; one that has ended has none.
+/// Returns the live processes with this mark.
 pub(crate) fn marked(mark: &str) -> Vec<u32> {
     let variable = format!("{MARK}={mark}");
     let processes = std::fs::read_dir("/proc").expect("Linux").flatten();
@@ -112,7 +112,7 @@ pub(crate) fn command(routes: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Looks again and again, for a limited time.
+/// Polls until the check returns a value or times out.
 pub(crate) fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     flynn_test_support::timeout::wait_until(what, limit(), Duration::from_millis(10), look)
 }
@@ -123,7 +123,7 @@ pub(crate) fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// A router with a folder, a route file and ports of its own.
+/// A router with its own directory, route file and ports.
 pub(crate) struct Router {
     pub(crate) program: Program,
     pub(crate) folder: TempDir,
@@ -170,7 +170,7 @@ impl Router {
         spawn(&self.folder, &self.arguments)
     }
 
-    /// What all processes have logged.
+    /// Returns the combined log of all processes.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
@@ -189,7 +189,7 @@ impl Router {
         });
     }
 
-    /// The answer to a request over a new connection.
+    /// Returns the response to a request on a new connection.
     pub(crate) fn get(&self) -> String {
         let mut stream = connect(self.http);
         stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").expect("the router reads");
@@ -278,7 +278,7 @@ pub(crate) fn routes_to(instances: &[String], others: &[serde_json::Value]) -> s
     serde_json::json!({"routes": routes, "services": {"s": {"instances": instances}}})
 }
 
-/// As an editor or a controller would: from one moment to the next.
+/// Replaces the route file atomically.
 pub(crate) fn write_routes(path: &Path, routes: &serde_json::Value) {
     let new = path.with_extension("new");
     std::fs::write(&new, routes.to_string()).expect("the folder is ours");

@@ -15,7 +15,7 @@ use crate::rig::Program;
 
 const DOMAIN: &str = "shop.example.com";
 
-/// Looks again and again, for a limited time: a lease runs out after 15 s, and only then another router orders.
+/// Polls with a long timeout: another router orders only once the lease has expired, after 15 s.
 fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     flynn_test_support::timeout::wait_until(
         what,
@@ -37,7 +37,7 @@ struct Cluster {
 impl Cluster {
     async fn new() -> Self {
         let ports = [flynn_test_support::port::reserve(), flynn_test_support::port::reserve()];
-        // It refuses no nonces here: what it logs is counted.
+        // Bad nonces are disabled, because the test counts the logged requests.
         let pebble = Pebble::start(Options { bad_nonces: 0, ..Options::new(ports[0], ports[1]) });
         let folder = tempfile::tempdir().expect("a folder");
         Self {
@@ -54,7 +54,7 @@ impl Cluster {
         File::options().create(true).append(true).open(path).expect("the folder is ours")
     }
 
-    /// Starts the controller and waits until it answers.
+    /// Starts the controller and waits until it responds.
     fn controller(&self) -> Program {
         let options = self.database.options();
         let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
@@ -67,12 +67,12 @@ impl Cluster {
         program
     }
 
-    /// What the controller answers; `None` when it does not, or refuses.
+    /// Returns the controller's response, or `None` if the request fails.
     fn api(&self, method: &str, path: &str, body: &Value) -> Option<Value> {
         let url = format!("http://127.0.0.1:{}{path}", self.controller_port);
         let mut curl = Command::new("curl");
         curl.args(["-sf", "-u", ":key", "-X", method, "-H", "Content-Type: application/json"]);
-        // Lists are streams to those who do not say that they want them whole.
+        // Lists are streamed unless the client asks for JSON.
         curl.args(["-H", "Accept: application/json", &url]);
         if !body.is_null() {
             curl.args(["-d", &body.to_string()]);
@@ -81,7 +81,7 @@ impl Cluster {
         output.status.success().then(|| serde_json::from_slice(&output.stdout).unwrap_or(Value::Null))
     }
 
-    /// Makes an app, and has certificates ordered from our authority.
+    /// Creates an app and configures the test's certificate authority.
     fn configure(&self) {
         self.api("POST", "/apps", &json!({ "name": "shop" })).expect("an app");
         let config = json!({ "enabled": true, "contact_email": "operator@example.com", "terms_of_service_agreed": true,
@@ -117,7 +117,7 @@ impl Cluster {
         router
     }
 
-    /// Whether a client that trusts our authority only gets an answer; there is no backend, so it is 503.
+    /// Checks that a client that trusts only the test root gets a response. There is no backend, so it is 503.
     fn check_served(&self) -> Option<()> {
         let root = self.folder.path().join("issuer.pem");
         std::fs::write(&root, self.pebble.issuer_root()).expect("the folder is ours");
@@ -128,7 +128,7 @@ impl Cluster {
         (curl.output().expect("curl starts").stdout == b"503").then_some(())
     }
 
-    /// Waits until the certificate is served, and then by whoever takes a connection.
+    /// Waits until one router serves the certificate, then until all do.
     fn until_all_serve(&self) {
         until("the certificate is served by all", || (0..20).try_for_each(|_| self.check_served()));
     }
@@ -140,7 +140,7 @@ struct Router {
 }
 
 impl Router {
-    /// Whether it is the one that orders.
+    /// Whether this router holds the lease.
     fn orders(&self) -> bool {
         let url = format!("http://127.0.0.1:{}/metrics", self.api);
         let metrics = Command::new("curl").args(["-sf", &url]).output().expect("curl starts").stdout;
@@ -167,7 +167,7 @@ async fn routers_of_a_cluster_share_certificates_through_the_controller() {
     until("nobody has the name", || cluster.check_served().is_none().then_some(()));
     let route = cluster.route();
     cluster.until_all_serve();
-    // Without the wish the route has its own certificate, of which there is none.
+    // Without a managed domain, the route has no certificate.
     let plain =
         |managed: Value| json!({ "service": "shop-web", "domain": DOMAIN, "managed_certificate_domain": managed });
     cluster.api("PUT", &route, &plain(Value::Null)).expect("it is changed");
@@ -199,12 +199,12 @@ async fn orders_go_on_when_the_router_or_the_controller_dies_between_order_and_i
     cluster.route();
     until("an order is placed", || (cluster.pebble.orders() > 0).then_some(()));
     let other = if leader == 0 { (drop(one), two).1 } else { (drop(two), one).1 };
-    // Nor is there a controller when the other one wants to take over.
+    // The controller is also down when the other router tries to take over.
     drop(controller);
     assert!(!other.orders());
     let controller = cluster.controller();
     until("the other one orders", || other.orders().then_some(()));
-    // While an order runs there is no controller either.
+    // The controller goes down again during an order.
     let verified = || cluster.pebble.logged("POST /chalZ/");
     until("the challenge is announced", || (verified() > 0).then_some(()));
     drop(controller);

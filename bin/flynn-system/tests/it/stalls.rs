@@ -1,4 +1,4 @@
-//! A worker that stands still.
+//! A stalled worker.
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use crate::backend::Backend;
 use crate::rig::{Router, connect, only_supervises, until};
 
-/// A tracer that lets one thread stand still at its next look for events, as a bug or a bad disk would.
+/// A tracer that stalls one thread at its next poll for events, as a bug or a bad disk would.
 struct Tracer(Child);
 
 impl Drop for Tracer {
@@ -28,7 +28,7 @@ impl Tracer {
     }
 }
 
-/// The thread of a worker, when it has begun.
+/// Returns a worker's thread id once it has started.
 fn thread(pid: u32, name: &str) -> Option<u32> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the program runs").flatten();
     let mut named = threads
@@ -46,7 +46,7 @@ fn a_worker_that_stands_still_is_replaced_and_who_waits_is_served() {
         let status = std::fs::read_to_string(format!("/proc/{worker}/status"));
         status.ok()?.contains("State:\tt").then_some(())
     });
-    // Some of them wait in the queue of the worker that does not look.
+    // Some of them wait in the stalled worker's accept queue.
     let clients: Vec<_> = (0..40)
         .map(|_| {
             let mut client = connect(router.http);
@@ -61,7 +61,7 @@ fn a_worker_that_stands_still_is_replaced_and_who_waits_is_served() {
         assert!(answer.ends_with("backend 1"), "{answer}; {}", router.log());
     }
     until("the worker is given up", || (router.logged("a worker does not end") > 0).then_some(()));
-    // The kernel ends a thread that is traced only with its tracer.
+    // A traced thread cannot exit until its tracer does.
     drop(tracer);
     until("the process only supervises", || only_supervises(router.program.pid()).then_some(()));
     assert!(router.log().contains("last it"), "{}", router.log());

@@ -1,4 +1,4 @@
-//! What a certificate says of itself. Pure.
+//! Parses and checks certificate chains. Pure.
 
 use chrono::{DateTime, Utc};
 use instant_acme::CertificateIdentifier;
@@ -11,7 +11,7 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use crate::domain::Domain;
 use crate::managed::KeyPem;
 
-/// From when to when a certificate is good.
+/// A certificate's validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     pub not_before: DateTime<Utc>,
@@ -45,13 +45,13 @@ fn leaf(chain: &str) -> Result<CertificateDer<'static>, InvalidChain> {
     leaf.map_err(|_| InvalidChain::Pem)
 }
 
-/// From when to when a chain, leaf first, is good.
+/// Returns the validity period of a chain's leaf.
 pub(crate) fn validity(chain: &str) -> Result<Validity, InvalidChain> {
     let leaf = leaf(chain)?;
     validity_of(&x509_parser::parse_x509_certificate(&leaf).map_err(|err| unreadable(&err))?.1)
 }
 
-/// Names the first certificate of a chain to its authority (RFC 9773 section 4.1); `None` when it does not say who issued it.
+/// Returns the leaf's identifier (RFC 9773 section 4.1), or `None` if it has no authority key identifier.
 pub(crate) fn identifier(chain: &str) -> Option<CertificateIdentifier<'static>> {
     let leaf = leaf(chain).ok()?;
     let (_, leaf) = x509_parser::parse_x509_certificate(&leaf).ok()?;
@@ -70,7 +70,7 @@ fn validity_of(leaf: &X509Certificate<'_>) -> Result<Validity, InvalidChain> {
     }
 }
 
-/// Checks that a chain, leaf first, is for this domain and key and still good.
+/// Checks that a chain's leaf matches this domain and key and has not expired.
 pub(crate) fn check(chain: &str, key: &KeyPem, domain: &Domain, now: DateTime<Utc>) -> Result<Validity, InvalidChain> {
     let leaf = leaf(chain)?;
     let (_, leaf) = x509_parser::parse_x509_certificate(&leaf).map_err(|err| unreadable(&err))?;

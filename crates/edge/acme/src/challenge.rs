@@ -1,4 +1,4 @@
-//! What routers answer to an authority that verifies a domain.
+//! The challenges by which a certificate authority validates a domain.
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ use sha2::{Digest as _, Sha256};
 use crate::domain::Domain;
 use crate::managed::KeyPem;
 
-/// Path of HTTP-01 answers, before the token (RFC 8555 section 8.3).
+/// Path prefix of HTTP-01 challenges, before the token (RFC 8555 section 8.3).
 pub const HTTP_PATH: &str = "/.well-known/acme-challenge/";
-/// Protocol that authorities ask for by ALPN (RFC 8737 section 4).
+/// ALPN protocol of TLS-ALPN-01 challenges (RFC 8737 section 4).
 pub const ALPN: &[u8] = b"acme-tls/1";
 
-/// How a domain is proven.
+/// How a domain is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ChallengeKind {
     /// A text at a path on port 80 (RFC 8555 section 8.3).
@@ -46,7 +46,7 @@ impl std::str::FromStr for ChallengeKind {
     }
 }
 
-/// A challenge that is pending: an authority may ask any router.
+/// A pending challenge. The certificate authority may contact any router.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Challenge {
     pub domain: Domain,
@@ -57,10 +57,10 @@ pub struct Challenge {
 }
 
 impl Challenge {
-    /// The certificate that answers TLS-ALPN-01, with its key. Each call makes another one, and any is right.
+    /// Generates a TLS-ALPN-01 certificate and its key. Each call returns a different, equally valid pair.
     ///
     /// # Errors
-    /// When the provider of cryptography makes no key.
+    /// Fails if the key cannot be generated or the certificate cannot be signed.
     pub fn certificate(&self) -> Result<(String, KeyPem), rcgen::Error> {
         let digest = Sha256::digest(self.key_authorization.as_bytes());
         let mut params = CertificateParams::new(vec![self.domain.to_string()])?;

@@ -1,5 +1,5 @@
-//! The loop: looks at the store, decides, and has carried out what is decided. It trusts nothing that it remembers: after
-//! losing all memory it works equally well.
+//! The reconciliation loop: reads the store, decides, and runs the resulting orders. It works equally well after losing
+//! its in-memory state.
 
 mod attempt;
 mod renewal_check;
@@ -25,28 +25,27 @@ use crate::settings::Settings;
 use crate::store::{ANNOUNCE_INTERVAL, Contents, Lease, Store, StoreError};
 use crate::view::View;
 
-/// Pause after the store did not answer.
 const STORE_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How often a process asks for the lease that another one has.
+/// How often a process tries to acquire a lease that another one holds.
 const LEASE_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Longest sleep: a clock that was set is noticed after this time.
+/// A change of the system clock is noticed after at most this time.
 const MAX_SLEEP_DURATION: Duration = Duration::from_secs(60);
 
 /// The domains that routes name, as they are written there.
 pub type Names = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 
-/// Follows the store, and orders what is missing if nobody else does.
+/// Follows the store, and orders missing certificates while it holds the lease.
 pub struct Engine {
     stop: DropGuard,
     task: JoinHandle<()>,
     view: watch::Receiver<Arc<View>>,
 }
 
-/// How certificates are ordered, as that changes; `None` while they are not.
+/// The current settings, or `None` while ordering is disabled.
 pub type Wishes = watch::Receiver<Option<Settings>>;
 
 impl Engine {
-    /// Starts with the domains that routes name, and with what is `known` of the store already.
+    /// Starts the engine for the domains in `names`. Its view is `initial` until it has read the store.
     pub fn start(wishes: Wishes, store: Arc<dyn Store>, known: Arc<View>, names: Names, metrics: &Metrics) -> Self {
         let (view, view_of) = watch::channel(known);
         let stop = CancellationToken::new();
@@ -71,12 +70,12 @@ impl Engine {
         Self { stop: stop.drop_guard(), task, view: view_of }
     }
 
-    /// What there is to present and to answer, as it changes.
+    /// Returns the certificates and challenges to serve, with updates.
     pub fn view(&self) -> watch::Receiver<Arc<View>> {
         self.view.clone()
     }
 
-    /// Ends. Orders that are open are taken up by whoever orders next.
+    /// Stops the engine. The next lease holder resumes open orders.
     pub async fn stop(self) {
         drop(self.stop);
         if self.task.await.is_err() {
@@ -88,23 +87,22 @@ impl Engine {
 struct Loop {
     wishes: Wishes,
     metrics: Arc<AcmeMetrics>,
-    /// `None` while nothing is ordered.
+    /// `None` while ordering is disabled.
     orders: Option<Arc<Orders>>,
     store: Arc<dyn Store>,
     names: Names,
     view: watch::Sender<Arc<View>>,
-    /// Of the names, those that can be ordered.
+    /// The names that are valid for a certificate.
     wanted: BTreeSet<Domain>,
     told_at: Option<tokio::time::Instant>,
     lease: Option<Arc<dyn Lease>>,
     contents: Contents,
     running: BTreeSet<Domain>,
     attempts: JoinSet<Ended>,
-    /// When domains may be tried again whose failure the store did not take.
+    /// Retry times of failures that could not be stored.
     not_before: BTreeMap<Domain, DateTime<Utc>>,
-    /// The authority is being asked when to renew a certificate: about one at a time, so that orders do not wait.
+    /// A renewal check is running. Only one runs at a time, so that orders do not wait.
     looking: bool,
-    /// When it is asked again.
     looks: BTreeMap<Domain, DateTime<Utc>>,
 }
 
@@ -116,7 +114,7 @@ impl Loop {
         self.take_wishes().await;
         self.take_names();
         loop {
-            // A store may take its time, and all that a round does can be done again.
+            // The store may be slow, and a round is safe to cancel and repeat.
             let Some(round) = stop.run_until_cancelled(self.round()).await else { break };
             let sleep = match round {
                 Ok(sleep) => sleep,
@@ -144,7 +142,7 @@ impl Loop {
         self.attempts.shutdown().await;
     }
 
-    /// What runs is begun anew, and goes on where it was if it is still wished.
+    /// Applies new settings. Stops running orders; the next round resumes those that still apply.
     async fn take_wishes(&mut self) {
         let wishes = self.wishes.borrow_and_update().clone();
         self.stop_attempts().await;
@@ -184,7 +182,7 @@ impl Loop {
                         self.looks.insert(domain, again_at);
                     }
                     Outcome::Ordered { not_before } => {
-                        // There may be another certificate.
+                        // A new certificate has its own renewal window.
                         self.looks.remove(&domain);
                         match not_before {
                             Some(time) => drop(self.not_before.insert(domain, time)),
@@ -195,7 +193,7 @@ impl Loop {
             }
             Err(err) => {
                 error!(%err, "an order ended in a panic");
-                // Which one is not known: all that run are stopped and taken up again.
+                // The domain is unknown, so stop all orders and let the next round resume them.
                 self.attempts.abort_all();
                 self.attempts.detach_all();
                 self.running.clear();
@@ -204,7 +202,7 @@ impl Loop {
         }
     }
 
-    /// Looks once at everything. Returns how long nothing more is to be done.
+    /// Runs one round. Returns how long to sleep before the next.
     async fn round(&mut self) -> Result<Duration, StoreError> {
         if self.told_at.is_none_or(|told| told.elapsed() >= ANNOUNCE_INTERVAL) {
             self.store.want(&self.wanted).await?;
@@ -239,14 +237,14 @@ impl Loop {
             self.metrics.leads.set(i64::from(self.lease.is_some()));
             if self.lease.is_some() {
                 info!("this router orders automatic certificates");
-                // What another one wrote until a moment ago counts.
+                // Pick up the previous holder's last writes.
                 self.contents = self.store.read().await?;
             }
         }
         Ok(())
     }
 
-    /// Does what is to be done for each domain.
+    /// Starts the due action of each domain. Returns the time until the next one is due.
     async fn lead(&mut self, orders: &Arc<Orders>, lease: &Arc<dyn Lease>) -> Result<Duration, StoreError> {
         let now = Utc::now();
         let mut sleep = MAX_SLEEP_DURATION;
@@ -271,7 +269,7 @@ impl Loop {
                     self.not_before.remove(&domain);
                     self.looks.remove(&domain);
                 }
-                // The others wait for one to end.
+                // At the concurrency limit: wait for an order to finish.
                 _ if self.running.len() - usize::from(self.looking) >= orders.settings.pace.parallel.max(1) => {}
                 action => {
                     let managed = managed.cloned();
@@ -285,11 +283,11 @@ impl Loop {
         for domain in self.contents.challenges.keys().filter(|domain| !self.running.contains(*domain)) {
             lease.remove_challenge(domain).await?;
         }
-        // Never at once: what fails without a pause would spin.
+        // Always sleep, or an immediate failure would make the loop spin.
         Ok(sleep.max(Duration::from_millis(20)))
     }
 
-    /// Has the authority asked when to renew its certificate of a domain, if it is time. Returns when it is time again.
+    /// Starts a domain's renewal check if it is due. Returns the time of the next check if that is in the future.
     fn look(
         &mut self,
         orders: &Arc<Orders>,
@@ -311,7 +309,7 @@ impl Loop {
     }
 }
 
-/// Waits for another value; for ever when there will be none.
+/// Waits for a new value, or forever if the sender is dropped.
 async fn changed<T>(watched: &mut watch::Receiver<T>) {
     if watched.changed().await.is_err() {
         std::future::pending().await

@@ -7,15 +7,15 @@
 //!                      └──────────────── store (shared by all routers; one of them holds the lease and orders)
 //! ```
 //!
-//! [`Engine`] is what a router starts; it tells by [`View`] what there is to present and to answer. [`next()`] decides,
-//! [`store::Store`] is where everything is kept: [`store::controller::ControllerStore`] for the routers of a cluster,
-//! [`store::folder::FolderStore`] for those on one file system.
+//! A router starts an [`Engine`], whose [`View`] has the certificates and challenges to serve. [`next_action()`]
+//! decides what to order. A [`store::Store`] holds all state: [`store::controller::ControllerStore`] for the routers of
+//! a cluster, [`store::file_system::FileSystemStore`] for routers that share a file system.
 //!
-//! **Invariant:** [`next`] and its module read no clock, no store and no socket.
-//! **Invariant:** what must outlive a crash is in the store before the next step is taken: an order is taken up again or made
-//! anew in whatever state it was left.
+//! **Invariant:** [`plan`] reads no clock, no store and no socket.
+//! **Invariant:** state that must survive a crash is stored before the next step, so an order can be resumed or
+//! replaced from any point.
 //! **Invariant:** only the holder of the lease writes certificates, accounts and challenges: its methods are on the lease.
-//! **Invariant:** a certificate is replaced by a newer one and by nothing else; failures leave it in place.
+//! **Invariant:** only a newer certificate replaces a certificate; failures leave it in place.
 
 #![forbid(unsafe_code)]
 

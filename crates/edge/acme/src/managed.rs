@@ -1,4 +1,4 @@
-//! What is kept of a domain whose certificate is automatic.
+//! The stored record of a domain with an automatic certificate.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -32,8 +32,8 @@ impl fmt::Debug for KeyPem {
     }
 }
 
-/// One domain: its certificate, the order that is open, the failure since the last success. One record, so that no
-/// crash can leave parts that do not belong together.
+/// A domain's certificate, open order and last failure. They form one record, so that a crash cannot leave them
+/// inconsistent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Managed {
     /// A UUID, by which the API names it.
@@ -41,7 +41,7 @@ pub struct Managed {
     pub domain: Domain,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issued: Option<Issued>,
-    /// When the authority wants what is issued to be renewed, where it says so.
+    /// The renewal window that the certificate authority suggests, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<RenewalWindow>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,29 +60,29 @@ pub struct Issued {
     pub key: KeyPem,
     pub not_before: DateTime<Utc>,
     pub not_after: DateTime<Utc>,
-    /// URL of the directory of who issued it.
+    /// The issuer's directory URL.
     pub directory: String,
-    /// How the domain was proven: the way that is tried first the next time.
+    /// How the domain was validated. The next order tries this kind first.
     pub challenge: ChallengeKind,
 }
 
-/// When an authority wants a certificate to be renewed (RFC 9773 section 4.2): earlier than usual if it will revoke it.
+/// A suggested renewal window (RFC 9773 section 4.2). It is earlier than usual if the certificate will be revoked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewalWindow {
     pub start: DateTime<Utc>,
     pub end: DateTime<Utc>,
-    /// Page that says why.
+    /// URL of a page that explains the window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub explanation: Option<String>,
 }
 
-/// An order that a server knows and that is not over.
+/// An order that is placed but not finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenOrder {
-    /// URL of the directory that it was made at.
+    /// Directory URL of the server that has the order.
     pub directory: String,
     pub url: String,
-    /// The key of the certificate to come.
+    /// The key of the ordered certificate.
     pub key: KeyPem,
     pub challenge: ChallengeKind,
 }
@@ -90,7 +90,7 @@ pub struct OpenOrder {
 /// Why there is no newer certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// Failed tries since the last success.
+    /// Failed attempts since the last success.
     pub count: u32,
     /// For an operator: what failed, why, and what can be done.
     pub last_error: String,
@@ -98,7 +98,7 @@ pub struct Failure {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     pub last_error_at: DateTime<Utc>,
-    /// Nothing is tried before.
+    /// The earliest time of the next attempt.
     pub retry_at: DateTime<Utc>,
     /// Challenges that the authority could not verify in this round.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -106,12 +106,12 @@ pub struct Failure {
 }
 
 impl Managed {
-    /// A domain that nothing is known of yet.
+    /// Returns an empty record.
     pub fn new(domain: Domain, id: String, now: DateTime<Utc>) -> Self {
         Self { id, domain, issued: None, renewal: None, order: None, failure: None, created_at: now, updated_at: now }
     }
 
-    /// What the API calls the state.
+    /// Returns the status as the API reports it.
     pub fn status(&self) -> ManagedCertificateStatus {
         match (&self.issued, &self.order, &self.failure) {
             (Some(_), Some(_), _) => ManagedCertificateStatus::Renewing,
@@ -122,7 +122,7 @@ impl Managed {
     }
 }
 
-/// The object of the API.
+/// Converts a record to the API's object.
 impl From<&Managed> for ManagedCertificate {
     fn from(managed: &Managed) -> Self {
         let failure = managed.failure.as_ref();

@@ -1,4 +1,4 @@
-//! Figures of certificates and orders, for Prometheus.
+//! Prometheus metrics of certificates and orders.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub(crate) struct AcmeMetrics {
     pub(crate) orders: Counter,
     pub(crate) issued: Counter,
     pub(crate) failures: Counter,
-    /// 1 for the one that orders.
+    /// 1 on the lease holder.
     pub(crate) leads: Gauge,
     missing: Gauge,
     failing: Gauge,
@@ -47,7 +47,7 @@ impl AcmeMetrics {
         this
     }
 
-    /// Tells how the wanted certificates are.
+    /// Updates the gauges of the desired certificates.
     pub(crate) fn tell(&self, contents: &Contents, wanted: &BTreeSet<Domain>) {
         let records = || wanted.iter().filter_map(|domain| contents.certificates.get(domain));
         let mut told = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! What is to be done for a domain, and when. Pure: equal records give equal answers, jitter included.
+//! Decides the next action for a domain. Pure: equal inputs give equal results, including the jitter.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,31 +11,31 @@ use crate::domain::Domain;
 use crate::managed::{Failure, Issued, Managed, OpenOrder, RenewalWindow};
 use crate::settings::{Pace, Settings};
 
-/// What is to be done for a domain.
+/// The next step for a domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A new order, proven in this way.
+    /// Place a new order with this challenge.
     Order(ChallengeKind),
-    /// Go on with the open order.
+    /// Resume the open order.
     Resume(OpenOrder),
-    /// Forget the domain.
+    /// Delete the domain's record.
     Remove,
-    /// Nothing before this time.
+    /// Do nothing until this time.
     Wait(DateTime<Utc>),
 }
 
-/// Decides for one domain. `managed` is what is kept of it, `wanted` whether a route names it.
+/// Decides for one domain. `managed` is its stored record; it is `desired` if a route names it.
 pub fn next(managed: Option<&Managed>, wanted: bool, settings: &Settings, now: DateTime<Utc>) -> Action {
     let Some(managed) = managed else { return Action::Order(challenge(None, settings)) };
     let renewal = managed.renewal.as_ref();
     let due = managed.issued.as_ref().map(|issued| renew_at(&managed.domain, issued, renewal, settings));
     if !wanted {
-        // One that is still good is kept for a route that comes back.
+        // Keep the certificate until its renewal is due, in case the route is added again.
         return due.filter(|due| now < *due).map_or(Action::Remove, Action::Wait);
     }
     let allowed = managed.failure.as_ref().map(|failure| failure.retry_at);
     let open = managed.order.as_ref().filter(|order| order.directory == settings.directory);
-    // An order that is open goes on, whether the certificate is due or not.
+    // An open order is resumed whether or not the renewal is due.
     let begin = match (open, due, allowed) {
         (Some(_), _, allowed) => allowed,
         (None, due, allowed) => due.max(allowed),
@@ -47,7 +47,7 @@ pub fn next(managed: Option<&Managed>, wanted: bool, settings: &Settings, now: D
     }
 }
 
-/// The way to prove a domain: not one that has just failed; else the one that worked the last time; else the preferred.
+/// Chooses a challenge that has not just failed: the last successful one if possible, otherwise the preferred one.
 fn challenge(managed: Option<&Managed>, settings: &Settings) -> ChallengeKind {
     let refused = managed.and_then(|managed| managed.failure.as_ref()).map(|failure| &failure.refused);
     let worked = managed.and_then(|managed| managed.issued.as_ref()).map(|issued| issued.challenge);
@@ -57,9 +57,8 @@ fn challenge(managed: Option<&Managed>, settings: &Settings) -> ChallengeKind {
     worked.into_iter().chain(offered()).find(open).or_else(|| offered().next()).unwrap_or(ChallengeKind::Http01)
 }
 
-/// When a certificate is to be renewed: at some time in the window that its authority suggests, which is in the past for one
-/// that is revoked, and while a tenth of its life is left at the latest. Without a window, or with one that means nothing,
-/// at the usual time.
+/// Returns when to renew a certificate: within the suggested window, but no later than when a tenth of its lifetime is
+/// left. The window of a revoked certificate is in the past. Without a valid window, returns [`due_at`].
 pub fn renew_at(
     domain: &Domain,
     issued: &Issued,
@@ -73,8 +72,9 @@ pub fn renew_at(
     suggested.min(issued.not_after - (issued.not_after - issued.not_before) / 10)
 }
 
-/// The usual time to renew a certificate: at once where another authority issued it, else when a third of its life is left,
-/// at most [`Pace::renew_before`]. The last tenth of that time is jitter, by which many that came together part.
+/// Returns the default renewal time: immediately if another certificate authority issued the certificate, otherwise
+/// when a third of its lifetime is left, at most [`Pace::renew_before`]. Jitter takes up to a tenth off that margin, to
+/// spread the renewals of certificates that were issued together.
 pub fn due_at(domain: &Domain, issued: &Issued, settings: &Settings) -> DateTime<Utc> {
     if issued.directory != settings.directory {
         return issued.not_before;
@@ -85,20 +85,20 @@ pub fn due_at(domain: &Domain, issued: &Issued, settings: &Settings) -> DateTime
     issued.not_after - delta(before - jitter)
 }
 
-/// What an error means for the next try.
+/// The parts of an error that affect the next attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cause {
     /// For an operator.
     pub message: String,
     /// URN of the server's problem.
     pub problem: Option<String>,
-    /// The server asked for a pause.
+    /// The server's `Retry-After`.
     pub retry_after: Option<Duration>,
     /// The authority could not verify this challenge.
     pub refused: Option<ChallengeKind>,
 }
 
-/// Notes a failure. Where another challenge is left to try that is done at once; else the pause doubles.
+/// Returns the updated failure record. An untried challenge is tried immediately; otherwise the delay doubles.
 pub fn failed(managed: &Managed, cause: Cause, settings: &Settings, now: DateTime<Utc>) -> Failure {
     let before = managed.failure.as_ref();
     let mut refused = before.map(|failure| failure.refused.clone()).unwrap_or_default();
@@ -120,12 +120,12 @@ pub fn failed(managed: &Managed, cause: Cause, settings: &Settings, now: DateTim
     Failure { count, last_error, problem: cause.problem, last_error_at: now, retry_at, refused }
 }
 
-/// What is said of the failure itself, without those before it.
+/// Returns the message without the earlier failures appended to it.
 fn first_part(message: &str) -> &str {
     message.split("; before that: ").next().unwrap_or_default()
 }
 
-/// The pause after this many failures: doubling up to a bound, and up to a tenth shorter by jitter.
+/// Returns the delay after `count` failures. Jitter shortens it by up to a tenth.
 fn back_off(domain: &Domain, count: u32, pace: &Pace) -> Duration {
     let doubled = pace.first_retry.saturating_mul(1 << count.saturating_sub(1).min(20));
     let pause = doubled.min(pace.longest_retry);

@@ -9,33 +9,34 @@ use crate::challenge::ChallengeKind;
 /// The directory of Let's Encrypt.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
-/// Whom to order from, and how.
+/// The certificate authority and how to order from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// URL of the authority's directory (RFC 8555 section 7.1.1).
     pub directory: String,
-    /// Where the authority writes to when something is wrong.
+    /// The account's contact address.
     pub email: Option<String>,
-    /// Authorities to trust for the connection to the directory; `None` is the system's.
+    /// Root certificates to trust for the ACME server; `None` uses the system's.
     pub roots: Option<Vec<CertificateDer<'static>>>,
-    /// Challenges that the routers answer, the preferred one first.
+    /// Challenges that the routers can serve, the preferred one first.
     pub challenges: Vec<ChallengeKind>,
     pub pace: Pace,
 }
 
-/// When things are tried again.
+/// Retry delays, timeouts and concurrency of orders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pace {
-    /// Pause after a first failure; it doubles with each further one.
+    /// Delay after the first failure. It doubles with each further one.
     pub first_retry: Duration,
     pub longest_retry: Duration,
     /// Longest wait that a server may ask for by `Retry-After`.
     pub longest_retry_after: Duration,
-    /// A certificate is renewed so long before its end, or when a third of its life is left, whichever is later.
+    /// A certificate is renewed this long before it expires, or when a third of its lifetime is left, whichever is
+    /// later.
     pub renew_before: Duration,
     /// How long one order may take.
     pub order_timeout: Duration,
-    /// Orders at once.
+    /// Maximum number of concurrent orders.
     pub parallel: usize,
 }
 
@@ -44,7 +45,7 @@ impl Default for Pace {
         Self {
             first_retry: Duration::from_secs(5 * 60),
             longest_retry: Duration::from_secs(24 * 3600),
-            // Limits of Let's Encrypt count over a week.
+            // Let's Encrypt's rate limits span a week.
             longest_retry_after: Duration::from_secs(7 * 24 * 3600),
             renew_before: Duration::from_secs(30 * 24 * 3600),
             order_timeout: Duration::from_secs(5 * 60),

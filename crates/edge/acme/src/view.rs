@@ -1,4 +1,4 @@
-//! What a router presents and answers.
+//! The certificates and challenges that a router serves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,17 +8,16 @@ use crate::domain::Domain;
 use crate::managed::Managed;
 use crate::store::Contents;
 
-/// Everything that the store has for a router, at one moment.
+/// A snapshot of the store for a router.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
-    /// What is issued.
+    /// Records with an issued certificate.
     pub certificates: BTreeMap<Domain, Arc<Managed>>,
-    /// What is pending.
+    /// Pending challenges.
     pub challenges: BTreeMap<Domain, Arc<Challenge>>,
 }
 
 impl View {
-    /// What a store has.
     pub fn of(contents: &Contents) -> Self {
         let issued = contents.certificates.iter().filter(|(_, managed)| managed.issued.is_some());
         let certificates = issued.map(|(domain, managed)| (domain.clone(), Arc::clone(managed))).collect();

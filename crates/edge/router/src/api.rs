@@ -26,7 +26,7 @@ pub(crate) fn api(shared: Arc<Shared>, metrics: Metrics, version: &str) -> Route
         .route("/.well-known/status", get(status))
         .route("/metrics", get(figures))
         .route("/events", get(events))
-        // Bootstrap takes a 404 for the sign that the router is there.
+        // Bootstrap treats a 404 as the sign that the router is up.
         .fallback(not_found)
         .method_not_allowed_fallback(not_found)
         .with_state(Api { shared, metrics, version: version.into() })
@@ -46,7 +46,7 @@ async fn status(State(api): State<Api>) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], text).into_response()
 }
 
-/// What an operator should know, if anything.
+/// Returns why the router is unhealthy, or `None` if it is healthy.
 fn trouble(shared: &Shared) -> Option<String> {
     if !shared.snapshot.load().synced {
         return Some("the routes are not known yet".into());
@@ -64,12 +64,12 @@ async fn figures(State(api): State<Api>) -> impl IntoResponse {
 
 #[derive(Deserialize)]
 struct EventParams {
-    /// Names of events, with commas between.
+    /// Comma-separated event names.
     #[serde(default)]
     types: String,
 }
 
-/// Events of the kinds that are asked for; without any there are only keep-alives.
+/// Streams events of the requested types. Without any type, it sends only keep-alives.
 async fn events(State(api): State<Api>, Query(wanted): Query<EventParams>) -> Response {
     let wanted: Vec<String> = wanted.types.split(',').map(|name| name.trim().to_owned()).collect();
     let events = api.shared.events.subscribe();

@@ -1,18 +1,18 @@
-//! Which backend gets a request. Pure.
+//! Chooses the backend for a request by the "power of two choices". Pure.
 
-/// How a backend looks to a chooser; lower is better. The order of the fields is the policy.
+/// Sort key of a backend; lower is better. The order of the fields is the policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
-    /// It failed lately: used only when nothing else is left.
+    /// It failed recently and is used only as a last resort.
     pub ejected: bool,
     /// Requests and tunnels in flight.
     pub load: usize,
 }
 
-/// The better of two random ones among `count` backends, without those `excluded`; of equal ones the first drawn.
+/// Returns the better of two random backends among `count`, skipping `excluded` ones. The first drawn wins a tie.
 ///
-/// When both are ejected all others are looked at, so that one healthy backend among many dead ones is found at once.
-/// `random(n)` gives a number below `n`.
+/// If both are ejected, it scans all others, so that one healthy backend among many dead ones is found immediately.
+/// `random(n)` returns a number below `n`.
 pub fn choose(
     count: usize,
     excluded: impl Fn(usize) -> bool,
@@ -41,7 +41,7 @@ mod tests {
 
     use super::*;
 
-    /// Draws by true chance among backends with these loads; a minus marks an ejected one.
+    /// Counts random choices among backends with these loads. A negative load marks an ejected backend.
     fn draws(loads: &[i64], excluded: &[usize]) -> Vec<usize> {
         let rank = |index: usize| Rank { ejected: loads[index] < 0, load: loads[index].unsigned_abs() as usize };
         let mut counts = vec![0; loads.len()];

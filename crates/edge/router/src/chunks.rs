@@ -1,24 +1,24 @@
 //! The framing of chunked bodies (RFC 9112 section 7.1), of requests and of responses. Pure.
 
-/// Longest line of a chunk's size.
+/// Maximum length of a chunk-size line.
 const MAX_LINE: usize = 16 * 1024;
 /// Longest trailer section.
 const MAX_TRAILERS: usize = 64 * 1024;
 
-/// Where in a chunked body we are.
+/// The parser's position in a chunked body.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Chunks {
-    /// In the line of a chunk's size.
+    /// In a chunk-size line.
     Size { size: u64, part: Part, length: usize, cr: bool },
     /// This many bytes of a chunk are left.
     Data(u64),
-    /// Behind the data, before its CR LF.
+    /// After the data, before its CR LF.
     DataEnd { cr: bool },
-    /// In the trailer section, with the bytes of the present line and of all.
+    /// In the trailer section, with the lengths of the current line and of the section.
     Trailers { line: usize, length: usize, cr: bool },
 }
 
-/// What the line of a chunk's size has had last.
+/// The last token of a chunk-size line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Nothing,
@@ -30,9 +30,7 @@ pub(crate) enum Part {
 /// How a body ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// With its last line.
     Whole,
-    /// It is not chunked as it should be.
     Broken,
 }
 
@@ -46,7 +44,7 @@ impl Chunks {
     /// Before the first chunk.
     pub(crate) const BEGIN: Self = Self::Size { size: 0, part: Part::Nothing, length: 0, cr: false };
 
-    /// Takes bytes in, at most to the end of the present part. Returns how many, and the end of the body.
+    /// Consumes bytes up to the next state change. Returns their number, and how the body ended if it did.
     pub(crate) fn feed(&mut self, bytes: &[u8]) -> (usize, Option<Ending>) {
         if let Self::Data(left) = self {
             let part = usize::try_from(*left).unwrap_or(usize::MAX).min(bytes.len());

@@ -11,13 +11,13 @@ use crate::shared::Shared;
 use crate::sockets::Sockets;
 use crate::watchdog::Pulse;
 
-/// What the tasks of one thread share.
+/// State shared by the tasks of one thread.
 pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
     pub(crate) sockets: Arc<Sockets>,
     pub(crate) pulse: Arc<Pulse>,
     pub(crate) pool: Rc<Pool>,
-    /// Clients' connections; a tunnel is a task of its own.
+    /// Client connections and tunnels, one task each.
     pub(crate) tasks: TaskTracker,
     pub(crate) slots: Arc<Semaphore>,
 }

@@ -1,4 +1,4 @@
-//! Applies what sources tell: keeps the routes, builds the next snapshot, publishes it. The only writer there is.
+//! Applies changes from sources to the routes, then builds and publishes the next snapshot. It is the only writer.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -20,30 +20,30 @@ use crate::source::{Change, Membership};
 use crate::table::Mount;
 use crate::tls::{CertificateCache, Challenges};
 
-/// Changes applied before the result is published, when they come fast.
+/// Maximum number of changes applied before a snapshot is published.
 const BATCH: usize = 256;
 
-/// Changes after which the certificates are looked through for such as no route uses.
+/// Number of route changes after which unused certificates are pruned.
 const CERTIFICATES_LEFT: u32 = 1000;
 /// How long changes are applied without letting other tasks run.
 const YIELD_INTERVAL: Duration = Duration::from_millis(5);
 /// The state behind the snapshots.
 pub(crate) struct Control {
     shared: Arc<Shared>,
-    /// As the sources told them, by id.
+    /// The routes as the sources sent them, by id.
     routes: BTreeMap<Arc<str>, Arc<Route>>,
     next: Snapshot,
     services: BTreeMap<Arc<str>, Arc<Service>>,
-    /// The last told instances of services, among them those from [`Change::Everything`] that no route names yet.
+    /// The latest instances of each service, including services from [`Change::Everything`] that no route names yet.
     memberships: BTreeMap<Box<str>, Membership>,
     /// Services of the last [`Change::Everything`].
     told_with_routes: BTreeSet<Box<str>>,
-    /// Services that the last [`Change::Everything`] names no more: requests need them until the next snapshot is there.
+    /// Services that the last [`Change::Everything`] dropped. Requests need them until the next snapshot is published.
     withdrawn: Vec<Box<str>>,
     /// Number of routes of a service that drain its backends, where there are any.
     draining: BTreeMap<Box<str>, usize>,
     certificates: CertificateCache,
-    /// Changes that may have left a certificate without a route, since the cache was last looked through.
+    /// Changes since the last pruning that may have left a certificate without a route.
     certificates_left: u32,
     automatic: Arc<View>,
     invalid: BTreeSet<Box<str>>,
@@ -54,7 +54,7 @@ pub(crate) struct Control {
     complete: watch::Sender<bool>,
 }
 
-/// What others see of the control.
+/// The channels on which the builder publishes its state.
 pub(crate) struct Views {
     pub(crate) interest: watch::Receiver<Names>,
     /// Domains of routes whose certificates are automatic.
@@ -110,7 +110,7 @@ impl Control {
         match change {
             Change::Everything { routes, services } => {
                 let told: BTreeSet<Box<str>> = services.iter().map(|membership| membership.service.clone()).collect();
-                // Services that another source tells stay as they are.
+                // Services from another source stay unchanged.
                 let gone: Vec<_> = self.told_with_routes.difference(&told).cloned().collect();
                 for service in &gone {
                     self.memberships.remove(service);
@@ -158,7 +158,7 @@ impl Control {
         self.next.synced = true;
     }
 
-    /// Takes a route over. One that cannot be used is skipped, and what was known of it before stays.
+    /// Adds or updates a route. An invalid route is skipped, and its previous version stays.
     fn set(&mut self, route: Arc<Route>) {
         if self.routes.get(&*route.id).is_some_and(|known| Arc::ptr_eq(known, &route) || *known == route) {
             return;
@@ -188,7 +188,7 @@ impl Control {
     fn put(&mut self, route: Arc<Route>, place: RouteBinding) {
         let id: Arc<str> = (*route.id).into();
         let former = self.routes.remove(&id);
-        // The new one first: a name that stays is never given up.
+        // Add before removing, so that the count of an unchanged name never drops to zero.
         self.needed_services.add(&route.service);
         self.needed_domain(&route, true);
         if let Some(former) = &former {
@@ -220,7 +220,7 @@ impl Control {
         self.routes.insert(id, route);
     }
 
-    /// Lets requests find an HTTP route, as it is now with its service and certificate.
+    /// Puts an HTTP route into the table with its current service and certificate.
     fn mount(&mut self, route: &Route, mount: Mount, protocol: BackendProtocol) {
         let id: Arc<str> = (*route.id).into();
         let http = HttpRoute {
@@ -239,7 +239,7 @@ impl Control {
         self.next.table.set(&id, mount, Arc::new(http));
     }
 
-    /// The certificate of a route: the automatic one, as soon as there is one, else its own.
+    /// Returns the route's automatic certificate if one is issued, otherwise its own.
     fn certificate(&mut self, route: &Route) -> Option<Arc<CertifiedKey>> {
         let automatic = issued(&self.automatic, route).map(|issued| (&*issued.chain, issued.key.reveal()));
         [automatic, route.key_pair()].into_iter().flatten().find_map(|(chain, key)| {
@@ -253,7 +253,7 @@ impl Control {
         })
     }
 
-    /// Takes over which automatic certificates there are, and which challenges are pending.
+    /// Applies the current automatic certificates and pending challenges.
     fn take_automatic(&mut self, view: Arc<View>) {
         let before = std::mem::replace(&mut self.automatic, view);
         if before.challenges != self.automatic.challenges {
@@ -280,7 +280,7 @@ impl Control {
         self.shared.events.route_removed(&route);
     }
 
-    /// Lets no request find a route.
+    /// Removes a route from the next snapshot and drops its metrics.
     fn take_out(&mut self, route: &Route) {
         self.next.table.remove(&route.id);
         if self.next.tcp.get(&route.port).is_some_and(|tcp| *tcp.id == *route.id) {
@@ -314,14 +314,14 @@ impl Control {
         }
     }
 
-    /// Tells subscribers the backends of a service, if one of its routes drains them.
+    /// Notifies subscribers of a service's backends, if one of its routes drains them.
     fn announce(&self, service: &Service) {
         let members = service.members();
         let told = self.draining.contains_key(&*service.name).then_some(&**members);
         self.shared.events.backends_are(&service.name, told);
     }
 
-    /// The service of a name, which begins with the instances that are known.
+    /// Returns the service with this name. A new one starts with the instances reported so far.
     fn service(&mut self, name: &str) -> Arc<Service> {
         if let Some(service) = self.services.get(name) {
             return Arc::clone(service);
@@ -334,7 +334,7 @@ impl Control {
         service
     }
 
-    /// Lets requests see what was applied.
+    /// Makes the applied changes visible to requests.
     fn publish(&mut self) {
         if self.needed_services.tell() {
             let needed = &self.needed_services;
@@ -343,7 +343,7 @@ impl Control {
             self.memberships.retain(|name, _| needed.has(name) || told.contains(name));
         }
         self.needed_domains.tell();
-        // Looking through all certificates for each change would cost more than keeping a few for a while.
+        // Scanning all certificates on each change would cost more than keeping a few unused ones.
         if self.certificates_left >= CERTIFICATES_LEFT {
             self.certificates.prune();
             self.certificates_left = 0;
@@ -372,7 +372,7 @@ fn issued<'a>(view: &'a View, route: &Route) -> Option<&'a Issued> {
     view.certificates.get(&domain)?.issued.as_ref()
 }
 
-/// Lets other tasks run while a long list is taken in.
+/// Yields to other tasks while a long list is applied.
 struct YieldBudget {
     last: Instant,
 }

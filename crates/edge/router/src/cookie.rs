@@ -12,15 +12,15 @@ use http::{HeaderMap, HeaderValue, header};
 pub const NAME: &str = "_backend";
 const NONCE_BYTES: usize = 24;
 
-/// The key that all routers of a cluster share, so that each knows the others' cookies.
+/// The key that all routers of a cluster share, so that each can read the others' cookies.
 #[derive(Clone)]
 pub struct CookieKey {
     cipher: XSalsa20Poly1305,
-    /// Of which other keys are derived.
+    /// Other keys are derived from it.
     secret: [u8; 32],
 }
 
-/// Why a text is no key.
+/// Why a cookie key is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCookieKey {
     #[error("COOKIE_KEY is missing: it must be 32 bytes in standard base64")]
@@ -42,7 +42,7 @@ impl CookieKey {
         Self { cipher: XSalsa20Poly1305::new(Key::from_slice(key)), secret: *key }
     }
 
-    /// What all routers of the cluster know and nobody else.
+    /// Returns the raw key, for deriving other cluster-wide keys.
     pub(crate) fn secret(&self) -> &[u8; 32] {
         &self.secret
     }
@@ -55,7 +55,7 @@ impl CookieKey {
     /// Reads the variable `COOKIE_KEY`.
     ///
     /// # Errors
-    /// When it is not the base64 of exactly 32 bytes.
+    /// Fails unless `text` is the base64 of exactly 32 bytes.
     pub fn from_base64(text: &str) -> Result<Self, InvalidCookieKey> {
         if text.is_empty() {
             return Err(InvalidCookieKey::Missing);
@@ -77,7 +77,7 @@ impl CookieKey {
         STANDARD.encode([&nonce[..], &sealed].concat())
     }
 
-    /// The backend that a cookie pins to; `None` for what no router of this cluster wrote.
+    /// Returns the backend that a cookie pins to, or `None` if no router of this cluster wrote it.
     pub fn open(&self, value: &str) -> Option<SocketAddr> {
         let bytes = STANDARD.decode(value).ok()?;
         let (nonce, sealed) = bytes.split_at_checked(NONCE_BYTES)?;
@@ -86,13 +86,13 @@ impl CookieKey {
     }
 }
 
-/// The value of the sticky cookie in a request, not yet opened.
+/// Returns the still encrypted value of a request's sticky cookie.
 pub fn find(headers: &HeaderMap) -> Option<&str> {
     let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(NAME)?.strip_prefix('='))
 }
 
-/// `Set-Cookie` for a value: the browser forgets it when it is closed.
+/// Returns the `Set-Cookie` header of a session cookie with this value.
 pub fn set_cookie(value: &str) -> HeaderValue {
     HeaderValue::from_str(&format!("{NAME}={value}; Path=/")).expect("base64 is a header value")
 }

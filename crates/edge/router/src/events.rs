@@ -1,4 +1,4 @@
-//! What the scheduler is told of routes and backends, in order.
+//! The ordered stream of route and backend events that the scheduler subscribes to.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -16,9 +16,9 @@ use tokio_util::task::TaskTracker;
 use crate::predecessor::PredecessorRequests;
 use crate::service::{Backend, Members};
 
-/// Events that a subscriber may be behind; who is further behind is disconnected and has to begin anew.
+/// How many events a subscriber may lag. A slower one is disconnected and has to subscribe again.
 const BACKLOG: usize = 4096;
-/// Requests that chose a backend in the moment of its end count themselves within this time.
+/// Time for requests that chose a backend just as it was removed to add themselves to its load.
 const SETTLE_DELAY: Duration = Duration::from_millis(20);
 
 /// Publishes events of services whose routes drain their backends.
@@ -44,12 +44,12 @@ impl Events {
         Arc::new(Self { state: Mutex::default(), live, drains: TaskTracker::new(), former: OnceLock::new() })
     }
 
-    /// Backends count as drained when this process has released them too.
+    /// From now on, a backend counts as drained only after the predecessor has released it too.
     pub(crate) fn replaces(&self, former: Arc<PredecessorRequests>) {
         let _ = self.former.set(former); // there is one at most
     }
 
-    /// Names of backends as they are drained here, from now on.
+    /// Streams the names of backends that this process drains from now on.
     pub(crate) fn drained(&self) -> impl Stream<Item = String> + Send + use<> {
         futures_util::stream::unfold(self.live.subscribe(), |mut live| async move {
             loop {
@@ -57,7 +57,7 @@ impl Events {
                     Ok(StreamEvent { event: StreamEventKind::BackendDrained, backend: Some(backend), .. }) => {
                         return Some((name(&backend.addr, &backend.job_id), live));
                     }
-                    // What was missed is released with the process's end.
+                    // Missed backends are released when this process exits.
                     Ok(_) | Err(RecvError::Lagged(_)) => {}
                     Err(RecvError::Closed) => return None,
                 }
@@ -77,14 +77,14 @@ impl Events {
         self.publish(StreamEvent { route: Some(route), ..StreamEvent::new(StreamEventKind::Set) });
     }
 
-    /// A route is gone.
+    /// A route was removed.
     pub(crate) fn route_removed(&self, route: &Route) {
         self.state().routes.remove(&route.id);
         let route = route.clone().without_key();
         self.publish(StreamEvent { route: Some(route), ..StreamEvent::new(StreamEventKind::Remove) });
     }
 
-    /// The backends of a service are these now; none for one that is not followed.
+    /// Sets a service's backends and publishes the differences. Pass `None` if no route drains them.
     pub(crate) fn backends_are(self: &Arc<Self>, service: &Arc<str>, members: Option<&Members>) {
         let now: BTreeMap<SocketAddr, &Arc<Backend>> = members
             .into_iter()
@@ -126,9 +126,9 @@ impl Events {
         });
     }
 
-    /// What is now, and then what happens. Ends for a subscriber that does not keep up.
+    /// Streams the current state, then live events. The stream ends if the subscriber lags.
     pub(crate) fn subscribe(&self) -> impl Stream<Item = StreamEvent> + Send + use<> {
-        // One lock over both: nothing is missed or told twice.
+        // Subscribe and copy under one lock, so that no event is missed or duplicated.
         let state = self.state();
         let receiver = self.live.subscribe();
         let routes = state
@@ -152,7 +152,7 @@ impl Events {
     }
 
     fn publish(&self, event: StreamEvent) {
-        // Nobody listening is fine: who comes later gets what is then.
+        // Having no subscribers is fine: a later one starts with the current state.
         let _ = self.live.send(event);
     }
 
@@ -161,7 +161,7 @@ impl Events {
     }
 }
 
-/// Names a backend in another process; a job has one address for as long as it runs.
+/// Identifies a backend across processes. A job keeps its address for as long as it runs.
 fn name(address: &str, job_id: &str) -> String {
     format!("{address} {job_id}")
 }

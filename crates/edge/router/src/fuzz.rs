@@ -1,4 +1,4 @@
-//! The fuzzer's doors to parsers that are not public.
+//! The fuzzer's entry points to private parsers.
 
 use std::path::Path;
 
@@ -7,11 +7,11 @@ use crate::guard::{Frames, Scanner};
 use crate::route::place;
 use crate::source::file;
 
-/// Heads of HTTP/1: the same passes and the same is refused, however the bytes are cut into pieces. Whole lines only: one
-/// that is not finished may be refused at once or at its end.
+/// Checks that the same HTTP/1 heads are accepted and refused however the bytes are split. Uses whole lines only,
+/// because an unfinished line may be refused early or at its end.
 ///
 /// # Panics
-/// When that is not so.
+/// Panics if the results differ.
 pub fn request_heads(bytes: &[u8], size: usize) {
     let lines = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let bytes = &bytes[..lines];
@@ -19,7 +19,7 @@ pub fn request_heads(bytes: &[u8], size: usize) {
     assert_eq!(scanned(size.max(1), bytes), whole);
 }
 
-/// Bytes that passed, and whether what follows was refused.
+/// Returns the number of accepted bytes, and whether the next head was refused.
 fn scanned(size: usize, bytes: &[u8]) -> (usize, bool) {
     let (mut scanner, mut held, mut passed) = (Scanner::default(), Vec::new(), 0);
     for piece in bytes.chunks(size) {
@@ -35,10 +35,10 @@ fn scanned(size: usize, bytes: &[u8]) -> (usize, bool) {
     (passed, false)
 }
 
-/// Frames of HTTP/2: the same passes, however the bytes are cut into pieces.
+/// Checks that the same HTTP/2 frames are accepted however the bytes are split.
 ///
 /// # Panics
-/// When that is not so.
+/// Panics if the results differ.
 pub fn http2_frames(bytes: &[u8], size: usize) {
     assert_eq!(watched(size.max(1), bytes), watched(bytes.len().max(1), bytes));
 }
@@ -57,17 +57,17 @@ fn watched(size: usize, bytes: &[u8]) -> (usize, bool) {
     (passed, false)
 }
 
-/// Responses of HTTP/1: the same is read, however the bytes are cut into pieces. Whole lines only, as above.
+/// Checks that an HTTP/1 response parses the same however the bytes are split. Uses whole lines only, as above.
 ///
 /// # Panics
-/// When that is not so.
+/// Panics if the results differ.
 pub fn responses(bytes: &[u8], size: usize) {
     let lines = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let bytes = &bytes[..lines];
     assert_eq!(read(bytes, size), read(bytes, bytes.len()));
 }
 
-/// A route file, and what becomes of its routes.
+/// Parses a route file and validates its routes.
 pub fn route_file(bytes: &[u8]) {
     if let Ok(crate::source::Change::Everything { routes, .. }) =
         file::Reader::default().parse(Path::new("routes.json"), bytes)

@@ -7,13 +7,13 @@
 //!        one thread and runtime per worker, from the listener's socket to the backend's
 //! ```
 //!
-//! [`Router`] takes in what [`source`]s tell, and [`Serving`] listens. Decisions are pure: [`table`] finds routes,
-//! [`balance`] backends; [`cookie`] and [`proxy_protocol`] are codecs.
+//! [`Router`] applies the changes that [`source`]s send, and [`Serving`] listens. Decisions are pure: [`table`] finds
+//! routes and [`load_balancer`] chooses backends; [`cookie`] and [`proxy_protocol`] are codecs.
 //!
 //! **Invariant:** a request never waits for a source: it sees the last snapshot, however old.
-//! **Invariant:** bodies are streamed, never kept; a request is sent again only when nothing of its body was read.
-//! **Invariant:** nothing of a request crosses threads, and no lock is held while waiting.
-//! **Invariant:** a route, certificate or instance that is wrong fails itself and nothing else.
+//! **Invariant:** bodies are streamed, never buffered; a request is retried only if none of its body was read.
+//! **Invariant:** a request stays on one thread, and no lock is held while waiting.
+//! **Invariant:** an invalid route, certificate or instance affects no other.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Listeners: taking connections in.
+//! Accepts client connections and handles what precedes HTTP: the PROXY header, connection limits and TLS.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener as StdListener};
@@ -21,12 +21,11 @@ use crate::table::DEFAULT_PORTS;
 use crate::tls::{Acceptor, handshake};
 use crate::watchdog::Activity;
 
-/// Pause after a failed accept, for example for want of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Silence after which the kernel asks whether a peer is still there.
+/// Idle time before the kernel sends keep-alive probes.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(180);
 
-/// A port of ours.
+/// A port that the router listens on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Port {
     pub(crate) number: u16,
@@ -35,14 +34,14 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Under which port the table has the routes of this one.
+    /// Returns the port under which the routing table stores this port's routes.
     pub(crate) fn key(self) -> u16 {
         if self.default { DEFAULT_PORTS } else { self.number }
     }
 }
 
-/// Serves the clients of one listener until the router drains, and then those that wait already: the kernel would reset
-/// them. When the socket was handed over, whoever waits is left to the process that has it now.
+/// Accepts connections until the router drains, then empties the accept queue, which the kernel would otherwise reset.
+/// After a handover, queued connections are left to the new process.
 pub(crate) async fn accept_all<F>(worker: &Worker, listener: StdListener, port: u16, client: impl Fn(Accepted) -> F)
 where
     F: Future<Output = ()> + 'static,
@@ -99,7 +98,7 @@ pub(crate) async fn serve_port(
         .await;
 }
 
-/// A client's connection from its first byte to its end.
+/// Serves one client connection and counts it in the metrics.
 async fn client(worker: Rc<Worker>, accepted: Accepted, port: Port, acceptor: Option<Acceptor>) {
     let Accepted { stream, peer, _slot } = accepted;
     let metrics = worker.shared.metrics.clone();
@@ -110,7 +109,7 @@ async fn client(worker: Rc<Worker>, accepted: Accepted, port: Port, acceptor: Op
     metrics.connections.dec();
 }
 
-/// What comes before HTTP: a PROXY header, then TLS.
+/// Reads the PROXY header, performs the TLS handshake, then serves HTTP.
 async fn greet(
     worker: &Rc<Worker>,
     stream: TcpStream,
@@ -120,7 +119,7 @@ async fn greet(
 ) -> io::Result<()> {
     let limits = &worker.shared.settings.limits;
     let settings = &worker.shared.settings;
-    // A header of others is what follows: no HTTP, and no TLS.
+    // A header from an untrusted peer stays in the stream and fails as invalid HTTP or TLS.
     let may_have_header = settings.proxy_protocol && settings.is_trusted(peer.ip()).unwrap_or(true);
     let (source, stream) = match may_have_header {
         true => within(limits.proxy_header, read_proxy_header(stream)).await?,
@@ -161,7 +160,7 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
 }
 
 fn via(peer: SocketAddr, port: Port, claims: Claims) -> Via {
-    // A client of IPv4 on a socket of both families.
+    // IPv4 clients of a dual-stack socket have mapped addresses.
     let client = peer.ip().to_canonical().to_string();
     Via {
         client: HeaderValue::from_str(&client).expect("an address is a header value"),

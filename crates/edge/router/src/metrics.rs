@@ -1,4 +1,4 @@
-//! Figures of the router and of each route, for Prometheus.
+//! Prometheus metrics of the router and of each route.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,22 +26,22 @@ pub(crate) struct ClassLabels {
     class: &'static str,
 }
 
-/// Why a client's connection or request was ended by us.
+/// Why the router aborted a client's connection or request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct EndLabels {
     reason: &'static str,
 }
 
-/// Clients that were too slow, too many or too eager, by reason.
+/// Counts clients that exceeded a limit, by reason.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientsEnded {
     pub(crate) slow_head: Counter,
     pub(crate) slow_body: Counter,
     pub(crate) slow_response: Counter,
     pub(crate) large_body: Counter,
-    /// Frames of HTTP/2 for nothing.
+    /// Floods of HTTP/2 frames.
     pub(crate) flood: Counter,
-    /// Connections of one address.
+    /// The limit of connections per address.
     pub(crate) too_many_connections: Counter,
 }
 
@@ -64,7 +64,7 @@ impl ClientsEnded {
 
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// Figures of the whole router, and the families that those of routes belong to.
+/// Router-wide metrics, and the families of the per-route ones.
 #[derive(Clone, Debug)]
 pub(crate) struct RouterMetrics {
     pub(crate) connections: Gauge,
@@ -126,7 +126,7 @@ impl RouterMetrics {
         this
     }
 
-    /// The figures of a route, which go when the last of these handles does.
+    /// Returns the metrics of a route, creating them if needed.
     pub(crate) fn route(&self, id: &str, service: &str) -> RouteMetrics {
         let labels = RouteLabels { route: id.to_owned(), service: service.to_owned() };
         let class = |class| ClassLabels { route: id.to_owned(), service: service.to_owned(), class };
@@ -140,7 +140,7 @@ impl RouterMetrics {
         }))
     }
 
-    /// Drops the figures of a route that is gone.
+    /// Drops the metrics of a removed route.
     pub(crate) fn forget(&self, id: &str, service: &str) {
         let labels = RouteLabels { route: id.to_owned(), service: service.to_owned() };
         for class in CLASSES {
@@ -154,7 +154,6 @@ impl RouterMetrics {
     }
 }
 
-/// Figures of one route.
 #[derive(Clone, Debug)]
 pub(crate) struct RouteMetrics(Arc<Figures>);
 
@@ -173,7 +172,7 @@ impl RouteMetrics {
         self.0.in_flight.inc();
     }
 
-    /// A connection of a TCP route is over.
+    /// Records a finished connection of a TCP route.
     pub(crate) fn end_tcp(&self, received: u64, sent: u64) {
         self.0.in_flight.dec();
         self.0.tcp.inc();

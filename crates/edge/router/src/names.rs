@@ -1,4 +1,4 @@
-//! Names of what routes need: services, or domains of certificates.
+//! Tracks the services and certificate domains that routes depend on.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 /// Names, as sources see them.
 pub(crate) type Names = Arc<BTreeSet<Arc<str>>>;
 
-/// Names with the number of routes that need each. A change costs the same however many there are.
+/// Names, each with the number of routes that use it. Adding and removing take constant time.
 pub(crate) struct NeededNames {
     counts: HashMap<Arc<str>, usize>,
     differ: bool,
@@ -21,7 +21,7 @@ impl NeededNames {
         (Self { counts: HashMap::new(), differ: false, told }, view)
     }
 
-    /// One route more needs it.
+    /// Adds one reference to `name`.
     pub(crate) fn add(&mut self, name: &str) {
         match self.counts.get_mut(name) {
             Some(count) => *count += 1,
@@ -32,7 +32,7 @@ impl NeededNames {
         }
     }
 
-    /// One route less needs it.
+    /// Removes one reference to `name`.
     pub(crate) fn drop(&mut self, name: &str) {
         let Some(count) = self.counts.get_mut(name) else { return };
         *count -= 1;
@@ -46,7 +46,7 @@ impl NeededNames {
         self.counts.contains_key(name)
     }
 
-    /// Tells sources, when there is something new. Returns whether there may be.
+    /// Notifies sources if the set has changed. Returns whether any name was added or removed since the last call.
     pub(crate) fn tell(&mut self) -> bool {
         let differ = std::mem::take(&mut self.differ);
         if differ {

@@ -1,15 +1,15 @@
-//! The process that this one has replaced, as long as requests of its own are in flight.
+//! Tracks the requests that the replaced router process still has in flight.
 //!
-//! Who drains a backend asks the router that serves now; this is how that one knows of the other's requests.
+//! The scheduler asks only the current process whether a backend is drained, so that process must account for both.
 
 use std::collections::BTreeSet;
 
 use tokio::sync::watch;
 
-/// Releases that nobody here waits for yet. Of more some are forgotten, and their backends wait for the process's end.
+/// Maximum number of releases stored without a waiter. The backend of a dropped one drains when the predecessor exits.
 const MOST: usize = 4096;
 
-/// What a former process still uses.
+/// The backends that the predecessor has stopped using.
 #[derive(Debug, Default)]
 pub struct PredecessorRequests(watch::Sender<State>);
 
@@ -20,8 +20,8 @@ struct State {
 }
 
 impl PredecessorRequests {
-    /// The former process has no requests in flight to a backend that is down, by the name that
-    /// [`Serving::drained`](crate::Serving::drained) gives it there.
+    /// Records that the predecessor has no more requests to a removed backend. The name comes from its
+    /// [`Serving::drained`](crate::Serving::drained).
     pub fn released(&self, backend: String) {
         self.0.send_modify(|state| {
             if state.released.len() >= MOST {
@@ -31,15 +31,15 @@ impl PredecessorRequests {
         });
     }
 
-    /// The former process has no requests in flight at all.
+    /// Records that the predecessor has no requests in flight at all.
     pub fn done(&self) {
         self.0.send_modify(|state| state.is_done = true);
     }
 
-    /// Waits until the former process has released a backend.
+    /// Waits until the predecessor has released a backend.
     pub(crate) async fn has_released(&self, backend: &str) {
         let mut state = self.0.subscribe();
-        // The sender is ours.
+        // Cannot fail: `self` owns the sender.
         let _ = state.wait_for(|state| state.is_done || state.released.contains(backend)).await;
         self.0.send_if_modified(|state| {
             state.released.remove(backend);

@@ -1,4 +1,4 @@
-//! Connections that begin with a PROXY header: reading it, and giving back what was read too much.
+//! Reads the PROXY header from a socket, and replays the bytes that were read past it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use tokio_rustls::server::TlsStream;
 use crate::guard::Connection;
 use crate::proxy_protocol::{Parsed, parse};
 
-/// A connection of which the first bytes were read already.
+/// A socket with bytes that were read ahead.
 pub(crate) struct Replay {
     first: BytesMut,
     stream: TcpStream,
@@ -26,7 +26,7 @@ impl From<TcpStream> for Replay {
 }
 
 impl Replay {
-    /// The first `count` bytes that are to come, which are read again afterwards; fewer when the client ends before.
+    /// Returns the next `count` bytes without consuming them, or fewer at EOF.
     pub(crate) async fn peek(&mut self, count: usize) -> io::Result<&[u8]> {
         while self.first.len() < count {
             if self.stream.read_buf(&mut self.first).await? == 0 {
@@ -37,7 +37,7 @@ impl Replay {
     }
 }
 
-/// Reads a PROXY header, if there is one. A client that sends nothing is left to the next limit.
+/// Reads a PROXY header, if there is one. The caller must apply a timeout.
 pub(crate) async fn read_proxy_header(mut stream: TcpStream) -> io::Result<(Option<SocketAddr>, Replay)> {
     let mut first = BytesMut::new();
     loop {

@@ -11,10 +11,10 @@ const V2_MAX: usize = 4096;
 const V1_START: &[u8] = b"PROXY ";
 const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 
-/// What the first bytes of a connection are.
+/// The result of parsing the first bytes of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// Not yet to be told: read more.
+    /// More bytes are needed to decide.
     Incomplete,
     /// No header: all bytes are the client's.
     Absent,
@@ -22,7 +22,7 @@ pub enum Parsed {
     Header { length: usize, source: Option<SocketAddr> },
 }
 
-/// A header that means nothing: the connection has to be closed.
+/// An invalid header. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("PROXY protocol header is wrong: {0}")]
 pub struct Malformed(&'static str);
@@ -34,10 +34,9 @@ pub enum Version {
     V2,
 }
 
-/// The header that tells a backend who its client is: the `source` of a connection, which came to `destination`.
+/// Returns the header that reports a client connection from `source` to `destination` to a backend.
 ///
-/// Addresses of IPv4 that came by a socket of both families are told as such. A pair of two families is told as one of
-/// IPv6, which is the only form that both can have.
+/// IPv4-mapped addresses are written as IPv4. A mixed pair is written as IPv6, the only form that fits both.
 pub fn header(version: Version, source: SocketAddr, destination: SocketAddr) -> Vec<u8> {
     let (mut from, mut to) = (source.ip().to_canonical(), destination.ip().to_canonical());
     if from.is_ipv4() != to.is_ipv4() {
@@ -68,10 +67,10 @@ fn mapped(address: IpAddr) -> Ipv6Addr {
     }
 }
 
-/// Reads the header at the begin of a connection.
+/// Parses the header at the start of a connection.
 ///
 /// # Errors
-/// When it begins like a header and then is none.
+/// Fails if the bytes start with a PROXY signature but are not a valid header.
 pub fn parse(bytes: &[u8]) -> Result<Parsed, Malformed> {
     if bytes.is_empty() {
         return Ok(Parsed::Incomplete);
@@ -94,7 +93,7 @@ fn v1(bytes: &[u8]) -> Result<Parsed, Malformed> {
     let length = end + 1;
     let fields: Vec<_> = line.split(' ').collect();
     let source = match fields[..] {
-        // Whatever follows UNKNOWN is to be ignored.
+        // The rest of the line after UNKNOWN must be ignored.
         ["PROXY", "UNKNOWN", ..] => None,
         ["PROXY", family, source, destination, source_port, destination_port] => {
             let _: (IpAddr, u16) = (address(family, destination)?, port(destination_port)?);

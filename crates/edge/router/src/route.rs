@@ -1,4 +1,4 @@
-//! Routes as the router uses them: parsed, checked, and put together with what serves them.
+//! Validates routes and converts them to the form that requests use.
 
 use std::sync::Arc;
 
@@ -46,9 +46,9 @@ pub(crate) struct HttpRoute {
     /// Longest request body in bytes.
     pub(crate) max_body: Option<u64>,
     pub(crate) certificate: Option<Arc<CertifiedKey>>,
-    /// What comes in clear is sent to HTTPS.
+    /// Cleartext requests are redirected to HTTPS.
     pub(crate) https_redirect: bool,
-    /// `Strict-Transport-Security` of answers over HTTPS.
+    /// `Strict-Transport-Security` of HTTPS responses.
     pub(crate) hsts: Option<HeaderValue>,
     pub(crate) metrics: RouteMetrics,
 }
@@ -59,27 +59,27 @@ pub(crate) struct TcpRoute {
     pub(crate) id: Arc<str>,
     pub(crate) service: Arc<Service>,
     pub(crate) leader: bool,
-    /// What backends get before the client's bytes.
+    /// The PROXY header that backends get before the client's bytes.
     pub(crate) proxy_header: Option<ProxyVersion>,
     pub(crate) metrics: RouteMetrics,
 }
 
-/// How an HTTP route's backends are spoken to.
+/// The protocol used to an HTTP route's backends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BackendProtocol {
     Http1,
-    /// HTTP/2 in clear text, from the first byte.
+    /// Cleartext HTTP/2 with prior knowledge.
     H2c,
 }
 
-/// Where a route belongs, and how its backends are spoken to.
+/// Where a route is served, and the protocol used to its backends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RouteBinding {
     Http { mount: Mount, protocol: BackendProtocol },
     Tcp { port: u16, proxy_header: Option<ProxyVersion> },
 }
 
-/// Checks a route and finds its place. Pure.
+/// Validates a route and returns its binding. Pure.
 pub(crate) fn place(route: &Route) -> Result<RouteBinding, InvalidRoute> {
     let id = || Box::<str>::from(&*route.id);
     if route.id.is_empty() {

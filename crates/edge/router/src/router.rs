@@ -1,4 +1,4 @@
-//! A router from its start to its end.
+//! Starts a router, opens its ports, and drains it on shutdown.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -35,7 +35,8 @@ use crate::worker;
 
 /// How long workers may take to notice that they were cut off.
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a connection may still bring a request when there is no other process: who started us waits for our end.
+/// How long an idle connection may still send a request if there is no successor. Short, because the parent process is
+/// waiting for this one to exit.
 const LAST_REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a router cannot listen.
@@ -49,7 +50,7 @@ pub enum ListenError {
     Thread(#[source] io::Error),
 }
 
-/// A router that takes in routes, and does not listen yet.
+/// A router that receives routes but does not listen yet.
 pub struct Router {
     shared: Arc<Shared>,
     metrics: Metrics,
@@ -59,7 +60,7 @@ pub struct Router {
 }
 
 impl Router {
-    /// Begins to take in routes. Figures go to `metrics`.
+    /// Starts receiving routes and registers the router's metrics.
     pub fn new(settings: Settings, metrics: &Metrics) -> Self {
         let shared = Arc::new(Shared {
             settings,
@@ -79,12 +80,12 @@ impl Router {
         Self { shared, metrics: metrics.clone(), changes, views, control }
     }
 
-    /// Where sources send what they know.
+    /// Returns the channel on which sources send changes.
     pub fn changes(&self) -> Changes {
         self.changes.clone()
     }
 
-    /// Where a source tells whether it hears the controller; the status shows it.
+    /// Returns the controller connection status, which a source updates and the status endpoint reports.
     pub fn contact(&self) -> Arc<Contact> {
         Arc::clone(&self.shared.contact)
     }
@@ -94,38 +95,38 @@ impl Router {
         self.views.interest.clone()
     }
 
-    /// The domains whose certificates routes want to be automatic, for who orders them.
+    /// Returns the domains that need automatic certificates, for the ACME engine.
     pub fn automatic_domains(&self) -> Domains {
         self.views.automatic.clone()
     }
 
-    /// Waits until a complete list of routes is there.
+    /// Waits until a complete list of routes is applied.
     pub async fn synced(&self) {
         let mut synced = self.views.synced.clone();
-        // The sender lives as long as the control, which lives as long as `changes`.
+        // The sender lives as long as the snapshot builder, which lives as long as `changes`.
         let _ = synced.wait_for(|synced| *synced).await;
     }
 
-    /// Tells whenever changes have been applied.
+    /// Returns a receiver that is notified whenever changes have been applied.
     pub fn applied(&self) -> watch::Receiver<()> {
         self.views.changed.clone()
     }
 
-    /// Waits until the backends of all services that routes name are told.
+    /// Waits until the backends of all routed services are known.
     pub async fn complete(&self) {
         let mut complete = self.views.complete.clone();
         let _ = complete.wait_for(|complete| *complete).await;
     }
 
-    /// This router replaces another process, which may have requests in flight for a while.
+    /// Registers the process that this router replaces, which may have requests in flight for a while.
     pub fn replaces(&self, former: Arc<PredecessorRequests>) {
         self.shared.events.replaces(former);
     }
 
-    /// Opens all ports and serves. `version` is what the status tells, `sockets` are those that are there already.
+    /// Opens all ports and serves. The status endpoint reports `version`; `sockets` holds the inherited sockets.
     ///
     /// # Errors
-    /// When a port is taken, or the system gives no thread.
+    /// Fails if a port is in use or a thread cannot be started.
     pub fn listen(self, version: &str, sockets: Sockets) -> Result<Serving, ListenError> {
         let (settings, sockets) = (&self.shared.settings, Arc::new(sockets));
         let workers = settings.workers.max(1);
@@ -146,7 +147,7 @@ impl Router {
             }
             None => (None, None),
         };
-        // Their workers open them again, or wait until they are free. Here only so that inherited ones stay open.
+        // This only keeps inherited sockets open. Workers open TCP ports themselves and retry while they are in use.
         for port in self.shared.snapshot.load().tcp.keys() {
             let _ = sockets.open(settings.listen_tcp, *port, 1);
         }
@@ -223,27 +224,27 @@ impl Serving {
         self.api_address
     }
 
-    /// Where sources send what they know.
+    /// Returns the channel on which sources send changes.
     pub fn changes(&self) -> Changes {
         self.router.changes()
     }
 
-    /// Where a source tells whether it hears the controller.
+    /// Returns the controller connection status, which a source updates.
     pub fn contact(&self) -> Arc<Contact> {
         self.router.contact()
     }
 
-    /// The domains whose certificates routes want to be automatic.
+    /// Returns the domains that need automatic certificates.
     pub fn automatic_domains(&self) -> Domains {
         self.router.automatic_domains()
     }
 
-    /// Tells whenever changes have been applied: requests that come later see them.
+    /// Returns a receiver that is notified whenever changes have been applied. Later requests see them.
     pub fn applied(&self) -> watch::Receiver<()> {
         self.router.views.changed.clone()
     }
 
-    /// Tells names of backends that are down as their last request here has ended, for a process that replaces this one.
+    /// Streams the name of each removed backend once its last request here has finished, for the successor process.
     pub fn drained(&self) -> impl Stream<Item = String> + Send + use<> {
         self.router.shared.events.drained()
     }
@@ -253,41 +254,42 @@ impl Serving {
         &self.sockets
     }
 
-    /// Cancelled when a worker stands still for longer than [`Limits::worker_stall`](crate::Limits::worker_stall): its
-    /// clients wait in vain, and the process has to be replaced.
+    /// Returns a token that is cancelled when a worker stalls for longer than
+    /// [`Limits::worker_stall`](crate::Limits::worker_stall). Its clients are not served, so the process must be
+    /// replaced.
     pub fn stalled(&self) -> CancellationToken {
         self.watchdog.stalled.clone()
     }
 
-    /// How to cut off what lasts too long for [`Serving::drain`].
+    /// Returns a token that closes the connections that [`Serving::drain`] still waits for.
     pub fn cut_off(&self) -> CancellationToken {
         self.router.shared.cut_off.clone()
     }
 
-    /// Ends because another process takes the connections now: nothing here has to hurry.
+    /// Shuts down after a handover. The successor accepts new connections, so existing ones get long timeouts.
     pub fn hand_over(self) -> impl Future<Output = ()> {
         let limits = &self.router.shared.settings.limits;
         let drain = Drain { handed_over: true, idle: limits.drain, busy: limits.drain_handed_over };
         self.end(drain)
     }
 
-    /// Ends: takes no more connections, finishes requests for at most [`Limits::drain`](crate::Limits::drain), and then
-    /// closes what is left.
+    /// Shuts down: stops accepting, lets requests finish for at most [`Limits::drain`](crate::Limits::drain), then
+    /// closes the remaining connections.
     pub fn drain(self) -> impl Future<Output = ()> {
         let busy = self.router.shared.settings.limits.drain;
         self.end(Drain { handed_over: false, idle: LAST_REQUEST_GRACE_PERIOD, busy })
     }
 
-    /// Begins at once, whether or not the future is polled.
+    /// Starts draining immediately, whether or not the future is polled.
     fn end(self, drain: Drain) -> impl Future<Output = ()> {
         let Self { router, sockets, api, threads, .. } = self;
         info!(?drain, "router is draining");
-        // Before the workers close theirs: nobody shall wait in a queue that is never looked at.
+        // Close these before the workers close their duplicates, so that no client waits in an unattended queue.
         sockets.close_all();
         if drain.handed_over
             && let Some(api) = &api
         {
-            // Who follows events shall follow those of the router that serves.
+            // Event subscribers must reconnect to the successor.
             api.stop.cancel();
         }
         router.shared.begin_drain(drain);

@@ -1,4 +1,4 @@
-//! Services: their backends, how busy each is and which ones fail.
+//! A service's set of backends, and the choice of one for a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,15 +14,14 @@ use tracing::info;
 use crate::balance::{Rank, choose};
 use crate::source::Instance;
 
-/// Failures in a row, with a connection at hand, until a backend is ejected; one failure to connect is enough.
+/// Consecutive response failures that eject a backend. A single failure to connect is enough.
 const EJECTION_THRESHOLD: u32 = 3;
-/// Longest time that a backend is passed over.
 const MAX_EJECTION_DURATION: Duration = Duration::from_secs(30);
 
-/// An address that answers requests of a service.
+/// One instance of a service. All workers share it, so its [`Health`] and [`Reachability`] are stored in atomics.
 #[derive(Debug)]
 pub(crate) struct Backend {
-    /// Unique in this process: a backend that comes back is another one.
+    /// Unique in this process. A backend that registers again gets a new id.
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     pub(crate) instance: Instance,
@@ -31,18 +30,17 @@ pub(crate) struct Backend {
     failures: AtomicU32,
     /// In milliseconds of [`elapsed_ms`].
     ejected_until: AtomicU64,
-    /// No service has it any more.
+    /// Its service no longer lists it.
     gone: AtomicBool,
-    /// When there was the last sign of life, in milliseconds of [`elapsed_ms`].
+    /// When it last responded, in milliseconds of [`elapsed_ms`].
     heard_at: AtomicU64,
-    /// When somebody last tried whether it takes connections, in milliseconds of [`elapsed_ms`].
+    /// When its reachability was last checked, in milliseconds of [`elapsed_ms`].
     dialled_at: AtomicU64,
-    /// Since when nobody is there who would take one, likewise; 0 when somebody is.
+    /// Since when its host is unreachable, in milliseconds of [`elapsed_ms`]; 0 while it is reachable.
     away_since: AtomicU64,
-    /// It answers nothing.
     stuck: AtomicBool,
     probing: AtomicBool,
-    /// Somebody waits for the load to end.
+    /// A task waits for the load to reach zero.
     retired: AtomicBool,
     idle: Notify,
 }
@@ -86,10 +84,10 @@ impl Backend {
         Rank { ejected, load: self.load.load(Ordering::Relaxed) }
     }
 
-    /// It gave a sign of life.
+    /// Records a response to a request or probe: the backend is reachable and not hung.
     pub(crate) fn heard(&self) {
         self.heard_at.store(elapsed_ms(), Ordering::Relaxed);
-        // Loaded first: a store would take the line from other threads at each answer.
+        // Load first: a store on every response would invalidate the cache line for other threads.
         if self.away_since.load(Ordering::Relaxed) != 0 {
             self.away_since.store(0, Ordering::Relaxed);
         }
@@ -99,12 +97,11 @@ impl Backend {
         }
     }
 
-    /// How long ago the last sign of life was.
+    /// Returns the time since the last response.
     pub(crate) fn quiet_for(&self) -> Duration {
         Duration::from_millis(elapsed_ms().saturating_sub(self.heard_at.load(Ordering::Relaxed)))
     }
 
-    /// Somebody has tried whether it takes connections.
     pub(crate) fn dialled(&self, is_there: bool) {
         let now_ms = elapsed_ms().max(1);
         self.dialled_at.store(now_ms, Ordering::Relaxed);
@@ -115,21 +112,19 @@ impl Backend {
         }
     }
 
-    /// For how long nobody was there; `None` when somebody is.
     pub(crate) fn away_for(&self) -> Option<Duration> {
         let since = self.away_since.load(Ordering::Relaxed);
         (since > 0).then(|| Duration::from_millis(elapsed_ms().saturating_sub(since)))
     }
 
-    /// How long to wait until it is worth trying whether it takes connections. The longer it says nothing the rarer, for a
-    /// stopped process looks at none of them; but not when nobody is there.
+    /// Returns the time until the next reachability check. Checks get rarer the longer a reachable backend is silent,
+    /// because they fill the accept queue of a stopped process.
     pub(crate) fn due_in(&self, quiet: Duration) -> Duration {
         let dialled_ago = Duration::from_millis(elapsed_ms().saturating_sub(self.dialled_at.load(Ordering::Relaxed)));
         let pause = if self.away_for().is_some() { quiet } else { quiet.max(self.quiet_for() / 2) };
         pause.saturating_sub(dialled_ago).max(quiet.saturating_sub(self.quiet_for()))
     }
 
-    /// Whether it was found to hang, and not heard since. It gets requests only when nobody else can.
     pub(crate) fn is_stuck(&self) -> bool {
         self.stuck.load(Ordering::Relaxed)
     }
@@ -138,12 +133,12 @@ impl Backend {
         self.stuck.store(true, Ordering::Relaxed);
     }
 
-    /// One probe at a time; it is over when this is dropped.
+    /// Returns a guard for the duration of a probe, or `None` if another probe is running.
     pub(crate) fn begin_probe(&self) -> Option<Probing<'_>> {
         (!self.probing.swap(true, Ordering::Relaxed)).then_some(Probing(self))
     }
 
-    /// It answered.
+    /// Makes the backend [`Health::Healthy`].
     pub(crate) fn succeeded(&self) {
         self.heard();
         if self.failures.load(Ordering::Relaxed) != 0 {
@@ -152,7 +147,7 @@ impl Backend {
         }
     }
 
-    /// It did not let us connect (`connected` is false), or did not answer as HTTP demands.
+    /// Counts a failure, which may make the backend [`Health::Ejected`].
     pub(crate) fn failed(&self, connected: bool) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
         let rounds = if connected { failures.saturating_sub(EJECTION_THRESHOLD - 1) } else { failures };
@@ -163,7 +158,7 @@ impl Backend {
     }
 }
 
-/// A probe of a backend that is under way.
+/// A running probe.
 pub(crate) struct Probing<'a>(&'a Backend);
 
 impl Drop for Probing<'_> {
@@ -172,12 +167,12 @@ impl Drop for Probing<'_> {
     }
 }
 
-/// How long a backend is passed over after this many failures in a row.
+/// Returns how long a backend is ejected after this many consecutive failures.
 fn ejection(failures: u32) -> Duration {
     Duration::from_millis(500).saturating_mul(1 << failures.saturating_sub(1).min(10)).min(MAX_EJECTION_DURATION)
 }
 
-/// Milliseconds since the process first asked.
+/// Returns the milliseconds since the first call.
 fn elapsed_ms() -> u64 {
     static BEGIN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     u64::try_from(BEGIN.get_or_init(Instant::now).elapsed().as_millis()).unwrap_or(u64::MAX)
@@ -210,7 +205,7 @@ pub(crate) struct Members {
     leader: Option<Arc<Backend>>,
 }
 
-/// A service that routes name. It serves for as long as a request can find such a route, then its backends are gone.
+/// A service that routes name. It lives as long as a request can find such a route; then its backends count as removed.
 #[derive(Debug)]
 pub(crate) struct Service {
     pub(crate) name: Arc<str>,
@@ -234,7 +229,7 @@ impl Service {
         self.members.load()
     }
 
-    /// Takes over the present instances. Those known before keep their load and their record. Only one thread does this.
+    /// Replaces the instances. Existing backends keep their load and health. Only one thread calls this.
     pub(crate) fn update(&self, instances: &[Instance], leader: Option<SocketAddr>) {
         let before = self.members.load();
         let known: BTreeMap<_, _> = before.backends.iter().map(|backend| (&backend.instance, backend)).collect();
@@ -250,7 +245,7 @@ impl Service {
         self.members.store(Arc::new(Members { backends, leader }));
     }
 
-    /// Whether a backend that is neither ejected nor stuck could take a request that has tried some already.
+    /// Whether a healthy backend exists other than `than` and those in `tried`.
     pub(crate) fn has_other(&self, only_leader: bool, tried: &[u64], than: u64) -> bool {
         let (members, now_ms) = (self.members.load(), elapsed_ms());
         let is_fit = |backend: &Arc<Backend>| {
@@ -259,9 +254,9 @@ impl Service {
         !only_leader && members.backends.iter().any(is_fit)
     }
 
-    /// Chooses a backend for a request that has tried some already, and counts the request as its load.
+    /// Chooses a backend that is not in `tried`, and counts the request as its load.
     ///
-    /// `preferred` is where a sticky client belongs.
+    /// `preferred` is the backend that a sticky client is pinned to.
     pub(crate) fn choose(&self, only_leader: bool, preferred: Option<SocketAddr>, tried: &[u64]) -> Option<InFlight> {
         let members = self.members.load();
         let candidates: &[Arc<Backend>] = match only_leader {

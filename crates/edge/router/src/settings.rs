@@ -9,52 +9,52 @@ use crate::cookie::CookieKey;
 use crate::tls::DefaultCertificate;
 use crate::unavailable::Page;
 
-/// How long the router waits for what, and how much it keeps.
+/// Timeouts and size limits.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// A connection to a backend.
+    /// Timeout for connecting to a backend.
     pub dial: Duration,
-    /// Silence of a backend since it took the last of the request, until the head of its response.
+    /// Timeout for the response head, counted from when the backend last consumed part of the request.
     pub response_head: Duration,
-    /// Nothing heard of a backend while a request waits there: then it is asked whether it hangs. Zero is never.
+    /// How long a backend may be silent while a request waits before it is probed. Zero disables probes.
     pub backend_silence: Duration,
     /// Backends tried for one request.
     pub attempts: usize,
-    /// A client's connection between two requests.
+    /// Idle timeout of a client connection between requests.
     pub idle: Duration,
-    /// A request's head, from its first byte (of a connection's first request: from the connection's begin) to its end.
+    /// Timeout for a request head, counted from its first byte or, for the first request, from the start of the
+    /// connection.
     pub request_head: Duration,
     pub tls_handshake: Duration,
     pub proxy_header: Duration,
     /// Idle connections to one backend, for each worker.
     pub pooled_per_backend: usize,
-    /// An idle connection to a backend.
+    /// Idle timeout of a backend connection.
     pub pooled_idle: Duration,
-    /// Requests in flight when the router ends, and idle connections of clients when another process has taken over.
+    /// Grace period for requests in flight on shutdown, and for idle client connections after a handover.
     pub drain: Duration,
-    /// A worker's loop stands still; zero is never.
+    /// How long a worker's event loop may stall. Zero disables the watchdog.
     pub worker_stall: Duration,
-    /// Requests and tunnels in flight when another process has taken over.
+    /// Grace period for requests and tunnels in flight after a handover.
     pub drain_handed_over: Duration,
     /// Clients' connections for each worker; more wait in the listeners' queues.
     pub connections: usize,
-    /// Connections of one client to all HTTP and HTTPS ports, by its address, of IPv6 by its /64. Without a limit a
-    /// load balancer that does not say who its clients are is no client that has too many.
+    /// Connections of one client (IPv4 address or IPv6 /64) to all HTTP and HTTPS ports. Unlimited by default, because
+    /// a load balancer that hides its clients' addresses looks like a single client.
     pub connections_per_client: Option<u32>,
-    /// How long a client may be waited for until [`body_least`](Self::body_least) bytes more of its request's body are
-    /// there. Counts only time in which a backend would take more, and ends with the head of the response.
+    /// Timeout for the next [`body_least`](Self::body_least) bytes of a request body. It counts only time in which the
+    /// backend would accept more, and stops applying once the response head arrives.
     pub body_pause: Duration,
-    /// Bytes of a request's body.
+    /// Bytes of a request body that must arrive within each [`body_pause`](Self::body_pause).
     pub body_least: u64,
-    /// How long a client may take nothing of a response that is there.
+    /// How long a client may leave available response data unread.
     pub response_pause: Duration,
-    /// How long a client may wait for an answer after it has closed its sending side in the middle of a connection that
-    /// could have carried more requests. Most clients that do this have given up; those that said before that the
-    /// request is their last one wait for as long as they are there.
+    /// How long a client may wait for a response after half-closing a keep-alive connection. Most such clients have
+    /// given up. Clients that declared the request to be their last may wait as long as they stay connected.
     pub half_closed: Duration,
     /// Silence of the API's event stream after which a comment is sent.
     pub event_keep_alive: Duration,
-    /// Absence of the controller after which the status says that routes may be old.
+    /// How long the controller may be unreachable before the status reports that routes may be stale.
     pub controller_absence: Duration,
 }
 
@@ -76,7 +76,7 @@ impl Default for Limits {
             drain_handed_over: Duration::from_secs(3600),
             connections: 100_000,
             connections_per_client: None,
-            // Go Flynn has no limit: these end what will never end by itself, and no upload that has pauses.
+            // Go Flynn has no limit. These abort only stuck transfers, not uploads that pause.
             body_pause: Duration::from_secs(300),
             body_least: 1024,
             response_pause: Duration::from_secs(300),
@@ -105,16 +105,16 @@ pub struct Settings {
     /// Address of TCP routes, where it differs.
     pub listen_tcp: Option<IpAddr>,
     pub http: Vec<HttpPort>,
-    /// Port of the router's own API; 0 lets the system choose, `None` is without.
+    /// Port of the router's own API. 0 lets the system choose, and `None` disables the API.
     pub api: Option<u16>,
     /// HTTP and HTTPS connections may begin with a PROXY header.
     pub proxy_protocol: bool,
-    /// Load balancers in front of the router. When there are any, only they may send a PROXY header, their
-    /// `X-Forwarded-*` are believed and those of others dropped. Their own connections are not limited in number.
+    /// Load balancers in front of the router. If any are set, only they may send a PROXY header or `X-Forwarded-*`
+    /// headers; those headers from other clients are replaced. They are exempt from the per-client connection limit.
     pub trusted_proxies: Vec<IpNet>,
     pub cookie_key: CookieKey,
     pub default_certificate: Option<DefaultCertificate>,
-    /// HTML for clients of services that cannot answer.
+    /// The custom 503 page.
     pub unavailable_page: Option<Page>,
     /// Threads that serve connections.
     pub workers: usize,
@@ -124,7 +124,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// What is known of a peer or client with this address; `None` while no proxies are named.
+    /// Whether the address is a trusted proxy's, or `None` if no proxies are configured.
     pub(crate) fn is_trusted(&self, address: IpAddr) -> Option<bool> {
         let address = address.to_canonical();
         let named = !self.trusted_proxies.is_empty();

@@ -1,4 +1,4 @@
-//! What all workers see.
+//! State shared by all worker threads.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -27,34 +27,34 @@ pub(crate) struct Snapshot {
     pub(crate) synced: bool,
 }
 
-/// How a router ends.
+/// How a router shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Drain {
-    /// Another process takes connections from the same sockets: whoever waits there is its client.
+    /// A successor accepts on the same sockets and serves the queued connections.
     pub(crate) handed_over: bool,
-    /// How long a connection may still bring a request: one may be on its way, and closing then would lose it. Its
-    /// answer tells the client that it was the last.
+    /// How long an idle connection stays open. A request may be in transit, and closing would lose it; its response
+    /// carries `Connection: close`.
     pub(crate) idle: Duration,
-    /// How long requests, tunnels and TCP connections may take. What is left then is cut off.
+    /// How long requests, tunnels and TCP connections may run before they are closed.
     pub(crate) busy: Duration,
 }
 
-/// What all workers see, and nobody waits for.
+/// State that all workers read without waiting.
 pub(crate) struct Shared {
     pub(crate) settings: Settings,
     pub(crate) snapshot: ArcSwap<Snapshot>,
     pub(crate) metrics: RouterMetrics,
     pub(crate) events: Arc<Events>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
-    /// With the controller, where routes come from there.
+    /// Used only if routes come from the controller.
     pub(crate) contact: Arc<Contact>,
-    /// How the router ends; set before `draining` is cancelled.
+    /// Set before `draining` is cancelled.
     pub(crate) drain: OnceLock<Drain>,
     /// The default port of HTTPS, as soon as it is bound.
     pub(crate) https_port: OnceLock<u16>,
-    /// Cancelled when the router is to end: no new connections, each answer says that it is the connection's last.
+    /// Cancelled on shutdown: no new connections are accepted, and each response closes its connection.
     pub(crate) draining: CancellationToken,
-    /// Cancelled when waiting for clients is over.
+    /// Cancelled to close all remaining connections.
     pub(crate) cut_off: CancellationToken,
 }
 

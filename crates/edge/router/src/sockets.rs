@@ -11,30 +11,30 @@ use socket2::{Domain, Socket, Type};
 /// Connections that wait to be accepted; the kernel lowers it to its own limit.
 const BACKLOG: i32 = 65_535;
 
-/// All listening sockets of a router. What workers get are duplicates, so that a socket is never closed by accident:
-/// the kernel would reset the connections that wait in its queue.
+/// All listening sockets of a router. Workers get duplicates, so that a socket is never closed by accident: the kernel
+/// would reset the connections in its accept queue.
 #[derive(Debug, Default)]
 pub struct Sockets(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Of the former process, and not asked for yet.
+    /// The predecessor's sockets that are not claimed yet.
     inherited: Vec<TcpListener>,
     open: BTreeMap<SocketAddr, Vec<TcpListener>>,
     is_held: bool,
 }
 
 impl Sockets {
-    /// Sockets of the process that this one replaces. Which is for what, their addresses say.
+    /// Takes the predecessor's sockets, which are matched to ports by their addresses.
     pub fn inherited(sockets: Vec<OwnedFd>) -> Self {
         let inherited = sockets.into_iter().map(TcpListener::from).collect();
         Self(Mutex::new(State { inherited, ..State::default() }))
     }
 
-    /// Duplicates of all that are open.
+    /// Duplicates all open sockets.
     ///
     /// # Errors
-    /// When there are no descriptors left.
+    /// Fails if the process is out of file descriptors.
     pub fn duplicates(&self) -> io::Result<Vec<OwnedFd>> {
         let state = self.state();
         state.open.values().flatten().map(|socket| socket.try_clone().map(OwnedFd::from)).collect()
@@ -45,11 +45,11 @@ impl Sockets {
         self.state().is_held = hold;
     }
 
-    /// Listens on a port; `shares` of its sockets, one for each worker. An open one is duplicated, an inherited one
-    /// taken over, and only then one bound.
+    /// Listens on a port and splits its sockets into `shares` groups, one per worker. Uses open sockets first, then
+    /// inherited ones, and binds only if there are neither.
     ///
     /// # Errors
-    /// When the port is taken, or sockets are being handed over.
+    /// Fails if the port is in use, or would have to be bound during a handover.
     pub(crate) fn open(
         &self,
         ip: Option<IpAddr>,
@@ -92,12 +92,12 @@ impl Sockets {
         }
     }
 
-    /// Forgets inherited sockets that nothing asked for.
+    /// Drops the inherited sockets that were not claimed.
     pub(crate) fn drop_unwanted(&self) {
         self.state().inherited.clear();
     }
 
-    /// Forgets all.
+    /// Drops all sockets.
     pub(crate) fn close_all(&self) {
         *self.state() = State::default();
     }
@@ -114,15 +114,15 @@ impl State {
     }
 }
 
-/// Where to listen, the best first: for all addresses one socket of both families, and on a machine without IPv6 one of
-/// the other.
+/// Returns the addresses to try in order. Without `ip`, these are the dual-stack wildcard and, for hosts without IPv6,
+/// the IPv4 one.
 fn addresses(ip: Option<IpAddr>, port: u16) -> impl Iterator<Item = SocketAddr> {
     let all = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
     let ips = ip.map_or(all.to_vec(), |ip| vec![ip]);
     ips.into_iter().map(move |ip| SocketAddr::new(ip, port))
 }
 
-/// Binds so many sockets to the first of these addresses that there is.
+/// Binds `count` sockets to the first address that works.
 fn bind(wanted: &[SocketAddr], count: usize) -> io::Result<Vec<TcpListener>> {
     let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in wanted {

@@ -27,7 +27,7 @@ use crate::watchdog::Activity;
 /// Pause before a port that could not be bound is tried again.
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Keeps the listeners of this worker's TCP routes as the routes are, until the router drains.
+/// Opens and closes listeners to match this worker's TCP routes, until the router drains.
 pub(crate) async fn serve_routes(worker: Rc<Worker>, mut changed: watch::Receiver<()>, share: (usize, usize)) {
     let mut listeners: BTreeMap<u16, DropGuard> = BTreeMap::new();
     let mut running = JoinSet::new();
@@ -56,11 +56,11 @@ pub(crate) async fn serve_routes(worker: Rc<Worker>, mut changed: watch::Receive
             Some(_ended) = running.join_next() => {}
         }
     }
-    // Those who wait in the queues are still served.
+    // Connections in the accept queues are still served.
     while running.join_next().await.is_some() {}
 }
 
-/// Takes connections of one port. The route is looked up for each, so that a change of it is one for the next.
+/// Accepts connections on one port. Each looks up the route, so a change applies to the next connection.
 async fn listen(worker: Rc<Worker>, port: u16) {
     let bound = worker.shared.draining.run_until_cancelled(bind(&worker, port)).await;
     let Some(listeners) = bound else { return };
@@ -82,7 +82,7 @@ async fn bind(worker: &Worker, port: u16) -> Vec<TcpListener> {
     }
 }
 
-/// Joins a client with the first backend that takes the connection. Without one the client's ends.
+/// Proxies a client to the first backend that accepts. Closes the client's connection if none does.
 async fn connection(worker: Rc<Worker>, accepted: Accepted, port: u16) {
     let Accepted { stream: mut client, peer, .. } = accepted;
     let shared = &worker.shared;
@@ -104,7 +104,7 @@ async fn connection(worker: Rc<Worker>, accepted: Accepted, port: u16) {
     }
 }
 
-/// The first backend that takes a connection; each is asked once.
+/// Tries each backend once and returns the first that accepts.
 async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, TcpStream)> {
     let mut tried = Vec::new();
     loop {
@@ -126,7 +126,7 @@ async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, TcpStre
     }
 }
 
-/// A connection in the figures and, when it is over, in the access log.
+/// Counts a connection in the metrics, and writes it to the access log on drop.
 struct Counted<'a> {
     shared: &'a Shared,
     route: &'a TcpRoute,

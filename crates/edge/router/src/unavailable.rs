@@ -1,4 +1,4 @@
-//! The operator's page that is shown while a service cannot answer.
+//! Loads the operator's page that is shown while a service is unavailable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,9 +9,9 @@ use flynn_http::{Client, ClientError};
 use futures_util::StreamExt as _;
 use http::HeaderMap;
 
-/// Longest page in bytes; what is longer is cut off.
+/// Longer pages are truncated.
 const LONGEST: usize = 1_000_000;
-/// The router waits with its start for this long.
+/// The fetch delays the router's start by at most this long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A page of HTML.
@@ -42,7 +42,7 @@ impl Page {
     /// Fetches a page, following redirects.
     ///
     /// # Errors
-    /// When the answer is other than 200, or does not come in time.
+    /// Fails if the request fails or times out, or the status is not 200.
     pub async fn fetch(url: &str) -> Result<Self, PageError> {
         let fetched = tokio::time::timeout(FETCH_TIMEOUT, download(url)).await;
         fetched.unwrap_or_else(|_| Err(PageError::Slow { url: url.to_owned() }))
@@ -51,7 +51,7 @@ impl Page {
     /// Reads a page from a file.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// Fails if the file cannot be read.
     pub async fn read(path: &Path) -> Result<Self, PageError> {
         let html = tokio::fs::read(path).await;
         html.map(Self::new).map_err(|source| PageError::Read { path: path.to_owned(), source })

@@ -1,7 +1,7 @@
-//! Notices a worker whose loop stands still, and tells where.
+//! Detects a worker whose event loop has stalled, and reports where.
 //!
-//! Each worker's runtime counts up a number; a thread of its own looks whether the numbers change. What it knows of a
-//! stalled thread is what the worker noted last, and what the kernel tells (proc(5)).
+//! Each worker increments a counter, which a separate thread checks. The report on a stalled thread contains the
+//! worker's last activity and the kernel's view of the thread (proc(5)).
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
-/// Pause between two beats.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a worker noted last.
+/// The last thing that a worker did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Activity {
@@ -44,7 +43,7 @@ impl fmt::Display for Activity {
     }
 }
 
-/// A worker's signs of life.
+/// A worker's heartbeat counter and last activity.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
     beats: AtomicU64,
@@ -54,7 +53,7 @@ pub(crate) struct Pulse {
 }
 
 impl Pulse {
-    /// Beats for as long as this thread's runtime goes on.
+    /// Increments the counter for as long as this thread's runtime makes progress.
     pub(crate) async fn beat(&self) {
         self.thread.store(rustix::thread::gettid().as_raw_nonzero().get(), Ordering::Relaxed);
         let mut times = tokio::time::interval(HEARTBEAT_INTERVAL);
@@ -73,7 +72,7 @@ impl Pulse {
         Activity::ALL[usize::from(self.activity.load(Ordering::Relaxed)).min(Activity::ALL.len() - 1)]
     }
 
-    /// What is known of a thread that stands still.
+    /// Describes a stalled thread.
     fn report(&self) -> String {
         let thread = self.thread.load(Ordering::Relaxed);
         let known = |file: &str| {
@@ -101,15 +100,15 @@ impl Pulse {
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     _stop: mpsc::Sender<()>,
-    /// Cancelled when a worker stands still.
+    /// Cancelled when a worker stalls.
     pub(crate) stalled: CancellationToken,
 }
 
 impl Watchdog {
-    /// Watches these workers. A `limit` of zero is for ever.
+    /// Watches these workers. A `limit` of zero disables the watchdog.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// Fails if the thread cannot be started.
     pub(crate) fn start(workers: Vec<Arc<Pulse>>, limit: Duration) -> std::io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let stalled = CancellationToken::new();
@@ -128,7 +127,7 @@ fn watch(workers: &[Arc<Pulse>], limit: Duration, stopped: &mpsc::Receiver<()>, 
     let mut last = Instant::now();
     while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(pause) {
         let now = Instant::now();
-        // Whoever stopped this thread stopped the others too: a frozen machine is no stall.
+        // If this thread was paused, so were the workers: a frozen machine is not a stall.
         let all_paused = now.duration_since(last) > pause + limit / 2;
         last = now;
         for (number, (worker, look)) in workers.iter().zip(&mut looks).enumerate() {
@@ -144,7 +143,7 @@ fn watch(workers: &[Arc<Pulse>], limit: Duration, stopped: &mpsc::Receiver<()>, 
     }
 }
 
-/// What is known of a worker's beats.
+/// Tracks when a worker's counter last changed.
 #[derive(Debug, Default)]
 struct HeartbeatTracker {
     beats: u64,
@@ -155,7 +154,7 @@ struct HeartbeatTracker {
 #[derive(Debug, PartialEq, Eq)]
 enum Liveness {
     Nothing,
-    /// For the first time.
+    /// Reported once per stall.
     Stalled,
     Recovered,
 }

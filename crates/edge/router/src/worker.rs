@@ -1,6 +1,6 @@
 //! A thread that serves connections: one runtime, its own listeners, its own connections to backends.
 //!
-//! Nothing of a request ever moves to another thread. The kernel spreads connections over the workers' listeners.
+//! A request never moves to another thread. The kernel spreads connections over the workers' listeners.
 
 use std::io;
 use std::net::TcpListener as StdListener;
@@ -23,23 +23,22 @@ use crate::sockets::Sockets;
 use crate::tcp;
 use crate::watchdog::Pulse;
 
-/// Pause between looks for idle connections that are too old.
+/// How often idle backend connections are checked for expiry.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a worker is started with.
 pub(crate) struct Start {
     pub(crate) shared: Arc<Shared>,
     pub(crate) sockets: Arc<Sockets>,
     pub(crate) pulse: Arc<Pulse>,
     pub(crate) listeners: Vec<(StdListener, Port)>,
     pub(crate) tickets: Arc<dyn ProducesTickets>,
-    /// Tells that routes or backends have changed.
+    /// Notified when routes or backends change.
     pub(crate) changed: watch::Receiver<()>,
-    /// This worker's number and how many there are: each TCP route belongs to one.
+    /// This worker's position among `worker_count`. Each TCP route belongs to one worker.
     pub(crate) share: (usize, usize),
 }
 
-/// Starts a worker's thread. It ends when the router drains and its connections are over, or cut off.
+/// Starts a worker thread. It exits once the router drains and its connections are closed.
 pub(crate) fn start(start: Start) -> io::Result<JoinHandle<()>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let name = format!("router-{}", start.share.0);
@@ -75,7 +74,7 @@ async fn run(start: Start) {
     tokio::select! {
         () = worker.tasks.wait() => {}
         () = cut_off.cancelled() => {
-            // Connections see the same token; a moment for them to say good-bye.
+            // Connections see the same token; give them a moment to close.
             let _ = tokio::time::timeout(Duration::from_secs(1), worker.tasks.wait()).await;
         }
     }
@@ -83,7 +82,7 @@ async fn run(start: Start) {
     beating.abort();
 }
 
-/// Closes connections to backends that are too old, or whose backend is gone.
+/// Closes expired backend connections and those to removed backends.
 async fn sweep(worker: Rc<Worker>, mut changed: watch::Receiver<()>) {
     let mut pause = tokio::time::interval(SWEEP_INTERVAL);
     loop {

@@ -1,4 +1,4 @@
-//! The account with the authority: one for all routers.
+//! The ACME account, which all routers share.
 
 use instant_acme::{Account as Client, AccountBuilder, ExternalAccountKey, Key, NewAccount};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
@@ -10,9 +10,9 @@ use super::{OrderError, Transport};
 use crate::managed::KeyPem;
 use crate::store::{Account, ExternalAccount};
 
-/// The account, registered if need be, and with the present address.
+/// Returns the account. Registers it and updates its e-mail address if needed.
 pub(super) async fn account(context: &Context<'_>, transport: &Transport) -> Result<Client, OrderError> {
-    // Orders that begin at the same time make one account.
+    // Concurrent orders must not each create an account.
     let _one_at_a_time = context.accounts.lock().await;
     let directory = &context.settings.directory;
     let mut account = match context.lease.account(directory).await? {
@@ -37,7 +37,7 @@ pub(super) async fn account(context: &Context<'_>, transport: &Transport) -> Res
     Ok(client)
 }
 
-/// Forgets that an account is registered: its authority does not know it any more.
+/// Marks the account as unregistered, after the certificate authority has lost it.
 pub(crate) async fn forget(context: &Context<'_>) -> Result<(), OrderError> {
     if let Some(account) = context.lease.account(&context.settings.directory).await? {
         context.lease.put_account(&Account { url: None, email: None, ..account }).await?;
@@ -64,7 +64,7 @@ async fn register(context: &Context<'_>, account: &mut Account, transport: &Tran
     let failed = |err| OrderError::at("register an account", &context.settings.directory, err);
     let der = pkcs8(account)?;
     let key = Key::from_pkcs8_der(der.clone_key()).map_err(failed)?;
-    // A key that has an account already gets that one: doing this twice does no harm.
+    // Idempotent: a key that already has an account gets that account.
     let registered = builder(transport).create_from_key((key, der.into()), account.directory.clone()).await;
     let (client, _credentials) = registered.map_err(failed)?;
     account.url = Some(client.id().to_owned());
@@ -73,7 +73,7 @@ async fn register(context: &Context<'_>, account: &mut Account, transport: &Tran
     Ok(client)
 }
 
-/// Registers an account that is bound to an external one. It has a key of its own, which is known only afterwards.
+/// Registers an account with an external account binding. The library generates its key, so it is stored afterwards.
 async fn register_bound(
     context: &Context<'_>,
     account: &mut Account,

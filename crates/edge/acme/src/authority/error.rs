@@ -1,4 +1,4 @@
-//! What can go wrong with an order, in words for an operator.
+//! Order errors, with advice for the operator.
 
 use flynn_types::error::with_causes;
 use instant_acme::{Error, Problem};
@@ -12,7 +12,7 @@ use crate::store::StoreError;
 /// Namespace of problems (RFC 8555 section 6.7).
 const URN: &str = "urn:ietf:params:acme:error:";
 
-/// Why an order gave no certificate.
+/// Why an order produced no certificate.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OrderError {
     #[error("the authority could not verify {domain} by {kind}: {}", words(problem))]
@@ -34,7 +34,7 @@ pub(crate) enum OrderError {
 }
 
 impl OrderError {
-    /// What went wrong while something was done.
+    /// Classifies an error of the operation `what`.
     pub(crate) fn at(what: &'static str, directory: &str, err: Error) -> Self {
         match err {
             Error::Api(problem) => Self::Refused { what, problem },
@@ -50,12 +50,12 @@ impl OrderError {
         }
     }
 
-    /// Whether the server knows nothing of the account any more.
+    /// Whether the server no longer knows the account.
     pub(crate) fn lost_account(&self) -> bool {
         matches!(self, Self::Refused { .. }) && self.is("accountDoesNotExist")
     }
 
-    /// Whether the order may still become a certificate, so that it is taken up again.
+    /// Whether the order may still succeed and should be resumed.
     pub(crate) fn keeps_order(&self) -> bool {
         match self {
             Self::Slow { .. } | Self::Unreachable { .. } | Self::Store(_) => true,
@@ -75,13 +75,13 @@ impl OrderError {
             Self::Unverified { kind, .. } => Some(*kind),
             _ => None,
         };
-        // A pause asked for with something else, a nonce for example, is not about the order.
+        // A `Retry-After` from an unrelated response, such as a bad nonce, does not apply to the order.
         let retry_after = retry_after.filter(|_| matches!(self, Self::Refused { .. } | Self::Unreachable { .. }));
         Cause { message: self.to_string(), problem: self.problem().map(str::to_owned), retry_after, refused }
     }
 }
 
-/// The server's words, with what an operator can do about them.
+/// Returns the server's message with advice for the operator.
 fn words(problem: &Problem) -> String {
     let kind = problem.r#type.as_deref().unwrap_or_default();
     let kind = kind.strip_prefix(URN).unwrap_or(kind);

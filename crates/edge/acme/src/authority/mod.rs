@@ -1,4 +1,4 @@
-//! The certificate authority, as a server of RFC 8555.
+//! The client of the certificate authority's ACME server (RFC 8555).
 
 mod account;
 mod error;

@@ -1,7 +1,7 @@
-//! One order, from its beginning or from wherever it was left.
+//! Places an order, or resumes one from any step.
 //!
-//! Before each step that the authority remembers, what we need afterwards is in the store: the key before the order is
-//! finished, the order's URL before it is proven, the challenge before it is announced.
+//! State is stored before each step that depends on it: the key before finalization, the order's URL before validation,
+//! and the challenge before it is reported as ready.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::managed::{Issued, KeyPem, Managed, OpenOrder};
 use crate::settings::Settings;
 use crate::store::Lease;
 
-/// What an order needs.
+/// The dependencies of an order.
 pub(crate) struct Context<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) lease: &'a Arc<dyn Lease>,
-    /// How long a challenge takes to be answered by all routers.
+    /// How long a challenge takes to reach all routers.
     pub(crate) propagation: Duration,
-    /// Held while an account is looked at or made.
+    /// Held while the account is read or created.
     pub(crate) accounts: &'a tokio::sync::Mutex<()>,
 }
 
@@ -39,14 +39,14 @@ impl Context<'_> {
         move |err| OrderError::at(what, &directory, err)
     }
 
-    /// How often an order is looked at: soon at first, less and less often, and not for ever.
+    /// Returns the back-off and timeout for polling an order.
     fn polling(&self) -> RetryPolicy {
         let first = Duration::from_millis(250);
         RetryPolicy::new().initial_delay(first).backoff(1.5).timeout(self.settings.pace.order_timeout)
     }
 }
 
-/// Places an order and notes it in the record.
+/// Places an order and stores it in the record.
 pub(crate) async fn place(
     context: &Context<'_>,
     transport: &Transport,
@@ -57,7 +57,7 @@ pub(crate) async fn place(
     let identifiers = [Identifier::Dns(managed.domain.to_string())];
     let order = || NewOrder::new(&identifiers);
     let placed = match replaced(managed, context.settings) {
-        // Orders that replace a certificate are not limited, where the authority knows it.
+        // Orders that name the certificate they replace are exempt from rate limits.
         Some(certificate) => match account.new_order(&order().replaces(certificate)).await {
             Err(err) if is_about_replacing(&err) => {
                 debug!(domain = %managed.domain, %err, "the order does not say which certificate it replaces");
@@ -77,14 +77,14 @@ pub(crate) async fn place(
     Ok(order)
 }
 
-/// The certificate that a new one takes the place of, if both are of the same authority.
+/// Identifies the certificate being replaced, if the same certificate authority issued it.
 fn replaced(managed: &Managed, settings: &Settings) -> Option<CertificateIdentifier<'static>> {
     let issued = managed.issued.as_ref().filter(|issued| issued.directory == settings.directory)?;
     chain::identifier(&issued.chain)
 }
 
-/// Whether an order may be taken that does not say what it replaces: the authority does not know that field or that
-/// certificate, or another order has replaced it (RFC 9773 section 5).
+/// Whether the order might succeed without `replaces`: the server does not know the field or the certificate, or
+/// another order has replaced it (RFC 9773 section 5).
 fn is_about_replacing(err: &Error) -> bool {
     match err {
         Error::Unsupported(_) => true,
@@ -97,7 +97,7 @@ fn is_about_replacing(err: &Error) -> bool {
     }
 }
 
-/// Brings an order to its end.
+/// Validates and finalizes an order, and downloads its certificate.
 pub(crate) async fn finish(
     context: &Context<'_>,
     transport: &Transport,
@@ -140,7 +140,7 @@ pub(crate) async fn finish(
     })
 }
 
-/// Answers what the authority asks. Returns the kind of challenge that was used.
+/// Responds to the order's pending challenges. Returns the kind of challenge that was used.
 async fn prove(
     context: &Context<'_>,
     order: &mut Order,
@@ -153,7 +153,7 @@ async fn prove(
         let mut authorization = authorization.map_err(context.failed("get the challenges"))?;
         match authorization.status {
             AuthorizationStatus::Pending => {}
-            // The domain was proven not long ago; what is invalid shows in the order.
+            // The domain was validated recently, or the order's status will show the failure.
             _ => continue,
         }
         let offers = |kind| authorization.challenges.iter().any(|challenge| kind_of(&challenge.r#type) == Some(kind));
@@ -166,7 +166,7 @@ async fn prove(
         used = kind;
         let mut challenge = authorization.challenge(type_of(kind)).expect("it was found just now");
         if challenge.status != ChallengeStatus::Pending {
-            // Announced before we were interrupted. The answer may be gone by now: give it again.
+            // Reported as ready before an interruption. Publish the response again, because it may have been removed.
             debug!(%domain, "challenge was announced before");
         }
         let key_authorization = challenge.key_authorization().as_str().to_owned();
@@ -196,7 +196,7 @@ fn type_of(kind: ChallengeKind) -> ChallengeType {
     }
 }
 
-/// An error when a challenge of the order has failed: the order itself does not say why.
+/// Fails with the error of a failed challenge, which the order itself does not contain.
 async fn unverified(order: &mut Order, domain: &Domain, used: ChallengeKind) -> Result<(), OrderError> {
     if order.state().status != OrderStatus::Invalid {
         return Ok(());
@@ -217,7 +217,7 @@ async fn unverified(order: &mut Order, domain: &Domain, used: ChallengeKind) -> 
     Ok(())
 }
 
-/// What the order says of its failure.
+/// Returns the order's own error.
 fn failure(order: &mut Order) -> Problem {
     let unknown = || Problem {
         r#type: None,
@@ -228,7 +228,7 @@ fn failure(order: &mut Order) -> Problem {
     order.state().error.clone().unwrap_or_else(unknown)
 }
 
-/// The request for a certificate: the domain is a subject alternative name, as browsers demand.
+/// Builds the certificate signing request. The domain is a subject alternative name, as browsers require.
 fn request(domain: &Domain, key: &KeyPem) -> Result<Vec<u8>, OrderError> {
     let mut params = CertificateParams::new(vec![domain.to_string()])?;
     params.distinguished_name = DistinguishedName::new();

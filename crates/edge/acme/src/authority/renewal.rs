@@ -1,4 +1,4 @@
-//! When an authority wants its certificates to be renewed (RFC 9773).
+//! Fetches the certificate authority's suggested renewal window (RFC 9773).
 
 use std::time::Duration;
 
@@ -11,12 +11,11 @@ use super::{OrderError, Transport};
 use crate::chain;
 use crate::managed::{Issued, RenewalWindow};
 
-/// Shortest and longest time between two questions about a certificate, whatever the authority says (RFC 9773 section 4.3).
+/// Bounds on the polling interval that the server suggests (RFC 9773 section 4.3).
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Asks when a certificate is to be renewed, and gives with it how long not to ask again. `None` where the authority does
-/// not say.
+/// Returns the renewal window, if the server provides one, and the delay until the next check.
 pub(crate) async fn renewal_window(
     context: &Context<'_>,
     transport: &Transport,

@@ -1,4 +1,4 @@
-//! Requests to the authority: with a limit in time and size, and with an eye on `Retry-After`.
+//! HTTP transport to the certificate authority. Limits time and size, and records `Retry-After`.
 
 use std::pin::Pin;
 use std::str::FromStr as _;
@@ -13,16 +13,15 @@ use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 
-/// Longest wait for an answer.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest answer in bytes; chains have some thousand.
+/// Chains have a few thousand bytes.
 const MAX_ANSWER: usize = 1 << 20;
 
-/// The way to one authority. Clones share their connections.
+/// An HTTP client for one certificate authority. Clones share their connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
     client: Client,
-    /// The last pause that the server asked for with an error.
+    /// `Retry-After` of the last error response.
     retry_after: Arc<Mutex<Option<Duration>>>,
 }
 
@@ -35,12 +34,12 @@ impl Transport {
         Self { client: client.with_timeout(TIMEOUT), retry_after: Arc::default() }
     }
 
-    /// The same connections for an order of its own: pauses asked for in others are not its own.
+    /// Returns a transport that shares the connections but tracks `Retry-After` separately.
     pub(crate) fn for_order(&self) -> Self {
         Self { client: self.client.clone(), retry_after: Arc::default() }
     }
 
-    /// The pause that the server asked for.
+    /// Returns `Retry-After` of the last error response.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         *self.retry_after.lock()
     }

@@ -1,4 +1,4 @@
-//! One try to get a certificate, and what is noted of it.
+//! Makes one attempt to get a certificate and records the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::next::{Action, failed};
 use crate::settings::Settings;
 use crate::store::Lease;
 
-/// What all orders share.
+/// State shared by all orders.
 pub(super) struct Orders {
     pub(super) settings: Settings,
     metrics: Arc<AcmeMetrics>,
@@ -41,21 +41,21 @@ pub(super) struct Attempt {
     pub(super) domain: Domain,
 }
 
-/// What was begun for a domain is over.
+/// The result of an order or a renewal check.
 pub(super) struct Ended {
     pub(super) domain: Domain,
     pub(super) outcome: Outcome,
 }
 
 pub(super) enum Outcome {
-    /// The next order is not before this time, which the store does not know.
+    /// `not_before` is the retry time of a failure that could not be stored.
     Ordered { not_before: Option<DateTime<Utc>> },
-    /// The authority is asked again when to renew.
+    /// `again_at` is the time of the next check.
     Looked { again_at: DateTime<Utc> },
 }
 
 impl Attempt {
-    /// Does what was decided. `managed` is what the store has of the domain.
+    /// Executes the action. `managed` is the domain's stored record.
     pub(super) async fn run(self, managed: Option<Arc<Managed>>, action: Action) -> Ended {
         let id = || uuid::Uuid::new_v4().to_string();
         let mut managed = match managed {
@@ -80,7 +80,7 @@ impl Attempt {
                 info!(domain = %self.domain, order = open.url, "open order is taken up again");
                 match finish(&context, transport, &self.domain, &open).await {
                     Err(err @ OrderError::Refused { .. }) if !err.keeps_order() => {
-                        // An order that its authority has forgotten, or ended; the domain gets another one at once.
+                        // The server has lost or invalidated the order, so place a new one immediately.
                         warn!(domain = %self.domain, %err, "open order is given up for a new one");
                         if err.lost_account() {
                             forget(&context).await?;
@@ -114,12 +114,12 @@ impl Attempt {
                 info!(domain = %self.domain, %not_after, "automatic certificate is issued");
                 None
             }
-            // The order is still noted: it is taken up again and gives the same certificate.
+            // The stored record still has the order; resuming it returns the same certificate.
             Err(err) => self.note_failure(managed, &err.into(), None).await,
         }
     }
 
-    /// Notes why there is no certificate, and when it is tried again. Returns that time when it cannot be noted.
+    /// Stores the failure and its retry time. Returns that time if the write fails.
     async fn note_failure(&self, managed: Managed, err: &OrderError, asked: Option<Duration>) -> Option<DateTime<Utc>> {
         self.orders.metrics.failures.inc();
         let now = Utc::now();

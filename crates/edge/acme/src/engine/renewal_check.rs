@@ -1,4 +1,4 @@
-//! A question to the authority: when is this certificate to be renewed?
+//! Asks the certificate authority when to renew a certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::authority::{OrderError, renewal_window};
 use crate::managed::Managed;
 use crate::store::Lease;
 
-/// Pause after an authority or a store did not answer.
+/// Delay after an error of the certificate authority or the store.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
 
 pub(super) struct RenewalCheck {
@@ -21,7 +21,7 @@ pub(super) struct RenewalCheck {
 }
 
 impl RenewalCheck {
-    /// Asks, and notes a new answer.
+    /// Fetches the renewal window and stores it if it has changed.
     pub(super) async fn run(self) -> Ended {
         let pause = self.ask().await.unwrap_or_else(|err| {
             debug!(domain = %self.managed.domain, %err, "the authority does not say when to renew a certificate");

@@ -1,6 +1,6 @@
 use super::*;
 
-/// The format of version 1, with everything in it: what one version writes, the next one reads.
+/// A complete record in format version 1, which later releases must be able to read.
 const GOLDEN: &str = r#"{"id":"5f2c","domain":"a.example.com","issued":{"chain":"C","key":"SECRET","not_before":"2026-05-01T10:00:00Z","not_after":"2026-07-30T10:00:00Z","directory":"https://ca/dir","challenge":"http-01"},"order":{"directory":"https://ca/dir","url":"https://ca/order/1","key":"SECRET","challenge":"tls-alpn-01"},"failure":{"count":2,"last_error":"the name does not resolve","problem":"urn:ietf:params:acme:error:dns","last_error_at":"2026-07-01T10:00:00Z","retry_at":"2026-07-01T10:10:00Z","refused":["http-01"]},"created_at":"2026-05-01T10:00:00Z","updated_at":"2026-07-01T10:00:00Z"}"#;
 
 #[test]

@@ -21,7 +21,7 @@ fn managed() -> Managed {
     Managed::new("a.example.com".parse().unwrap(), "id".into(), at(0))
 }
 
-/// A certificate that is good from day 0 on.
+/// Returns a record whose certificate is valid from day 0.
 fn issued(days: i64, challenge: ChallengeKind) -> Managed {
     let directory = settings().directory;
     let key = KeyPem::new("K".into());
@@ -54,7 +54,7 @@ fn what_is_missing_is_ordered_and_what_is_open_goes_on() {
 
 #[test]
 fn a_certificate_is_renewed_in_its_last_third_and_at_most_30_days_before_its_end() {
-    // Life in days, the day of the renewal without jitter.
+    // Lifetime in days, and the day of the renewal without jitter.
     for (life, day) in [(90, 60), (6, 4), (365, 335), (3, 2)] {
         let managed = issued(life, Http01);
         let Action::Wait(due) = next(Some(&managed), true, &settings(), at(0)) else { panic!("it is new") };
@@ -65,7 +65,7 @@ fn a_certificate_is_renewed_in_its_last_third_and_at_most_30_days_before_its_end
 
 #[test]
 fn a_certificate_is_renewed_when_its_authority_wants_it() {
-    // Of 90 days, which usually end with a renewal between day 60 and day 63.
+    // The lifetime is 90 days, so the default renewal is between day 60 and day 63.
     for (what, window, directory, earliest, latest) in [
         ("as usual", Some((59, 61)), "https://ca/dir", 59, 61),
         ("it will be revoked", Some((5, 6)), "https://ca/dir", 5, 6),

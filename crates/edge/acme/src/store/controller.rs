@@ -1,9 +1,9 @@
 //! A store at the cluster's controller, for routers that share nothing else.
 //!
-//! One task follows the events of any controller that answers, and reads what has changed after the last revision that it
-//! saw: all routers see a change within milliseconds. Reading asks nobody, so that what is known is served while
-//! no controller answers. Writes wait for a controller for a while, and say the term of the lease: the controller refuses
-//! those of earlier terms, whoever has sent them and however late they come.
+//! One task follows the events of any reachable controller and fetches the changes since its last revision, so all
+//! routers see a change within milliseconds. Reads use only this cache and work without a controller. Writes are
+//! retried for a while and carry the lease's term; the controller refuses writes of earlier terms, however late they
+//! arrive.
 
 mod disk_cache;
 mod lease;
@@ -32,11 +32,11 @@ use crate::managed::Managed;
 use crate::settings::LETS_ENCRYPT;
 use crate::view::View;
 
-/// How long an answer may take: a controller whose host is gone says nothing.
+/// A controller on an unreachable host never responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often everything is read again without a change: nobody tells that the database was taken back to an older state.
+/// How often to poll without an event, because a database rollback produces none.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
-/// Within this time all routers that hear a controller answer a challenge.
+/// Time for a challenge to reach all routers that are connected to a controller.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 /// The records of the cluster's controller.
@@ -52,7 +52,7 @@ struct Shared {
     read: watch::Sender<u64>,
 }
 
-/// What is known of the controller's records.
+/// The local copy of the controller's records.
 #[derive(Clone, Debug, Default)]
 struct RecordCache {
     domains: BTreeMap<Domain, Entry>,
@@ -72,7 +72,7 @@ struct Entry {
 }
 
 impl RecordCache {
-    /// Takes a record over, unless a newer state of it is known. Where the authority is not told it is `directory`.
+    /// Applies a record unless a newer revision is cached. `directory` is the issuer of records that name none.
     fn take(&mut self, record: &AcmeRecord, directory: &str) {
         let domain = match record.certificate.domain.parse::<Domain>() {
             Ok(domain) => domain,
@@ -95,7 +95,7 @@ impl RecordCache {
         directory(self.config.as_ref())
     }
 
-    /// Takes an answer over. Says whether it tells anything new.
+    /// Applies a page of records. Returns whether anything changed.
     fn advance(&mut self, answer: &AcmeRecords, directory: &str) -> bool {
         let before = self.changes;
         answer.records.iter().for_each(|record| self.take(record, directory));
@@ -116,18 +116,18 @@ impl RecordCache {
     }
 }
 
-/// The authority that a configuration names.
+/// Returns the configured directory URL, or Let's Encrypt's by default.
 pub fn directory(config: Option<&AcmeConfig>) -> String {
     let named = config.map(|config| config.directory_url.clone()).filter(|url| !url.is_empty());
     named.unwrap_or_else(|| LETS_ENCRYPT.to_owned())
 }
 
 impl ControllerStore {
-    /// Begins to follow the records of these controllers. What is known is kept in a folder, if there is one, for a start
-    /// while no controller answers.
+    /// Starts following the records of these controllers. Certificates are cached in `dir`, if set, for a start while
+    /// no controller is reachable.
     ///
     /// # Errors
-    /// When the folder cannot be read or made.
+    /// Fails if the directory cannot be read or created.
     pub async fn start(endpoints: Endpoints, folder: Option<PathBuf>) -> Result<Self, StoreError> {
         let kept = match folder {
             Some(folder) => Some(DiskCache::open(folder).await?),
@@ -143,12 +143,12 @@ impl ControllerStore {
         Ok(Self { shared, _tasks: tasks.map(AbortOnDropHandle::new) })
     }
 
-    /// What there is to present, as far as it is known by now.
+    /// Returns the currently cached certificates and challenges.
     pub fn view(&self) -> View {
         View::of(&self.shared.known.borrow().contents())
     }
 
-    /// Waits for another configuration than this one.
+    /// Waits for a configuration that differs from `last`.
     pub async fn config_after(&self, last: Option<&AcmeConfig>) -> AcmeConfig {
         let mut known = self.shared.known.subscribe();
         let other = known.wait_for(|known| known.config.is_some() && known.config.as_ref() != last).await;
@@ -159,7 +159,7 @@ impl ControllerStore {
 #[async_trait]
 impl Store for ControllerStore {
     async fn ready(&self) {
-        // The sender is ours.
+        // Cannot fail: `self` owns the sender.
         let _ = self.shared.known.subscribe().wait_for(|known| known.config.is_some()).await;
     }
 
@@ -179,7 +179,7 @@ impl Store for ControllerStore {
     }
 
     async fn lead(&self) -> Result<Option<Arc<dyn Lease>>, StoreError> {
-        // While nobody can be asked, nobody begins to order.
+        // No router acquires the lease while no controller is reachable.
         let taken = tokio::time::timeout(REQUEST_TIMEOUT, ControllerLease::take(&self.shared)).await;
         match taken.unwrap_or(Ok(None)) {
             Ok(lease) => Ok(lease.map(|lease| Arc::new(lease) as Arc<dyn Lease>)),
@@ -196,7 +196,7 @@ impl Store for ControllerStore {
     }
 }
 
-/// Learns of all changes for ever.
+/// Keeps the cache current, and reconnects after failures.
 async fn follow(shared: Arc<Shared>) {
     let mut endpoints = shared.endpoints.clone();
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -209,7 +209,7 @@ async fn follow(shared: Arc<Shared>) {
         };
         match ended {
             Ok(()) => debug!(url = endpoint.url, "a controller tells nothing more of automatic certificates"),
-            // That routes are not followed either is told by those who follow them.
+            // The route source already warns about an unreachable controller.
             Err(err) if err.is_retryable() => debug!(%err, "automatic certificates are not followed"),
             Err(err) => warn!(%err, "automatic certificates are not followed"),
         }
@@ -219,9 +219,9 @@ async fn follow(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// Learns of changes as long as this controller tells them.
+    /// Follows one controller until its stream ends or a request fails.
     async fn follow(&self, client: &Client, mut works: impl FnMut()) -> Result<(), ClientError> {
-        // Before anything is read: nothing falls between.
+        // Subscribe before reading, so that no change is missed.
         let Ok(changes) = tokio::time::timeout(REQUEST_TIMEOUT, client.acme_changes()).await else { return Ok(()) };
         let mut changes = changes?;
         loop {
@@ -236,7 +236,7 @@ impl Shared {
         }
     }
 
-    /// Takes over what has changed.
+    /// Fetches and applies the changes since the cached revision.
     async fn learn(&self, client: &Client) -> Result<(), ClientError> {
         let (asked, is_first) = {
             let known = self.known.borrow();
@@ -244,7 +244,7 @@ impl Shared {
         };
         let mut page = client.acme_records(asked).await?;
         let directory = directory(Some(&page.config));
-        // Before there is a record each answer is the whole list.
+        // Until the first record exists, every response is marked as a full list.
         if !page.restart || (asked == 0 && !is_first && page.records.is_empty()) {
             loop {
                 self.known.send_if_modified(|known| known.advance(&page, &directory));
@@ -254,7 +254,7 @@ impl Shared {
                 page = client.acme_records(page.revision).await?;
             }
         }
-        // All there are: nothing is forgotten before the last page is there.
+        // A full list: keep the old cache until the last page has arrived.
         let mut all = RecordCache { config: Some(page.config.clone()), ..RecordCache::default() };
         loop {
             all.advance(&page, &directory);
@@ -264,8 +264,8 @@ impl Shared {
             page = client.acme_records(page.revision).await?;
         }
         self.known.send_modify(|known| {
-            // What a lease has written meanwhile is newer than the list. But when the database was taken back to an older
-            // state, newer is what it has lost.
+            // Keep records that the lease wrote in the meantime, which are newer than the list. After a database
+            // rollback, however, the newer records are the lost ones.
             if asked == 0 {
                 let newer = std::mem::take(&mut known.domains).into_iter();
                 all.domains.extend(newer.filter(|(_, entry)| entry.revision > all.revision));
@@ -276,7 +276,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes over what the controller made of a write.
+    /// Applies the record that a write returned.
     fn wrote(&self, record: &AcmeRecord) {
         self.known.send_modify(|known| known.take(record, &known.directory()));
     }

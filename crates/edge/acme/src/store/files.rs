@@ -1,4 +1,4 @@
-//! JSON files that are replaced as a whole.
+//! JSON files that are replaced atomically.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,14 +13,14 @@ use flynn_durable::AtomicFile;
 use serde::de::DeserializeOwned;
 use tracing::error;
 
-/// Time stamps are coarser than changes: what changed so lately may change again without showing it.
+/// A file modified this recently may change again without getting a new timestamp.
 const MTIME_MARGIN: Duration = Duration::from_millis(500);
-/// A file that was not finished in this time never will be.
+/// An older temporary file was left by a crash.
 const TEMP_FILE_MAX_AGE: Duration = Duration::from_secs(3600);
 /// Longest file in bytes; a chain with its key has a few thousand.
 const MAX_BYTES: u64 = 4 << 20;
 
-/// Tells one state of a file or folder from another.
+/// Metadata that changes when a file or directory does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     inode: u64,
@@ -47,13 +47,13 @@ impl From<&fs::Metadata> for Stamp {
             inode: metadata.ino(),
             bytes: metadata.len(),
             modified: (metadata.mtime(), metadata.mtime_nsec()),
-            // Also what comes from a clock that is ahead.
+            // This includes timestamps in the future.
             young: !matches!(age, Some(Ok(age)) if age > MTIME_MARGIN),
         }
     }
 }
 
-/// The records of a folder as they were read last.
+/// The records of a directory as last read.
 pub(super) struct Cache<T> {
     known: BTreeMap<OsString, (Stamp, Arc<T>)>,
 }
@@ -65,7 +65,7 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T: DeserializeOwned> Cache<T> {
-    /// All records. One that cannot be read is moved aside and named in the log.
+    /// Returns all records. A corrupt one is moved aside and logged.
     pub(super) fn read(&mut self, folder: &Path) -> io::Result<Vec<Arc<T>>> {
         let mut now = BTreeMap::new();
         for entry in fs::read_dir(folder)? {
@@ -95,7 +95,7 @@ fn is_record(name: &OsString) -> bool {
     name.to_str().is_some_and(|name| !name.starts_with('.') && name.ends_with(".json"))
 }
 
-/// Reads a record; `None` when there is none, or when it is damaged, which moves it aside.
+/// Reads a record. Returns `None` if it is missing, or if it is corrupt and has been moved aside.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match fs::metadata(path).map(|metadata| metadata.len()) {
         Ok(bytes) if bytes > MAX_BYTES => return set_aside(path, "it is too long").map(|()| None),
@@ -123,7 +123,7 @@ fn set_aside(path: &Path, reason: &str) -> io::Result<()> {
     }
 }
 
-/// Makes a folder that only its owner enters.
+/// Creates a directory that only its owner can enter.
 pub(super) fn make(folder: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
@@ -133,7 +133,7 @@ pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     AtomicFile::new(path).private().concurrent().write(content)
 }
 
-/// Removes a file; one that is not there is removed already.
+/// Removes a file durably. Succeeds if it is missing.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(err) if err.kind() != io::ErrorKind::NotFound => Err(err),
@@ -144,7 +144,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Takes a lock that ends with the file's handle; `None` when another has it.
+/// Locks a file until the handle is dropped. Returns `None` if it is already locked.
 pub(super) fn lock(path: &Path) -> io::Result<Option<File>> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     match file.try_lock() {
@@ -154,8 +154,8 @@ pub(super) fn lock(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Removes what processes left when they were killed while they wrote, and records of processes that are long gone: those
-/// in folders of these names.
+/// Removes old temporary files left by killed processes. In the directories named in `per_process`, it also removes old
+/// records, whose processes have exited.
 pub(super) fn remove_leftovers(folders: impl IntoIterator<Item = PathBuf>, of_processes: &[&str]) {
     for folder in folders {
         let of_processes = of_processes.iter().any(|name| folder.ends_with(name));

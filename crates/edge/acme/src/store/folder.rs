@@ -1,4 +1,4 @@
-//! A store in a folder, for routers on one file system.
+//! A store in a directory, for routers that share a file system.
 //!
 //! ```text
 //! lock                        held (flock) by the process that orders; the kernel frees it when that ends
@@ -8,8 +8,7 @@
 //! wanted/<uuid>.json          the domains of one process, and when it told them
 //! ```
 //!
-//! Files are replaced as a whole and synced first, so that readers and crashes see the old or the new one. Readers look at
-//! the folders a few times per second, and read only what has changed.
+//! Files are replaced atomically. Readers poll the directories a few times per second and read only changed files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,9 +28,8 @@ use crate::challenge::Challenge;
 use crate::domain::Domain;
 use crate::managed::Managed;
 
-/// Pause between looks at the folders.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Several looks, and the time that a router takes to publish what it saw.
+/// Several polls, plus the time that a router takes to publish a snapshot.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 const ACCOUNTS: &str = "accounts";
@@ -39,16 +37,16 @@ const CERTIFICATES: &str = "certificates";
 const CHALLENGES: &str = "challenges";
 const WANTED: &str = "wanted";
 
-/// A folder that several processes share.
+/// A directory that several processes share.
 pub struct FolderStore {
     folder: PathBuf,
-    /// Names this process's file of wanted domains.
+    /// Names this process's file of desired domains.
     process: String,
     external_account: Option<ExternalAccount>,
     seen: Arc<Mutex<FolderSnapshot>>,
 }
 
-/// What was read so far.
+/// The files as last read.
 #[derive(Default)]
 struct FolderSnapshot {
     certificates: Cache<Managed>,
@@ -57,7 +55,7 @@ struct FolderSnapshot {
     stamps: Option<[Stamp; 3]>,
 }
 
-/// The domains that one process wants.
+/// The domains that one process needs certificates for.
 #[derive(Debug, Serialize, Deserialize)]
 struct DesiredDomains {
     told_at: DateTime<Utc>,
@@ -65,10 +63,10 @@ struct DesiredDomains {
 }
 
 impl FolderStore {
-    /// Opens a folder, and makes it where it is missing.
+    /// Opens the store, creating its directory if needed.
     ///
     /// # Errors
-    /// When it cannot be made or is not writable.
+    /// Fails if the directory or its subdirectories cannot be created.
     pub async fn open(folder: PathBuf) -> Result<Self, StoreError> {
         let process = uuid::Uuid::new_v4().to_string();
         let store = Self { folder, process, external_account: None, seen: Arc::default() };
@@ -80,7 +78,7 @@ impl FolderStore {
         Ok(store)
     }
 
-    /// Binds accounts that are made from now on to this one.
+    /// Binds new accounts to this external account.
     #[must_use]
     pub fn with_external_account(mut self, account: Option<ExternalAccount>) -> Self {
         self.external_account = account;
@@ -92,7 +90,7 @@ impl FolderStore {
     }
 }
 
-/// The process does not want anything any more.
+/// Withdraws this process's desired domains.
 impl Drop for FolderStore {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(self.wanted_file()); // or it is ignored when it is old
@@ -118,7 +116,7 @@ impl Store for FolderStore {
                 let before = seen.lock().stamps;
                 stamps(&folder).map(|now| before.is_none_or(|before| before != now || now.iter().any(Stamp::is_young)))
             });
-            // What cannot be looked at is for `read` to tell.
+            // An error counts as a change, so that `read` reports it.
             if now.await.unwrap_or(true) {
                 return;
             }
@@ -156,7 +154,7 @@ impl Store for FolderStore {
 
 impl FolderSnapshot {
     fn read(&mut self, folder: &Path) -> io::Result<Contents> {
-        // Before the files: a change in between is seen by the next look.
+        // Stamp before reading, so that the next poll sees any change in between.
         self.stamps = Some(stamps(folder)?);
         let certificates = self.certificates.read(&folder.join(CERTIFICATES))?;
         let challenges = self.challenges.read(&folder.join(CHALLENGES))?;
@@ -176,7 +174,7 @@ fn stamps(folder: &Path) -> io::Result<[Stamp; 3]> {
     Ok([stamp(CERTIFICATES)?, stamp(CHALLENGES)?, stamp(WANTED)?])
 }
 
-/// The lock on a folder. Nobody can take it from us while we live.
+/// The lock on the directory. It cannot be lost while this process lives.
 struct FolderLease {
     folder: PathBuf,
     external_account: Option<ExternalAccount>,

@@ -1,7 +1,7 @@
-//! Where accounts, certificates and challenges are kept, for all routers together.
+//! Storage for the accounts, certificates and challenges that all routers share.
 //!
-//! Everybody reads; writing is for the holder of the lease, and so its methods are on the lease. A store that can lose a
-//! lease without its holder's doing (a connection to a database that breaks) refuses writes from then on.
+//! Every router reads, but only the lease holder writes, so the write methods are on the lease. A store whose lease can
+//! be lost, for example with a broken connection, refuses writes from then on.
 
 pub mod controller;
 mod files;
@@ -22,42 +22,42 @@ use crate::challenge::Challenge;
 use crate::domain::Domain;
 use crate::managed::{KeyPem, Managed};
 
-/// Why a store does not answer.
+/// A failed store operation.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct StoreError {
-    /// What was attempted, and on what.
+    /// The operation and its object.
     pub what: String,
     #[source]
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// All that a store has for readers.
+/// The readable state of a store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Contents {
     pub certificates: BTreeMap<Domain, Arc<Managed>>,
     pub challenges: BTreeMap<Domain, Arc<Challenge>>,
-    /// Domains that routes name, of any router that told so not long ago.
+    /// The domains that any router has announced recently.
     pub wanted: BTreeSet<Domain>,
 }
 
-/// An account with an authority.
+/// An account with a certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// URL of the authority's directory.
     pub directory: String,
-    /// PKCS#8 of a P-256 key. It is kept before it is registered, so that no crash leaves an account without its key.
+    /// A P-256 key in PKCS#8. It is stored before registration, so that a crash cannot leave an account without its
+    /// key.
     pub key: KeyPem,
     /// The account's URL; `None` until it is registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// The address that the authority has.
+    /// The contact address that is registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub email: Option<String>,
 }
 
-/// An account on an authority's website, to which the one of ACME is bound where the authority demands it (RFC 8555 section
-/// 7.3.4).
+/// The external account binding that some certificate authorities require (RFC 8555 section 7.3.4).
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalAccount {
     pub kid: String,
@@ -65,7 +65,7 @@ pub struct ExternalAccount {
 }
 
 impl ExternalAccount {
-    /// With the key as authorities show it, in base64url; `None` when it is something else.
+    /// Returns `None` unless `hmac_key` is non-empty base64url, the form that certificate authorities show.
     pub fn new(kid: &str, hmac_key: &str) -> Option<Self> {
         let hmac_key = BASE64_URL_SAFE_NO_PAD.decode(hmac_key.trim_end_matches('=')).ok()?;
         (!hmac_key.is_empty()).then(|| Self { kid: kid.to_owned(), hmac_key })
@@ -82,43 +82,43 @@ impl fmt::Debug for ExternalAccount {
     }
 }
 
-/// What routers share.
+/// The state that routers share.
 #[async_trait]
 pub trait Store: Send + Sync {
     /// Waits until there is something to read.
     async fn ready(&self) {}
 
-    /// Everything as it is now, with all that leases of this store have written. A record that cannot be read fails itself and nothing else.
+    /// Returns the current contents, including all writes by this store's leases. A corrupt record affects no other.
     async fn read(&self) -> Result<Contents, StoreError>;
 
     /// Waits until something may have changed since the last [`Store::read`] began.
     async fn changed(&self);
 
-    /// Tells which domains the routes of this process name. To be told again before [`ANNOUNCE_INTERVAL`] has passed.
+    /// Announces the domains that this process's routes name. Must be repeated every [`ANNOUNCE_INTERVAL`].
     async fn want(&self, domains: &BTreeSet<Domain>) -> Result<(), StoreError>;
 
-    /// Takes the lease, unless another process has it. It ends when it is dropped, and when the process does.
+    /// Acquires the lease unless another process holds it. It is released on drop or when the process exits.
     async fn lead(&self) -> Result<Option<Arc<dyn Lease>>, StoreError>;
 
-    /// Within this time a write is seen by all readers, and answered by all routers.
+    /// Returns how long a write takes to reach all routers.
     fn propagation(&self) -> Duration;
 }
 
-/// How often a process tells what it wants.
+/// How often a process announces its desired domains.
 pub const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The right to order and to write.
 #[async_trait]
 pub trait Lease: Send + Sync {
-    /// Whether writes are still taken.
+    /// Whether writes are still accepted.
     fn is_held(&self) -> bool;
 
-    /// The account with an authority.
+    /// Returns the account for this directory URL.
     async fn account(&self, directory: &str) -> Result<Option<Account>, StoreError>;
 
     async fn put_account(&self, account: &Account) -> Result<(), StoreError>;
 
-    /// What a new account is to be bound to.
+    /// Returns the binding for new accounts.
     async fn external_account(&self) -> Result<Option<ExternalAccount>, StoreError>;
 
     async fn put(&self, managed: &Managed) -> Result<(), StoreError>;

@@ -1,4 +1,4 @@
-//! An authority that refuses all orders, and remembers them. It speaks the part of RFC 8555 up to the refusal.
+//! A mock certificate authority that records and refuses all orders. It implements RFC 8555 up to that point.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ pub(crate) struct Authority {
     seen: Arc<Mutex<RequestLog>>,
 }
 
-/// What the authority was asked.
+/// The requests received so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestLog {
     pub(crate) orders: Vec<Value>,
-    /// Certificates about whose renewal somebody wanted to know.
+    /// Certificates whose renewal information was requested.
     pub(crate) looks: Vec<String>,
 }
 
 impl Authority {
-    /// With a `window`, in RFC 3339, certificates are to be renewed then; else it says nothing of renewals.
+    /// Suggests `window` (RFC 3339) for renewals. Without one, it offers no renewal information.
     pub(crate) async fn start(window: Option<[String; 2]>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -53,7 +53,7 @@ impl Authority {
             email: None,
             roots: None,
             challenges: vec![ChallengeKind::Http01],
-            // Without the authority's word it would be tried again at once.
+            // Only `Retry-After` can delay the retry.
             pace: Pace { first_retry: Duration::ZERO, longest_retry: Duration::ZERO, ..Pace::default() },
         }
     }

@@ -1,4 +1,4 @@
-//! An authority that limits orders.
+//! A certificate authority with rate limits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ async fn an_authority_that_asks_for_a_pause_gets_it() {
         first.last_error.contains("too many certificates") && first.last_error.contains("when the limit"),
         "{first:?}"
     );
-    // Another domain makes the engine look at all of them again.
+    // Adding a domain makes the engine reconcile all of them.
     wanted.send_replace(names(&["a.example.com", "b.example.com"]));
     failure(&store, "b.example.com").await;
     assert_eq!(failure(&store, "a.example.com").await, first);

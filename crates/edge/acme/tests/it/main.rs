@@ -1,4 +1,4 @@
-//! What Pebble does not do: an authority that limits orders, and one that says when to renew.
+//! Cases that Pebble does not cover: rate limits and suggested renewal windows.
 
 mod authority;
 mod limits;

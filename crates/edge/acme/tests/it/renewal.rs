@@ -1,4 +1,4 @@
-//! Certificates are renewed when their authority wants it (RFC 9773).
+//! Certificates are renewed in the suggested window (RFC 9773).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

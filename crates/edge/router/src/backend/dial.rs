@@ -16,11 +16,11 @@ use tracing::debug;
 use super::UploadBody;
 use crate::executor::LocalExecutor;
 
-/// A silent backend is asked by the kernel after this pause whether it is still there, and is taken for gone when it does not
-/// answer for as long again: its host may have lost its power, and somebody waits.
+/// Idle time before the kernel sends keep-alive probes. It drops the connection if they go unanswered for the same time
+/// again, so that a request does not wait forever for a host that lost power.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_TRIES: u32 = 3;
-/// Header fields of one response over HTTP/2 in bytes.
+/// Maximum size of the headers of one HTTP/2 response, in bytes.
 const MAX_HTTP2_FIELDS: u32 = 256 * 1024;
 
 /// Connects within `limit`.
@@ -34,13 +34,13 @@ pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<Tcp
     Ok(stream)
 }
 
-/// The sending side of a connection of HTTP/2, and how many requests at once its backend takes.
+/// The sending side of an HTTP/2 connection, and the backend's limit of concurrent streams.
 pub(super) struct Http2Sender {
     pub(super) sender: http2::SendRequest<UploadBody>,
     pub(super) most_streams: Rc<Cell<usize>>,
 }
 
-/// Connects for HTTP/2 in clear text, without asking first. No pings of ours: servers of gRPC take them for an attack.
+/// Opens a cleartext HTTP/2 connection with prior knowledge. Sends no pings: gRPC servers treat them as an attack.
 pub(super) async fn open_h2c(address: SocketAddr, limit: Duration) -> io::Result<Http2Sender> {
     let stream = TokioIo::new(dial(address, limit).await?);
     let mut builder = http2::Builder::new(LocalExecutor);
@@ -51,7 +51,7 @@ pub(super) async fn open_h2c(address: SocketAddr, limit: Duration) -> io::Result
     tokio::task::spawn_local(async move {
         let driven = std::future::poll_fn(|cx| {
             let end = Pin::new(&mut connection).poll(cx);
-            // The backend says it with its first words, and may change its mind.
+            // The backend sends the limit in its first SETTINGS frame and may change it later.
             most.set(connection.current_max_send_streams());
             end
         });

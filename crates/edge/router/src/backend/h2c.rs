@@ -1,4 +1,4 @@
-//! Connections of HTTP/2 to backends, each for many requests at once, for one worker.
+//! One worker's pool of multiplexed HTTP/2 connections to backends.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -16,10 +16,9 @@ use super::UploadBody;
 use super::dial::{Http2Sender, open_h2c};
 use crate::service::Backend;
 
-/// New connections that one request waits for: each may be full, or closed, before it is its turn.
+/// How many new connections one request waits for. Each may be full or closed before the request gets a stream.
 const DIALS: usize = 4;
 
-/// One connection.
 pub(super) struct Connection {
     pub(super) sender: SendRequest<UploadBody>,
     most_streams: Rc<Cell<usize>>,
@@ -45,13 +44,13 @@ impl Drop for Stream {
 }
 
 impl Connection {
-    /// Whether the backend takes one more request on it now.
+    /// Whether the backend accepts another stream on this connection.
     fn has_room(&self) -> bool {
         !self.sender.is_closed() && self.streams.get() < self.most_streams.get()
     }
 }
 
-/// All who wait for the same connection learn the same of it.
+/// A pending connection attempt. All requests that wait for it get the same result.
 type Dial = Shared<LocalBoxFuture<'static, Result<(), Arc<io::Error>>>>;
 
 /// Connections by backend.
@@ -65,7 +64,7 @@ struct Connections {
 }
 
 impl Multiplexed {
-    /// A share of a connection that is open.
+    /// Returns a stream on an open connection, if one has capacity.
     pub(super) fn take(&self, backend: &Backend) -> Option<Stream> {
         let mut all = self.0.borrow_mut();
         let connections = all.get_mut(&backend.id)?;
@@ -73,12 +72,12 @@ impl Multiplexed {
         connections.open.iter().find(|connection| connection.has_room()).map(Stream::new)
     }
 
-    /// A share of a new connection, or of one that others have opened meanwhile.
+    /// Returns a stream on a new connection, or on one that another request opened in the meantime.
     pub(super) async fn open(&self, backend: &Arc<Backend>, limit: Duration) -> io::Result<Stream> {
         for _ in 0..DIALS {
             let dial = self.dial(backend, limit);
             dial.await.map_err(|err| io::Error::new(err.kind(), err))?;
-            // Those who waited longer may have filled it.
+            // Requests that waited longer may have filled it.
             if let Some(stream) = self.take(backend) {
                 return Ok(stream);
             }
@@ -86,7 +85,7 @@ impl Multiplexed {
         Err(io::ErrorKind::ConnectionAborted.into())
     }
 
-    /// A connection that nobody else uses.
+    /// Opens a connection that no other request uses.
     pub(super) async fn open_own(backend: &Backend, limit: Duration) -> io::Result<Stream> {
         let sender = open_h2c(backend.address, limit).await?;
         Ok(Stream::new(&Rc::new(Connection::new(sender))))
@@ -115,7 +114,7 @@ impl Multiplexed {
         dial.clone()
     }
 
-    /// Closes what was idle for longer than `limit`, and what leads to backends that are gone.
+    /// Closes connections that were idle for `limit`, and those to removed backends.
     pub(super) fn expire(&self, limit: Duration) {
         let now = Instant::now();
         self.0.borrow_mut().retain(|_, connections| {

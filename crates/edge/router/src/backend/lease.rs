@@ -1,4 +1,4 @@
-//! A connection to a backend for one request, whatever version of HTTP it speaks.
+//! A backend connection that one request borrows, over HTTP/1 or HTTP/2.
 
 use std::io;
 use std::pin::Pin;
@@ -19,13 +19,13 @@ use super::{Pool, Upload};
 use crate::route::BackendProtocol;
 use crate::service::Backend;
 
-/// A connection, or a share of one.
+/// An HTTP/1 connection or an HTTP/2 stream.
 pub(crate) enum Lease {
     Http1(Connection),
     H2c(Stream),
 }
 
-/// Why a backend gives no response.
+/// Why a backend returned no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoAnswer {
     #[error("the connection had closed before the request was written")]
@@ -37,7 +37,7 @@ pub(crate) enum NoAnswer {
 }
 
 impl Lease {
-    /// A connection that was used before and is open; `force_peek`, also in this moment, for requests that are not sent twice.
+    /// Returns an open connection from the pool.
     pub(crate) fn pooled(
         pool: &Pool,
         backend: &Arc<Backend>,
@@ -50,7 +50,7 @@ impl Lease {
         }
     }
 
-    /// A new connection. One that is `own` is not for other requests.
+    /// Opens a connection. A `dedicated` HTTP/2 connection is not shared with other requests.
     pub(crate) async fn open(
         pool: &Pool,
         backend: &Arc<Backend>,
@@ -65,7 +65,7 @@ impl Lease {
         })
     }
 
-    /// Sends a request and waits for the head of its response. `home`: where a connection goes that can be used again.
+    /// Sends a request and waits for the response head. A reusable connection goes to `pool_return` afterwards.
     pub(crate) async fn send(
         self,
         head: &Parts,
@@ -90,7 +90,7 @@ impl Lease {
     }
 }
 
-/// Tells what a backend of HTTP/2 did not even look at from what it may have done.
+/// Distinguishes streams that an HTTP/2 backend refused from those that it may have processed.
 fn broken(err: hyper::Error) -> NoAnswer {
     let is_refused = std::iter::successors(std::error::Error::source(&err), |err| err.source())
         .filter_map(|err| err.downcast_ref::<h2::Error>())
@@ -98,10 +98,10 @@ fn broken(err: hyper::Error) -> NoAnswer {
     if is_refused { NoAnswer::Refused(err) } else { NoAnswer::Broken(io::Error::other(err)) }
 }
 
-/// The body of a response. The connection is kept for others once it is read.
+/// The body of a response. Its connection can be reused once it is read.
 pub(crate) enum BackendBody {
     Http1(Download),
-    /// With the share of its connection.
+    /// Counts as a stream of its connection until it is dropped.
     Http2 {
         incoming: Incoming,
         _stream: Stream,
@@ -109,7 +109,7 @@ pub(crate) enum BackendBody {
 }
 
 impl BackendBody {
-    /// The connection, when its response has switched to another protocol.
+    /// Returns the connection if the response switched to another protocol.
     pub(crate) fn into_tunnel(self) -> Option<Tunnel> {
         match self {
             Self::Http1(download) => download.into_tunnel(),

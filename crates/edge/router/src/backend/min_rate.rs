@@ -1,4 +1,4 @@
-//! How fast a body has to come.
+//! Enforces the minimum rate at which a request body must arrive.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 
-/// Sums up how long a sender was waited for since the last `least` bytes. Time in which nobody asked for more is not
-/// the sender's.
+/// Adds up the time spent waiting for the next `min_bytes`. Time in which the body is not polled does not count.
 #[derive(Debug)]
 pub(crate) struct Pace {
     pause: Duration,
@@ -15,7 +14,7 @@ pub(crate) struct Pace {
     waited: Duration,
     came: u64,
     waiting_since: Option<Instant>,
-    /// Made by the first wait, which most bodies never see.
+    /// Created on the first wait; most bodies never wait.
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
@@ -24,7 +23,6 @@ impl Pace {
         Self { pause, least, waited: Duration::ZERO, came: 0, waiting_since: None, alarm: None }
     }
 
-    /// This many bytes have come.
     pub(crate) fn came(&mut self, bytes: u64, now: Instant) {
         if let Some(since) = self.waiting_since.take() {
             self.waited += now - since;
@@ -35,18 +33,18 @@ impl Pace {
         }
     }
 
-    /// Whether it is the sender who is waited for.
+    /// Whether the reader is waiting for the client.
     pub(crate) fn is_waiting(&self) -> bool {
         self.waiting_since.is_some()
     }
 
-    /// Nothing is there. Returns when that will be so for too long.
+    /// Records that no data is available. Returns the deadline for more.
     fn waits(&mut self, now: Instant) -> Instant {
         let since = *self.waiting_since.get_or_insert(now);
         since + self.pause.saturating_sub(self.waited)
     }
 
-    /// Nothing is there. Ready when that is so for too long.
+    /// Call this when no data is available. Ready once the deadline has passed.
     pub(crate) fn poll_too_slow(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let due = self.waits(Instant::now());
         let alarm = self.alarm.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(due)));
@@ -63,7 +61,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// After how many seconds a sender that brings `bytes` every second is too slow; `None` when it never is.
+    /// Returns the second in which a client that sends `bytes` per second times out, if it ever does.
     fn seconds_until_too_slow(bytes: u64) -> Option<u32> {
         let mut pace = Pace::new(10 * SECOND, 100);
         let begin = Instant::now();

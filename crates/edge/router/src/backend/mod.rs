@@ -1,4 +1,4 @@
-//! The side of the backends: connections, and the bodies that are sent on them.
+//! Backends: their health, the connections to them, and the bodies on those connections.
 
 mod dial;
 mod h2c;

@@ -1,4 +1,4 @@
-//! Connections to backends that are used again, for one worker.
+//! One worker's pool of reusable backend connections.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -11,7 +11,7 @@ use super::h2c::Multiplexed;
 use super::http1::Connection;
 use crate::service::Backend;
 
-/// Idle connections by backend, the newest last, and those that take many requests at once.
+/// Idle HTTP/1 connections by backend, newest last, and the HTTP/2 connections.
 #[derive(Default)]
 pub(crate) struct Pool {
     backends: RefCell<HashMap<u64, IdleOf>>,
@@ -34,7 +34,7 @@ impl Pool {
         Self { per_backend, ..Self::default() }
     }
 
-    /// The connection that was used last. Spoilt ones met on the way are dropped; `force_peek`, also those of this moment.
+    /// Returns the most recently used connection that is not stale. Drops the stale ones that it skips.
     pub(super) fn take(&self, backend: u64, force_peek: bool) -> Option<Connection> {
         let mut backends = self.backends.borrow_mut();
         let idle = &mut backends.get_mut(&backend)?.idle;
@@ -56,7 +56,7 @@ impl Pool {
         idle.push_back(Idle { connection, since: Instant::now() });
     }
 
-    /// Closes what was idle for longer than `limit`, and what leads to backends that are gone.
+    /// Closes connections that are stale or were idle for `limit`, and those to removed backends.
     pub(crate) fn expire(&self, limit: Duration) {
         let now = Instant::now();
         self.backends.borrow_mut().retain(|_, of| {

@@ -1,8 +1,8 @@
-//! Telling a backend that hangs from one that is at work on something long.
+//! Distinguishes a hung backend from one that is working on a slow request.
 //!
-//! A stopped process still takes connections: the kernel does that for it. So when nothing was heard of a backend for a
-//! while and a request waits there, it is asked `OPTIONS *`, HTTP's own "ping" (RFC 9110 section 9.3.7). Any byte of an
-//! answer, or an end, shows that somebody is there.
+//! The kernel still accepts connections for a stopped process. So if a request waits on a backend that has been silent
+//! for a while, the router sends `OPTIONS *`, HTTP's "ping" (RFC 9110 section 9.3.7). Any response byte, or EOF, shows
+//! that the process is alive.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,15 +14,14 @@ use super::dial;
 use crate::service::Backend;
 use crate::settings::Limits;
 
-/// How long an answer may take.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause of those who wait for what another request learns.
+/// How often a request checks the result of another request's probe.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Pauses between probes of a backend that hangs.
+/// Bounds of the interval between probes of a hung backend.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Ends when the backend is found to hang, for a request that has waited there for a while.
+/// Waits until the backend is found to be hung. Probes it whenever it has been silent for too long.
 pub(crate) async fn wait_until_hung(backend: &Arc<Backend>, limits: &Limits) {
     while !backend.is_stuck() {
         let quiet = backend.quiet_for();
@@ -42,7 +41,7 @@ pub(crate) async fn wait_until_hung(backend: &Arc<Backend>, limits: &Limits) {
     }
 }
 
-/// Lets requests go elsewhere until the backend answers again.
+/// Marks the backend as hung, so that requests avoid it until it responds again.
 pub(crate) fn pass_over(backend: &Arc<Backend>, limits: &Limits) {
     if !backend.is_stuck() {
         warn!(addr = %backend.address, job.id = &*backend.instance.job_id, "backend hangs");
@@ -51,7 +50,7 @@ pub(crate) fn pass_over(backend: &Arc<Backend>, limits: &Limits) {
     }
 }
 
-/// Probes a backend that hangs until it answers, or is none any more.
+/// Probes a hung backend until it responds or is removed.
 async fn watch(backend: Weak<Backend>, limits: Limits) {
     let mut pause = MIN_PROBE_INTERVAL;
     loop {
@@ -67,7 +66,7 @@ async fn watch(backend: Weak<Backend>, limits: Limits) {
     }
 }
 
-/// Whether there is any sign of life. One that refuses connections is dead rather than stuck: that is told otherwise.
+/// Returns false only on a timeout. A backend that refuses connections is dead, not hung, and failed dials eject it.
 async fn answers(backend: &Backend, limits: &Limits) -> bool {
     let ask = async {
         let mut stream = dial(backend.address, limits.dial).await?;

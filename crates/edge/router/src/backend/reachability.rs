@@ -1,7 +1,7 @@
-//! Telling a backend whose host is gone from one that takes its time.
+//! Distinguishes a backend on an unreachable host from a slow one.
 //!
-//! A host without power, or cut off, says nothing, and the kernel repeats what such a host does not acknowledge for a
-//! quarter of an hour. One that lives takes a connection at once, however busy the backend is.
+//! A host that lost power or is partitioned sends nothing, and the kernel retransmits to it for 15 minutes. A live host
+//! accepts a connection immediately, however busy the backend is.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use super::{POLL_INTERVAL, dial};
 use crate::service::Backend;
 use crate::settings::Limits;
 
-/// A backend that was not heard for this long is worth a question.
+/// Silence of a backend after which its reachability is checked.
 pub(crate) const IDLE_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Ends when nobody was there for `how_long`, for a request that waits there.
+/// Waits until the backend's host has been unreachable for `min_duration`.
 pub(crate) async fn wait_until_unreachable(backend: &Arc<Backend>, limits: &Limits, how_long: Duration) {
     while backend.away_for().is_none_or(|away| away < how_long) {
         let pause = backend.due_in(IDLE_THRESHOLD);
@@ -33,7 +33,7 @@ pub(crate) async fn wait_until_unreachable(backend: &Arc<Backend>, limits: &Limi
     }
 }
 
-/// Also who refuses is there.
+/// A host that refuses the connection is reachable too.
 fn takes_connections(dialled: &io::Result<TcpStream>) -> bool {
     let silences = [ErrorKind::TimedOut, ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable];
     !dialled.as_ref().is_err_and(|err| silences.contains(&err.kind()))

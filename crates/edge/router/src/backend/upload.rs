@@ -1,4 +1,4 @@
-//! A request's body on its way to a backend, and what is known of it meanwhile.
+//! Streams a request body to a backend, tracks its progress, and limits its size and rate.
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use super::min_rate::Pace;
 use crate::headers::strip_trailers;
 use crate::settings::Limits;
 
-/// Why a body cannot be passed on to its end.
+/// Why a body cannot be forwarded completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UploadFailure {
     /// The client failed to send it.
@@ -23,7 +23,7 @@ pub(crate) enum UploadFailure {
     TooSlow,
 }
 
-/// What a backend's connection learns of it.
+/// The error that the backend connection sees for an [`UploadFailure`].
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
     #[error("the client failed to send its request's body")]
@@ -34,22 +34,20 @@ pub(crate) enum UploadError {
     TooSlow,
 }
 
-/// The body of one request. It outlives the connections that it is tried on, as long as nothing of it was read.
+/// The body of one request. It can be retried on another connection as long as none of it was read.
 pub(crate) struct Upload {
     incoming: RefCell<Incoming>,
-    /// `None` once the client may take its time.
+    /// `None` once the response has started.
     pace: RefCell<Option<Pace>>,
-    /// Most bytes that may come.
     most: u64,
     started: Cell<bool>,
     failure: Cell<Option<UploadFailure>>,
-    /// When the backend last took something, the end included.
+    /// When the backend last consumed a frame or the end of the body.
     moved: Cell<Instant>,
     bytes: Cell<u64>,
 }
 
 impl Upload {
-    /// `most` is the longest body in bytes.
     pub(crate) fn new(incoming: Incoming, most: Option<u64>, limits: &Limits) -> Rc<Self> {
         Rc::new(Self {
             incoming: RefCell::new(incoming),
@@ -67,33 +65,33 @@ impl Upload {
         UploadBody(Rc::clone(self))
     }
 
-    /// Whether it is known to be longer than is allowed.
+    /// Whether the declared length exceeds the limit.
     pub(crate) fn is_too_large(&self) -> bool {
         self.incoming.borrow().size_hint().lower() > self.most
     }
 
-    /// The response has begun: both sides may now go on for as long as they like.
+    /// Call this when the response has started: both sides may then stream as slowly as they like.
     pub(crate) fn let_take_its_time(&self) {
         self.pace.replace(None);
     }
 
-    /// Whether something of it was given away, so that it cannot be sent again.
+    /// Whether part of the body was consumed, so that it cannot be sent again.
     pub(crate) fn is_started(&self) -> bool {
         self.started.get()
     }
 
-    /// Why it did not come to its end, if so.
+    /// Returns why the upload failed, if it did.
     pub(crate) fn failure(&self) -> Option<UploadFailure> {
         self.failure.get()
     }
 
-    /// Since when it is the backend's turn; `None` while the client is waited for.
+    /// Returns since when the request has waited for the backend, or `None` while it waits for the client.
     pub(crate) fn backend_since(&self) -> Option<Instant> {
         let waits_for_client = self.pace.borrow().as_ref().is_some_and(Pace::is_waiting);
         (!waits_for_client).then(|| self.moved.get())
     }
 
-    /// Bytes passed on so far.
+    /// Bytes forwarded so far.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.get()
     }
@@ -145,7 +143,7 @@ impl Upload {
     }
 }
 
-/// What hyper reads the body from.
+/// The [`Body`] that a backend connection reads.
 pub(crate) struct UploadBody(Rc<Upload>);
 
 impl std::fmt::Debug for UploadBody {

@@ -1,4 +1,4 @@
-//! How many connections each client has, over all workers.
+//! Limits the connections of each client across all workers.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Parts with a lock each, so that workers rarely meet.
+/// Each shard has its own lock, so that workers rarely contend.
 const PARTS: usize = 64;
 
 /// Connections by client.
@@ -30,7 +30,7 @@ impl ConnectionLimiter {
         Arc::new(Self { parts: std::array::from_fn(|_| Mutex::default()), hasher: RandomState::new() })
     }
 
-    /// Counts a connection; `None` when its client has `most` already.
+    /// Counts a connection. Returns `None` if its client already has `max`.
     pub(crate) fn acquire(self: &Arc<Self>, address: IpAddr, most: u32) -> Option<ConnectionPermit> {
         let client = client(address);
         let mut part = self.part(client).lock();
@@ -60,7 +60,7 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// Who is behind an address: one client of IPv6 has a network of 64 bits.
+/// Returns the key that identifies a client: its IPv4 address or its IPv6 /64.
 fn client(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),

@@ -1,4 +1,4 @@
-//! What a client's connection and the requests on it tell each other.
+//! Tracks the requests in flight and the idle time of a client connection.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -8,17 +8,17 @@ use tokio::time::Instant;
 
 use super::Refusal;
 
-/// What the connection and the requests on it tell each other.
+/// State shared by a connection and its requests.
 ///
 /// All on one thread; atomics only because hyper wants a connection that could be sent to another.
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
     begin: Instant,
-    /// Requests that are not answered completely.
+    /// Requests whose response is not complete.
     busy: AtomicU32,
     /// Requests so far.
     requests: AtomicU64,
-    /// When the last one was, in milliseconds after the begin.
+    /// When the last request finished, in milliseconds since `start`.
     idle_since_ms: AtomicU64,
     refusal: OnceLock<Refusal>,
 }
@@ -34,14 +34,14 @@ impl ConnectionState {
         })
     }
 
-    /// A request begins; it ends when the guard is dropped.
+    /// Counts a request as in flight until the guard is dropped.
     pub(crate) fn request(self: &Arc<Self>) -> RequestGuard {
         self.busy.fetch_add(1, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
         RequestGuard(Arc::clone(self))
     }
 
-    /// Requests that are not answered completely.
+    /// Returns the number of requests whose response is not complete.
     pub(crate) fn busy(&self) -> u32 {
         self.busy.load(Ordering::Relaxed)
     }
@@ -51,12 +51,12 @@ impl ConnectionState {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// Notes why what follows is refused; only the first reason counts.
+    /// Records why the next request is refused. Only the first reason counts.
     pub(super) fn refuse(&self, refusal: Refusal) {
         let _ = self.refusal.set(refusal);
     }
 
-    /// Why the request was refused, for which the stand-in came.
+    /// Returns why the request that the placeholder replaced was refused.
     pub(crate) fn refusal(&self) -> Refusal {
         self.refusal.get().copied().unwrap_or(Refusal::Malformed("the request is not HTTP"))
     }
@@ -65,8 +65,8 @@ impl ConnectionState {
         self.busy() == 0
     }
 
-    /// Waits until the first request does not come within `first`, or after it none for `idle`. For HTTP/2; a guarded
-    /// connection of HTTP/1 minds its own time.
+    /// Waits until the connection has been idle for `first` before its first request, or for `idle` after one. For
+    /// HTTP/2 only; the HTTP/1 guard has its own timer.
     pub(crate) async fn idle_for(&self, first: Duration, idle: Duration) {
         loop {
             let limit = if self.requests() == 0 { first } else { idle };
@@ -74,7 +74,7 @@ impl ConnectionState {
             if self.is_idle() && over <= now {
                 return;
             }
-            // The first request, or the last one's end, may come meanwhile and make another limit count.
+            // A request may start or finish in the meantime and change which timeout applies.
             let step = now + first.min(idle);
             tokio::time::sleep_until(if self.is_idle() { over.min(step) } else { step }).await;
         }
@@ -85,7 +85,7 @@ impl ConnectionState {
     }
 }
 
-/// A request that is being answered.
+/// A request in flight.
 #[derive(Debug)]
 pub(crate) struct RequestGuard(Arc<ConnectionState>);
 

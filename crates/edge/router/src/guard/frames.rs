@@ -1,13 +1,13 @@
-//! Watches the frames of an HTTP/2 client for floods of such as cost it nothing and us time. Pure.
+//! Detects floods of HTTP/2 frames that are cheap to send and expensive to handle. Pure.
 //!
-//! The h2 crate below hyper limits header blocks and what is queued, and answers all else for ever. A client gets credit
-//! for frames without content by time and by what it does besides, so that one that works is never stopped.
+//! The h2 crate under hyper limits header blocks and queues, but handles all other frames without limit. A client earns
+//! credit for frames without content over time and through real traffic, so a legitimate client is never stopped.
 
 use std::time::Duration;
 
-/// What a client's connection begins with (RFC 9113 section 3.4).
+/// Length of the client connection preface (RFC 9113 section 3.4).
 const PREFACE: usize = 24;
-/// Bytes of a frame's head.
+/// Length of a frame header.
 pub(super) const HEAD: usize = 9;
 
 /// Kinds of frames (RFC 9113 section 6).
@@ -19,10 +19,10 @@ const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// Looks at what a client sends.
+/// Inspects the frames that a client sends.
 #[derive(Debug)]
 pub(crate) struct Frames {
-    /// Bytes of the preface or of a frame's payload that are to come.
+    /// Remaining bytes of the preface or of the current payload.
     left: usize,
     /// Between the frames of a header block, where h2 allows nothing else.
     in_block: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Frames {
     resets: Credit,
 }
 
-/// Frames that may come for nothing.
+/// A token bucket for frames without content.
 #[derive(Debug)]
 struct Credit {
     /// In thousandths of a frame.
@@ -57,10 +57,10 @@ impl Credit {
     }
 }
 
-/// What became of the bytes that were fed.
+/// The result of [`FloodDetector::feed`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Watched {
-    /// So many of them may pass on; behind them is a frame's head that is not there completely, or a flood.
+    /// Number of bytes that may be forwarded. Any further bytes are an incomplete frame header or a flood.
     pub(crate) cleared: usize,
     pub(crate) is_flood: bool,
 }
@@ -78,18 +78,18 @@ impl Default for Frames {
 }
 
 impl Frames {
-    /// Time has passed, and this many bytes were sent to the client.
+    /// Adds credit for the elapsed time and for the bytes sent to the client.
     pub(crate) fn earn(&mut self, passed: Duration, sent: u64) {
         let ms = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
         for credit in [&mut self.control, &mut self.windows, &mut self.resets] {
             credit.add(ms.saturating_mul(credit.per_ms));
         }
-        // A frame for each 1 KiB, and one that opens a window for each 16 bytes: clients answer even tiny pieces so.
+        // One control frame per KiB, and one WINDOW_UPDATE per 16 bytes: clients acknowledge even tiny frames.
         self.control.add(sent);
         self.windows.add(sent.saturating_mul(62));
     }
 
-    /// Looks at the bytes that follow those cleared so far.
+    /// Inspects the bytes that follow those cleared so far.
     pub(crate) fn feed(&mut self, bytes: &[u8]) -> Watched {
         let mut cleared = 0;
         loop {
@@ -112,11 +112,11 @@ impl Frames {
         let was_in_block =
             std::mem::replace(&mut self.in_block, matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0);
         let has_credit = match kind {
-            // What is wrong within a header block is h2's to find, and floods of its parts, too.
+            // h2 itself detects errors and CONTINUATION floods within a header block.
             _ if was_in_block => true,
             CONTINUATION => true,
             HEADERS => {
-                // Half of all requests may be called off, whatever their number.
+                // A client may cancel half of its requests, however many it sends.
                 self.resets.add(500);
                 true
             }
@@ -147,7 +147,7 @@ mod tests {
         frames
     }
 
-    /// How many of these in a row it takes until they are a flood.
+    /// Returns how many repetitions of these frames count as a flood.
     fn until_flood(each: &[Vec<u8>], pause: Duration) -> Option<usize> {
         let mut frames = begun();
         for count in 0..100_000 {

@@ -1,7 +1,7 @@
-//! Clients that have closed their sending side and wait for an answer.
+//! Clients that have closed their sending side and wait for a response.
 //!
-//! TCP does not tell them from clients that have closed the connection altogether, until something is sent to them. Their
-//! kernels know: those forget a closed connection after a minute, and answer the next keep-alive probe with a reset.
+//! TCP cannot distinguish them from clients that closed the whole connection until something is sent. A client's kernel
+//! forgets a closed connection after a minute and responds to the next keep-alive probe with a reset.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -13,17 +13,17 @@ use tokio::time::{Instant, Sleep};
 
 /// Time between two keep-alive probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
-/// Time between two looks for a reset: nothing wakes a reader that has seen the end.
+/// How often to check for a reset: nothing wakes a reader that has seen EOF.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct HalfClosed {
-    /// When waiting is over, whether the client is there or not.
+    /// When to give up even if the client is still connected.
     until: Option<Instant>,
     next_check: Pin<Box<Sleep>>,
 }
 
 impl HalfClosed {
-    /// Begins to look whether the client is still there, for at most `patience`.
+    /// Starts checking that the client is still connected, for at most `timeout`.
     pub(super) fn new(client: &TcpStream, patience: Option<Duration>) -> Self {
         let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
         let _ = SockRef::from(client).set_tcp_keepalive(&probes); // found out later without
@@ -32,7 +32,7 @@ impl HalfClosed {
         Self { until, next_check: Box::pin(tokio::time::sleep_until(next_check(now, until))) }
     }
 
-    /// Ends when the client is gone, or has waited for too long.
+    /// Ready when the client has reset the connection or the deadline has passed.
     pub(super) fn poll_gone(&mut self, cx: &mut Context<'_>, client: &TcpStream) -> Poll<()> {
         loop {
             ready!(self.next_check.as_mut().poll(cx));

@@ -1,4 +1,4 @@
-//! The connection that hyper reads HTTP/2 from.
+//! Wraps an HTTP/2 client's socket with flood detection and a write timeout.
 
 use std::io;
 use std::pin::Pin;
@@ -14,15 +14,15 @@ use super::stall::Stall;
 use crate::metrics::ClientsEnded;
 use crate::settings::Limits;
 
-/// Frames of one header block: more than h2 takes for the longest header fields that we allow.
+/// More frames than h2 accepts in one header block, given our limit on header size.
 const STAND_IN_PARTS: usize = 64;
 
-/// Passes on an HTTP/2 client's bytes until they are a flood; then, in place of all that follows, frames for which h2
-/// ends the connection with ENHANCE_YOUR_CALM: only h2 knows where in its own stream that can be said.
+/// Forwards an HTTP/2 client's bytes until it detects a flood. It then substitutes frames that make h2 close the
+/// connection with ENHANCE_YOUR_CALM, because only h2 knows where a GOAWAY fits into its output.
 pub(crate) struct GuardedHttp2<S> {
     stream: S,
     frames: Frames,
-    /// Passes on next, once there is a whole head.
+    /// Forwarded next, once it holds a complete frame header.
     held: BytesMut,
     /// All of `held` may pass.
     is_cleared: bool,
@@ -56,12 +56,12 @@ impl<S> GuardedHttp2<S> {
         self.earned_until = now;
     }
 
-    /// Lets the stand-in follow.
+    /// Replaces all further input with frames that make h2 close the connection.
     fn calm(&mut self) {
         self.ended.flood.inc();
         self.is_flood = true;
         self.held.clear();
-        // HEADERS and many CONTINUATIONs, all empty, of a stream that nobody has; none is the block's last.
+        // An empty HEADERS frame and many empty CONTINUATIONs on an unused stream, none with END_HEADERS.
         self.held.extend_from_slice(&[0, 0, 0, 1, 0, 0x7f, 0xff, 0xff, 0xff]);
         for _ in 0..STAND_IN_PARTS {
             self.held.extend_from_slice(&[0, 0, 0, 9, 0, 0x7f, 0xff, 0xff, 0xff]);
@@ -82,7 +82,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for GuardedHttp2<S> {
                 return Poll::Ready(Ok(()));
             }
             if this.is_flood {
-                // h2 is busy with the stand-in and closes afterwards.
+                // h2 is handling the injected frames and closes afterwards.
                 return Poll::Pending;
             }
             let before = buf.filled().len();
@@ -103,7 +103,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for GuardedHttp2<S> {
                     return Poll::Ready(Ok(()));
                 }
             } else {
-                // The rest of a frame's head and no more, so that all of what is held passes.
+                // Read only the rest of the frame header, so that the whole buffer can be cleared.
                 let mut space = [0; HEAD];
                 let mut more = ReadBuf::new(&mut space[this.held.len()..]);
                 ready!(Pin::new(&mut this.stream).poll_read(cx, &mut more))?;

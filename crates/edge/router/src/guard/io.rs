@@ -1,4 +1,4 @@
-//! The connection that hyper reads from.
+//! Wraps an HTTP/1 client's socket with request validation and timeouts.
 
 use std::io;
 use std::pin::Pin;
@@ -18,32 +18,32 @@ use super::{Connection, ConnectionState, Refusal, STAND_IN};
 use crate::metrics::ClientsEnded;
 use crate::settings::Limits;
 
-/// Writes up to this size in bytes are put together.
+/// Vectored writes up to this size in bytes are joined into one buffer.
 const SMALL: usize = 2048;
 
-/// A connection whose reader sees only sound request heads, and its end when the client is too slow.
+/// A connection whose reader sees only valid request heads, and EOF if the client is too slow.
 pub(crate) struct Guarded<S> {
     stream: S,
     connection_state: Arc<ConnectionState>,
     limits: Limits,
     scanner: Scanner,
-    /// Read but not passed on: first what is cleared, then the begin of a head.
+    /// Bytes that were read but not forwarded: the cleared ones, then the start of a head.
     held: BytesMut,
     cleared: usize,
-    /// Set for a request head that has begun to come.
+    /// When the incomplete request head started to arrive.
     head_since: Option<Instant>,
-    /// Wakes the reader when a limit may be over; set late and rarely, because limits mostly are not.
+    /// Wakes the reader when a timeout may have expired. It is set lazily, because timeouts are rare.
     alarm: Option<Pin<Box<Sleep>>>,
     stall: Stall,
     ended: ClientsEnded,
     closing: Closing,
-    /// Set while a client that has ended its side waits for an answer.
+    /// Set while a client that has closed its side waits for a response.
     half_closed: Option<HalfClosed>,
 }
 
 enum Closing {
     No,
-    /// The stand-in was passed on; nothing else will be.
+    /// The placeholder was forwarded; nothing else will be.
     Refused,
     /// Our side is closed, or about to be.
     Lingering(Linger),
@@ -60,7 +60,7 @@ impl<S> Guarded<S> {
             scanner: Scanner::default(),
             held: BytesMut::new(),
             cleared: 0,
-            // The first request has to come as fast as any.
+            // The head timeout of the first request starts with the connection.
             head_since: Some(Instant::now()),
             alarm: None,
             closing: Closing::No,
@@ -68,7 +68,7 @@ impl<S> Guarded<S> {
         }
     }
 
-    /// Passes on what is cleared.
+    /// Forwards the cleared bytes.
     fn release(&mut self, buf: &mut ReadBuf<'_>) {
         let part = self.cleared.min(buf.remaining());
         buf.put_slice(&self.held[..part]);
@@ -79,7 +79,7 @@ impl<S> Guarded<S> {
         }
     }
 
-    /// Notes whether a head is under way, after bytes have come.
+    /// Records after a read whether a head is incomplete.
     fn note_head(&mut self) {
         let partial = self.held.len() > self.cleared && self.scanner.at_head();
         match (partial, self.head_since) {
@@ -89,7 +89,7 @@ impl<S> Guarded<S> {
         }
     }
 
-    /// When waiting for the client is over, if nothing comes; `None` while it may take its time.
+    /// Returns the deadline for the client's next request head, or `None` during a request.
     fn deadline(&self) -> Option<Instant> {
         if !self.scanner.at_head() || !self.connection_state.is_idle() {
             return None;
@@ -100,11 +100,11 @@ impl<S> Guarded<S> {
         })
     }
 
-    /// Whether the client has kept us waiting for too long.
+    /// Ready when the head timeout or the idle timeout has expired.
     fn poll_overdue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             let deadline = self.deadline();
-            // While a request is answered nothing is due; looked at again later all the same.
+            // No deadline applies during a request, so check again later.
             let wake = deadline.unwrap_or_else(|| Instant::now() + self.limits.request_head);
             let Some(alarm) = &mut self.alarm else {
                 self.alarm = Some(Box::pin(tokio::time::sleep_until(wake)));
@@ -150,8 +150,8 @@ impl<S: Connection + AsyncRead + Unpin> AsyncRead for Guarded<S> {
 }
 
 impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
-    /// Reads straight into the reader's buffer and takes back what may not pass yet. Returns whether the reader has its
-    /// answer: bytes, or the end.
+    /// Reads directly into `buf` and takes back the bytes that are not cleared yet. Returns whether the caller has a
+    /// result: bytes or EOF.
     fn poll_read_through(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<bool>> {
         let before = buf.filled().len();
         match Pin::new(&mut self.stream).poll_read(cx, buf) {
@@ -172,7 +172,7 @@ impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
         Poll::Ready(Ok(scanned.cleared > 0))
     }
 
-    /// Reads more of a head that is held back. Returns whether the client has ended.
+    /// Reads more of a buffered head. Returns true on EOF or timeout.
     fn poll_read_held(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let mut space = [0; 8 * 1024];
         let mut more = ReadBuf::new(&mut space);
@@ -191,8 +191,8 @@ impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
         Poll::Ready(Ok(false))
     }
 
-    /// Passes the client's end on to hyper, which drops requests in flight then: not before they are answered, unless
-    /// nobody waits for the answers.
+    /// Ready when hyper may see the client's EOF. hyper drops requests in flight on EOF, so this waits until their
+    /// responses are sent or the client is gone.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.scanner.in_body() || !self.has_unanswered() {
             return Poll::Ready(());
@@ -202,7 +202,7 @@ impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
         half_closed.poll_gone(cx, self.stream.tcp())
     }
 
-    /// Replaces a refused head, which is what is held from `at` on, by its stand-in.
+    /// Replaces a refused head, which starts at `at` in the buffer, with the placeholder.
     fn refuse(&mut self, at: usize, refusal: Option<Refusal>) {
         let Some(refusal) = refusal else { return };
         self.held.truncate(at);
@@ -213,7 +213,7 @@ impl<S: Connection + AsyncRead + Unpin> Guarded<S> {
     }
 }
 
-/// A client of TLS that ends without saying so has ended: the framing of requests tells whether something is missing.
+/// Treats a TLS connection that closes without close_notify as EOF: HTTP framing detects truncation.
 fn accept_bare_end(read: io::Result<()>) -> io::Result<()> {
     match read {
         Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
@@ -222,12 +222,12 @@ fn accept_bare_end(read: io::Result<()>) -> io::Result<()> {
 }
 
 impl<S> Guarded<S> {
-    /// Whether a request was passed on whose answer is not complete. hyper may not have begun with it yet.
+    /// Whether a forwarded request has no complete response yet. hyper may not have started on it.
     fn has_unanswered(&self) -> bool {
         !self.connection_state.is_idle() || self.connection_state.requests() < self.scanner.heads()
     }
 
-    /// Lets a write that makes no progress fail. What follows an upgrade may take as long as it likes.
+    /// Fails a write that makes no progress. Upgraded connections have no write timeout.
     fn minded<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if self.scanner.is_opaque() {
             return polled;
@@ -270,14 +270,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
         let this = self.get_mut();
         let polled = Pin::new(&mut this.stream).poll_flush(cx);
         if this.half_closed.is_some() && polled.is_ready() && !this.has_unanswered() {
-            // hyper waits for the next request: it has to learn that there is none.
+            // hyper is waiting for the next request and must now see EOF.
             this.half_closed = None;
             cx.waker().wake_by_ref();
         }
         this.minded(cx, polled)
     }
 
-    /// After a refusal, or an answer that did not wait for the body's end, the client may still be sending.
+    /// Lingers after a refusal or an early response, because the client may still be sending.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if matches!(this.closing, Closing::Refused) || matches!(this.closing, Closing::No) && this.scanner.in_body() {

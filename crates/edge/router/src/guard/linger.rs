@@ -1,4 +1,4 @@
-//! The end of a connection whose client may still be sending.
+//! Closes a connection whose client may still be sending.
 
 use std::io;
 use std::pin::Pin;
@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// Bytes that are read and thrown away, and for how long.
+/// Limits on how much is read and discarded, and for how long.
 const BYTES: usize = 4 << 20;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Closes our side first and throws away what the client sends until it closes, too. Closing all at once would make the
-/// kernel reset the connection, and the client would never read the last answer.
+/// Closes our side first and discards the client's data until it closes too. A full close would make the kernel reset
+/// the connection, and the client would never read the last response.
 pub(super) struct Linger {
     left: usize,
     until: Option<Pin<Box<Sleep>>>,

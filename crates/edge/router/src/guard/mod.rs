@@ -1,4 +1,4 @@
-//! Stands between a client's connection and hyper: passes on only request heads that are sound, and limits idle time.
+//! Protects the router from malformed, slow and abusive clients. Sits between a client's socket and hyper.
 
 mod connection_limit;
 mod connection_state;
@@ -20,12 +20,12 @@ pub(crate) use scan::{MAX_FIELDS, MAX_HEAD};
 #[cfg(fuzzing)]
 pub(crate) use {frames::Frames, scan::Scanner};
 
-/// A client's connection, whatever is spoken on it.
+/// A client connection, with or without TLS.
 pub(crate) trait Connection {
     fn tcp(&self) -> &TcpStream;
 }
 
-/// Why a request is refused before anybody looks at what it wants.
+/// Why a request is refused before it is routed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// HTTP/1.1 demands a `Host`.
@@ -34,10 +34,10 @@ pub(crate) enum Refusal {
     HeadTooLarge,
 }
 
-/// Method of the stand-in for a refused request.
+/// Method of the placeholder for a refused request.
 ///
-/// hyper gets it in place of the refused head, so that the refusal is answered in the request's turn, by the same code as
-/// all else. No client can send it: the scanner refuses it.
+/// hyper gets it in place of the refused head, so that the error response is sent in pipeline order and by the usual
+/// code. No client can send it: the scanner refuses it.
 pub(crate) const REFUSED_METHOD: &str = "FLYNN-REFUSED";
 
 /// The head that hyper gets instead of a refused one.

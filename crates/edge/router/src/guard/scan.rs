@@ -1,20 +1,19 @@
-//! Finds the heads of HTTP/1 requests in a stream of bytes and refuses those that two programs could read in two ways.
-//! Pure.
+//! Finds HTTP/1 request heads in a byte stream and refuses ambiguous ones, which allow request smuggling. Pure.
 //!
-//! hyper parses the same bytes afterwards. It drops a `Content-Length` beside a `Transfer-Encoding` before anybody could
-//! refuse the request, so the framing is checked here, where the bytes are still as the client wrote them.
+//! hyper parses the same bytes afterwards. It silently drops a `Content-Length` next to a `Transfer-Encoding`, so the
+//! framing is checked here, where the bytes are still as the client wrote them.
 
 use std::mem::MaybeUninit;
 
 use super::{REFUSED_METHOD, Refusal};
 use crate::chunks::{Chunks, Ending};
 
-/// Most header fields of a request, as many as hyper takes.
+/// Maximum number of headers in a request; the same as hyper's limit.
 pub(crate) const MAX_FIELDS: usize = 100;
 /// Longest head of a request in bytes.
 pub(crate) const MAX_HEAD: usize = 1 << 20;
 
-/// Where in the stream we are.
+/// Tracks the position in a stream of requests.
 #[derive(Debug)]
 pub(crate) struct Scanner {
     state: State,
@@ -26,23 +25,23 @@ pub(crate) struct Scanner {
 
 #[derive(Debug, PartialEq, Eq)]
 enum State {
-    /// At a head, or in one of which this many bytes were parsed and hold no end.
+    /// Before or in a head, whose first `searched` bytes do not contain its end.
     Head {
         searched: usize,
     },
     /// In a body with this many bytes left.
     Body(u64),
     Chunks(Chunks),
-    /// Another protocol, or a message that hyper refuses: nothing more is looked at.
+    /// Another protocol, or a message that hyper refuses: the rest is not inspected.
     Opaque,
 }
 
-/// What became of the bytes that were fed.
+/// The result of [`Scanner::feed`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Scanned {
-    /// This many of them may pass on. The rest is the begin of a head: feed it again, with more behind it.
+    /// Number of bytes that may be forwarded. The rest is an incomplete head: feed it again with more bytes appended.
     pub(crate) cleared: usize,
-    /// Behind the cleared bytes is a head that has to be refused.
+    /// Set if the head after the cleared bytes must be refused.
     pub(crate) refused: Option<Refusal>,
 }
 
@@ -78,7 +77,7 @@ impl Scanner {
         self.state == State::Opaque
     }
 
-    /// Looks at the bytes that follow those cleared so far.
+    /// Inspects the bytes that follow those cleared so far.
     pub(crate) fn feed(&mut self, bytes: &[u8]) -> Scanned {
         let mut cleared = 0;
         while cleared < bytes.len() {
@@ -99,19 +98,19 @@ impl Scanner {
                     match ending {
                         None => {}
                         Some(Ending::Whole) => self.state = State::Head { searched: 0 },
-                        // hyper, which is as strict, ends such a connection itself.
+                        // hyper is equally strict and closes such a connection itself.
                         Some(Ending::Broken) => self.state = State::Opaque,
                     }
                 }
                 State::Head { searched } => {
-                    // Empty lines before a request are skipped, as RFC 9112 section 2.2 wants it.
+                    // Skip empty lines before a request (RFC 9112 section 2.2).
                     let blank = rest.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
                     if blank > 0 {
                         cleared += blank;
                         *searched = 0;
                         continue;
                     }
-                    // Parsed anew at the end of each line, of which a head has few: a slow client costs little.
+                    // Parse again only after a line ends. A head has few lines, so a slow client costs little.
                     let is_new_line = rest[*searched..].contains(&b'\n');
                     if *searched > 0 && !is_new_line {
                         *searched = rest.len();
@@ -139,14 +138,14 @@ impl Scanner {
     }
 }
 
-/// What the fields of a head say about the bytes behind it.
+/// The framing that a request's headers declare.
 struct Framing {
     body: State,
     /// No other request follows on the connection.
     is_last: bool,
 }
 
-/// Length of the head at the begin of `bytes`, and what follows it; `None` while it is incomplete.
+/// Returns the length and framing of the head at the start of `bytes`, or `None` while it is incomplete.
 fn head(bytes: &[u8]) -> Result<Option<(usize, Framing)>, Refusal> {
     let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
     let mut request = httparse::Request::new(&mut []);
@@ -163,7 +162,7 @@ fn head(bytes: &[u8]) -> Result<Option<(usize, Framing)>, Refusal> {
     let mut framing = framing(request.headers, minor)?;
     match request.method {
         Some(REFUSED_METHOD) => return Err(Refusal::Malformed("the method is reserved")),
-        // Its answer ends the connection.
+        // Its response closes the connection.
         Some("CONNECT") => framing.body = State::Opaque,
         _ => {}
     }
@@ -205,7 +204,7 @@ fn framing(fields: &[httparse::Header<'_>], minor_version: u8) -> Result<Framing
         (Some(_), true) => {
             return Err(Refusal::Malformed("Content-Length and Transfer-Encoding exclude each other"));
         }
-        // The connection ends with the answer or becomes a tunnel: no other request follows.
+        // The connection closes after the response or becomes a tunnel: no other request follows.
         _ if upgrade => State::Opaque,
         (None, true) => State::Chunks(Chunks::BEGIN),
         (None | Some(0), false) => State::Head { searched: 0 },

@@ -2,7 +2,7 @@ use super::*;
 
 const GET: &str = "GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
-/// Feeds a stream in pieces of `size` bytes, as a reader would: what passed, and the refusal.
+/// Feeds `stream` in reads of `size` bytes. Returns the accepted bytes, the refusal and the scanner.
 fn run(stream: &[u8], size: usize) -> (Vec<u8>, Option<Refusal>, Scanner) {
     let (mut scanner, mut passed, mut held) = (Scanner::default(), Vec::new(), Vec::new());
     for piece in stream.chunks(size) {

@@ -1,4 +1,4 @@
-//! Clients that take nothing.
+//! Times out clients that stop reading.
 
 use std::io;
 use std::pin::Pin;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Sleep;
 
-/// Ends a connection on which a write makes no progress for too long.
+/// Fails a write that makes no progress for too long.
 pub(super) struct Stall {
     limit: Duration,
-    /// There while a write waits.
+    /// Set while a write is blocked.
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
@@ -20,7 +20,7 @@ impl Stall {
         Self { limit, alarm: None }
     }
 
-    /// Passes on how a write went, or fails it, which is counted.
+    /// Returns `polled` unless the write has timed out, in which case it increments `count` and fails.
     pub(super) fn mind<T>(
         &mut self,
         cx: &mut Context<'_>,

@@ -11,7 +11,7 @@ use super::{
 
 const TRAILERS: HeaderName = HeaderName::from_static("trailers");
 
-/// What is told about the way a client came, made once for each connection.
+/// The `X-Forwarded-*` values of a client, computed once per connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Via {
     /// The client's address without a port.
@@ -23,20 +23,20 @@ pub(crate) struct Via {
     pub(crate) claims: Claims,
 }
 
-/// What becomes of `X-Forwarded-*` that a client sends.
+/// How to treat `X-Forwarded-*` headers that a client sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Claims {
-    /// Ours is added to it.
+    /// Append our value.
     AddedTo,
-    /// The client is a proxy whose word counts: it stays as it is, and ours is for what it does not say.
+    /// The client is a trusted proxy: keep its values and add only missing headers.
     Believed,
-    /// Ours takes its place.
+    /// Replace them with our values.
     Dropped,
 }
 
 /// Turns a client's headers into those that the backend gets.
 ///
-/// `fresh_id` makes a request id where the client has sent none that is acceptable; the id in use is returned.
+/// Returns the request id. `fresh_id` generates one if the client sent no acceptable id.
 pub(crate) fn rewrite_request(
     headers: &mut HeaderMap,
     via: &Via,
@@ -82,19 +82,19 @@ pub(crate) fn rewrite_response(headers: &mut HeaderMap) {
     }
 }
 
-/// One look at each name is cheaper than to look for each of these, which most messages do not have.
+/// One pass over the names is cheaper than a lookup for each of these, which most messages do not have.
 fn is_for_one_hop(name: &HeaderName) -> bool {
     [CONNECTION, UPGRADE, TE, TRANSFER_ENCODING, TRAILERS].contains(name)
 }
 
-/// Removes what was meant for this hop only. The headers of an upgrade stay as they are but for the framing.
+/// Removes hop-by-hop headers. An upgrade keeps them, except for those about framing.
 fn strip_hop_by_hop(headers: &mut HeaderMap) {
     let upgrade = wants_upgrade(headers);
     if !upgrade {
         if headers.contains_key(CONNECTION) {
             let named: Vec<HeaderName> = connection_tokens(headers)
                 .filter_map(|token| HeaderName::from_bytes(token.as_bytes()).ok())
-                // Who could have these removed could change where the message goes or ends.
+                // A peer that could remove these could change the routing or framing of the message.
                 .filter(|name| *name != HOST && *name != CONTENT_LENGTH)
                 .collect();
             for name in named {
@@ -114,7 +114,7 @@ fn takes_trailers(headers: &HeaderMap) -> bool {
     lines.flat_map(|line| line.split(',')).any(|token| token.trim().eq_ignore_ascii_case("trailers"))
 }
 
-/// HTTP/2 sends cookies in as many fields as it likes; backends know one.
+/// Joins `Cookie` headers: HTTP/2 allows several, but backends expect one.
 pub(crate) fn fold_cookies(headers: &mut HeaderMap) {
     if headers.get_all(COOKIE).iter().nth(1).is_some()
         && let Some(joined) = join(headers.get_all(COOKIE).iter(), b"; ")
@@ -123,7 +123,7 @@ pub(crate) fn fold_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Several values in one.
+/// Joins the non-empty values with a separator.
 fn join<'a>(values: impl Iterator<Item = &'a HeaderValue>, by: &[u8]) -> Option<HeaderValue> {
     let mut joined = BytesMut::new();
     for value in values {

@@ -1,4 +1,4 @@
-//! What becomes of headers on their way through. Pure.
+//! Rewrites the headers of proxied messages. Pure.
 
 mod forward;
 mod request_id;

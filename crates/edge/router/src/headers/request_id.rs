@@ -1,4 +1,4 @@
-//! Which request ids of clients are believed.
+//! Validates request ids that clients send.
 
 /// 20 to 200 characters of `A-Z a-z 0-9 + / = -`.
 pub(crate) fn is_acceptable(id: &[u8]) -> bool {

@@ -75,7 +75,7 @@ fn unfit_request_ids_are_replaced() {
     assert_eq!(value(&forwarded(&[]), "x-request-id"), "fresh");
 }
 
-/// Headers of which some are left out, by what `Connection` says.
+/// Headers that are removed or kept depending on `Connection`.
 const HOP: [(&str, &str); 5] = [
     ("another-option", "1"),
     ("custom-conn-header", "2"),

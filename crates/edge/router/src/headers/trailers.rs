@@ -1,9 +1,9 @@
-//! Which fields may come behind a body.
+//! Filters trailers.
 
 use http::HeaderMap;
 
-/// Fields that say how a message is framed or routed, who sends it, or how it is to be read, and that a recipient who
-/// merges trailers with headers would believe (RFC 9110 section 6.5.1).
+/// Headers that control framing, routing, authentication or content handling. A recipient that merges trailers into the
+/// headers would trust them (RFC 9110 section 6.5.1).
 const FORBIDDEN: [&str; 24] = [
     "authorization",
     "connection",
@@ -31,7 +31,7 @@ const FORBIDDEN: [&str; 24] = [
     "x-request-start",
 ];
 
-/// Drops what is no trailer.
+/// Removes headers that are not allowed as trailers.
 pub(crate) fn strip_trailers(trailers: &mut HeaderMap) {
     for name in FORBIDDEN {
         trailers.remove(name);

@@ -1,4 +1,4 @@
-//! Trying backends for one request, again where that is safe.
+//! Sends one request to a backend, and retries where [`retry::decide`] allows it.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -29,7 +29,7 @@ use crate::watchdog::Activity;
 /// only be cut off briefly.
 const UNREACHABLE_TIMEOUT_FACTOR: u32 = 2;
 
-/// What is tried.
+/// The inputs that all attempts of one request share.
 pub(super) struct Attempts<'a> {
     pub(super) worker: &'a Rc<Worker>,
     pub(super) route: &'a HttpRoute,
@@ -66,7 +66,7 @@ impl NoResponse {
 }
 
 impl Attempts<'_> {
-    /// The response, and who has given it.
+    /// Returns the response and the address of the backend that sent it.
     pub(super) async fn run(
         &self,
         mut head: Parts,
@@ -85,7 +85,8 @@ impl Attempts<'_> {
             } else {
                 Lease::pooled(&self.worker.pool, &backend, self.route.protocol, !head.method.is_safe())
             };
-            // What must not be sent twice waits for nobody: a new connection shows that the host is there, an old one does not.
+            // A request that cannot be abandoned must not wait on a dead host. Only a new connection proves that the
+            // host is reachable.
             if self.route.protocol == BackendProtocol::Http1
                 && !head.method.is_safe()
                 && backend.quiet_for() >= IDLE_THRESHOLD
@@ -136,13 +137,13 @@ impl Attempts<'_> {
                 self.give_up(&backend, &with_causes(&failure), resent, 503);
                 return Err(Reason::Unavailable);
             }
-            // One that carries many requests is not left for the failure of one of them.
+            // A multiplexed connection stays in use when one of its streams fails.
             (resent, only_fresh) = (resent + 1, self.route.protocol == BackendProtocol::Http1 || only_fresh);
             self.worker.shared.metrics.requests_resent.inc();
         }
     }
 
-    /// The request's body did not come as it should.
+    /// Logs and counts a failed upload, and returns the reason for the error response.
     fn client_failed(&self, failure: UploadFailure, backend: &Backend) -> Reason {
         let ended = &self.worker.shared.metrics.clients_ended;
         let (reason, err) = match failure {
@@ -167,7 +168,7 @@ impl Attempts<'_> {
 
     /// The next backend to try.
     fn choose(&self, tried: &[u64]) -> Result<InFlight, Reason> {
-        // An upgrade may try all there are.
+        // An upgrade may try every backend.
         if !self.upgrade && tried.len() >= self.worker.shared.settings.limits.attempts {
             return Err(Reason::Unavailable);
         }
@@ -206,7 +207,7 @@ impl Attempts<'_> {
         let home = || PoolReturn { pool: Rc::clone(&self.worker.pool), backend: Arc::clone(backend) };
         let home = (self.route.keep_alive && !self.upgrade).then(home);
         let mut response = pin!(lease.send(head, self.upload, home));
-        // One alarm for nearly all, which are answered by then.
+        // Nearly all responses arrive before this first timeout, so they need only one timer.
         let first = IDLE_THRESHOLD.min(limits.response_head).min(silence.unwrap_or(IDLE_THRESHOLD));
         let response = match tokio::time::timeout(first, response.as_mut()).await {
             Ok(response) => response,
@@ -255,8 +256,8 @@ impl Attempts<'_> {
         }
     }
 
-    /// Ends when the response is overdue. The limit begins whenever the backend has taken something of the request, which
-    /// may take as long as its client likes.
+    /// Waits until the response is overdue. The timeout restarts whenever the backend consumes part of the request, and
+    /// does not run while the client is the slow side.
     async fn overdue(&self, mut end: Instant, limit: Duration) {
         loop {
             tokio::time::sleep_until(end).await;

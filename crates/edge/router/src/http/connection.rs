@@ -20,15 +20,15 @@ use crate::http::context::{ConnectionContext, Origin};
 use crate::http::handler::answer;
 use crate::http::stalls::Stalls;
 
-/// How long an HTTP/2 client without requests may take to say good-bye.
+/// How long an idle HTTP/2 client may take to close after GOAWAY.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Streams of one HTTP/2 client at once.
+/// Maximum concurrent streams of one HTTP/2 connection.
 const MAX_STREAMS: u32 = 250;
 
-/// Header fields of one HTTP/2 request in bytes. Less than over HTTP/1, because many are in flight on one connection.
+/// Maximum header size of one HTTP/2 request in bytes. Lower than for HTTP/1, because a connection carries many.
 const MAX_HTTP2_FIELDS: u32 = 128 * 1024;
 
-/// Serves a connection to its end.
+/// Serves a connection until it closes.
 pub(crate) async fn serve<S>(worker: &Rc<Worker>, stream: S, origin: Rc<Origin>, http2: bool)
 where
     S: Connection + AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -64,7 +64,7 @@ where
         tokio::select! {
             ended = connection.as_mut() => ended,
             () = stalls.mind(&connection_state) => return,
-            // Loses nothing: the client is told twice, and what it sent before the second time is answered (RFC 9113
+            // No request is lost: the client gets two GOAWAYs, and requests sent before the second are served (RFC 9113
             // section 6.8).
             () = async { tokio::select! { () = draining.cancelled() => {}, () = idle => {} } } => {
                 connection.as_mut().graceful_shutdown();
@@ -103,7 +103,7 @@ async fn unanswered(connection_state: &ConnectionState) {
     }
 }
 
-/// Goes on until waiting for clients is over.
+/// Drives the connection until it closes or the drain times out.
 async fn cut_off(worker: &Worker, connection: impl Future<Output = hyper::Result<()>>) -> hyper::Result<()> {
     worker.shared.cut_off.run_until_cancelled(connection).await.unwrap_or(Ok(()))
 }

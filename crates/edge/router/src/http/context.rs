@@ -20,12 +20,11 @@ use crate::http::request::request_id;
 use crate::http::stalls::Stalls;
 use crate::route::HttpRoute;
 
-/// What the requests of a connection share.
 pub(crate) struct ConnectionContext {
     pub(crate) worker: Rc<Worker>,
     pub(crate) origin: Rc<Origin>,
     pub(crate) connection_state: Arc<ConnectionState>,
-    /// Of HTTP/2 only.
+    /// Set for HTTP/2 only.
     pub(crate) stalls: Option<Rc<Stalls>>,
 }
 
@@ -34,7 +33,7 @@ pub(crate) struct ConnectionContext {
 pub(crate) struct Origin {
     pub(crate) via: Via,
     pub(crate) peer: SocketAddr,
-    /// Under which port the table has the routes.
+    /// The port under which the routing table stores this listener's routes.
     pub(crate) port_key: u16,
 }
 
@@ -46,7 +45,7 @@ impl Origin {
 }
 
 impl ConnectionContext {
-    /// Answers without asking a backend. What was refused before it was understood has no line in the access log.
+    /// Responds without a backend. Requests refused as malformed are not written to the access log.
     pub(super) fn own_answer(
         &self,
         reason: Reason,
@@ -70,7 +69,7 @@ impl ConnectionContext {
         self.page(reason, request.headers().get(ACCEPT), &id, busy)
     }
 
-    /// What the access log tells of a request, if there is one.
+    /// Returns the request's access log entry, or `None` if the log is disabled.
     pub(super) fn line(&self, route: &HttpRoute, request: &Request<Incoming>) -> Option<Box<Line>> {
         let is_logged = self.worker.shared.settings.access_log;
         is_logged.then(|| Box::new(Line::new(self.origin.peer, &route.service.name, request)))

@@ -1,4 +1,4 @@
-//! Handles one request: finds its route, then relays it, redirects it or answers with a page.
+//! Handles one request: finds its route, then relays it, redirects it or responds with a page.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::route::HttpRoute;
 use crate::table::{DEFAULT_PORTS, host_name};
 use crate::watchdog::Activity;
 
-/// Answers a request. Nothing fails: what cannot be relayed gets a page that says so.
+/// Handles a request. Never fails: a request that cannot be relayed gets an error page.
 pub(crate) async fn answer(context: &ConnectionContext, request: Request<Incoming>) -> Response<ResponseBody> {
     context.worker.pulse.note(Activity::Request);
     let busy = context.connection_state.request();
@@ -42,7 +42,7 @@ pub(crate) async fn answer(context: &ConnectionContext, request: Request<Incomin
         Decision::Relay(route) => {
             let mut response = relay(context, &route, request, busy).await;
             if let Some(hsts) = route.hsts.as_ref().filter(|_| context.origin.is_tls()) {
-                // A backend that says it itself knows better.
+                // The backend's own header takes precedence.
                 response.headers_mut().entry(STRICT_TRANSPORT_SECURITY).or_insert_with(|| hsts.clone());
             }
             response
@@ -52,7 +52,7 @@ pub(crate) async fn answer(context: &ConnectionContext, request: Request<Incomin
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     if version == Version::HTTP_2 {
-        // Of the pages; HTTP/2 knows no such header.
+        // Error pages may set this header, which HTTP/2 forbids.
         response.headers_mut().remove(CONNECTION);
     }
     response
@@ -61,14 +61,14 @@ pub(crate) async fn answer(context: &ConnectionContext, request: Request<Incomin
 enum Decision {
     Page(Reason),
     Maintenance(Arc<HttpRoute>),
-    /// The answer to an authority that verifies a domain.
+    /// The response to a certificate authority's HTTP-01 challenge.
     Challenge(Bytes),
-    /// To HTTPS, where the route wants all requests.
+    /// The route requires HTTPS.
     Redirect(Arc<HttpRoute>, HeaderValue),
     Relay(Arc<HttpRoute>),
 }
 
-/// What is to be done with a request.
+/// Decides how to handle a request.
 fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision {
     let shared = &context.worker.shared;
     match request.method().as_str() {
@@ -112,10 +112,10 @@ fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision 
     Decision::Page(Reason::NoRoute)
 }
 
-/// What is wrong with a request that h2 takes for sound, and that would be refused over HTTP/1.
+/// Applies the HTTP/1 checks that h2 lacks to an HTTP/2 request.
 fn refusal_of_http2(request: &Request<Incoming>) -> Option<Refusal> {
     let headers = request.headers();
-    // Cookies come in many fields and leave as one.
+    // Cookies arrive in many headers and are forwarded as one.
     let cookies = headers.get_all(COOKIE).iter().count();
     if headers.len() - cookies > MAX_FIELDS {
         return Some(Refusal::HeadTooLarge);
@@ -132,7 +132,7 @@ fn refusal_of_http2(request: &Request<Incoming>) -> Option<Refusal> {
     }
 }
 
-/// Where a request is sent that should have come by HTTPS. Additional ports have no counterpart.
+/// Returns the redirect location if the request should have used HTTPS. Additional ports have no HTTPS counterpart.
 fn redirect_to(
     context: &ConnectionContext,
     route: &HttpRoute,

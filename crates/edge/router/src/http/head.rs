@@ -1,4 +1,4 @@
-//! A client's request head on its way to a backend.
+//! Rewrites a client's request head for the backend.
 
 use std::time::SystemTime;
 
@@ -32,7 +32,7 @@ pub(super) fn make_head(
     use http_body::Body as _;
     let target = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
     if let Some(authority) = head.uri.authority() {
-        // A target with an authority is what was routed by, whatever Host says (RFC 9112 section 3.2.2).
+        // The target's authority decided the route, so it overrides Host (RFC 9112 section 3.2.2).
         let authority = without_user(authority.as_str());
         let known = head.headers.get(HOST).is_some_and(|host| host.as_bytes() == authority.as_bytes());
         if !known && let Ok(host) = HeaderValue::from_str(authority) {
@@ -51,7 +51,7 @@ pub(super) fn make_head(
     match protocol {
         BackendProtocol::H2c => make_http2(head, target),
         BackendProtocol::Http1 if !body.is_end_stream() && !head.headers.contains_key(CONTENT_LENGTH) => {
-            // Otherwise hyper takes a GET for one without a body.
+            // A body of unknown length is sent chunked, also for a GET.
             head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         BackendProtocol::Http1 => {}
@@ -63,14 +63,14 @@ fn make_http2(head: &mut Parts, target: PathAndQuery) {
     strip_for_http2(&mut head.headers);
     let host = head.headers.remove(HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    // A client of HTTP/1.0 need not say a host; HTTP/2 has no request without one.
+    // HTTP/1.0 clients may omit the host, but HTTP/2 requires one.
     let authority = authority.unwrap_or_else(|| Authority::from_static("localhost"));
     let uri = Uri::builder().scheme(Scheme::HTTP).authority(authority).path_and_query(target);
     head.uri = uri.build().unwrap_or_else(|_| Uri::from_static("http://localhost/"));
     head.version = Version::HTTP_2;
 }
 
-/// Removes what HTTP/2 has no place for.
+/// Removes the headers that HTTP/2 forbids.
 pub(super) fn strip_for_http2(headers: &mut HeaderMap) {
     for name in NOT_IN_HTTP2 {
         headers.remove(name);

@@ -1,4 +1,4 @@
-//! What a route says about HTTPS: redirects to it, and the header that makes browsers keep to it. Pure.
+//! Redirects to HTTPS, and the HSTS header. Pure.
 
 use flynn_acme::challenge::HTTP_PATH;
 use flynn_types::router::Hsts;
@@ -14,11 +14,11 @@ pub(crate) fn hsts(hsts: &Hsts) -> HeaderValue {
     HeaderValue::from_str(&text).expect("numbers and words are a header value")
 }
 
-/// Where a request that came in clear should have gone; `None` for what stays in clear: challenges of authorities, also of
-/// those that an app answers itself, and hosts that make no URL.
+/// Returns the HTTPS URL for a cleartext request. Returns `None` for ACME challenges, including those that an app
+/// handles itself, and for hosts that are invalid in a URL.
 ///
-/// `host` is as the client wrote it. A port in it means that the client does not use the usual ones: `https_port` is the
-/// router's own then.
+/// `host` is as the client wrote it. If it has a port, the client does not use the standard ports, and the URL gets the
+/// router's `https_port`.
 pub(crate) fn redirect(host: &str, path_and_query: &str, https_port: u16) -> Option<HeaderValue> {
     if path_and_query.starts_with(HTTP_PATH) {
         return None;

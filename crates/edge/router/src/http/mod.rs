@@ -1,4 +1,4 @@
-//! HTTP to clients: connections, requests, and their answers.
+//! The client side of HTTP: connections, requests and responses.
 
 mod attempts;
 mod body;

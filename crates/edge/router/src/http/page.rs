@@ -10,22 +10,22 @@ use crate::headers::X_REQUEST_ID;
 /// Path of the health check, on hosts that no route has.
 pub(crate) const HEALTH_PATH: &str = "/.well-known/flynn-router/health";
 
-/// Seconds after which a client of a route in maintenance may ask again.
+/// `Retry-After` of a route in maintenance, in seconds.
 const MAINTENANCE_RETRY: &str = "120";
 
-/// Why the router answers itself.
+/// Why the router responds itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
     NoRoute,
-    /// No backend, none that can be reached, or one that did not answer in time or as HTTP demands.
+    /// No backend exists or is reachable, or the response was late or invalid.
     Unavailable,
     /// The route's operator wants no requests to reach its backends.
     Maintenance,
-    /// The client went away, or its body could not be read.
+    /// The client disconnected, or its body could not be read.
     ClientGone,
     /// The body is longer than the route allows.
     BodyTooLarge,
-    /// The body does not come, or hardly.
+    /// The body arrives below the minimum rate.
     BodyTooSlow,
     NoTunnels,
     Refused(Refusal),
@@ -67,7 +67,7 @@ impl Reason {
         }
     }
 
-    /// Code and message for programs, and the sentence for people.
+    /// Returns the error code and message for JSON and HTML responses.
     fn words(self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::NoRoute => Some(("not_found", "no app is routed at this address")),
@@ -83,7 +83,7 @@ impl Reason {
         }
     }
 
-    /// Whether the connection ends with this response.
+    /// Whether the connection closes after this response.
     fn closes(self) -> bool {
         matches!(self, Self::Refused(_) | Self::NoTunnels | Self::ClientGone | Self::BodyTooLarge | Self::BodyTooSlow)
     }
@@ -96,7 +96,7 @@ enum Format {
     Json,
 }
 
-/// What the client asks for by name; text where it takes anything.
+/// Returns the best format that `Accept` names explicitly; plain text by default.
 fn format(accept: Option<&HeaderValue>) -> Format {
     let ranges = accept.and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let mut best = (0.0, Format::Text);
@@ -116,7 +116,7 @@ fn format(accept: Option<&HeaderValue>) -> Format {
     best.1
 }
 
-/// Makes the response to a client with this `Accept`. `unavailable` is the operator's page for services that cannot answer.
+/// Builds the response for a client with this `Accept`. `unavailable` is the operator's custom 503 page.
 pub(crate) fn page(
     reason: Reason,
     accept: Option<&HeaderValue>,

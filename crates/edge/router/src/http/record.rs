@@ -1,4 +1,4 @@
-//! What is told of a request when it is over: figures, and a line in the access log.
+//! Records a finished request in the access log and the metrics.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -14,11 +14,11 @@ use crate::http::tunnel::Traffic;
 use crate::metrics::RouteMetrics;
 use crate::service::{Backend, InFlight};
 
-/// A request that took a route. It is over when this is dropped: the response was passed on completely, or cannot be.
+/// A routed request. It is recorded on drop, when the response is fully sent or aborted.
 pub(crate) struct Record {
     begin: Instant,
     metrics: RouteMetrics,
-    /// 499 until a response is known: whoever drops this before that is a client that went away.
+    /// 499 until there is a response: an earlier drop means that the client disconnected.
     pub(crate) status: StatusCode,
     pub(crate) in_flight: Option<InFlight>,
     upload: Option<Rc<Upload>>,
@@ -27,7 +27,6 @@ pub(crate) struct Record {
     line: Option<Box<Line>>,
 }
 
-/// What the access log tells.
 pub(crate) struct Line {
     pub(crate) client: SocketAddr,
     pub(crate) host: String,
@@ -37,9 +36,9 @@ pub(crate) struct Line {
     pub(crate) service: Arc<str>,
     pub(crate) reused: bool,
     pub(crate) location: Option<HeaderValue>,
-    /// From the begin of the request to a new connection, where one was made.
+    /// Time from the start of the request until a new connection was established, if one was.
     pub(crate) connect: Option<Duration>,
-    /// From the begin of the request to the head of the response.
+    /// Time from the start of the request until the response head arrived.
     pub(crate) first_byte: Option<Duration>,
 }
 
@@ -58,27 +57,26 @@ impl Record {
         }
     }
 
-    /// What a tunnel has carried.
+    /// Adds the bytes that a tunnel carried.
     pub(crate) fn tunnelled(&mut self, traffic: &Traffic) {
         self.received += traffic.there.get();
         self.sent += traffic.back.get();
     }
 
-    /// A new connection to a backend is there.
+    /// Records that a new backend connection is established.
     pub(crate) fn connected(&mut self) {
         if let Some(line) = &mut self.line {
             line.connect = Some(self.begin.elapsed());
         }
     }
 
-    /// The head of the response is there.
+    /// Records that the response head has arrived.
     pub(crate) fn answered(&mut self) {
         if let Some(line) = &mut self.line {
             line.first_byte = Some(self.begin.elapsed());
         }
     }
 
-    /// Where the response sends the client.
     pub(crate) fn located(&mut self, location: Option<&HeaderValue>) {
         if let Some(line) = &mut self.line {
             line.location = location.cloned();
@@ -105,7 +103,6 @@ impl Drop for Record {
 }
 
 impl Line {
-    /// The line of a request that has just come.
     pub(crate) fn new<B>(client: SocketAddr, service: &Arc<str>, request: &Request<B>) -> Self {
         Self {
             client,
@@ -121,7 +118,7 @@ impl Line {
         }
     }
 
-    /// Writes the line of a request that is over. `bytes` are those received and sent.
+    /// Writes the entry of a finished request. `received` and `sent` count bytes.
     pub(crate) fn write(&self, status: StatusCode, backend: Option<&Backend>, bytes: (u64, u64), took: Duration) {
         info!(
             target: "flynn_router::access",

@@ -1,4 +1,4 @@
-//! Relaying a request to a backend, and what the client gets back.
+//! Relays a request to a backend and its response to the client.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -24,7 +24,7 @@ use crate::http::record::{Line, Record};
 use crate::http::tunnel::{Traffic, copy_both_ways};
 use crate::route::{BackendProtocol, HttpRoute};
 
-/// Relays a request and gives what the client gets.
+/// Relays a request and returns the response for the client.
 pub(super) async fn relay(
     context: &ConnectionContext,
     route: &Arc<HttpRoute>,
@@ -79,13 +79,13 @@ pub(super) async fn relay(
         return Response::from_parts(head, ResponseBody::page(bytes::Bytes::new(), busy));
     }
     if upgrade {
-        // Bytes behind the request were not looked at: no other request can follow.
+        // The bytes after the request were not validated, so no other request may follow.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     pass_on(context, response, record, busy)
 }
 
-/// Puts a response together with what has to last until it is read.
+/// Attaches the record and the guard to the response body, so that they live until it is sent.
 fn pass_on(
     context: &ConnectionContext,
     mut response: Response<BackendBody>,
@@ -103,7 +103,7 @@ fn pass_on(
     })
 }
 
-/// Joins both connections once the client's has left HTTP. The tunnel counts as in flight until both sides have ended.
+/// Joins both connections once the client's is upgraded. The tunnel counts as in flight until both sides close.
 fn open_tunnel(worker: &Rc<Worker>, client: OnUpgrade, mut backend: Tunnel, mut record: Record) {
     let shared = Arc::clone(&worker.shared);
     let tunnel = async move {
@@ -112,7 +112,7 @@ fn open_tunnel(worker: &Rc<Worker>, client: OnUpgrade, mut backend: Tunnel, mut 
             let mut client = TokioIo::new(client);
             let traffic = Traffic::default();
             let copying = copy_both_ways(&mut client, &mut backend, &traffic);
-            // However it ends, it has ended.
+            // An error just closes the tunnel.
             let _ = shared.cut_off.run_until_cancelled(copying).await;
             record.tunnelled(&traffic);
         }

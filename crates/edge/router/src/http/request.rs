@@ -13,7 +13,7 @@ pub(super) fn host<B>(request: &Request<B>) -> &str {
     }
 }
 
-/// An authority without the name of a user.
+/// Strips the user info from an authority.
 pub(super) fn without_user(authority: &str) -> &str {
     authority.rsplit_once('@').map_or(authority, |(_, host)| host)
 }

@@ -39,7 +39,7 @@ pub(super) struct RetryDecision {
     pub(super) backend: BackendVerdict,
 }
 
-/// What a failure means for its backend.
+/// The consequence of a failure for its backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackendVerdict {
     /// It may get the request again.

@@ -1,4 +1,4 @@
-//! Streams of an HTTP/2 connection whose client takes nothing of a response that is there.
+//! Aborts HTTP/2 responses that the client has stopped reading.
 
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::guard::ConnectionState;
 use crate::http::body::Relayed;
 
-/// Streams that are noted before those that have ended are forgotten.
+/// Minimum number of tracked streams before finished ones are pruned.
 const NOTED: usize = 64;
 
 /// The responses on one connection.
@@ -33,7 +33,7 @@ impl Stalls {
         open.push(Rc::downgrade(relayed));
     }
 
-    /// Lets go of backends whose response is not taken. Ends when that is so of all there are.
+    /// Aborts stalled responses to release their backends. Returns once all requests in flight are aborted.
     pub(crate) async fn mind(&self, connection_state: &ConnectionState) {
         loop {
             tokio::time::sleep(self.limit / 4).await;

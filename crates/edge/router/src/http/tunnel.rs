@@ -1,4 +1,4 @@
-//! Bytes both ways between two connections, until both have ended.
+//! Copies bytes in both directions between two connections until both close.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes read at once. The space is the thread's: a tunnel has memory of its own only while its reader is slower.
+/// Read size. The buffer is per thread: a tunnel allocates only while its receiver is slower than its sender.
 const PIECE: usize = 32 * 1024;
 
 thread_local! {
@@ -22,9 +22,8 @@ pub(crate) struct Traffic {
     pub(crate) back: Cell<u64>,
 }
 
-/// One of the two ways.
 struct Way<'a> {
-    /// Read but not written: what did not fit.
+    /// Bytes that were read but could not be written yet.
     pending: Vec<u8>,
     written: usize,
     flush: bool,
@@ -36,12 +35,12 @@ struct Way<'a> {
 enum State {
     #[default]
     Open,
-    /// The reader's end was reached and has to be passed on.
+    /// The reader reached EOF, which must be forwarded.
     Ended,
     Done,
 }
 
-/// Copies until both sides have ended; an end is passed on, while the other way goes on.
+/// Copies until both sides have closed. A half-close is forwarded while the other direction continues.
 pub(crate) async fn copy_both_ways<A, B>(a: &mut A, b: &mut B, traffic: &Traffic) -> io::Result<()>
 where
     A: AsyncRead + AsyncWrite + Unpin,
@@ -76,7 +75,7 @@ impl<'a> Way<'a> {
             match self.state {
                 State::Done => return Poll::Ready(Ok(())),
                 State::Ended => {
-                    // A peer that is gone needs no end.
+                    // A disconnected peer needs no shutdown.
                     let _ = ready!(Pin::new(&mut *to).poll_shutdown(cx));
                     self.state = State::Done;
                     continue;
@@ -93,7 +92,7 @@ impl<'a> Way<'a> {
         }
     }
 
-    /// Reads once and writes what can be written; the rest is kept.
+    /// Reads once, writes as much as possible and buffers the rest.
     fn poll_piece<R, W>(
         &mut self,
         cx: &mut Context<'_>,
@@ -107,7 +106,7 @@ impl<'a> Way<'a> {
     {
         let mut piece = ReadBuf::new(space);
         match ready!(Pin::new(from).poll_read(cx, &mut piece)) {
-            // TLS peers that just close.
+            // TLS peers may close without close_notify.
             Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => {}
             read => read?,
         }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::{Change, Changes};
 
-/// Tells what there is, at first and whenever it changes, until nobody listens or the engine ends.
+/// Sends the current view and every update, until the router or the engine stops.
 pub async fn follow(mut view: watch::Receiver<Arc<View>>, changes: Changes) {
     loop {
         let now = Arc::clone(&view.borrow_and_update());

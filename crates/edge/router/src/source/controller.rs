@@ -1,8 +1,8 @@
 //! Routes, with their certificates, from the controller.
 //!
-//! A stream of changes is opened first and the list is read then, so that nothing falls between them. A stream that breaks
-//! is opened again, at another controller if there is one, and goes on after the last event that was seen; the list is
-//! read again when that cannot be, and every few minutes in any case.
+//! The event stream is opened before the list is read, so that no change is missed. A broken stream is reopened, at
+//! another controller if there is one, and resumes after the last event. The list is read again if resuming is
+//! impossible, and every few minutes in any case.
 
 mod connection_status;
 mod endpoints;
@@ -25,13 +25,13 @@ pub use route_cache::{KeptError, RouteCache};
 
 use super::{Change, Changes};
 
-/// Longest time between two lists; a random part of it is taken off, so that routers do not ask all at once.
+/// Maximum time between two full lists. Jitter shortens it, so that routers do not all ask at once.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
-/// Pauses after a failure: random up to a bound that doubles between these.
+/// Bounds of the back-off after a failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Tells the controller's routes until nobody listens. They are also kept on disk where that is wished.
+/// Sends the controller's routes until the router stops, and writes them to `cache` if there is one.
 pub async fn follow(endpoints: Endpoints, changes: Changes, kept: Option<RouteCache>, contact: Arc<Contact>) {
     let (listener, keeper) = (changes.clone(), kept.map(RouteCache::keeper));
     let follower = Follower { endpoints, changes, keeper, contact, seen: None, list_at: Instant::now() };
@@ -46,7 +46,7 @@ struct Follower {
     changes: Changes,
     keeper: Option<route_cache::Keeper>,
     contact: Arc<Contact>,
-    /// The last event that was told.
+    /// The last event that was forwarded.
     seen: Option<i64>,
     /// When the list is to be read again.
     list_at: Instant,
@@ -103,7 +103,7 @@ impl Follower {
         }
     }
 
-    /// Follows one controller as long as it works. May be given up at any point: what was not told is told again.
+    /// Follows one controller until it fails. Cancel safe: the next session resumes after the last forwarded event.
     async fn session(&mut self, endpoint: &Endpoint, works: &mut impl FnMut()) -> Ended {
         match self.follow(&endpoint.client(), works).await {
             Ok(ended) | Err(ended) => ended,
@@ -114,13 +114,13 @@ impl Follower {
         if let Some(seen) = self.seen
             && client.newest_event().await? < seen
         {
-            // Its next events have ids that we have seen for others.
+            // The database was rolled back, so new events will reuse ids that we have seen.
             self.seen = None;
             return Err(Ended::Rewound);
         }
         let mut events = client.route_changes(self.seen).await?;
         if self.seen.is_none() {
-            // What changed meanwhile is in no stream.
+            // The stream does not include earlier changes.
             self.list(client).await?;
         }
         works();
@@ -136,7 +136,7 @@ impl Follower {
         }
     }
 
-    /// Tells all routes there are.
+    /// Fetches and sends the full list of routes.
     async fn list(&mut self, client: &Client) -> Result<(), Ended> {
         let mut routes = Vec::new();
         for route in client.routes().await? {

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::{Change, Changes, Instance, Interest, Membership};
 
-/// Follows services until nobody listens. What was known of a service stays while discoverd is away.
+/// Follows services until the router stops. A service keeps its instances while discoverd is unreachable.
 pub async fn follow(client: Client, mut interest: Interest, changes: Changes) {
     let mut watches: BTreeMap<Arc<str>, AbortHandle> = BTreeMap::new();
     let mut running = JoinSet::new();
@@ -41,7 +41,7 @@ async fn follow_service(client: Client, service: Arc<str>, changes: Changes) {
     let mut complete = false;
     loop {
         let event = watch.next().await;
-        // Before the first replay is over the view lacks instances that are there.
+        // The view is incomplete until the first replay has finished.
         complete |= event.kind == EventKind::Current;
         if complete && changes.send(Change::Members(membership(&service, watch.view()))).await.is_err() {
             return;
@@ -49,7 +49,7 @@ async fn follow_service(client: Client, service: Arc<str>, changes: Changes) {
     }
 }
 
-/// The instances of a view. One whose address is none cannot be reached and is left out.
+/// Returns the instances of a view, skipping those with an invalid address.
 fn membership(service: &str, view: &View) -> Membership {
     let meta =
         |meta: &BTreeMap<String, String>, key: &str| meta.get(key).map(|value| (**value).into()).unwrap_or_default();

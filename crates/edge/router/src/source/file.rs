@@ -9,9 +9,9 @@
 //! }
 //! ```
 //!
-//! A route is what the controller's API calls so; one without an `id` gets it from its kind, port, domain and path.
-//! The file is looked at every few milliseconds, so that any way of changing it works, on any file system. What it says
-//! is taken over as a whole or not at all: a file that is wrong changes nothing and is named in the log.
+//! Routes have the format of the controller's API; a missing `id` is derived from kind, port, domain and path. The file
+//! is polled every few milliseconds, so that any way of changing it works on any file system. It is applied atomically:
+//! an invalid file changes nothing and is logged.
 
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -31,12 +31,12 @@ use tracing::{error, info};
 
 use super::{Change, Changes, Instance, Membership};
 
-/// Pause between looks at the file: a part of the 50 ms within which a change shall be served.
+/// A fraction of the 50 ms within which a change must take effect.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// For this long after a change the content is read at each look: time stamps are coarser than changes.
+/// For this long after a change, every poll reads the content, because two changes may get the same timestamp.
 const MTIME_MARGIN: Duration = Duration::from_millis(200);
 
-/// Why a file says nothing.
+/// Why a route file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     #[error("read {}", path.display())]
@@ -80,7 +80,7 @@ enum Member {
 /// Reads a file as it is now.
 ///
 /// # Errors
-/// When it cannot be read, or means nothing.
+/// Fails if the file is unreadable or invalid.
 pub async fn read(path: &Path) -> Result<Change, FileError> {
     Reader::default().parse(path, &bytes(path).await?)
 }
@@ -89,7 +89,7 @@ async fn bytes(path: &Path) -> Result<Vec<u8>, FileError> {
     tokio::fs::read(path).await.map_err(|source| FileError::Read { path: path.to_owned(), source })
 }
 
-/// Reads a file that changes. Of ten thousand routes with certificates only those are parsed whose text is new.
+/// Parses successive versions of a file. Only changed routes are parsed again, which matters with 10,000 certificates.
 #[derive(Default)]
 pub(crate) struct Reader {
     hasher: RandomState,
@@ -98,7 +98,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// What tells one text from another. Nobody gains by finding two that are alike: who writes the file decides anyway.
+    /// Identifies a text. Collisions are no security risk, because the file's author controls the routes anyway.
     fn hash(&self, bytes: &[u8]) -> u64 {
         self.hasher.hash_one(bytes)
     }
@@ -114,7 +114,7 @@ impl Reader {
                 Some(route) => Arc::clone(route),
                 None => match serde_json::from_str(text.get()) {
                     Ok(route) => Arc::new(named(route)),
-                    // The whole tells the line of the file, the route only its own.
+                    // Parse the whole file again, so that the error has the file's line number.
                     Err(err) => {
                         return Err(syntax(serde_json::from_slice::<Document<Route>>(bytes).err().unwrap_or(err)));
                     }
@@ -138,7 +138,7 @@ impl Reader {
     }
 }
 
-/// A route with an id: its own, or what tells it from others.
+/// Derives an id for a route that has none.
 fn named(mut route: Route) -> Route {
     if route.id.is_empty() {
         let kind = if route.kind == RouteKind::Tcp { "tcp" } else { "http" };
@@ -147,7 +147,7 @@ fn named(mut route: Route) -> Route {
     route
 }
 
-/// Tells what a file says, at first and whenever it changes, until nobody listens.
+/// Sends the file's content at the start and after every change, until the router stops.
 pub async fn follow(path: PathBuf, changes: Changes) {
     let (mut reader, mut stamp, mut content, mut settled) = (Reader::default(), None, None, Instant::now());
     let mut looks = tokio::time::interval(POLL_INTERVAL);
@@ -183,7 +183,7 @@ pub async fn follow(path: PathBuf, changes: Changes) {
     }
 }
 
-/// What tells one state of a file from another without reading it; `None` when there is no file.
+/// Returns metadata that changes with the file's content, or `None` if the file is missing.
 async fn stamp_of(path: &Path) -> Option<(u64, u64, u64, i64, i64)> {
     let metadata = tokio::fs::metadata(path).await.ok()?;
     Some((metadata.dev(), metadata.ino(), metadata.len(), metadata.mtime(), metadata.mtime_nsec()))

@@ -1,8 +1,8 @@
 //! Where routes and backends come from.
 //!
-//! A source is a task that sends [`Change`]s. It learns by [`Interest`] which services the routes name, so that one for
-//! backends follows exactly those. [`file`] is a source of both; [`controller`] is one of routes and [`discoverd`] one of
-//! instances. [`acme`] brings the certificates that routes want to be automatic.
+//! A source is a task that sends [`Change`]s. [`RoutedServices`] lists the services whose instances it must follow.
+//! [`file`] provides routes and instances, [`controller`] routes, [`discoverd`] instances, and [`acme`] automatic
+//! certificates.
 
 pub mod acme;
 pub mod controller;
@@ -17,7 +17,7 @@ use flynn_acme::View;
 use flynn_types::router::Route;
 use tokio::sync::{mpsc, watch};
 
-/// Changes that wait to be applied; a source that is faster waits.
+/// Capacity of the change queue. Sources wait while it is full.
 pub const CHANGES: usize = 1024;
 
 /// Takes changes from sources.
@@ -26,19 +26,19 @@ pub type Changes = mpsc::Sender<Change>;
 /// The services that routes name.
 pub type Interest = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 
-/// The domains whose certificates routes want to be automatic.
+/// The domains that need automatic certificates.
 pub type Domains = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 
-/// What a source tells.
+/// An update from a source.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// All routes there are, and with them all services. Applied at once: no request sees half of it.
+    /// All routes and all services. Applied atomically: no request sees half of it.
     Everything { routes: Vec<Arc<Route>>, services: Vec<Membership> },
-    /// All routes there are.
+    /// The full list of routes.
     Routes(Vec<Route>),
     /// A route is new or changed.
     Set(Box<Route>),
-    /// A route is gone; unknown ones are ignored.
+    /// A route was removed. Unknown ids are ignored.
     Remove { id: Box<str> },
     /// All instances of a service.
     Members(Membership),

@@ -1,11 +1,11 @@
-//! Names of hosts as requests and routes write them. Pure.
+//! Normalizes the host names of requests and routes. Pure.
 
 use std::borrow::Cow;
 
 /// The name in an authority such as `Shop.example.com.:8080`: lower case, without port and without one final dot.
 pub fn host_name(authority: &str) -> Cow<'_, str> {
     let name = match authority.strip_prefix('[') {
-        // An IPv6 address; its colons are no port.
+        // The colons of an IPv6 address do not start a port.
         Some(rest) => rest.split_once(']').map_or(authority, |(address, _)| address),
         None => authority.split_once(':').map_or(authority, |(name, _)| name),
     };
@@ -22,7 +22,7 @@ pub fn canonical(domain: &str) -> Cow<'_, str> {
     }
 }
 
-/// What a wildcard `*.<suffix>` may have as its suffix for a host, most specific first.
+/// Returns the suffixes for which `*.<suffix>` matches the host, most specific first.
 ///
 /// The host itself counts, and at most four labels are left out.
 pub(super) fn wildcard_suffixes(host: &str) -> impl Iterator<Item = &str> {

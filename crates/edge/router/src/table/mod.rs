@@ -1,4 +1,4 @@
-//! Which route a request takes. Pure.
+//! The routing table: finds the route for a port, host and path. Pure.
 
 mod host;
 mod path;
@@ -36,7 +36,7 @@ pub struct Table<T> {
 #[derive(Clone, Debug)]
 struct Port<T> {
     exact: Shards<Arc<str>, Arc<Site<T>>>,
-    /// By what follows `*.`
+    /// Keyed by the suffix after `*.`
     wildcards: Shards<Arc<str>, Arc<Site<T>>>,
     any: Option<Arc<Site<T>>>,
 }
@@ -57,7 +57,7 @@ impl<T> Default for Port<T> {
 }
 
 impl<T: Clone> Table<T> {
-    /// Mounts a route. It leaves its former place, and takes the new one from whichever route has it.
+    /// Mounts a route. Removes it from its previous mount and replaces any route at the new one.
     pub fn set(&mut self, id: &Arc<str>, mount: Mount, route: T) {
         if self.mounts.get(id).is_some_and(|former| **former != mount) {
             self.remove(id);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// A node of the tree: what is routed here, and below.
+/// A node of the tree, with its own route and its children.
 #[derive(Clone, Debug)]
 pub(super) struct Node<T> {
     pub(super) here: Option<T>,
@@ -16,13 +16,13 @@ impl<T> Default for Node<T> {
     }
 }
 
-/// The segments of a path; empty ones address nothing.
+/// Returns the non-empty segments of a path.
 pub(super) fn segments(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|segment| !segment.is_empty())
 }
 
 impl<T> Node<T> {
-    /// The deepest value on the way to `path`, given decoded.
+    /// Returns the value of the longest prefix of `path`, which must be decoded.
     pub(super) fn deepest(&self, path: &str) -> Option<&T> {
         let mut node = self;
         let mut found = node.here.as_ref();
@@ -34,7 +34,7 @@ impl<T> Node<T> {
         found
     }
 
-    /// The place of a path, made when there is none.
+    /// Returns the entry for a path, creating it if needed.
     pub(super) fn place(&mut self, path: &str) -> &mut Option<T> {
         let mut node = self;
         for segment in segments(path) {
@@ -60,7 +60,7 @@ impl<T> Node<T> {
     }
 }
 
-/// A path with its percent-encodings undone; a malformed one stays as it is, and so do bytes that are no UTF-8.
+/// Percent-decodes a path. Keeps malformed escapes, and returns the input if the result is not UTF-8.
 pub(super) fn decoded(path: &str) -> Cow<'_, str> {
     if !path.contains('%') {
         return Cow::Borrowed(path);

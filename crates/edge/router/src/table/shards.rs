@@ -1,4 +1,4 @@
-//! A map that is cheap to copy, and of which a change copies little.
+//! A copy-on-write map that is cheap to clone and to change.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -6,10 +6,10 @@ use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hash};
 use std::sync::Arc;
 
-/// Parts of which a change copies one: of 10,000 entries some eighty.
+/// A change copies one shard: about 80 of 10,000 entries.
 const SHARDS: usize = 128;
 
-/// A hash map in parts that copies share until one of them changes.
+/// A hash map whose clones share each shard until they change it.
 #[derive(Clone, Debug)]
 pub(super) struct Shards<K, V> {
     hasher: RandomState,
@@ -57,7 +57,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Shards<K, V> {
         }
     }
 
-    /// The value of a key, made when there is none.
+    /// Returns the value of a key, inserting the default if needed.
     pub(super) fn entry(&mut self, key: K) -> &mut V
     where
         V: Default,

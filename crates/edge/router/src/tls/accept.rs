@@ -1,4 +1,4 @@
-//! The handshake: which certificate for which name, and a clear refusal of names that nobody serves.
+//! The TLS handshake: selects the certificate by SNI, and sends an alert for names without a route.
 
 use std::fmt;
 use std::io;
@@ -16,7 +16,7 @@ use crate::proxied::Replay;
 use crate::shared::Shared;
 use crate::table::host_name;
 
-/// Fatal alerts in clear (RFC 8446 section 6).
+/// Unencrypted fatal alerts (RFC 8446 section 6).
 const PROTOCOL_VERSION: &[u8] = &[0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 70];
 const UNRECOGNIZED_NAME: &[u8] = &[0x15, 0x03, 0x03, 0x00, 0x02, 0x02, 112];
 /// Bytes of a ClientHello up to the end of its version.
@@ -40,9 +40,9 @@ impl Acceptor {
     }
 }
 
-/// Does the handshake. Who asks for a name that no route has learns just that, and so does who speaks only old versions.
+/// Performs the handshake. Clients that ask for an unknown name or an old TLS version get a specific alert.
 pub(crate) async fn handshake(acceptor: &Acceptor, mut stream: Replay) -> io::Result<TlsStream<Replay>> {
-    // rustls misses an extension that such clients never send, and complains about that instead.
+    // rustls would instead complain about a missing extension, which such clients never send.
     if is_before_tls12(stream.peek(HELLO_VERSION_END).await?) {
         return refuse(&mut stream, PROTOCOL_VERSION, "the client knows only versions before TLS 1.2").await;
     }
@@ -58,7 +58,7 @@ pub(crate) async fn handshake(acceptor: &Acceptor, mut stream: Replay) -> io::Re
     start.into_stream(Arc::clone(&acceptor.config)).await
 }
 
-/// For one handshake with an authority (RFC 8737 section 3): it is all that the connection is for.
+/// Returns the configuration for a TLS-ALPN-01 challenge (RFC 8737 section 3), which closes after the handshake.
 fn challenge_config(certificate: Arc<CertifiedKey>) -> ServerConfig {
     let mut config = builder().with_cert_resolver(Arc::new(SingleCertAndKey::from(certificate)));
     config.alpn_protocols = vec![ALPN.to_vec()];
@@ -74,7 +74,7 @@ fn builder() -> ConfigBuilder<ServerConfig, WantsServerCert> {
         .with_no_client_auth()
 }
 
-/// Says why there is no handshake. Best effort: the connection ends either way.
+/// Sends an alert and fails. Best effort: the connection closes either way.
 async fn refuse<T>(stream: &mut Replay, alert: &[u8], reason: &str) -> io::Result<T> {
     let _ = stream.write_all(alert).await;
     let _ = stream.shutdown().await;
@@ -86,16 +86,16 @@ fn is_before_tls12(first: &[u8]) -> bool {
     matches!(first, [0x16, 3, _, _, _, 1, _, _, _, 3, minor] if *minor < 3)
 }
 
-/// Finds certificates in the present routes.
+/// Finds certificates in the current routes.
 struct Certificates {
     shared: Arc<Shared>,
     port_key: u16,
 }
 
 impl Certificates {
-    /// The certificate that an authority wants to see which verifies a domain, if that is asked for now.
+    /// Returns the certificate of a pending TLS-ALPN-01 challenge, if the client asks for one.
     fn challenge(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // An authority offers this protocol and no other.
+        // A certificate authority offers this protocol and no other.
         if !hello.alpn()?.eq([ALPN]) {
             return None;
         }

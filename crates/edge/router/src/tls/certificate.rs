@@ -35,7 +35,7 @@ pub(crate) fn certified_key(chain: &str, key: &str) -> Result<CertifiedKey, Inva
     })
 }
 
-/// A pair that we have just made. It may hold a critical extension that is for authorities only, which a check refuses.
+/// Loads a pair that we generated, without checks: they would reject the critical ACME extension.
 pub(super) fn own_key_pair(chain: &str, key: &str) -> Result<CertifiedKey, InvalidCertificate> {
     let (chain, key) = read(chain, key)?;
     let key = aws_lc_rs::default_provider().key_provider.load_private_key(key).map_err(InvalidCertificate::Pair)?;
@@ -48,7 +48,7 @@ fn read(chain: &str, key: &str) -> Result<(Vec<CertificateDer<'static>>, Private
     if chain.is_empty() {
         return Err(InvalidCertificate::Empty);
     }
-    // In PKCS#8, and as openssl of old wrote it.
+    // The PKCS#8 format and the legacy OpenSSL format.
     if key.contains("BEGIN ENCRYPTED PRIVATE KEY") || key.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(InvalidCertificate::EncryptedKey);
     }
@@ -64,20 +64,20 @@ impl DefaultCertificate {
     /// Reads a chain, leaf first, and its key.
     ///
     /// # Errors
-    /// When they are no pair that can be presented.
+    /// Fails if either is invalid or they do not match.
     pub fn from_pem(chain: &str, key: &str) -> Result<Self, InvalidCertificate> {
         certified_key(chain, key).map(|certified| Self(Arc::new(certified)))
     }
 }
 
-/// Certificates in use, so that many routes with one certificate hold it once and a change of routes parses nothing anew.
+/// Certificates in use. Routes with the same certificate share it, and a route change does not parse it again.
 #[derive(Debug, Default)]
 pub(crate) struct CertificateCache {
     known: HashMap<[u8; 32], Weak<CertifiedKey>>,
 }
 
 impl CertificateCache {
-    /// The pair of these texts.
+    /// Returns the parsed pair, from the cache if possible.
     pub(crate) fn get(&mut self, chain: &str, key: &str) -> Result<Arc<CertifiedKey>, InvalidCertificate> {
         let mut hash = Sha256::new();
         for text in [chain, key] {
@@ -93,7 +93,7 @@ impl CertificateCache {
         Ok(certified)
     }
 
-    /// Forgets what no route uses.
+    /// Removes certificates that no route uses.
     pub(crate) fn prune(&mut self) {
         self.known.retain(|_, certificate| certificate.strong_count() > 0);
     }

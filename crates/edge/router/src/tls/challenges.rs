@@ -1,4 +1,4 @@
-//! Challenges of certificate authorities that are pending, as requests and handshakes find them.
+//! Pending ACME challenges, indexed for requests and handshakes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tracing::error;
 
 use super::certificate::own_key_pair;
 
-/// The answers to all pending challenges, by domain.
+/// The responses to all pending challenges, by domain.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Challenges {
     texts: HashMap<Box<str>, Text>,
@@ -43,7 +43,7 @@ impl Challenges {
         this
     }
 
-    /// The answer to a request for this path, if that is asked for now: `None` for all other requests.
+    /// Returns the response body if the request is for a pending HTTP-01 challenge.
     pub(crate) fn text(&self, host: &str, path: &str) -> Option<&Bytes> {
         if self.texts.is_empty() {
             return None;

@@ -1,12 +1,12 @@
-//! Keys of session tickets that all routers of a cluster share: a client that was at one resumes its session at another,
-//! and at one that was restarted.
+//! Session ticket keys that all routers of a cluster share, so that a client can resume its session at another router
+//! or after a restart.
 //!
-//! The keys are derived from the cookie key by HKDF (RFC 5869), another one for each period of time, so that nothing has to
-//! be agreed on. A ticket says of which period it is; those of a few periods are taken.
+//! The key of each period is derived from the cookie key by HKDF (RFC 5869), so routers need no coordination. A ticket
+//! names its period, and tickets of a few periods are accepted.
 //!
-//! Who gets hold of the cookie key can make the ticket keys of all times. That opens recorded sessions of TLS 1.2 that were
-//! resumable, and none of TLS 1.3, which agrees on fresh keys also when it resumes. Changing the cookie key ends it for the
-//! future; so the cookie key is to be kept like the key of a certificate.
+//! An attacker with the cookie key can derive every ticket key. That exposes recorded resumable TLS 1.2 sessions, but
+//! not TLS 1.3 sessions, which negotiate fresh keys on resumption. Changing the cookie key protects future sessions
+//! only, so guard it like a certificate's private key.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -17,14 +17,14 @@ use rustls::server::ProducesTickets;
 
 /// Seconds after which tickets get another key.
 const PERIOD: u64 = 4 * 3600;
-/// Tickets of this many periods before are taken.
+/// Number of past periods whose tickets are accepted.
 const PREVIOUS: u64 = 2;
-/// And of one to come: clocks of routers differ.
+/// Number of future periods whose tickets are accepted, because routers' clocks differ.
 const AHEAD: u64 = 1;
 
 const PERIOD_BYTES: usize = 8;
 const NONCE_BYTES: usize = 24;
-/// Longest ticket in bytes that is looked at; ours have some hundred.
+/// Maximum ticket size in bytes; ours have a few hundred.
 const MAX_TICKET: usize = 16 * 1024;
 
 /// Seals and opens session tickets.
@@ -71,14 +71,14 @@ impl ProducesTickets for Tickets {
         true
     }
 
-    /// Shorter than the time that a ticket is taken.
+    /// Shorter than the time for which a ticket is accepted.
     fn lifetime(&self) -> u32 {
         u32::try_from(PERIOD * PREVIOUS).unwrap_or(u32::MAX)
     }
 
     fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
         let period = self.period();
-        // Random nonces of this length do not meet, however many routers make them.
+        // Random nonces of this length do not collide, however many routers generate them.
         let nonce: [u8; NONCE_BYTES] = rand::random();
         let sealed = self.cipher(period)?.encrypt(Nonce::from_slice(&nonce), plain).ok()?;
         Some([&period.to_be_bytes()[..], &nonce, &sealed].concat())

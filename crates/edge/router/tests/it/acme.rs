@@ -35,7 +35,7 @@ async fn router(routes: Vec<Route>) -> (Rig, Backend) {
     (Rig::start(routes, vec![members("s", &[backend.address])]).await, backend)
 }
 
-/// A server that verifies at this router.
+/// Starts an ACME server that validates challenges at this router.
 fn pebble(rig: &Rig) -> Pebble {
     Pebble::start(Options::new(rig.http().port(), rig.https().port()))
 }
@@ -47,7 +47,7 @@ fn settings(pebble: &Pebble) -> Settings {
         email: Some("operator@example.com".into()),
         roots: Some(vec![root]),
         challenges: vec![ChallengeKind::Http01, ChallengeKind::TlsAlpn01],
-        // Of minutes become fractions of a second.
+        // Shortened from minutes.
         pace: Pace { first_retry: Duration::from_millis(500), ..Pace::default() },
     }
 }
@@ -83,7 +83,7 @@ fn trust(pebble: &Pebble) -> Trust {
     Trust::new(CertificateDer::from_pem_slice(pebble.issuer_root().as_bytes()).expect("a root"))
 }
 
-/// Waits until this is so.
+/// Polls until the check returns a value.
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT * flynn_test_support::timeout::factor() * 2;
     loop {
@@ -95,7 +95,7 @@ async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     }
 }
 
-/// Waits until a client that trusts only this server gets the app's answer over HTTPS.
+/// Waits until a client that trusts only this server gets the app's response over HTTPS.
 async fn served(pebble: &Pebble, address: SocketAddr, domain: &str) {
     let trust = trust(pebble);
     let mut last = String::new();
@@ -107,7 +107,7 @@ async fn served(pebble: &Pebble, address: SocketAddr, domain: &str) {
     served.await;
 }
 
-/// What the folder has of a domain.
+/// Returns the stored record of a domain.
 async fn kept(folder: &Path, domain: &str) -> Option<Managed> {
     let store = FolderStore::open(folder.to_owned()).await.expect("the folder is ours");
     let contents = store.read().await.expect("the folder is ours");
@@ -128,7 +128,7 @@ async fn a_route_gets_its_certificate_by_http_without_a_restart() {
     let expiry = rig.metric("flynn_router_managed_certificate_expiry_timestamp_seconds{domain=\"shop.example.com\"} ");
     assert_eq!(expiry, Some(issued.not_after.timestamp() as f64));
     assert_eq!(rig.metric("flynn_router_acme_certificates_issued_total "), Some(1.0));
-    // Its challenge is over, and a route that comes later is served too.
+    // Its challenge is removed, and a route added later is served too.
     rig.set(automatic("other.example.com")).await;
     served(&pebble, rig.https(), "other.example.com").await;
     orders_of.stop().await;
@@ -165,7 +165,7 @@ async fn a_certificate_is_got_by_tls_where_that_is_wished() {
     served(&pebble, rig.https(), DOMAIN).await;
     let issued = kept(folder.path(), DOMAIN).await.and_then(|managed| managed.issued).expect("it is issued");
     assert_eq!((issued.challenge, pebble.orders()), (ChallengeKind::TlsAlpn01, 1));
-    // Without a pending challenge the protocol is none of ours.
+    // Without a pending challenge, the router does not support the protocol.
     let handshake = trust(&pebble).connect(rig.https(), DOMAIN, &["acme-tls/1"], rustls::ALL_VERSIONS).await;
     assert!(handshake.is_err());
     orders_of.stop().await;
@@ -189,7 +189,7 @@ async fn where_one_challenge_fails_the_other_one_is_tried_at_once() {
 #[tokio::test]
 async fn a_failed_order_is_told_and_tried_again_after_a_pause() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
-    // At first nobody listens where the authority asks; later the router does.
+    // The validation port is closed at first, and leads to the router later.
     let port = Refusing::new();
     let address = port.address();
     let pebble = Pebble::start(Options::new(address.port(), rig.https().port()));
@@ -217,7 +217,7 @@ async fn a_failed_order_is_told_and_tried_again_after_a_pause() {
     orders_of.stop().await;
 }
 
-/// Passes connections on.
+/// Forwards connections.
 async fn forward(from: SocketAddr, to: SocketAddr) -> JoinHandle<()> {
     let listener = TcpListener::bind(from).await.expect("the port is free again");
     tokio::spawn(async move {
@@ -241,7 +241,7 @@ async fn an_authority_that_is_away_or_has_forgotten_us_is_asked_again() {
     assert!(failure.last_error.contains(&pebble.directory()), "{failure:?}");
     pebble.restart();
     served(&pebble, rig.https(), DOMAIN).await;
-    // It loses all accounts, and gives certificates of another root.
+    // It loses all accounts and issues from a new root.
     pebble.restart();
     rig.set(automatic("other.example.com")).await;
     served(&pebble, rig.https(), "other.example.com").await;
@@ -259,7 +259,7 @@ async fn a_certificate_is_renewed_while_requests_are_served() {
     let (trust, mut seen, mut requests) = (trust(&pebble), BTreeSet::new(), 0);
     let mut open = trust.https(rig.https(), DOMAIN).await.expect("the certificate is good");
     until("three certificates were served", async || {
-        // Each is a handshake of its own that fails when the certificate has ended.
+        // Each makes a new handshake, which fails if the certificate has expired.
         let stream = trust.connect(rig.https(), DOMAIN, &["http/1.1"], rustls::ALL_VERSIONS).await;
         let stream = stream.expect("the certificate is good");
         seen.insert(stream.get_ref().1.peer_certificates().expect("there is one")[0].to_vec());
@@ -277,7 +277,7 @@ async fn a_certificate_is_renewed_while_requests_are_served() {
 async fn two_routers_with_one_folder_order_once_and_both_serve() {
     let (one, _backend) = router(vec![automatic(DOMAIN), automatic("b.example.com")]).await;
     let (two, _backend2) = router(vec![automatic(DOMAIN), automatic("b.example.com")]).await;
-    // The authority asks the first one, also while the second one orders.
+    // The certificate authority contacts the first router, even while the second one orders.
     let pebble = pebble(&one);
     let folder = tempfile::tempdir().expect("a folder");
     let second = Orders::start(&two, settings(&pebble), folder.path()).await;
@@ -312,7 +312,7 @@ async fn a_route_that_goes_and_comes_back_has_its_certificate_at_once() {
     until("its figures are gone", async || gone().await.then_some(())).await;
     rig.set(automatic(DOMAIN)).await;
     assert_eq!(trust.get(rig.https(), DOMAIN).await, Ok("200 app".into()));
-    // Without the wish the route has the certificate of its own, or none.
+    // Without a managed domain, the route uses its own certificate, if any.
     let manual = crate::tls::Authority::new();
     let own = crate::tls::with_certificate(route(DOMAIN, "s"), &manual.issue(&[DOMAIN]));
     rig.set(own.clone()).await;

@@ -1,4 +1,4 @@
-//! Backends: one that answers with its name and remembers what it saw, and ones that do what a test writes down.
+//! Test backends: one that responds with its name and records requests, and scripted ones.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ impl ReceivedRequest {
     }
 }
 
-/// A server that ends when it is dropped.
+/// A server that stops when it is dropped.
 pub(crate) struct Backend {
     pub(crate) address: SocketAddr,
     connections: Arc<AtomicUsize>,
@@ -49,12 +49,12 @@ impl Drop for Backend {
 }
 
 impl Backend {
-    /// Answers everything with its name.
+    /// Responds to every request with its name.
     pub(crate) async fn named(name: &'static str) -> Self {
         Self::answering(move |_| Response::new(Full::new(Bytes::from_static(name.as_bytes())))).await
     }
 
-    /// Answers with what `answer` makes of a request.
+    /// Responds with the result of the given function.
     pub(crate) async fn answering(
         answer: impl Fn(&ReceivedRequest) -> Response<Full<Bytes>> + Send + Sync + 'static,
     ) -> Self {
@@ -92,7 +92,7 @@ impl Backend {
         backend
     }
 
-    /// Does with each connection what a test writes down.
+    /// Runs `script` on each connection.
     pub(crate) async fn scripted<F>(script: impl Fn(Client) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
@@ -118,7 +118,7 @@ impl Backend {
         Self { address, connections, seen: Arc::default(), task }
     }
 
-    /// Connections taken so far.
+    /// Connections accepted so far.
     pub(crate) fn connections(&self) -> usize {
         self.connections.load(Ordering::SeqCst)
     }

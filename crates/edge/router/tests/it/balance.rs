@@ -6,7 +6,7 @@ use crate::backend::Backend;
 use crate::client::{Answer, Client};
 use crate::rig::{Rig, cookie_key, eventually, led, members, route, sticky};
 
-/// Asks with a cookie and gives the answer with the cookie that it sets.
+/// Sends a request with a cookie. Returns the response and the cookie that it sets.
 async fn ask(rig: &Rig, cookie: &str) -> (Answer, Option<String>) {
     let line = if cookie.is_empty() { String::new() } else { format!("Cookie: a=b; _backend={cookie}\r\n") };
     let answer = rig.client().await.ask(format!("GET / HTTP/1.1\r\nHost: example.com\r\n{line}\r\n")).await;

@@ -95,7 +95,7 @@ async fn a_client_that_leaves_ends_the_backends_request() {
 
 #[tokio::test]
 async fn a_connection_that_its_backend_closed_costs_no_request() {
-    // Each connection answers once and is closed in the very moment of the second request.
+    // Each connection responds once and closes just as the second request arrives.
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nb").await;
@@ -296,7 +296,7 @@ async fn an_early_answer_ends_no_upload() {
     client.send("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 4194304\r\n\r\n").await;
     assert_eq!(client.answer(false).await.text(), "early");
     client.send(vec![b'x'; 1 << 22]).await;
-    // The connection goes on behind the body.
+    // The connection stays usable after the body.
     let next = Backend::named("next").await;
     rig.members(members("s", &[next.address])).await;
     assert_eq!(client.get("example.com", "/").await.text(), "next");

@@ -10,7 +10,7 @@ use crate::backend::Backend;
 use crate::client::Client;
 use crate::rig::{Rig, WAIT_TIMEOUT, everything, members, route};
 
-/// Rounds of change; in each one backend dies with its connections, and another one comes.
+/// In each round, one backend dies with its connections and another is added.
 const ROUNDS: usize = 100;
 const CLIENTS: usize = 8;
 
@@ -38,9 +38,9 @@ async fn requests_survive_backends_that_die_and_routes_that_change() {
         });
     }
     for round in 0..ROUNDS {
-        // It dies first, as a killed process does; the router learns of it later, from others.
+        // It dies first, as a killed process does; the router is notified later.
         drop(others.remove(0));
-        // Each client goes on: a request that is slow would meet more dying backends than it is sent again.
+        // Wait until every client makes progress: a slow request would meet more dying backends than it has retries.
         let (begin, before) = (std::time::Instant::now(), answered());
         while answered().iter().zip(before).any(|(now, before)| *now == before) {
             assert!(clients.try_join_next().is_none(), "a client failed, see above");

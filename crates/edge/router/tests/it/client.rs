@@ -12,11 +12,11 @@ pub(crate) struct Client<S = TcpStream> {
     buffer: Vec<u8>,
 }
 
-/// A response as it came.
+/// A response as received.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
-    /// In the order of their coming, names in lower case.
+    /// In wire order, with lower-case names.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
     pub(crate) trailers: Vec<(String, String)>,
@@ -79,7 +79,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         answer
     }
 
-    /// Reads the head of a request, in the place of a backend; empty when the router has closed the connection.
+    /// Reads a request head, acting as a backend. Empty if the router has closed the connection.
     pub(crate) async fn head_of_request(&mut self) -> String {
         loop {
             if let Some(end) = find(&self.buffer, b"\r\n\r\n") {
@@ -115,7 +115,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         self.buffer.drain(..count).collect()
     }
 
-    /// Number of bytes that came with what was asked for; they are dropped.
+    /// Discards the bytes that were read ahead and returns their number.
     pub(crate) fn read_already(&mut self) -> usize {
         std::mem::take(&mut self.buffer).len()
     }
@@ -154,7 +154,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         }
     }
 
-    /// What comes up to the next CR LF; `None` at the end.
+    /// Reads up to the next CR LF. Returns `None` at EOF.
     pub(crate) async fn line(&mut self) -> Option<String> {
         loop {
             if let Some(end) = find(&self.buffer, b"\r\n") {
@@ -176,7 +176,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         true
     }
 
-    /// Reads on; false at the end, however it came.
+    /// Reads more bytes. Returns false on EOF or error.
     async fn more(&mut self) -> bool {
         let mut space = [0; 16 * 1024];
         match within(self.stream.read(&mut space)).await {

@@ -42,7 +42,7 @@ impl Controller {
         Self::registered(database, None).await
     }
 
-    /// One that others find in this discoverd.
+    /// Starts a controller that registers in this discoverd.
     async fn registered(database: &Database, discovery: Option<&flynn_discoverd_client::Client>) -> Self {
         let listener = TcpListener::bind((LOOPBACK, 0)).await.expect("a free port");
         let (address, shutdown) = (listener.local_addr().expect("it is bound"), CancellationToken::new());
@@ -147,7 +147,7 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Waits until the router's status says so.
+    /// Waits until the router's status matches `healthy`.
     async fn wait_until_healthy(&self, healthy: bool) {
         let api = self.rig.serving.api_address().expect("there is an API");
         let status = async || {
@@ -158,7 +158,7 @@ impl Cluster {
     }
 }
 
-/// Passes connections on, until it is told to cut them, and then refuses to.
+/// A proxy that can be switched to drop its connections and refuse new ones.
 struct Cut {
     address: SocketAddr,
     open: watch::Sender<bool>,
@@ -201,7 +201,7 @@ async fn routes_and_certificates_of_the_controller_are_served_as_they_change() {
     cluster.wait_until_served("a.example.com", true).await;
     let https = || authority.get(cluster.rig.https(), "a.example.com");
     assert_eq!(https().await, Ok("200 app".into()));
-    // What is not said of the certificate leaves it.
+    // An update without a certificate keeps the existing one.
     let other = Backend::named("other").await;
     let without = Route { service: "other".into(), ..route.clone().without_key() };
     cluster.controller.change(&cluster.app, &without).await;
@@ -259,7 +259,7 @@ async fn a_controller_that_moves_is_followed_to_where_it_is() {
         moved.delete(&cluster.app, &route).await;
         cluster.wait_until_served("b.org", false).await;
     }
-    // One that ends properly is left for another at once.
+    // After a clean shutdown, the router switches to another controller immediately.
     cluster.endpoints.send_replace(vec![cluster.controller.endpoint(), moved.endpoint()]);
     moved.stop().await;
     cluster.create(http_route("c.org")).await;
@@ -320,7 +320,7 @@ async fn a_change_before_the_first_event_of_a_stream_is_made_up_for() {
     let cut = Cut::to(controller.address).await;
     let through = endpoint(cut.address);
     let cluster = Cluster::of(database, controller, through, None).await;
-    // Streams that break before they brought anything.
+    // Streams that break before their first event.
     for round in 0..5 {
         cut.open.send_replace(false);
         let host = format!("{round}.org");
@@ -330,7 +330,7 @@ async fn a_change_before_the_first_event_of_a_stream_is_made_up_for() {
     }
 }
 
-/// A route of which no event tells.
+/// Inserts a route without an event.
 async fn insert_quietly(database: &Database, app: &App, domain: &str) {
     let insert = format!(
         "INSERT INTO http_routes (parent_ref, service, domain, path, drain_backends, leader, sticky)
@@ -398,7 +398,7 @@ async fn what_was_known_is_served_while_no_controller_answers() {
     eventually(1, async || known().await.len()).await;
     let Cluster { controller, database, app, endpoints, .. } = cluster;
     controller.stop().await;
-    // Another router, that never hears of a controller at first.
+    // A second router, which starts without a controller.
     let backend = Backend::named("app").await;
     let rig = Rig::start(Vec::new(), vec![members("s", &[backend.address])]).await;
     rig.tell(Change::Routes(known().await)).await;

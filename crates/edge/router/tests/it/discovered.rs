@@ -41,7 +41,7 @@ async fn instances_follow_discoverd_and_outlast_its_absence() {
         async move {
             let head = peer.head_of_request().await;
             if !head.starts_with("GET /services/s ") {
-                // A service of which discoverd says nothing.
+                // discoverd sends nothing for this service.
                 peer.is_closed().await;
                 return;
             }
@@ -88,7 +88,7 @@ async fn instances_follow_discoverd_and_outlast_its_absence() {
     for _ in 0..20 {
         assert_eq!(ask("example.com").await, "2", "who went away meanwhile is gone");
     }
-    // Without a route nobody is interested.
+    // A service without a route is not watched.
     changes.send(Change::Routes(vec![])).await.expect("the router takes changes");
     changes.send(Change::Members(members("s", &[]))).await.expect("the router takes changes");
     eventually("Not Found\n".to_owned(), async || ask("example.com").await).await;

@@ -110,7 +110,7 @@ async fn a_backend_is_drained_when_its_last_request_and_tunnel_are_over() {
     assert_eq!(subscriber.said(1).await, [format!("backend-down {address}")]);
     assert_eq!(rig.get("example.com").await, "503 Service Unavailable\n", "new requests find nobody");
     assert_eq!(request.bytes(4).await, b"1\r\nx", "the open request goes on");
-    // Another backend is told meanwhile: the drained one is not due before both have ended.
+    // Another backend is announced meanwhile. The first is not drained until both connections have closed.
     let other = crate::rig::Refusing::new();
     drop(request);
     rig.members(members("s", &[other.address()])).await;
@@ -131,7 +131,7 @@ async fn a_subscriber_that_reads_nothing_delays_nobody() {
         rig.members(members("s", &[])).await;
         awake.next().await;
     }
-    // Without types there is nothing to hear; the stream is open all the same.
+    // Without types, the stream stays open but has no events.
     let silence = tokio::time::timeout(Duration::from_millis(100), nothing.next()).await;
     assert!(silence.is_err());
 }
@@ -158,7 +158,7 @@ async fn a_backend_is_drained_when_the_former_process_has_released_it_too() {
     let mut subscriber = Subscriber::new(&rig, "backend-down,backend-drained").await;
     rig.members(members("s", &addresses[1..])).await;
     assert_eq!(subscriber.said(1).await, ["backend-down 10.0.0.1:1"]);
-    // What another one has released, or has under another job, says nothing of this one.
+    // Releasing another address, or the same address of another job, does not drain this backend.
     former.released("10.0.0.1:2 ".into());
     former.released("10.0.0.1:1 other-job".into());
     let early = tokio::time::timeout(Duration::from_millis(200), subscriber.next()).await;

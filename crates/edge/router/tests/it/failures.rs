@@ -1,4 +1,4 @@
-//! Backends that are not there, or fail.
+//! Missing and failing backends.
 
 use std::time::Duration;
 
@@ -166,7 +166,7 @@ async fn an_answer_that_is_no_http_is_a_failure_of_its_backend() {
 async fn a_backend_that_takes_nothing_is_waited_for_only_so_long() {
     let frozen = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
-        // It takes the begin of the body and no more, and goes when the router does.
+        // It reads only the start of the body and keeps the connection open.
         std::future::pending::<()>().await;
     })
     .await;

@@ -18,7 +18,7 @@ fn text(host: &str, backend: &Backend) -> String {
     )
 }
 
-/// How long it takes until the host has this answer, the file being written at once in one of two ways.
+/// Writes the file, in place or by rename, and returns the time until the host has the expected response.
 async fn served_after(
     path: &Path,
     text: &str,
@@ -70,7 +70,7 @@ async fn a_changed_file_is_served_and_a_bad_one_changes_nothing() {
     let before = ask().await;
     for bad in ["", "{\"routes\": 1}", &text("three", &one)[..40]] {
         std::fs::write(&path, bad).expect("the folder is ours");
-        // Several looks at the file: a bad one would have been taken over.
+        // Wait several polls, in which an invalid file would have been applied.
         tokio::time::sleep(Duration::from_millis(60)).await;
         assert_eq!(ask().await, before);
     }

@@ -36,8 +36,7 @@ impl Drop for Http2Backend {
 }
 
 impl Http2Backend {
-    /// Does with each request what a test writes down, and takes `most` at once on a connection. A connection takes so
-    /// many in all as `last` says.
+    /// Runs a handler for each request. A connection accepts `max` concurrent requests and `last` in total.
     async fn with<F>(
         most: u32,
         last: usize,
@@ -94,7 +93,7 @@ impl Http2Backend {
     }
 }
 
-/// Sends everything back that comes, as it comes, and then a status; what it saw of the request is in the head.
+/// Echoes the body as it arrives, then sends a status. The response head describes the request.
 async fn echo(request: Request<RecvStream>, mut response: Answering) {
     let (head, mut body) = request.into_parts();
     let te = head.headers.get("te").map_or("none", |te| te.to_str().expect("text"));
@@ -203,7 +202,7 @@ async fn requests_share_a_connection_until_it_is_full() {
         })
         .await;
         let rig = rig_of(&[backend.address]).await;
-        // The backend's first words are known with the first answer.
+        // The backend's SETTINGS are known after the first response.
         hold.add_permits(1);
         assert_eq!(rig.get("a.org").await, "200 ");
         let mut clients = Vec::new();
@@ -309,7 +308,7 @@ async fn a_client_that_leaves_ends_the_backends_stream_only() {
         let mut client = rig.client().await;
         let before = backend.requests();
         client.send("GET / HTTP/1.1\r\nHost: a.org\r\n\r\n").await;
-        // Of a request that is not with the backend yet, the backend never hears.
+        // Wait for the request to arrive, or the backend would never see it.
         eventually(before + 1, async || backend.requests()).await;
         drop(client);
         assert_eq!(within(leaves.recv()).await, Some(Reason::CANCEL));
@@ -326,14 +325,14 @@ async fn backends_that_refuse_or_speak_something_else_are_passed_over() {
     }
     rig.members(members("s", &[old.address])).await;
     assert_eq!(rig.get("a.org").await, "503 Service Unavailable\n");
-    // The route changes its mind.
+    // Switch the route's protocol.
     rig.set(route("a.org", "s")).await;
     assert_eq!(rig.get("a.org").await, "200 old");
 }
 
 #[tokio::test]
 async fn grpc_web_passes_byte_by_byte_over_either_version_of_http() {
-    // A message of all bytes in a frame, and the frame of the trailers behind it: both are the body's.
+    // A frame with every byte value, then the trailer frame. Both are part of the body.
     let message: Vec<u8> = (0..=255).cycle().take(70_000).collect();
     let framed = |flag: u8, bytes: &[u8]| {
         let size = u32::try_from(bytes.len()).expect("it is short").to_be_bytes();

@@ -10,10 +10,10 @@ use crate::client::Client;
 use crate::rig::{Rig, eventually, members, route, settings, within};
 use crate::tls::{Authority, with_certificate};
 
-/// Longer than the router needs to see the client's end.
+/// Longer than the router needs to see the client's EOF.
 const SLOW_RESPONSE_DELAY: Duration = Duration::from_millis(300);
 
-/// Answers each request with its body, `-` where it has none, and takes its time.
+/// Responds slowly with the request's body, or `-` if it has none.
 async fn slow_echo() -> Backend {
     Backend::scripted(async |mut backend| {
         loop {
@@ -40,7 +40,7 @@ async fn slow_echo() -> Backend {
     .await
 }
 
-/// Sends everything, closes the sending side at once, and reads all there is.
+/// Sends everything, half-closes immediately, and reads until EOF.
 async fn ask<S: AsyncRead + AsyncWrite + Unpin>(mut client: Client<S>, request: &str) -> String {
     client.send(request).await;
     within(client.stream.shutdown()).await.expect("half of the connection closes");
@@ -105,7 +105,7 @@ async fn a_client_that_is_gone_frees_its_backend() {
     let backend = Backend::scripted(move |mut backend| {
         let left = left.clone();
         async move {
-            // The router also connects to see whether the backend's host is there.
+            // The router also connects to check that the backend's host is reachable.
             if !backend.head_of_request().await.starts_with("GET ") {
                 return;
             }
@@ -124,7 +124,7 @@ async fn a_client_that_is_gone_frees_its_backend() {
         within(client.stream.shutdown()).await.expect("half of the connection closes");
         eventually(before + 1, async || backend.connections()).await;
         if is_last {
-            // It is waited for until its kernel says that nobody is there.
+            // The router keeps waiting until the client's kernel resets the connection.
             assert!(tokio::time::timeout(Duration::from_secs(2), leaves.recv()).await.is_err(), "it may be there");
             socket2::SockRef::from(&client.stream).set_linger(Some(Duration::ZERO)).expect("a setting");
         }

@@ -1,5 +1,4 @@
-//! Backends that take connections and answer nothing, as a stopped process does, others that only seem so, and such whose
-//! host is gone.
+//! Hung backends, which accept connections but never respond; slow backends; and backends on unreachable hosts.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +23,7 @@ async fn a_request_leaves_a_backend_that_hangs_unless_it_changes_something() {
     let (mut get, mut put) = (rig.client().await, rig.client().await);
     get.send("GET / HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
     put.send("PUT / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 0\r\n\r\n").await;
-    // Both wait there, and there is nobody else.
+    // Both requests wait on the only backend.
     eventually(true, async || silent.connections() >= 3).await;
     let good = Backend::named("good").await;
     rig.members(members("s", &[silent.address, good.address])).await;
@@ -65,7 +64,7 @@ async fn a_slow_answer_is_waited_for_where_a_ping_is_answered() {
     assert_eq!(other.connections(), 0);
 }
 
-/// A backend whose host loses its power: nobody takes a connection, and those that are there stay silent.
+/// A backend whose host can lose power: new connections time out, and existing ones stay silent.
 struct Doomed(TcpListener);
 
 impl Doomed {
@@ -81,14 +80,14 @@ impl Doomed {
         self.0.local_addr().expect("it is bound")
     }
 
-    /// Takes a request, on a connection of its own.
+    /// Accepts a connection and reads a request.
     async fn request(&self) -> Client {
         let mut peer = Client::new(within(self.0.accept()).await.expect("a connection").0);
         peer.head_of_request().await;
         peer
     }
 
-    /// Connections that nobody takes, so many that there is no place for another.
+    /// Fills the accept queue, so that further connections time out.
     async fn vanish(&self) -> Vec<TcpStream> {
         let mut queue = Vec::new();
         let connect = || tokio::time::timeout(Duration::from_millis(300), TcpStream::connect(self.address()));
@@ -118,7 +117,7 @@ async fn a_change_does_not_go_to_a_host_that_is_gone() {
     let (answer, _kept) = tokio::join!(rig.get("example.com"), answering);
     assert_eq!(answer, "200 last");
     let _queue = doomed.vanish().await;
-    // So long nothing was heard of it.
+    // Let the backend be silent for the idle threshold.
     tokio::time::sleep(Duration::from_secs(1)).await;
     rig.members(members("s", &[doomed.address(), good.address])).await;
     for _ in 0..10 {

@@ -1,4 +1,4 @@
-//! What becomes of headers. The rules themselves have their own tests; these see that they are applied.
+//! Checks that header rewriting is applied. The rules themselves have unit tests.
 
 use flynn_router::Settings;
 use http::Response;

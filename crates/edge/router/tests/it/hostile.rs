@@ -1,4 +1,4 @@
-//! Clients that send what is no HTTP, too much, or too slowly.
+//! Clients that send invalid HTTP, too much, or too slowly.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! HTTP/2 clients that are up to no good, frame by frame.
+//! Abusive HTTP/2 clients, frame by frame.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// An HPACK block of literals, none of which is remembered.
+/// An HPACK block of literals without indexing.
 fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in fields {
@@ -87,7 +87,7 @@ enum End {
 struct Http2(TlsStream<TcpStream>);
 
 impl Http2 {
-    /// A connection on which the client has said its first words.
+    /// Connects and sends the preface and SETTINGS.
     async fn begin(rig: &Rig, authority: &Authority) -> Self {
         let stream = authority.connect(rig.https(), "a.org", &["h2"], rustls::ALL_VERSIONS).await;
         let mut this = Self(stream.expect("a handshake"));
@@ -97,7 +97,7 @@ impl Http2 {
         this
     }
 
-    /// Sends as much as the router takes.
+    /// Sends as much as the router accepts.
     async fn send(&mut self, bytes: &[u8]) {
         let _ = within(self.0.write_all(bytes)).await;
         let _ = within(self.0.flush()).await;
@@ -133,10 +133,10 @@ impl Http2 {
     }
 }
 
-/// The status at the begin of a block, as h2 encodes it.
+/// Decodes the status at the start of a block, as h2 encodes it.
 fn status_of(block: &[u8]) -> u16 {
     match block {
-        // A size of the table of which nothing is used.
+        // Skip a dynamic table size update.
         [0x20..=0x3f, rest @ ..] => status_of(rest),
         [index @ 0x88..=0x8e, ..] => [200, 204, 206, 304, 400, 404, 500][usize::from(index - 0x88)],
         // A literal with the name of entry 8, Huffman-coded: digits 0 to 2 have five bits, 3 to 9 six.
@@ -242,7 +242,7 @@ async fn heads_that_are_too_large_are_refused() {
     assert_eq!(client.end_of(5).await, End::Answered(431), "too many bytes");
     assert_eq!(backend.seen().len(), 1);
 
-    // 4 KB that are remembered once and named 16,000 times: 64 MB for 20 KB.
+    // 4 KB indexed once and referenced 16,000 times: 20 KB expand to 64 MB.
     let mut bomb = block(&REQUEST);
     bomb.extend_from_slice(&[0x40, 1, b'x']);
     length(&mut bomb, 4000);
@@ -357,7 +357,7 @@ async fn a_stream_that_is_not_read_lets_its_backend_go_and_others_go_on() {
     eventually(Some(1.0), async || rig.metric(in_flight)).await;
     let slow = "flynn_router_clients_ended_total{reason=\"slow_response\"} ";
     eventually(Some(1.0), async || rig.metric(slow)).await;
-    // All streams of the connection are stalled: it ends.
+    // The connection closes, because all of its streams are stalled.
     while client.next().await.is_some() {}
     eventually(Some(0.0), async || rig.metric(in_flight)).await;
 }

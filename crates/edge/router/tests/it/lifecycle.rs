@@ -1,4 +1,4 @@
-//! Health, figures, and the end.
+//! Health checks, metrics and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +79,7 @@ async fn requests_that_run_at_the_end_are_finished() {
     finish.add_permits(1);
     let answer = running.answer(false).await;
     assert_eq!((answer.text().as_str(), answer.is_complete), ("ab", true));
-    // A request that was on its way is answered, and told that it was the last.
+    // A request in transit gets its response, and then the connection closes.
     assert!(idle.is_closed().await);
     within(drain).await.expect("the drain ends");
     eventually(true, async || tokio::net::TcpStream::connect(address).await.is_err()).await;

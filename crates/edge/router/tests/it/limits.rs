@@ -1,4 +1,4 @@
-//! What clients may not do too much, too slowly or at all.
+//! Limits on clients.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ async fn bodies_over_a_routes_limit_are_refused_however_they_come() {
     }
     assert_eq!(ended(&rig, "large_body"), Some(5.0));
     assert!(backend.seen().iter().all(|seen| seen.body.len() <= 1001));
-    // The broken request is the client's: the backend is not passed over.
+    // The client is to blame, so the backend is not ejected.
     assert_eq!(rig.get("example.com").await, "200 b");
 }
 
@@ -178,7 +178,7 @@ async fn a_client_has_only_so_many_connections() {
     assert!(refused.is_closed().await);
     assert_eq!(ended(&rig, "crowd"), Some(1.0));
     assert_eq!(from("127.0.0.2", rig.http()).await.get("example.com", "/").await.text(), "b", "others may");
-    // A trusted proxy has as many as it likes; who is behind it counts for itself.
+    // A trusted proxy has no limit; each client behind it is counted separately.
     let mut proxied = Vec::new();
     for _ in 0..5 {
         let mut client = from("127.0.0.9", rig.http()).await;

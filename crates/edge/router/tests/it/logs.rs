@@ -1,4 +1,4 @@
-//! What is told of requests when they are over: lines and figures.
+//! The access log and metrics of finished requests.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -39,7 +39,7 @@ impl<'a> MakeWriter<'a> for Book {
 }
 
 impl Book {
-    /// The book of this process; tests tell their lines apart by their hosts.
+    /// Returns the log of this process. Tests find their own lines by host name.
     fn open() -> Self {
         static BOOK: OnceLock<Book> = OnceLock::new();
         let open = || {
@@ -56,7 +56,7 @@ impl Book {
         book.lines().filter(|line| with.iter().all(|part| line.contains(part))).map(ToOwned::to_owned).collect()
     }
 
-    /// The one line with these parts, once it is there.
+    /// Waits for the single line that contains all of these parts.
     async fn line(&self, with: &[&str]) -> String {
         eventually(1, async || self.lines(with).len()).await;
         self.lines(with).remove(0)

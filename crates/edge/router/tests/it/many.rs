@@ -10,7 +10,7 @@ use crate::rig::{Rig, members, resident_bytes, route};
 use crate::tls::{Authority, Pair, with_certificate};
 
 const COUNT: usize = 10_000;
-/// A route whose certificate cannot be used, as each thousandth one.
+/// Every thousandth route, starting with this one, has an invalid certificate.
 const BAD: usize = 500;
 
 fn is_bad(n: usize) -> bool {

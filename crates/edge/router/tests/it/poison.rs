@@ -1,9 +1,8 @@
-//! A long random history of routes, certificates and services, many of them wrong: after it the router serves what a
-//! simple model says.
+//! After a long random history of valid and invalid routes, certificates and services, the router must match a model.
 //!
-//! `FLYNN_ROUTER_EVENTS=1000000` makes it long, and `FLYNN_ROUTER_SEED` repeats one that failed. Printed at the end: the
-//! longest time for which taking the events in let no other task run, in processor time, because a busy machine takes
-//! away the other kind.
+//! `FLYNN_ROUTER_EVENTS=1000000` makes it long, and `FLYNN_ROUTER_SEED` repeats a failed run. The test prints the
+//! longest time for which applying events blocked other tasks. That is CPU time, because wall time depends on the
+//! machine's load.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,10 +24,10 @@ use crate::tls::{Authority, Pair, with_certificate};
 
 const SERVICES: usize = 8;
 const DOMAINS: usize = 60;
-/// Events between two looks at what is served, at least; of a long history there are some hundred looks.
+/// Minimum number of events between two checks. A long history has a few hundred checks.
 const ROUND: usize = 500;
 
-/// What should be served.
+/// The expected state.
 #[derive(Default)]
 struct Model {
     /// By id.
@@ -88,7 +87,7 @@ impl History {
             good = with_certificate(good, pair);
         }
         if self.random.random_bool(0.1) {
-            // A certificate that is none spoils only itself.
+            // An invalid certificate affects nothing else.
             let cert = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into();
             good.certificate = Some(Certificate { cert, key: "key".into(), ..Certificate::default() });
         }
@@ -128,7 +127,7 @@ impl History {
         }
     }
 
-    /// The next event, which the model knows.
+    /// Generates the next event and applies it to the model.
     fn next(&mut self) -> Change {
         match self.random.random_range(0..1000) {
             0..400 => {
@@ -149,7 +148,7 @@ impl History {
                 Change::Members(membership)
             }
             _ => {
-                // A complete list, with wrong ones among the right. Those take nothing away from what was.
+                // A full list with some invalid routes, whose previous versions stay.
                 let mut routes: Vec<_> = (0..DOMAINS / 2).map(|_| self.good()).collect();
                 routes.sort_by(|a, b| a.id.cmp(&b.id));
                 routes.dedup_by(|a, b| a.id == b.id);
@@ -171,7 +170,7 @@ impl History {
     }
 }
 
-/// Looks at every domain.
+/// Checks every domain.
 async fn check(serving: &Serving, history: &History, round: usize) {
     let mut client = Client::connect(serving.addresses()[0]).await;
     for n in 0..DOMAINS {
@@ -194,7 +193,7 @@ fn processor_time() -> Duration {
     Duration::new(u64::try_from(now.tv_sec).unwrap_or_default(), u32::try_from(now.tv_nsec).unwrap_or_default())
 }
 
-/// Notes the longest time for which this thread ran without coming back to it.
+/// Records the longest time for which this thread ran without polling this task.
 async fn probe(stop: Arc<AtomicBool>, longest_us: Arc<AtomicU64>) {
     let mut last = processor_time();
     while !stop.load(Ordering::Relaxed) {
@@ -219,7 +218,7 @@ async fn only_the_poisoned_route_is_lost_in_a_random_history() {
         backends: backends.iter().map(|backend| backend.address).collect(),
         pairs: (0..20).map(|n| authority.issue(&[&format!("d{n}.org")])).collect(),
     };
-    // The control has a thread of its own, together with the probe.
+    // The snapshot builder shares a thread with the probe only.
     let (stop, longest_us) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let (sender, receiver) = std::sync::mpsc::channel();
     let (probe_stop, probe_longest) = (Arc::clone(&stop), Arc::clone(&longest_us));
@@ -240,7 +239,7 @@ async fn only_the_poisoned_route_is_lost_in_a_random_history() {
         for _ in 0..length {
             within(changes.send(history.next())).await.expect("the router takes changes");
         }
-        // A source of services tells all of a service that routes begin to name.
+        // A real source sends all instances of a service once a route names it.
         for membership in history.model.services.values() {
             within(changes.send(Change::Members(membership.clone()))).await.expect("the router takes changes");
         }
@@ -254,7 +253,7 @@ async fn only_the_poisoned_route_is_lost_in_a_random_history() {
     drop(serving);
 }
 
-/// Waits until all that was sent is served: a route that comes last is.
+/// Waits until all changes are applied, by sending one more route and waiting for it.
 async fn settle(serving: &Serving, changes: &flynn_router::source::Changes, round: usize) {
     let domain = format!("end{}.org", round % 2);
     let end = Route { maintenance: true, max_body_bytes: round as u64, ..route(&domain, "end") };

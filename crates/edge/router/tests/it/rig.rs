@@ -1,4 +1,4 @@
-//! A router on loopback and what it is told.
+//! A router on loopback, and helpers that send it changes.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -105,7 +105,7 @@ impl Rig {
         Client::connect(self.http()).await
     }
 
-    /// Tells the router something and waits until it is so.
+    /// Sends a change and waits until it is applied.
     pub(crate) async fn tell(&self, change: Change) {
         let mut applied = self.serving.applied();
         applied.mark_unchanged();
@@ -135,7 +135,7 @@ impl Rig {
         format!("{} {}", answer.status, answer.text())
     }
 
-    /// The value of a metric's line that begins so.
+    /// Returns the value of the metric line with this prefix.
     pub(crate) fn metric(&self, line: &str) -> Option<f64> {
         let text = self.metrics.encode();
         text.lines().find_map(|found| found.strip_prefix(line)?.trim().parse().ok())
@@ -157,7 +157,7 @@ pub(crate) fn tcp_route(port: u16, service: &str) -> Route {
     Route { kind: RouteKind::Tcp, id: format!("tcp-{port}"), port, service: service.into(), ..Route::default() }
 }
 
-/// All that a source of routes and services tells.
+/// Returns a change with all routes and services.
 pub(crate) fn everything(routes: Vec<Route>, services: Vec<Membership>) -> Change {
     Change::Everything { routes: routes.into_iter().map(Arc::new).collect(), services }
 }
@@ -171,7 +171,7 @@ pub(crate) fn led(service: &str, addresses: &[SocketAddr], leader: SocketAddr) -
     Membership { leader: Some(leader), ..members(service, addresses) }
 }
 
-/// An address on loopback that refuses connections: its port is bound, and nobody listens.
+/// A loopback address that refuses connections: its port is bound but not listening.
 pub(crate) struct Refusing(socket2::Socket);
 
 impl Refusing {
@@ -191,7 +191,7 @@ pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(WAIT_TIMEOUT, work).await.expect("this takes too long")
 }
 
-/// Asks again until the answer is as expected.
+/// Polls until the result equals `expected`.
 pub(crate) async fn eventually<T, F>(expected: T, mut ask: impl FnMut() -> F)
 where
     T: PartialEq + std::fmt::Debug,
@@ -208,7 +208,7 @@ where
     }
 }
 
-/// The most memory that this process has had so far.
+/// Returns this process's peak memory use.
 pub(crate) fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");

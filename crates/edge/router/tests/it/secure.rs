@@ -116,7 +116,7 @@ async fn all_usual_keys_are_presented() {
         (&["genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256"], "PRIVATE KEY"),
         (&["genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-384"], "PRIVATE KEY"),
         (&["genpkey", "-algorithm", "ed25519"], "PRIVATE KEY"),
-        // With its parameters before it, as openssl writes it unless told.
+        // With the parameters first, as openssl writes it by default.
         (&["ecparam", "-name", "prime256v1", "-genkey"], "EC PARAMETERS"),
     ] {
         let pair = made_by_openssl(folder.path(), generate);
@@ -149,13 +149,13 @@ fn a_pair_that_is_none_is_refused_with_words() {
     }
 }
 
-/// How a connection to a router came about, by a client that has been at others.
+/// Connects and returns whether the handshake was full or resumed.
 async fn kind(connector: &TlsConnector, rig: &Rig) -> HandshakeKind {
     let stream = TcpStream::connect(rig.https()).await.expect("the router listens");
     let name = ServerName::try_from("a.org").expect("a name");
     let stream = within(connector.connect(name, stream)).await.expect("a handshake");
     let kind = stream.get_ref().1.handshake_kind().expect("it is over");
-    // Tickets come behind the handshake.
+    // Tickets arrive after the handshake.
     assert_eq!(Client::new(stream).get("a.org", "/").await.status, 200);
     kind
 }

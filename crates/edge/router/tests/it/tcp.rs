@@ -13,7 +13,7 @@ use crate::backend::Backend;
 use crate::client::Client;
 use crate::rig::{LOOPBACK, Rig, eventually, led, members, settings, tcp_route, within};
 
-/// Greets, and when its client has ended says what it heard.
+/// Sends a greeting, and echoes the client's bytes after its EOF.
 async fn greeter(greeting: &'static str) -> Backend {
     Backend::scripted(move |mut backend| async move {
         backend.send(greeting).await;
@@ -23,7 +23,7 @@ async fn greeter(greeting: &'static str) -> Backend {
     .await
 }
 
-/// What a client that says `asdf` and ends gets to read; nothing when it is refused.
+/// Sends `asdf`, half-closes and returns the reply, or `None` if the connection is refused.
 async fn talk(port: u16) -> Option<String> {
     let stream = within(TcpStream::connect(SocketAddr::new(LOOPBACK, port))).await.ok()?;
     let mut client = Client::new(stream);

@@ -22,7 +22,7 @@ use crate::backend::Backend;
 use crate::client::Client;
 use crate::rig::{Rig, members, route, settings, within};
 
-/// An authority, and clients that trust it.
+/// A certificate authority for tests.
 pub(crate) struct Authority {
     pub(crate) issuer: CertifiedIssuer<'static, KeyPair>,
     trust: Trust,
@@ -36,7 +36,7 @@ impl std::ops::Deref for Authority {
     }
 }
 
-/// What a client needs to trust an authority.
+/// A client's trusted roots.
 pub(crate) struct Trust {
     pub(crate) roots: Arc<RootCertStore>,
 }
@@ -96,7 +96,7 @@ impl Trust {
         self.connect(address, name, &["http/1.1"], rustls::ALL_VERSIONS).await.map(Client::new)
     }
 
-    /// The answer over HTTPS for a name, or why there is none.
+    /// Returns the HTTPS response for a name, or the error.
     pub(crate) async fn get(&self, address: SocketAddr, name: &str) -> Result<String, String> {
         let mut client = self.https(address, name).await.map_err(|err| err.to_string())?;
         let answer = client.get(name, "/").await;
@@ -218,7 +218,7 @@ async fn old_versions_are_refused() {
     for version in rustls::ALL_VERSIONS {
         assert!(authority.connect(rig.https(), "a.org", &[], &[version]).await.is_ok(), "{version:?}");
     }
-    // A ClientHello of TLS 1.1 with AES128-SHA: the answer is a fatal alert `protocol_version`.
+    // A TLS 1.1 ClientHello with AES128-SHA must get the fatal alert `protocol_version`.
     let mut hello = vec![0x01, 0, 0, 0x2b, 0x03, 0x02];
     hello.extend([7; 32]);
     hello.extend([0, 0, 4, 0xc0, 0x13, 0, 0x2f, 1, 0]);

@@ -1,4 +1,4 @@
-//! WebSocket and other protocols behind an upgrade, and what is no upgrade.
+//! WebSocket and other upgrades, and requests that only look like upgrades.
 
 use tokio::io::AsyncWriteExt as _;
 
@@ -9,7 +9,7 @@ use crate::rig::{Rig, eventually, members, route, within};
 const UPGRADE: &str = "GET / HTTP/1.1\r\nHost: example.com\r\nConnection: Upgrade\r\nUpgrade: pinger\r\n\r\n";
 const SWITCHING: &str = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: pinger\r\n\r\n";
 
-/// A backend that answers requests with its protocol: a line back for a line, in capitals, until the client ends.
+/// A backend that upgrades, then echoes in upper case until the client closes.
 async fn shouting() -> Backend {
     Backend::scripted(async |mut backend| {
         loop {
@@ -39,7 +39,7 @@ async fn another_protocol_passes_both_ways_and_so_does_each_end() {
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
     assert_eq!(client.get("example.com", "/").await.text(), "b", "an ordinary request first");
-    // The first words come right behind the request.
+    // The first bytes follow the request immediately.
     client.send(format!("{UPGRADE}ping!")).await;
     let answer = client.head().await;
     assert_eq!((answer.status, answer.header("upgrade")), (101, Some("pinger")));

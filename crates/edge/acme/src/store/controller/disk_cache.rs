@@ -1,4 +1,4 @@
-//! Certificates on disk, for a router that starts while no controller answers: a file for each domain, for its owner only.
+//! Caches certificates on disk for a router that starts while no controller is reachable: one private file per domain.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use crate::managed::Managed;
 use crate::store::files::{self, Cache};
 use crate::store::{StoreError, blocking};
 
-/// Pause between two writes: changes that come together are written once.
+/// Minimum time between writes, which batches bursts of changes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A folder, and what it has.
+/// A directory and the records written to it.
 pub(super) struct DiskCache {
     folder: PathBuf,
     written: BTreeMap<Domain, Arc<Managed>>,
@@ -43,7 +43,7 @@ impl DiskCache {
         self.written.values()
     }
 
-    /// Writes what differs.
+    /// Writes changed records and deletes removed ones.
     async fn write(&mut self, now: BTreeMap<Domain, Arc<Managed>>) -> std::io::Result<()> {
         let gone: Vec<Domain> = self.written.keys().filter(|domain| !now.contains_key(*domain)).cloned().collect();
         for domain in gone {
@@ -66,7 +66,7 @@ fn file(folder: &Path, domain: &Domain) -> PathBuf {
     folder.join(format!("{domain}.json"))
 }
 
-/// Keeps what is known until nobody tells any more.
+/// Writes the issued certificates after every change, until the sender is dropped.
 pub(super) async fn keep(kept: Option<DiskCache>, mut known: watch::Receiver<RecordCache>) {
     let Some(mut kept) = kept else { return };
     let mut failed = false;
@@ -78,7 +78,7 @@ pub(super) async fn keep(kept: Option<DiskCache>, mut known: watch::Receiver<Rec
         };
         match kept.write(issued).await {
             Ok(()) => failed = false,
-            // Once: it goes on failing while the disk is full.
+            // Log only once: every write fails while the disk is full.
             Err(err) if !std::mem::replace(&mut failed, true) => {
                 let folder = kept.folder.display();
                 error!(%err, %folder, "certificates cannot be kept: a restart while no controller answers would be without");

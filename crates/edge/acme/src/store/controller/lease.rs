@@ -19,11 +19,10 @@ use crate::domain::Domain;
 use crate::managed::{KeyPem, Managed};
 use crate::store::{Account, ExternalAccount, Lease, StoreError};
 
-/// How often the controller hears that we are there. It forgets us after 15 s.
+/// The lease expires 15 s after its last renewal.
 const RENEW_INTERVAL: Duration = Duration::from_secs(4);
-/// How long a write waits for a controller that answers. A failover of the database takes less.
+/// How long a write is retried. A database failover takes less.
 const WRITE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long one answer may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Reason = Box<dyn std::error::Error + Send + Sync>;
@@ -32,26 +31,26 @@ pub(super) struct ControllerLease {
     shared: Arc<Shared>,
     term: i64,
     held: Arc<AtomicBool>,
-    /// Gives the lease back.
+    /// Releases the lease on drop.
     _stop: DropGuard,
 }
 
 impl ControllerLease {
-    /// Takes the lease unless another one has it. What others wrote before is known then.
+    /// Acquires the lease unless another router holds it, then fetches the earlier holders' writes.
     pub(super) async fn take(shared: &Arc<Shared>) -> Result<Option<Self>, ClientError> {
         let Some(endpoint) = Endpoint::choose(&mut shared.endpoints.clone(), None).await else { return Ok(None) };
         let client = endpoint.client();
         let holder = uuid::Uuid::new_v4().to_string();
         let Some(term) = client.take_acme_lease(&holder).await? else { return Ok(None) };
         let (held, stop) = (Arc::new(AtomicBool::new(true)), CancellationToken::new());
-        // Ends with the lease, which it gives back; where that cannot be, the lease runs out.
+        // The task releases the lease when it is dropped. If that fails, the lease expires.
         tokio::spawn(keep(Arc::clone(shared), holder, term, Arc::clone(&held), stop.clone()));
         let lease = Self { shared: Arc::clone(shared), term, held, _stop: stop.drop_guard() };
         shared.learn(&client).await?;
         Ok(Some(lease))
     }
 
-    /// Has a controller do something that may be done twice, and tries again for a while.
+    /// Sends an idempotent request, and retries it across controllers for [`WRITE_RETRY_TIMEOUT`].
     async fn ask<T, F>(&self, what: &str, ask: impl Fn(Client) -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, ClientError>> + Send,
@@ -93,7 +92,7 @@ impl ControllerLease {
     }
 }
 
-/// Keeps the lease until it is stopped, or another one has it. While no controller answers, none gives it to others.
+/// Renews the lease until it is stopped or lost. While no controller is up, no other router can acquire it.
 async fn keep(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBool>, stop: CancellationToken) {
     let mut endpoints = shared.endpoints.clone();
     let mut last = None;
@@ -103,7 +102,7 @@ async fn keep(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBo
             Ok(Ok(now)) if now == Some(term) => {}
             Ok(Ok(_)) => {
                 held.store(false, Ordering::Relaxed);
-                // Whoever waits for a change looks at the lease, too.
+                // Wake the engine, which checks the lease on every change.
                 shared.known.send_modify(|known| known.changes += 1);
                 return;
             }
@@ -152,7 +151,7 @@ impl Lease for ControllerLease {
         let term = self.term;
         let ask = move |client: Client| async move { client.acme_external_account(term).await };
         let account = self.ask("read the external account", ask).await?;
-        // The controller takes no key that is none.
+        // The controller has validated the key.
         Ok(ExternalAccount::new(account.eab_kid.as_deref().unwrap_or_default(), &account.eab_hmac_key))
     }
 

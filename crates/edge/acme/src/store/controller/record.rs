@@ -1,5 +1,4 @@
-//! Our record of a domain, in the parts that the controller keeps: the certificate as its API has it, and notes that it does
-//! not look into.
+//! Converts a domain's record to and from the controller's form: the API's certificate object and opaque notes.
 
 use std::sync::Arc;
 
@@ -14,11 +13,11 @@ use crate::challenge::{Challenge, ChallengeKind};
 use crate::domain::Domain;
 use crate::managed::{Failure, Issued, KeyPem, Managed, OpenOrder, RenewalWindow};
 
-/// What the API's object has no place for.
+/// Fields that the API's object lacks.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Notes {
-    /// URL of the directory of who issued the certificate.
+    /// The issuer's directory URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     directory: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,13 +42,14 @@ pub(super) fn write(managed: &Managed) -> (ManagedCertificate, Value) {
     (managed.into(), json!(notes))
 }
 
-/// Our record and the pending challenge. A certificate without notes, of another program, is taken to be of `directory`.
+/// Returns the record and its pending challenge. A certificate without notes comes from another program and is assumed
+/// to be issued by `directory`.
 pub(super) fn read(record: &AcmeRecord, domain: &Domain, directory: &str) -> (Managed, Option<Arc<Challenge>>) {
     let certificate = &record.certificate;
     let notes: Notes = noted(record.notes.as_ref(), domain).unwrap_or_default();
     let time = |time: flynn_types::time::GoTime| time.0.unwrap_or(DateTime::UNIX_EPOCH);
     let issued = (!certificate.cert.is_empty() && !certificate.key.is_empty()).then(|| {
-        // One that cannot be read is renewed at once, and presented as little as any other that is bad.
+        // An unparsable certificate counts as expired and is renewed immediately. The router does not serve it.
         let validity = chain::validity(&certificate.cert);
         let (not_before, not_after) = validity
             .map_or((DateTime::UNIX_EPOCH, DateTime::UNIX_EPOCH), |validity| (validity.not_before, validity.not_after));
@@ -75,7 +75,7 @@ pub(super) fn read(record: &AcmeRecord, domain: &Domain, directory: &str) -> (Ma
     (managed, noted(record.challenge.as_ref(), domain).map(Arc::new))
 }
 
-/// What was noted. Notes that mean nothing are as good as none: the order is made anew.
+/// Parses stored JSON. Invalid JSON is logged and treated as missing, which leads to a new order.
 fn noted<T: for<'de> Deserialize<'de>>(value: Option<&Value>, domain: &Domain) -> Option<T> {
     let read = T::deserialize(value.filter(|value| !value.is_null())?);
     read.inspect_err(|err| error!(%domain, %err, "notes about an automatic certificate cannot be read")).ok()

@@ -16,7 +16,7 @@ async fn open(folder: &Path) -> FolderStore {
     FolderStore::open(folder.to_owned()).await.unwrap()
 }
 
-/// What the store has when this is so.
+/// Waits until the store's contents satisfy `done`, and returns them.
 async fn until(store: &FolderStore, done: impl Fn(&Contents) -> bool) -> Contents {
     let limit = std::time::Instant::now() + Duration::from_secs(20);
     loop {
@@ -90,7 +90,7 @@ async fn a_damaged_record_fails_itself_only_and_is_kept_aside() {
     {
         std::fs::write(certificates.join(format!("{name}.json")), text).unwrap();
     }
-    // An unfinished write is no record.
+    // A temporary file is not a record.
     std::fs::write(certificates.join(".good.example.com.json.5f2c"), "{").unwrap();
     let contents = store.read().await.unwrap();
     assert_eq!(contents.certificates.keys().map(Domain::as_str).collect::<Vec<_>>(), ["good.example.com"]);

@@ -26,13 +26,13 @@ use crate::backend::Pool;
 use crate::backend::{NoAnswer, UploadBody, dial};
 use crate::service::Backend;
 
-/// Bytes read at once at first: a head and a small body.
+/// Initial read size in bytes: enough for a head and a small body.
 pub(super) const SPACE: usize = 16 * 1024;
 
-/// A connection without a request.
+/// An idle connection.
 pub(crate) struct Connection(pub(super) TcpStream);
 
-/// Where a connection goes when its response was read to the end.
+/// The pool that takes a connection back once its response is fully read.
 pub(crate) struct PoolReturn {
     pub(crate) pool: Rc<Pool>,
     pub(crate) backend: Arc<Backend>,
@@ -43,16 +43,15 @@ impl Connection {
         dial(address, limit).await.map(Self)
     }
 
-    /// Whether its backend has left it, or has said what nobody asked for. `force_peek`: also when that happened in this moment,
-    /// which costs a system call.
+    /// Whether the backend has closed the connection or sent unexpected bytes.
     pub(crate) fn is_stale(&self, force_peek: bool) -> bool {
         let is_told = self.0.poll_read_ready(&mut Context::from_waker(Waker::noop())).is_ready();
         let peek = || SockRef::from(&self.0).peek(&mut [MaybeUninit::uninit()]);
         (is_told || force_peek) && !peek().is_err_and(|err| err.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// Sends a request and waits for the head of its response. The rest of the request is sent meanwhile, and after that as
-    /// well.
+    /// Sends a request and waits for the response head. The request body is sent concurrently, also after the head
+    /// arrives.
     pub(crate) async fn send(
         self,
         head: &Parts,
@@ -82,7 +81,7 @@ impl Connection {
     }
 }
 
-/// Polls both ways until the head of the response is there.
+/// Writes the request and reads the response until the response head is complete.
 fn poll_answer(
     cx: &mut Context<'_>,
     stream: &mut TcpStream,
@@ -90,7 +89,7 @@ fn poll_answer(
     reader: &mut Reader,
     method: &Method,
 ) -> Poll<io::Result<Answer>> {
-    // A backend may refuse a request without reading all of it, and what it said is there to be read.
+    // A backend may reject a request without reading all of it, so read its response even after a write error.
     let failed = match sending.poll(cx, stream) {
         Poll::Ready(Err(err)) if sending.is_unsent() => return Poll::Ready(Err(err)),
         Poll::Ready(sent) => sent.err(),
@@ -112,7 +111,7 @@ fn poll_answer(
     }
 }
 
-/// Reads what is there, up to `space` bytes; nothing at the end. While nothing is there it holds no memory.
+/// Reads up to `read_size` bytes; an empty result means EOF. Allocates only when the socket is readable.
 pub(super) fn poll_piece<S: AsyncRead + Unpin>(
     cx: &mut Context<'_>,
     stream: &mut S,
@@ -125,11 +124,11 @@ pub(super) fn poll_piece<S: AsyncRead + Unpin>(
     Poll::Ready(Ok(piece.freeze()))
 }
 
-/// Sends what is left of a request whose response has begun. Its client may take its time, and may leave, of which the
-/// backend learns by the connection's early end.
+/// Sends the rest of a request whose response has started. The client may be slow or disconnect; the backend sees a
+/// disconnect as an early EOF.
 async fn send_rest(mut stream: OwnedWriteHalf, mut sending: Sending) {
     match poll_fn(|cx| sending.poll(cx, &mut stream)).await {
-        // The end of this direction would tell some backends that nobody waits for the rest of the response.
+        // Some backends treat a half-close as a cancelled request.
         Ok(()) => stream.forget(),
         Err(err) => debug!(%err, "the rest of a request was not sent"),
     }

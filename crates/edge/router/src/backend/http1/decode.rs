@@ -1,4 +1,4 @@
-//! From the bytes behind a response's head to its body. Pure.
+//! Decodes a response body from the bytes after its head. Pure.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use crate::guard::MAX_FIELDS;
 /// How a body is delimited, and how far it was read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decoder {
-    /// Nothing is left, or there was nothing.
+    /// The body is complete, or the response has none.
     Over,
     /// This many bytes are left.
     Length(u64),
@@ -26,10 +26,10 @@ pub(super) enum Decoder {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decoded {
     Data(Bytes),
-    /// Behind them is nothing.
+    /// The body ends with them.
     Trailers(HeaderMap),
     End,
-    /// All that came was used; there will be more.
+    /// The input is consumed, and the body is incomplete.
     More,
 }
 
@@ -46,7 +46,7 @@ impl Decoder {
         *self == Self::Over
     }
 
-    /// The next piece of the body in what has come. It is taken from there; what stays belongs to no body.
+    /// Takes the next part of the body from `input`. Bytes after the end of the body stay in `input`.
     pub(super) fn decode(&mut self, came: &mut Bytes) -> io::Result<Decoded> {
         loop {
             if self.is_over() {
@@ -85,7 +85,7 @@ impl Decoder {
         }
     }
 
-    /// The backend has closed the connection.
+    /// Handles EOF from the backend. Fails if the body is incomplete.
     pub(super) fn closed(&mut self) -> io::Result<()> {
         match self {
             Self::Over | Self::UntilClose => {
@@ -100,7 +100,7 @@ impl Decoder {
     }
 }
 
-/// The fields of a trailer section, with its last line.
+/// Parses a trailer section, including its final empty line.
 fn trailer_fields(section: &Bytes) -> io::Result<HeaderMap> {
     let mut space = [httparse::EMPTY_HEADER; MAX_FIELDS];
     let Ok(httparse::Status::Complete((_, parsed))) = httparse::parse_headers(section, &mut space) else {
@@ -109,7 +109,7 @@ fn trailer_fields(section: &Bytes) -> io::Result<HeaderMap> {
     fields(parsed, section)
 }
 
-/// Fields that were parsed from these bytes, whose memory they share.
+/// Builds a header map whose values share the memory of `bytes`, from which they were parsed.
 pub(super) fn fields(parsed: &[httparse::Header<'_>], bytes: &Bytes) -> io::Result<HeaderMap> {
     let mut fields = HeaderMap::with_capacity(parsed.len());
     for field in parsed {
@@ -119,7 +119,7 @@ pub(super) fn fields(parsed: &[httparse::Header<'_>], bytes: &Bytes) -> io::Resu
     Ok(fields)
 }
 
-/// What is wrong with a response.
+/// Returns the error for a malformed response.
 pub(super) fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
@@ -128,7 +128,7 @@ pub(super) fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>
 mod tests {
     use super::*;
 
-    /// The body of a stream that comes in pieces of `size` bytes, its trailers, and what was left behind it.
+    /// Decodes `stream` in reads of `size` bytes. Returns the body, its trailers and the bytes after them.
     fn run(mut decoder: Decoder, stream: &[u8], size: usize) -> io::Result<(Vec<u8>, HeaderMap, Vec<u8>)> {
         let (mut body, mut trailers, mut rest) = (Vec::new(), HeaderMap::new(), Vec::new());
         for piece in stream.chunks(size) {

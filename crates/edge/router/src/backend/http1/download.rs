@@ -1,4 +1,4 @@
-//! A response's body on its way from its backend.
+//! Streams a response body from a backend, then returns the connection to the pool.
 
 use std::io::{self, Cursor};
 use std::pin::Pin;
@@ -13,31 +13,30 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use super::connection::{Connection, PoolReturn, SPACE, poll_piece};
 use super::decode::{Decoded, Decoder};
 
-/// Most bytes read at once.
 const MOST_SPACE: usize = 128 * 1024;
 
-/// Where a response comes from.
+/// The socket that a response is read from.
 pub(super) enum Source {
     Whole(TcpStream),
     /// The request is still being sent.
     Half(OwnedReadHalf),
 }
 
-/// A connection that has left HTTP.
+/// A connection that was upgraded from HTTP to another protocol.
 pub(crate) type Tunnel = Join<Chain<Cursor<Bytes>, OwnedReadHalf>, OwnedWriteHalf>;
 
 /// The body of a response.
 pub(crate) struct Download {
     /// `None` when nothing more is read from it.
     source: Option<Source>,
-    /// `None` when the connection ends with this response.
+    /// `None` if the connection closes after this response.
     home: Option<PoolReturn>,
-    /// What has come and was not passed on.
+    /// Bytes that were read but not yet forwarded.
     came: Bytes,
     decoder: Decoder,
-    /// Bytes to read at once: more while they all come.
+    /// Doubles whenever a read fills the buffer.
     space: usize,
-    /// Why there is no more of it, not told yet.
+    /// An error that the next poll returns.
     failure: Option<io::Error>,
 }
 
@@ -56,14 +55,14 @@ impl Download {
         this
     }
 
-    /// Both ways of a connection whose response has switched to another protocol, for which this was made.
+    /// Returns both directions of an upgraded connection. The body must have been created with `is_tunnel`.
     pub(crate) fn into_tunnel(self) -> Option<Tunnel> {
         let Some(Source::Whole(stream)) = self.source else { return None };
         let (reads, writes) = stream.into_split();
         Some(tokio::io::join(Cursor::new(self.came).chain(reads), writes))
     }
 
-    /// Lets go of the connection once the body is over.
+    /// Releases the connection once the body is complete, into the pool if it is reusable.
     fn leave_when_over(&mut self) {
         if self.decoder.is_over()
             && let (Some(Source::Whole(stream)), Some(home), true) =
@@ -116,7 +115,7 @@ impl Body for Download {
         match ready!(this.poll_next(cx)) {
             Ok(frame) => Poll::Ready(frame.map(Ok)),
             Err(err) => {
-                // A moment for what came before it: who hears of a failure drops what is not written yet.
+                // Yield once so that earlier data is flushed: hyper drops unwritten data when it sees an error.
                 this.failure = Some(err);
                 cx.waker().wake_by_ref();
                 Poll::Pending

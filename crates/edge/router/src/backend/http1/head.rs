@@ -1,4 +1,4 @@
-//! Heads of requests and of responses (RFC 9112 sections 2 to 6). Pure.
+//! Writes request heads and parses response heads (RFC 9112 sections 2 to 6). Pure.
 
 use std::io::{self, Write as _};
 use std::mem::MaybeUninit;
@@ -22,14 +22,14 @@ pub(super) fn write_request(head: &Parts, out: &mut Vec<u8>) {
     out.push(b' ');
     match (head.uri.scheme(), head.uri.path_and_query()) {
         (None, Some(target)) => out.extend_from_slice(target.as_str().as_bytes()),
-        // Into memory, which takes all.
+        // Writing to a `Vec` cannot fail.
         _ => drop(write!(out, "{}", head.uri)),
     }
     out.extend_from_slice(b" HTTP/1.1\r\n");
     write_fields(&head.headers, out);
 }
 
-/// Writes fields and the empty line behind them.
+/// Writes headers and the empty line after them.
 pub(super) fn write_fields(fields: &HeaderMap, out: &mut Vec<u8>) {
     for (name, value) in fields {
         out.extend_from_slice(name.as_str().as_bytes());
@@ -40,30 +40,30 @@ pub(super) fn write_fields(fields: &HeaderMap, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// The head of a response, and what is known by it.
+/// A parsed response head, with the framing that it implies.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) response: Response<()>,
     pub(super) body: Decoder,
-    /// Whether the backend takes another request on the connection.
+    /// Whether the backend accepts another request on the connection.
     pub(super) goes_on: bool,
-    /// What has come behind the head.
+    /// Bytes that were read after the head.
     pub(super) rest: Bytes,
 }
 
-/// Puts the head of a response together, and passes over interim ones.
+/// Assembles a response head and skips interim (1xx) responses.
 #[derive(Default)]
 pub(super) struct Reader {
     held: BytesMut,
 }
 
 impl Reader {
-    /// Takes in what came next; returns the answer to a request with this method once its head is complete.
+    /// Adds the next bytes. Returns the response head once it is complete; `method` is the request's.
     pub(super) fn feed(&mut self, piece: Bytes, method: &Method) -> io::Result<Option<Answer>> {
         let mut bytes = if self.held.is_empty() {
             piece
         } else {
-            // Parsed anew only behind a line's end, of which a head has few: a slow backend costs little.
+            // Parse again only after a line ends. A head has few lines, so a slow backend costs little.
             let is_new_line = piece.contains(&b'\n');
             self.held.extend_from_slice(&piece);
             if !is_new_line {
@@ -88,12 +88,12 @@ impl Reader {
     }
 }
 
-/// Refuses a head that is so long, or that has no end after this many bytes.
+/// Fails if a complete or partial head of this length exceeds the limit.
 fn limited(length: usize) -> io::Result<()> {
     if length > MAX_HEAD { Err(invalid("its head is too long")) } else { Ok(()) }
 }
 
-/// The head at the begin of `bytes` and its length; `None` while it is incomplete.
+/// Returns the head at the start of `bytes` and its length, or `None` while it is incomplete.
 fn parse(bytes: &Bytes) -> io::Result<Option<(usize, Response<()>)>> {
     let mut space = [const { MaybeUninit::uninit() }; MAX_FIELDS];
     let mut parsed = httparse::Response::new(&mut []);
@@ -134,7 +134,7 @@ fn framing(response: &mut Response<()>, method: &Method) -> io::Result<Decoder> 
         }
         let last = last.as_bytes().rsplit(|byte| *byte == b',').next().unwrap_or_default();
         let is_chunked = last.trim_ascii().eq_ignore_ascii_case(b"chunked");
-        // A length beside it counts for nothing, and would mislead who is next.
+        // Transfer-Encoding overrides Content-Length, which would mislead the next hop.
         headers.remove(CONTENT_LENGTH);
         return Ok(if is_chunked { Decoder::chunked() } else { Decoder::UntilClose });
     }

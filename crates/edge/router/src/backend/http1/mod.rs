@@ -4,8 +4,8 @@
 //!  head, upload ──► Sending ──► socket ──► Reader ──► Download ──► home, into the pool
 //! ```
 //!
-//! All of it runs in the task of the client's request. A task of the connection's own, as general clients have one, would
-//! cost each request two changes of task and the channels between them, which is more than all that happens here.
+//! Everything runs in the task of the client's request. General-purpose clients use a task per connection, which costs
+//! each request two task switches and the channels between them: more than all the work done here.
 
 mod connection;
 mod decode;

@@ -1,4 +1,4 @@
-//! A response that is read from memory in pieces, for tests and the fuzzer: where the network cuts it makes no difference.
+//! Parses a response from memory in small reads. Tests and the fuzzer check that read boundaries make no difference.
 
 use bytes::Bytes;
 use http::Method;
@@ -6,18 +6,16 @@ use http::Method;
 use super::decode::{Decoded, Decoder};
 use super::head::Reader;
 
-/// What somebody who reads to the end learns.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ParsedResponse {
     status: u16,
     fields: usize,
     body: Vec<u8>,
     trailers: usize,
-    /// Whether the body came to its end.
     is_whole: bool,
 }
 
-/// The response to a GET in `bytes`, of which `size` come at a time. `None` when there is no whole head.
+/// Parses `bytes` as the response to a GET, `size` bytes at a time. Returns `None` without a complete, valid head.
 pub(crate) fn read(bytes: &[u8], size: usize) -> Option<ParsedResponse> {
     let (mut reader, mut body, mut seen) = (Reader::default(), None, ParsedResponse::default());
     for piece in bytes.chunks(size.max(1)) {
@@ -37,7 +35,7 @@ pub(crate) fn read(bytes: &[u8], size: usize) -> Option<ParsedResponse> {
     Some(seen)
 }
 
-/// Whether it may go on.
+/// Returns false if the body is malformed.
 fn decode(decoder: &mut Decoder, came: &mut Bytes, seen: &mut ParsedResponse) -> bool {
     loop {
         match decoder.decode(came) {

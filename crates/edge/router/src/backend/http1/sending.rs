@@ -1,4 +1,4 @@
-//! A request on its way to its backend.
+//! Writes a request to a backend.
 
 use std::io;
 use std::pin::Pin;
@@ -13,12 +13,12 @@ use tokio::io::AsyncWrite;
 use super::head::{write_fields, write_request};
 use crate::backend::UploadBody;
 
-/// Pieces up to this size in bytes are copied behind their frame: cheaper than to write several buffers.
+/// Data up to this size in bytes is copied after its chunk header, which is cheaper than a vectored write.
 const SMALL: usize = 4096;
 
-/// Writes the head, and then the body as it comes.
+/// Writes the head, then the body as it arrives.
 pub(super) struct Sending {
-    /// The head, or what comes before a piece of the body; written up to `written`.
+    /// The request head or a chunk header. Its first `written` bytes are sent.
     before: Vec<u8>,
     written: usize,
     piece: Bytes,
@@ -32,15 +32,15 @@ pub(super) struct Sending {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     New,
-    /// Nothing has left, but what there was of the body is in the buffers.
+    /// Nothing is sent yet, but the first part of the body is buffered if it was available.
     Filled,
     Begun,
-    /// The client did not send all.
+    /// The client did not send the whole body.
     Broken,
 }
 
 impl Sending {
-    /// A body has the length that the head says, or is sent in chunks.
+    /// The body is chunked unless the head has a Content-Length.
     pub(super) fn new(head: &Parts, body: UploadBody) -> Self {
         let mut before = Vec::with_capacity(1024);
         write_request(head, &mut before);
@@ -49,12 +49,12 @@ impl Sending {
         Self { before, written: 0, piece: Bytes::new(), after: b"", body, is_chunked, state: State::New }
     }
 
-    /// Whether the backend has all.
+    /// Whether the whole request is written.
     pub(super) fn is_over(&self) -> bool {
         self.body.is_none() && self.is_written() && self.state != State::Broken
     }
 
-    /// Whether nothing of it has left.
+    /// Whether no byte was written yet.
     pub(super) fn is_unsent(&self) -> bool {
         matches!(self.state, State::New | State::Filled)
     }
@@ -63,12 +63,12 @@ impl Sending {
         self.written == self.before.len() && self.piece.is_empty() && self.after.is_empty()
     }
 
-    /// Goes on as far as the client and the backend let it.
+    /// Writes until the request is complete, or the client or the backend blocks.
     pub(super) fn poll<S: AsyncWrite + Unpin>(&mut self, cx: &mut Context<'_>, stream: &mut S) -> Poll<io::Result<()>> {
         match self.state {
             State::New => {
                 self.state = State::Filled;
-                // A small body that is there leaves together with the head.
+                // Send a small body that has already arrived together with the head.
                 let _ = self.poll_body(cx)?;
             }
             State::Broken => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
@@ -110,13 +110,13 @@ impl Sending {
         self.after = &self.after[count - of_before - of_piece..];
     }
 
-    /// Takes the next piece of the body into the buffers.
+    /// Buffers the next frame of the body.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(body) = &mut self.body else { return Poll::Ready(Ok(())) };
         let frame = match ready!(Pin::new(&mut *body).poll_frame(cx)).transpose() {
             Ok(frame) => frame,
             Err(err) => {
-                // What would follow, an end, is none.
+                // Another poll would return the end of the body, which must not pass for a complete request.
                 self.state = State::Broken;
                 return Poll::Ready(Err(io::Error::other(err)));
             }
@@ -128,7 +128,7 @@ impl Sending {
         }
         match frame.map(Frame::into_data) {
             Some(Ok(data)) if !data.is_empty() => self.put(data),
-            // Only chunks have a place for trailers.
+            // Only chunked bodies can carry trailers.
             Some(Err(frame)) if self.is_chunked => {
                 if let Ok(trailers) = frame.into_trailers() {
                     self.body = None;

@@ -1,11 +1,11 @@
-//! Whether the controller is heard.
+//! Tracks whether the router is connected to the controller.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What is known of the contact with the controller. A router whose routes come from elsewhere never has one.
+/// The state of the connection to the controller. A router with another route source never connects.
 #[derive(Debug, Default)]
 pub struct Contact(watch::Sender<State>);
 
@@ -18,12 +18,12 @@ enum State {
 }
 
 impl Contact {
-    /// All routes are known, and changes are heard.
+    /// Records that all routes are known and the event stream is open.
     pub(super) fn mark_connected(&self) {
         self.0.send_replace(State::Listed);
     }
 
-    /// Changes are not heard any more. What was lost already stays lost since then.
+    /// Records that the event stream is lost. Repeated calls keep the time of the first.
     pub(super) fn mark_disconnected(&self) {
         self.0.send_if_modified(|state| match state {
             State::Listed => {
@@ -36,11 +36,11 @@ impl Contact {
 
     /// Waits until all routes are known for the first time.
     pub async fn first(&self) {
-        // The sender is ours.
+        // Cannot fail: `self` owns the sender.
         let _ = self.0.subscribe().wait_for(|state| !matches!(state, State::Never)).await;
     }
 
-    /// How long changes have not been heard; nothing as long as they are, or never were.
+    /// Returns the time since the connection was lost, or `None` if it is up or never was.
     pub(crate) fn lost_for(&self) -> Option<Duration> {
         let state = *self.0.borrow();
         match state {

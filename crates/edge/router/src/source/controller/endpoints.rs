@@ -7,10 +7,10 @@ use tokio::sync::watch;
 
 /// The service of controllers in discoverd.
 const SERVICE: &str = "controller";
-/// Metadata of their instances: a key of the API.
+/// The instance metadata entry that holds an API key.
 const AUTH_KEY: &str = "AUTH_KEY";
 
-/// Follows the controllers in discoverd until nobody listens. Their key is that of their metadata, unless one is given.
+/// Publishes the controllers in discoverd until all receivers are dropped. `key` overrides the keys in their metadata.
 pub async fn locate(client: Client, key: Option<String>, endpoints: watch::Sender<Vec<Endpoint>>) {
     let mut watch = client.watch(SERVICE);
     let mut complete = false;
@@ -19,7 +19,7 @@ pub async fn locate(client: Client, key: Option<String>, endpoints: watch::Sende
             event = watch.next() => event,
             () = endpoints.closed() => return,
         };
-        // Before the first replay is over the view lacks instances that are there.
+        // The view is incomplete until the first replay has finished.
         complete |= event.kind == EventKind::Current;
         if complete {
             let now = endpoints_of(watch.view(), key.as_deref());
@@ -32,7 +32,7 @@ pub async fn locate(client: Client, key: Option<String>, endpoints: watch::Sende
     }
 }
 
-/// One without a key is of no use.
+/// Skips instances without a key.
 fn endpoints_of(view: &View, key: Option<&str>) -> Vec<Endpoint> {
     let usable = view.instances.values().filter_map(|instance| {
         let key = key.or_else(|| instance.meta.get(AUTH_KEY).map(String::as_str))?;

@@ -1,7 +1,7 @@
-//! The last known routes on disk, for a router that starts while no controller answers.
+//! Caches the routes on disk, for a router that starts while no controller is reachable.
 //!
-//! The file is JSON, `{"version": 1, "routes": [...]}` with routes as the controller writes them, and only its owner may
-//! read it: there are keys of certificates in it. It is replaced as a whole, and synced first.
+//! The file is JSON, `{"version": 1, "routes": [...]}`, with routes in the controller's format. Only its owner may read
+//! it, because it contains private keys. It is replaced atomically.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,12 +19,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::error;
 
 const VERSION: u32 = 1;
-/// Pause between two writes, in times of what the last one took: many changes that come together are written once, and a
-/// single one soon.
+/// Delay after a write, as a multiple of its duration. Bursts of changes are batched, and a single change is written
+/// soon.
 const WRITE_DELAY_FACTOR: u32 = 10;
 const MAX_WRITE_DELAY: Duration = Duration::from_secs(10);
 
-/// Why a file gives no routes.
+/// Why the cache cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum KeptError {
     #[error("read the kept routes in {}", path.display())]
@@ -57,20 +57,19 @@ struct Written<'a> {
 type Routes = BTreeMap<String, Arc<Route>>;
 
 impl RouteCache {
-    /// The file may be missing, its folder not.
+    /// The file may be missing, but its directory must exist.
     pub fn new(path: PathBuf) -> Self {
         Self { path }
     }
 
-    /// Where they are.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The routes that were known last; `None` when none were kept yet. One that cannot be read is left out.
+    /// Returns the cached routes, or `None` if there is no file yet. Skips routes that cannot be parsed.
     ///
     /// # Errors
-    /// When the file cannot be read, or means nothing.
+    /// Fails if the file is unreadable, malformed or of an unknown version.
     pub async fn read(&self) -> Result<Option<Vec<Route>>, KeptError> {
         let path = || self.path.clone();
         let bytes = match tokio::fs::read(&self.path).await {
@@ -90,16 +89,16 @@ impl RouteCache {
         Ok(Some(document.routes.iter().filter_map(|text| route(text)).collect()))
     }
 
-    /// Keeps what it is told, soon and in the background.
+    /// Starts the background task that writes the cache.
     pub(super) fn keeper(self) -> Keeper {
         let (told, routes) = watch::channel(None);
         Keeper { told, _writer: AbortOnDropHandle::new(tokio::spawn(write_all(self.path, routes))) }
     }
 }
 
-/// Knows all routes and has them written.
+/// Holds all routes and passes them to the background task.
 pub(super) struct Keeper {
-    /// `None` until a list was told.
+    /// `None` until the first full list.
     told: watch::Sender<Option<Routes>>,
     _writer: AbortOnDropHandle<()>,
 }
@@ -127,7 +126,7 @@ impl Keeper {
     }
 }
 
-/// Writes what is told until nobody tells any more.
+/// Writes updates until the sender is dropped.
 async fn write_all(path: PathBuf, mut told: watch::Receiver<Option<Routes>>) {
     let mut failed = false;
     while told.changed().await.is_ok() {
@@ -136,7 +135,7 @@ async fn write_all(path: PathBuf, mut told: watch::Receiver<Option<Routes>>) {
         let written = tokio::task::spawn_blocking(move || write(&to, &routes)).await;
         match written.unwrap_or_else(|err| Err(io::Error::other(err))) {
             Ok(()) => failed = false,
-            // Once: it goes on failing while the disk is full.
+            // Log only once: every write fails while the disk is full.
             Err(err) if !std::mem::replace(&mut failed, true) => {
                 error!(%err, path = %path.display(), "routes cannot be kept: a restart while no controller answers would be without");
             }
