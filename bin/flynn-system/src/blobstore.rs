@@ -15,7 +15,7 @@ const NAME: &str = "blobstore";
 const DEFAULT_PORT: u16 = 3000;
 /// Comma-separated keys for write access. Without any, writes need no key.
 const KEYS: &str = "BLOBSTORE_KEY";
-const BROKEN_OFF: &str = "broken off: run it again to go on";
+const INTERRUPTED: &str = "interrupted: run it again to continue";
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -76,19 +76,19 @@ async fn start(component: Component) -> anyhow::Result<()> {
 }
 
 async fn move_files(component: Component, migration: Migration) -> anyhow::Result<()> {
-    match migrate(&config()?, &migration, &tell, &component.shutdown).await? {
-        Some(0) => tell("Finished with no errors."),
+    match migrate(&config()?, &migration, &print_line, &component.shutdown).await? {
+        Some(0) => print_line("Finished with no errors."),
         Some(errors) => bail!("Finished with {errors} errors"),
-        None => bail!("{BROKEN_OFF}"),
+        None => bail!("{INTERRUPTED}"),
     }
     Ok(())
 }
 
 async fn remove(component: Component, concurrency: usize) -> anyhow::Result<()> {
-    match clean_up(&config()?, concurrency, &tell, &component.shutdown).await? {
-        Some(0) => tell("Done."),
+    match clean_up(&config()?, concurrency, &print_line, &component.shutdown).await? {
+        Some(0) => print_line("Done."),
         Some(_) => bail!("some contents could not be removed: run it again when their backends answer"),
-        None => bail!("{BROKEN_OFF}"),
+        None => bail!("{INTERRUPTED}"),
     }
     Ok(())
 }
@@ -104,6 +104,6 @@ fn config() -> anyhow::Result<Config> {
 }
 
 /// Prints a progress line. Ignores errors, because stdout may be closed.
-fn tell(line: &str) {
+fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -29,7 +29,7 @@ fn in_job<F>(build: impl FnOnce(String) -> F) -> anyhow::Result<ExitCode>
 where
     F: Future<Output = Result<(), (u8, anyhow::Error)>>,
 {
-    let url = var(BUILD_URL).with_context(|| format!("{BUILD_URL} does not say who ordered a build"))?;
+    let url = var(BUILD_URL).with_context(|| format!("{BUILD_URL} is not set: gitreceive must start the build"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let built = runtime.block_on(build(url));
     // Do not wait for leftover build tasks; they stop with the job.

@@ -25,7 +25,7 @@ pub(crate) fn run<F: Future<Output = anyhow::Result<()>>>(
 ) -> anyhow::Result<()> {
     flynn_telemetry::init(LogConfig::from_vars(name, var)?).context("set up the log")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let ended = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let shutdown = CancellationToken::new();
         let signals = Signals::new()?;
         tokio::spawn(signals.cancel(shutdown.clone()));
@@ -33,7 +33,7 @@ pub(crate) fn run<F: Future<Output = anyhow::Result<()>>>(
     });
     // Do not wait for blocking tasks such as DNS lookups.
     runtime.shutdown_background();
-    ended
+    result
 }
 
 /// Reads an environment variable. An empty one counts as unset.
@@ -44,8 +44,8 @@ pub(crate) fn var(name: &str) -> Option<String> {
 /// Returns the address at which other processes reach this one.
 pub(crate) fn address() -> anyhow::Result<IpAddr> {
     let ip = ["EXTERNAL_IP", "LISTEN_IP"].into_iter().find_map(var);
-    let ip = ip.context("neither EXTERNAL_IP nor LISTEN_IP says at which address this process is")?;
-    ip.parse().with_context(|| format!("{ip:?} is no address"))
+    let ip = ip.context("neither EXTERNAL_IP nor LISTEN_IP is set to this process's address")?;
+    ip.parse().with_context(|| format!("{ip:?} is not an IP address"))
 }
 
 impl Component {
@@ -57,7 +57,7 @@ impl Component {
     /// Listens on the port in the environment variable `name`.
     pub(crate) async fn listen_at(&self, name: &str, default_port: u16) -> anyhow::Result<TcpListener> {
         let port = var(name).map_or(Ok(default_port), |text| text.parse());
-        let port = port.with_context(|| format!("{name} is no port"))?;
+        let port = port.with_context(|| format!("{name} is not a port number"))?;
         let listener = TcpListener::bind(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)).await;
         listener.with_context(|| format!("listen on port {port}"))
     }

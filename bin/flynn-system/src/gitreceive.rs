@@ -32,7 +32,7 @@ pub(crate) struct Options {
     app: String,
     revision: String,
     #[command(flatten)]
-    more: More,
+    release: ReleaseOptions,
 }
 
 /// `taffy APP REPOSITORY BRANCH REVISION`.
@@ -45,11 +45,11 @@ pub(crate) struct TaffyOptions {
     /// A commit of the branch
     revision: String,
     #[command(flatten)]
-    more: More,
+    release: ReleaseOptions,
 }
 
 #[derive(Args)]
-struct More {
+struct ReleaseOptions {
     /// For the environment of the release
     #[arg(short, long, value_name = "VAR=VAL", value_parser = pair)]
     env: Vec<(String, String)>,
@@ -98,7 +98,7 @@ pub(crate) fn run_hook() -> ExitCode {
             out.say(&reason);
             ExitCode::FAILURE
         }
-        deployed => ended(deployed.map(drop), &out),
+        deployed => exit_code(deployed.map(drop), &out),
     }
 }
 
@@ -109,32 +109,34 @@ pub(crate) fn run_receiver(options: Options) -> ExitCode {
         let config = config()?;
         let mut source = tempfile::NamedTempFile::new().context("make a file for the code")?;
         std::io::copy(&mut std::io::stdin(), &mut source).context("read the code from the standard input")?;
-        let changes = options.more.changes();
+        let changes = options.release.changes();
         let source: PathBuf = Path::new(source.path()).to_owned();
         let delivery = Delivery { app: options.app, revision: options.revision, changes, source };
         Ok(runtime.block_on(receive(&config, &delivery, &out, &CancellationToken::new()))?)
     });
-    ended(deployed, &out)
+    exit_code(deployed, &out)
 }
 
 /// Deploys code from a remote git repository.
 pub(crate) fn run_taffy(options: TaffyOptions) -> ExitCode {
     let out = Output::plain(std::io::stdout());
     let deployed = runtime().and_then(|runtime| {
-        let (config, folder) = (config()?, tempfile::tempdir().context("make a folder for the code")?);
-        let TaffyOptions { app, repository: url, branch, revision, more } = options;
+        let config = config()?;
+        let folder = tempfile::tempdir().context("make a folder for the code")?;
+        let TaffyOptions { app, repository: url, branch, revision, release } = options;
         out.say(&format!("-----> Fetching {branch} of {url}..."));
-        let (origin, job) = (Origin { url, branch, revision }, var("FLYNN_JOB_ID").unwrap_or_default());
+        let origin = Origin { url, branch, revision };
+        let job = var("FLYNN_JOB_ID").unwrap_or_default();
         runtime.block_on(async {
             let mut delivery = Delivery::of_origin(&config, &app, &origin, &job, folder.path()).await?;
-            delivery.changes.extend(more.changes());
+            delivery.changes.extend(release.changes());
             Ok(receive(&config, &delivery, &out, &CancellationToken::new()).await?)
         })
     });
-    ended(deployed, &out)
+    exit_code(deployed, &out)
 }
 
-impl More {
+impl ReleaseOptions {
     fn changes(self) -> Changes {
         Changes { env: self.env.into_iter().collect(), meta: self.meta.into_iter().collect() }
     }
@@ -144,7 +146,7 @@ fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread().enable_all().build()?)
 }
 
-fn ended(result: anyhow::Result<()>, out: &Output) -> ExitCode {
+fn exit_code(result: anyhow::Result<()>, out: &Output) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(err) => {

@@ -22,7 +22,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
         config.service = service;
     }
     if let Some(bytes) = var(MEMORY) {
-        config.memory_bytes = bytes.parse().with_context(|| format!("{MEMORY} is no number of bytes"))?;
+        config.memory_bytes = bytes.parse().with_context(|| format!("{MEMORY} is not a number of bytes"))?;
     }
     let api = component.listen_at("PORT_0", API_PORT).await?;
     let syslog = component.listen_at("PORT_1", SYSLOG_PORT).await?;

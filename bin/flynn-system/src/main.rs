@@ -103,13 +103,13 @@ fn arguments() -> Vec<std::ffi::OsString> {
 }
 
 fn main() -> ExitCode {
-    let mut given = std::env::args();
-    if given.next().is_some_and(|program| build::is_runner(Path::new(&program))) {
-        return ended(build::start(&given.collect::<Vec<_>>()).map(|never| match never {}));
+    let mut args = std::env::args();
+    if args.next().is_some_and(|program| build::is_runner(Path::new(&program))) {
+        return exit_code(build::start(&args.collect::<Vec<_>>()).map(|never| match never {}));
     }
     let arguments = Arguments::parse_from(arguments());
     let vars = |name: &str| std::env::var(name).ok();
-    ended(match arguments.component {
+    exit_code(match arguments.component {
         Component::Blobstore(options) => blobstore::run(options).map(|()| ExitCode::SUCCESS),
         Component::Build => build::run(),
         Component::Dockerfile => build::run_dockerfile(),
@@ -132,12 +132,12 @@ fn main() -> ExitCode {
     })
 }
 
-fn ended(result: anyhow::Result<ExitCode>) -> ExitCode {
+fn exit_code(result: anyhow::Result<ExitCode>) -> ExitCode {
     match result {
         Ok(code) => code,
         Err(err) => {
             tracing::error!("{err:#}");
-            #[expect(clippy::print_stderr, reason = "the last words of a program, also without a log")]
+            #[expect(clippy::print_stderr, reason = "a fatal error must be visible without a log")]
             {
                 eprintln!("error: {err:#}");
             }

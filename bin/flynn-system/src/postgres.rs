@@ -37,7 +37,7 @@ pub(crate) fn run_peer(options: &Options) -> anyhow::Result<()> {
 }
 
 async fn start_peer(options: &Options, component: Component) -> anyhow::Result<()> {
-    let port = var("HTTP_PORT").map_or(Ok(PEER_PORT), |text| text.parse()).context("HTTP_PORT is no port")?;
+    let port = var("HTTP_PORT").map_or(Ok(PEER_PORT), |text| text.parse()).context("HTTP_PORT is not a port number")?;
     let listener = TcpListener::bind((options.listen, port)).await;
     let listener = listener.with_context(|| format!("listen on port {port}"))?;
     let settings = Settings {

@@ -17,8 +17,8 @@ pub(crate) fn run() -> anyhow::Result<()> {
 }
 
 async fn start(component: Component) -> anyhow::Result<()> {
-    let key = var("AUTH_KEY").context("AUTH_KEY does not say the controller's key")?;
-    let discoverd = component.discovery()?.context("DISCOVERD does not say where discovery is")?;
+    let key = var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
+    let discoverd = component.discovery()?.context("DISCOVERD is not set: it must list the discoverd servers")?;
     let listener = component.listen(DEFAULT_PORT).await?;
     let config = Config {
         controller: flynn_controller_client::Client::over(discoverd.http(CONTROLLER), &key),

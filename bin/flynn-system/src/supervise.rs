@@ -27,8 +27,8 @@ pub(crate) fn adopt_grandchildren() -> anyhow::Result<()> {
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// A shutdown signal has already arrived
-    #[arg(long)]
-    told: bool,
+    #[arg(long = "told")]
+    shutting_down: bool,
     /// Time of a pending replacement request, in clock ticks since boot
     #[arg(long)]
     replace: Option<u64>,
@@ -36,16 +36,16 @@ pub(crate) struct Options {
 
 /// Blocks the handled signals in this thread and those it starts. Call it before starting any thread: a signal then
 /// stays pending until it is read, even across exec.
-pub(crate) fn hold_orders() -> anyhow::Result<()> {
-    orders().thread_block().context("hold signals back")
+pub(crate) fn block_signals() -> anyhow::Result<()> {
+    handled_signals().thread_block().context("block signals")
 }
 
 /// Execs into the supervisor, which stops the children if `shutting_down`. Returns only on error. Call
 /// [`block_signals`] first, or signals may be lost.
-pub(crate) fn become_supervisor(program: &Path, told: bool, replacement: Replacement) -> anyhow::Error {
+pub(crate) fn become_supervisor(program: &Path, shutting_down: bool, replacement: Replacement) -> anyhow::Error {
     let mut command = Command::new(program);
-    command.arg(NAME).args(told.then_some("--told"));
-    command.args(replacement.asked().map(|asked| format!("--replace={asked}")));
+    command.arg(NAME).args(shutting_down.then_some("--told"));
+    command.args(replacement.requested_at().map(|requested_at| format!("--replace={requested_at}")));
     command.env_remove(flynn_handover::NAMES).env_remove("LISTEN_FDS");
     anyhow::Error::new(command.exec()).context(format!("become {} {NAME}", program.display()))
 }
@@ -55,11 +55,11 @@ pub(crate) fn become_supervisor(program: &Path, told: bool, replacement: Replace
 /// A child that was just replaced may exit without forwarding a shutdown signal to its own child, which we then adopt.
 /// So the signal is repeated whenever a child exits.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let signals = orders();
-    signals.thread_block().context("hold signals back")?;
+    let signals = handled_signals();
+    signals.thread_block().context("block signals")?;
     let mut replacement = Replacement::since(options.replace);
     let mut last = ExitCode::SUCCESS;
-    let mut told = options.told.then_some(rustix::process::Signal::TERM);
+    let mut shutdown_signal = options.shutting_down.then_some(rustix::process::Signal::TERM);
     let mut has_changed = true;
     loop {
         loop {
@@ -71,17 +71,18 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
             }
         }
         if std::mem::take(&mut has_changed) {
-            match told {
+            match shutdown_signal {
                 Some(signal) => signal_children(signal),
-                None => replacement.child_ended(),
+                None => replacement.child_exited(),
             }
         }
         match signals.wait().context("wait for signals")? {
             Signal::SIGCHLD => {}
-            Signal::SIGUSR2 => replacement.ask(),
+            Signal::SIGUSR2 => replacement.request(),
             end => {
                 let interrupted = end == Signal::SIGINT;
-                told = Some(if interrupted { rustix::process::Signal::INT } else { rustix::process::Signal::TERM });
+                shutdown_signal =
+                    Some(if interrupted { rustix::process::Signal::INT } else { rustix::process::Signal::TERM });
                 has_changed = true;
             }
         }
@@ -89,7 +90,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 /// Returns the signals for shutdown and replacement, and SIGCHLD, after which one of them may have to be repeated.
-pub(crate) fn orders() -> SigSet {
+pub(crate) fn handled_signals() -> SigSet {
     [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR2, Signal::SIGCHLD].into_iter().collect()
 }
 

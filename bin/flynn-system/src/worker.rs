@@ -21,7 +21,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
 
 async fn start(component: Component) -> anyhow::Result<()> {
     let database = flynn_database::options_from_vars(&var)?;
-    let keys = var("AUTH_KEY").context("AUTH_KEY does not say with which key the controller lets this worker in")?;
+    let keys = var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
     let key = first(&keys).context("AUTH_KEY holds no key")?;
     let controller = Client::new(&var("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()), key);
     let blobstore = var("BLOBSTORE_URL").unwrap_or_else(|| BLOBSTORE.to_owned());

@@ -93,13 +93,13 @@ fn check_json(path: &Path) {
 }
 
 /// Polls until the check succeeds or times out.
-fn until(what: &str, pause: Duration, mut look: impl FnMut() -> bool) {
-    flynn_test_support::timeout::wait_until(what, WAIT_TIMEOUT, pause, || look().then_some(()));
+fn until(what: &str, pause: Duration, mut check: impl FnMut() -> bool) {
+    flynn_test_support::timeout::wait_until(what, WAIT_TIMEOUT, pause, || check().then_some(()));
 }
 
 #[test]
 fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
-    let place = AcmeSetup::new();
+    let setup = AcmeSetup::new();
     // The certificate authority's log lines, in order. The router is killed after each.
     let steps = [
         "POST /sign-me-up",
@@ -110,26 +110,26 @@ fn a_router_that_is_killed_between_any_two_steps_gets_its_certificate() {
         "POST /certZ/",
     ];
     for step in steps {
-        let router = place.router();
-        let before = place.pebble.logged(step);
+        let router = setup.router();
+        let before = setup.pebble.logged(step);
         // A completed step is not repeated, so also accept the finished certificate.
-        let seen = || place.pebble.logged(step) > before || place.pebble.logged("POST /certZ/") > 0;
+        let seen = || setup.pebble.logged(step) > before || setup.pebble.logged("POST /certZ/") > 0;
         until(step, Duration::from_millis(1), seen);
         drop(router);
-        place.check_files();
+        setup.check_files();
     }
-    let router = place.router();
-    until("the certificate is served", Duration::from_millis(100), || place.is_served());
+    let router = setup.router();
+    until("the certificate is served", Duration::from_millis(100), || setup.is_served());
     drop(router);
-    let _router = place.router();
-    until("the router listens", Duration::from_millis(1), || TcpStream::connect(("127.0.0.1", place.ports[1])).is_ok());
-    assert!(place.is_served(), "the first connection after a restart finds the certificate");
-    place.check_files();
+    let _router = setup.router();
+    until("the router listens", Duration::from_millis(1), || TcpStream::connect(("127.0.0.1", setup.ports[1])).is_ok());
+    assert!(setup.is_served(), "the first connection after a restart finds the certificate");
+    setup.check_files();
     assert_eq!(
-        place.pebble.logged("There are now 2 accounts"),
+        setup.pebble.logged("There are now 2 accounts"),
         0,
         "the account's key was kept before it was registered"
     );
-    let orders = place.pebble.orders();
+    let orders = setup.pebble.orders();
     assert!(orders <= 3, "open orders are taken up again: {orders}");
 }

@@ -45,9 +45,9 @@ impl Program {
     fn request(&self, text: &str) -> Option<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
         stream.write_all(text.as_bytes()).ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        Some(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok()?;
+        Some(response)
     }
 
     /// SIGKILL.
@@ -65,9 +65,10 @@ impl Drop for Program {
 }
 
 #[tokio::test]
-async fn a_violent_end_in_the_middle_of_an_upload_leaves_the_old_content() {
+async fn a_kill_during_an_upload_leaves_the_old_content() {
     for backend in ["postgres", "local"] {
-        let (database, folder) = (Database::empty().await, tempfile::tempdir().expect("a folder"));
+        let database = Database::empty().await;
+        let folder = tempfile::tempdir().expect("a folder");
         let mut program = Program::start(&database, backend, folder.path());
         let put = |content: &str| format!("PUT /f HTTP/1.0\r\ncontent-length: {}\r\n\r\n{content}", content.len());
         let stored = program.request(&put("old")).expect("an answer");
@@ -77,12 +78,12 @@ async fn a_violent_end_in_the_middle_of_an_upload_leaves_the_old_content() {
         upload.write_all(&vec![b'x'; 8_000_000]).expect("write");
         program.kill();
         let program = Program::start(&database, backend, folder.path());
-        let answer = program.request("GET /f HTTP/1.0\r\n\r\n").expect("an answer");
-        assert!(answer.starts_with("HTTP/1.0 200") && answer.ends_with("\r\n\r\nold"), "{backend}: {answer}");
+        let response = program.request("GET /f HTTP/1.0\r\n\r\n").expect("an answer");
+        assert!(response.starts_with("HTTP/1.0 200") && response.ends_with("\r\n\r\nold"), "{backend}: {response}");
         let stored = program.request(&put("new")).expect("an answer");
         assert!(stored.starts_with("HTTP/1.0 200"), "{backend}: {stored}");
-        let answer = program.request("GET /f HTTP/1.0\r\n\r\n").expect("an answer");
-        assert!(answer.ends_with("\r\n\r\nnew"), "{backend}: {answer}");
+        let response = program.request("GET /f HTTP/1.0\r\n\r\n").expect("an answer");
+        assert!(response.ends_with("\r\n\r\nnew"), "{backend}: {response}");
     }
 }
 
@@ -91,8 +92,8 @@ fn migrate(command: &mut Command, files: usize) -> bool {
     let child = command.args(["migrate", "--delete", "--concurrency", "2"]).stdout(Stdio::piped()).spawn();
     let mut child = child.expect("start flynn-system");
     let lines = BufReader::new(child.stdout.take().expect("it was asked for")).lines().map_while(Result::ok);
-    let told = lines.filter(|line| line.contains("] Moving /")).take(files).count();
-    if told == files {
+    let reported = lines.filter(|line| line.contains("] Moving /")).take(files).count();
+    if reported == files {
         let _ = child.kill();
     }
     child.wait().expect("wait").success()
@@ -100,18 +101,20 @@ fn migrate(command: &mut Command, files: usize) -> bool {
 
 #[tokio::test]
 async fn a_migration_that_is_killed_again_and_again_loses_nothing() {
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().expect("a folder"));
+    let database = Database::empty().await;
+    let folder = tempfile::tempdir().expect("a folder");
     let program = Program::start(&database, "postgres", folder.path());
     let content = |number: u32| number.to_string().repeat(2_000_000);
     for number in 0..12 {
-        let (content, head) = (content(number), format!("PUT /{number} HTTP/1.0\r\ncontent-length"));
+        let content = content(number);
+        let head = format!("PUT /{number} HTTP/1.0\r\ncontent-length");
         let stored = program.request(&format!("{head}: {}\r\n\r\n{content}", content.len())).expect("an answer");
         assert!(stored.starts_with("HTTP/1.0 200"), "{stored}");
     }
     let all_there = || {
         for number in 0..12 {
-            let answer = program.request(&format!("GET /{number} HTTP/1.0\r\n\r\n")).expect("an answer");
-            let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+            let response = program.request(&format!("GET /{number} HTTP/1.0\r\n\r\n")).expect("an answer");
+            let (head, body) = response.split_once("\r\n\r\n").expect("a head");
             assert!(head.starts_with("HTTP/1.0 200") && body == content(number), "/{number}: {head}");
         }
     };
@@ -131,8 +134,8 @@ async fn a_migration_that_is_killed_again_and_again_loses_nothing() {
     let expire = sqlx::query("UPDATE files SET deleted_at = now() WHERE deleted_at > now()");
     expire.execute(&mut connection).await.expect("SQL");
     let output = command(&database, "local", folder.path()).arg("cleanup").output().expect("start flynn-system");
-    let told = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && told.ends_with(" 0 could not be removed.\nDone.\n"), "{told}");
+    let reported = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && reported.ends_with(" 0 could not be removed.\nDone.\n"), "{reported}");
     let shelves = std::fs::read_dir(folder.path()).expect("a folder").map(|entry| entry.expect("an entry").path());
     let contents: usize = shelves.map(|shelf| std::fs::read_dir(shelf).expect("a folder").count()).sum();
     let large_objects = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM pg_largeobject_metadata");
@@ -143,7 +146,8 @@ async fn a_migration_that_is_killed_again_and_again_loses_nothing() {
 #[tokio::test]
 async fn a_bucket_of_google_needs_no_key_on_a_machine_with_a_service_account() {
     let bucket = tokio::task::spawn_blocking(|| Bucket::make(Language::Gcs, "attached")).await.expect("a bucket");
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().expect("a folder"));
+    let database = Database::empty().await;
+    let folder = tempfile::tempdir().expect("a folder");
     let metadata = format!("127.0.0.1:{}", Bucket::metadata_port());
     let mut command = command(&database, "gcs", folder.path());
     command.envs([("BACKEND", "gcs"), ("GCS_BUCKET", &*bucket.name), ("GCS_ATTACHED_SERVICE_ACCOUNT", "true")]);
@@ -153,25 +157,25 @@ async fn a_bucket_of_google_needs_no_key_on_a_machine_with_a_service_account() {
     let program = Program::run(command);
     let stored = program.request("PUT /f HTTP/1.0\r\ncontent-length: 3\r\n\r\nnew").expect("an answer");
     assert!(stored.starts_with("HTTP/1.0 200"), "{stored}");
-    let answer = program.request("GET /f HTTP/1.0\r\n\r\n").expect("an answer");
-    assert!(answer.starts_with("HTTP/1.0 200") && answer.ends_with("\r\n\r\nnew"), "it passes through: {answer}");
+    let response = program.request("GET /f HTTP/1.0\r\n\r\n").expect("an answer");
+    assert!(response.starts_with("HTTP/1.0 200") && response.ends_with("\r\n\r\nnew"), "it passes through: {response}");
     assert_eq!(bucket.objects(), 1);
 }
 
 #[test]
-fn mistakes_in_commands_are_told() {
+fn invalid_commands_are_reported() {
     let output = Command::new(env!("CARGO_BIN_EXE_flynn-system")).args(["blobstore", "copy", "--all"]).output();
     let output = output.expect("start flynn-system");
-    let told = String::from_utf8_lossy(&output.stderr);
+    let reported = String::from_utf8_lossy(&output.stderr);
     let message = "error: copy is not a flynn-blobstore command. See 'flynn-blobstore help'\n";
-    assert!(output.status.code() == Some(1) && told.ends_with(message), "{told}");
+    assert!(output.status.code() == Some(1) && reported.ends_with(message), "{reported}");
 }
 
 #[test]
-fn mistakes_in_variables_are_told() {
+fn invalid_variables_are_reported() {
     for (name, value, message) in [
         ("PGHOST", "", "neither FLYNN_POSTGRES nor PGHOST says where the database is"),
-        ("PORT", "x", "PORT is no port"),
+        ("PORT", "x", "PORT is not a port number"),
         ("BACKEND", "tape", "unknown backend \"tape\" for tape"),
         ("BACKEND", "s3", "the backend s3 needs bucket"),
         ("DEFAULT_BACKEND", "x", "unknown default backend \"x\""),
@@ -183,7 +187,7 @@ fn mistakes_in_variables_are_told() {
             .env(name, value)
             .output()
             .expect("start flynn-system");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && told.contains(message), "{name}={value:?}: {told}");
+        let reported = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && reported.contains(message), "{name}={value:?}: {reported}");
     }
 }

@@ -19,7 +19,7 @@ impl Drop for Program {
 }
 
 impl Program {
-    fn ends_when_told(&mut self) {
+    fn assert_exits_on_signal(&mut self) {
         let pid = self.0.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("run kill").success());
         let ended = eventually("the program does not end", || self.0.try_wait().expect("wait"));
@@ -41,12 +41,12 @@ fn controller(database: &Database, port: u16) -> Program {
 }
 
 /// Returns a router's response status for a host, or `None` while nothing listens.
-fn asked(port: u16, host: &str) -> Option<u16> {
+fn route_status(port: u16, host: &str) -> Option<u16> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     write!(stream, "GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.split_whitespace().nth(1)?.parse().ok()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    response.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// Returns the status and body of a response, or `None` while nothing listens.
@@ -55,24 +55,24 @@ fn request(port: u16, head: &str, body: &str) -> Option<(String, String)> {
     let length = body.len();
     let head = format!("{head} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: Basic OmtleQ==\r\n");
     write!(stream, "{head}content-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.lines().next()?.to_owned(), body.to_owned()))
 }
 
 /// Polls until the check returns a value.
-fn eventually<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
+fn eventually<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
     flynn_test_support::timeout::wait_until(
         what,
         flynn_test_support::timeout::seconds(60),
         Duration::from_millis(20),
-        look,
+        check,
     )
 }
 
 #[tokio::test]
-async fn the_controller_serves_an_empty_database_and_ends_when_told() {
+async fn the_controller_serves_an_empty_database_and_exits_on_a_signal() {
     let database = Database::empty().await;
     let port = flynn_test_support::port::reserve();
     let mut program = controller(&database, port);
@@ -80,18 +80,20 @@ async fn the_controller_serves_an_empty_database_and_ends_when_told() {
     assert!(status.contains("200") && app.contains(r#""name":"shop""#), "{status} {app}");
     let (_, status) = request(port, "GET /.well-known/status", "").expect("an answer");
     assert!(status.contains("healthy"), "{status}");
-    program.ends_when_told();
+    program.assert_exits_on_signal();
 }
 
 #[tokio::test]
 async fn a_router_serves_the_controllers_routes_and_without_it_those_it_knew() {
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().expect("a folder"));
+    let database = Database::empty().await;
+    let folder = tempfile::tempdir().expect("a folder");
     let port = flynn_test_support::port::reserve();
     let mut controller = controller(&database, port);
     let (_, app) = eventually("the API does not answer", || request(port, "POST /apps", r#"{"name":"shop"}"#));
     let app: serde_json::Value = serde_json::from_str(&app).expect("an app");
     let create = format!("POST /apps/{}/routes", app["id"].as_str().expect("an id"));
-    let (kept, url) = (folder.path().join("routes.json"), format!("http://127.0.0.1:{port}"));
+    let cache = folder.path().join("routes.json");
+    let url = format!("http://127.0.0.1:{port}");
     let http = flynn_test_support::port::reserve();
     // As the releases of existing clusters start it.
     let ports = [http, flynn_test_support::port::reserve()].map(|port| port.to_string());
@@ -102,17 +104,17 @@ async fn a_router_serves_the_controllers_routes_and_without_it_those_it_knew() {
         command.args(["-tcp-range-start", "3000", "-tcp-range-end", "3500"]).env_clear();
         command.envs([("CONTROLLER_URL", &*url), ("CONTROLLER_KEY", "key"), ("LISTEN_IP", "127.0.0.1")]);
         command.envs([("COOKIE_KEY", "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc="), ("PROXY_PROTOCOL", "")]);
-        command.env("ROUTES_KEPT", &kept).env("PORT", flynn_test_support::port::reserve().to_string());
+        command.env("ROUTES_KEPT", &cache).env("PORT", flynn_test_support::port::reserve().to_string());
         Program(command.spawn().expect("start flynn-system"))
     };
     let mut router = start();
-    let is_routed = |host: &str| (asked(http, host)? == 503).then_some(());
+    let is_routed = |host: &str| (route_status(http, host)? == 503).then_some(());
     request(port, &create, r#"{"type":"http","domain":"a.org","service":"s"}"#).expect("a route");
     eventually("the route is not served", || is_routed("a.org"));
-    assert_eq!(asked(http, "b.org"), Some(404));
-    eventually("the route is not kept", || std::fs::read_to_string(&kept).ok()?.contains("a.org").then_some(()));
+    assert_eq!(route_status(http, "b.org"), Some(404));
+    eventually("the route is not kept", || std::fs::read_to_string(&cache).ok()?.contains("a.org").then_some(()));
     for program in [&mut router, &mut controller] {
-        program.ends_when_told();
+        program.assert_exits_on_signal();
     }
     let mut router = start();
     eventually("what was known is not served", || is_routed("a.org"));
@@ -121,11 +123,11 @@ async fn a_router_serves_the_controllers_routes_and_without_it_those_it_knew() {
         request(port, &create, r#"{"type":"http","domain":"b.org","service":"s"}"#)
     });
     eventually("a new route is not served", || is_routed("b.org"));
-    router.ends_when_told();
+    router.assert_exits_on_signal();
 }
 
 #[test]
-fn a_router_that_waits_for_a_controller_ends_when_told() {
+fn a_router_that_waits_for_a_controller_exits_on_a_signal() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_flynn-system"));
     command.arg("router").env_clear().stderr(Stdio::piped());
     command.envs([("CONTROLLER_URL", "http://127.0.0.1:1"), ("CONTROLLER_KEY", "key")]);
@@ -133,12 +135,12 @@ fn a_router_that_waits_for_a_controller_ends_when_told() {
     let mut router = Program(command.spawn().expect("start flynn-system"));
     let log = BufReader::new(router.0.stderr.take().expect("it is piped"));
     let mut lines = log.lines().map_while(Result::ok);
-    assert!(lines.any(|line| line.contains("not followed")), "it says what it waits for");
-    router.ends_when_told();
+    assert!(lines.any(|line| line.contains("cannot follow")), "it says what it waits for");
+    router.assert_exits_on_signal();
 }
 
 #[test]
-fn mistakes_in_variables_are_told_by_their_name() {
+fn errors_name_their_variable() {
     for (name, value) in
         [("AUTH_KEY", ""), ("NAME_SEED", "xyz"), ("ACCESS_TOKEN_KEY", "x"), ("PORT", "x"), ("PGHOST", "")]
     {
@@ -150,7 +152,7 @@ fn mistakes_in_variables_are_told_by_their_name() {
             .env(name, value)
             .output()
             .expect("start flynn-system");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && told.contains(name), "{name}={value:?}: {told}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains(name), "{name}={value:?}: {stderr}");
     }
 }

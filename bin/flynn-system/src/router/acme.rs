@@ -8,12 +8,13 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use flynn_acme::store::Store;
 use flynn_acme::store::controller::{ControllerStore, directory};
-use flynn_acme::store::folder::FolderStore;
-use flynn_acme::{ChallengeKind, Engine, ExternalAccount, LETS_ENCRYPT, Pace, Settings, View, Wishes};
+use flynn_acme::store::file_system::FileSystemStore;
+use flynn_acme::{ChallengeKind, Engine, ExternalAccount, LETS_ENCRYPT, Settings, Timing, View};
 use flynn_controller_client::Endpoints;
 use flynn_router::Router;
 use flynn_router::source::{Change, acme};
 use flynn_telemetry::Metrics;
+use flynn_types::secret::Secret;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ pub(crate) struct AcmeOptions {
     acme_eab_kid: Option<String>,
     /// Its HMAC key [variable: ACME_EAB_HMAC_KEY]
     #[arg(long, value_name = "KEY")]
-    acme_eab_hmac_key: Option<String>,
+    acme_eab_hmac_key: Option<Secret>,
     /// Agree to the certificate authority's terms of service [variable: ACME_AGREE_TOS=true]
     #[arg(long)]
     acme_agree_tos: bool,
@@ -56,7 +57,7 @@ pub(crate) struct AcmeOptions {
 /// Where certificates are stored, and how they are ordered.
 #[derive(Debug)]
 pub(crate) enum Automatic {
-    Folder {
+    FileSystem {
         folder: PathBuf,
         external_account: Option<ExternalAccount>,
         settings: Settings,
@@ -82,12 +83,13 @@ impl AcmeOptions {
         }
         let roots = self.acme_ca.clone().or_else(|| vars("ACME_CA").map(PathBuf::from));
         let roots = roots.map(|path| roots_of(&path)).transpose()?;
-        let wish = self.acme_challenge.clone().or_else(|| vars("ACME_CHALLENGE"));
-        let wish: Option<ChallengeKind> =
-            wish.map(|text| text.parse().map_err(anyhow::Error::msg).context("read ACME_CHALLENGE")).transpose()?;
-        let challenges = challenges(wish, router);
+        let preferred = self.acme_challenge.clone().or_else(|| vars("ACME_CHALLENGE"));
+        let preferred: Option<ChallengeKind> = preferred
+            .map(|text| text.parse().map_err(anyhow::Error::msg).context("read ACME_CHALLENGE"))
+            .transpose()?;
+        let challenges = challenges(preferred, router);
         let settings =
-            Settings { directory: LETS_ENCRYPT.to_owned(), email: None, roots, challenges, pace: Pace::default() };
+            Settings { directory: LETS_ENCRYPT.to_owned(), email: None, roots, challenges, timing: Timing::default() };
         let Some(folder) = folder else { return Ok(Some(Automatic::Controller { settings })) };
         if !self.acme_agree_tos && vars("ACME_AGREE_TOS").is_none_or(|text| text != "true") {
             bail!(
@@ -101,16 +103,20 @@ impl AcmeOptions {
             bail!("ACME_DIRECTORY is {directory:?}, it must begin with https://");
         }
         let external_account = self.external_account(vars)?;
-        Ok(Some(Automatic::Folder { folder, external_account, settings: Settings { directory, email, ..settings } }))
+        Ok(Some(Automatic::FileSystem {
+            folder,
+            external_account,
+            settings: Settings { directory, email, ..settings },
+        }))
     }
 
     fn external_account(&self, vars: &impl Fn(&str) -> Option<String>) -> anyhow::Result<Option<ExternalAccount>> {
         let kid = self.acme_eab_kid.clone().or_else(|| vars("ACME_EAB_KID"));
-        let key = self.acme_eab_hmac_key.clone().or_else(|| vars("ACME_EAB_HMAC_KEY"));
+        let key = self.acme_eab_hmac_key.clone().or_else(|| vars("ACME_EAB_HMAC_KEY").map(Secret::new));
         match (kid, key) {
             (None, None) => Ok(None),
             (Some(kid), Some(key)) => {
-                ExternalAccount::new(&kid, &key).context("ACME_EAB_HMAC_KEY is no key in base64url").map(Some)
+                ExternalAccount::new(&kid, key.expose()).context("ACME_EAB_HMAC_KEY is not valid base64url").map(Some)
             }
             _ => bail!(
                 "an account on the authority's website has a key id and a key: ACME_EAB_KID and ACME_EAB_HMAC_KEY"
@@ -120,7 +126,7 @@ impl AcmeOptions {
 }
 
 /// Returns the challenges that the router's ports can serve, the preferred one first.
-fn challenges(wish: Option<ChallengeKind>, router: &flynn_router::Settings) -> Vec<ChallengeKind> {
+fn challenges(preferred: Option<ChallengeKind>, router: &flynn_router::Settings) -> Vec<ChallengeKind> {
     let served = |tls| router.http.iter().any(|port| port.default && port.tls == tls);
     let mut challenges = Vec::new();
     for (kind, tls) in [(ChallengeKind::Http01, false), (ChallengeKind::TlsAlpn01, true)] {
@@ -128,7 +134,7 @@ fn challenges(wish: Option<ChallengeKind>, router: &flynn_router::Settings) -> V
             challenges.push(kind);
         }
     }
-    challenges.sort_by_key(|kind| wish != Some(*kind));
+    challenges.sort_by_key(|kind| preferred != Some(*kind));
     challenges
 }
 
@@ -147,7 +153,7 @@ pub(crate) struct Certificates {
     /// Set if the store is the controller.
     controller: Option<Arc<ControllerStore>>,
     settings: Settings,
-    known: Arc<View>,
+    view: Arc<View>,
 }
 
 impl Certificates {
@@ -156,35 +162,36 @@ impl Certificates {
     pub(crate) async fn open(
         automatic: Automatic,
         endpoints: Option<&Endpoints>,
-        kept: Option<PathBuf>,
+        cache_dir: Option<PathBuf>,
         router: &Router,
     ) -> anyhow::Result<Self> {
         let mut this = match automatic {
-            Automatic::Folder { folder, external_account, settings } => {
-                let store = FolderStore::open(folder).await.context("open the folder of automatic certificates")?;
+            Automatic::FileSystem { folder, external_account, settings } => {
+                let store = FileSystemStore::open(folder).await.context("open the folder of automatic certificates")?;
                 let store = store.with_external_account(external_account);
                 let contents = store.read().await.context("read the automatic certificates")?;
-                let known = Arc::new(View::of(&contents));
-                Self { store: Arc::new(store), controller: None, settings, known }
+                let view = Arc::new(View::of(&contents));
+                Self { store: Arc::new(store), controller: None, settings, view }
             }
             Automatic::Controller { settings } => {
                 let endpoints = endpoints.context("automatic certificates are kept by a controller")?.clone();
-                let store = ControllerStore::start(endpoints, kept).await.context("open the automatic certificates")?;
-                let (store, known) = (Arc::new(store), Arc::default());
-                Self { store: Arc::clone(&store) as _, controller: Some(store), settings, known }
+                let store =
+                    ControllerStore::start(endpoints, cache_dir).await.context("open the automatic certificates")?;
+                let (store, view) = (Arc::new(store), Arc::default());
+                Self { store: Arc::clone(&store) as _, controller: Some(store), settings, view }
             }
         };
-        this.tell(router).await?;
+        this.send_view(router).await?;
         Ok(this)
     }
 
     /// Sends the current view to the router.
-    async fn tell(&mut self, router: &Router) -> anyhow::Result<()> {
+    async fn send_view(&mut self, router: &Router) -> anyhow::Result<()> {
         if let Some(controller) = &self.controller {
-            self.known = Arc::new(controller.view());
+            self.view = Arc::new(controller.view());
         }
-        let known = Change::Automatic(Arc::clone(&self.known));
-        router.changes().send(known).await.context("take in the automatic certificates")
+        let view = Change::Automatic(Arc::clone(&self.view));
+        router.changes().send(view).await.context("load the automatic certificates")
     }
 
     /// Starts ordering certificates and sending them to the router. The routes must be loaded.
@@ -194,45 +201,44 @@ impl Certificates {
         metrics: &Metrics,
         sources: &mut JoinSet<()>,
     ) -> anyhow::Result<Engine> {
-        let (wish, wishes) = watch::channel(None);
+        let (sender, receiver) = watch::channel(None);
         match self.controller.clone() {
             Some(controller) => {
                 // The controller has just sent the routes, or it is unreachable and the disk cache must do.
                 let _ = tokio::time::timeout(CERTIFICATES_TIMEOUT, controller.ready()).await;
-                self.tell(router).await?;
-                sources.spawn(follow_config(controller, self.settings, wish));
+                self.send_view(router).await?;
+                sources.spawn(follow_config(controller, self.settings, sender));
             }
-            None => drop(wish.send_replace(Some(self.settings))),
+            None => drop(sender.send_replace(Some(self.settings))),
         }
-        let wishes: Wishes = wishes;
-        let engine = Engine::start(wishes, self.store, self.known, router.automatic_domains(), metrics);
+        let engine = Engine::start(receiver, self.store, self.view, router.automatic_domains(), metrics);
         sources.spawn(acme::follow(engine.view(), router.changes()));
         Ok(engine)
     }
 }
 
 /// Publishes new settings whenever the controller's ACME configuration changes.
-async fn follow_config(controller: Arc<ControllerStore>, settings: Settings, wish: watch::Sender<Option<Settings>>) {
+async fn follow_config(controller: Arc<ControllerStore>, settings: Settings, sender: watch::Sender<Option<Settings>>) {
     let mut last = None;
     loop {
-        let config = controller.config_after(last.as_ref()).await;
+        let config = controller.wait_for_config_change(last.as_ref()).await;
         let email = Some(config.contact_email.clone()).filter(|email| !email.is_empty());
         let now = Settings { directory: directory(Some(&config)), email, ..settings.clone() };
         let now = config.enabled.then_some(now);
-        wish.send_if_modified(|known| {
-            let differ = *known != now;
-            *known = now;
-            differ
+        sender.send_if_modified(|current| {
+            let is_changed = *current != now;
+            *current = now;
+            is_changed
         });
         last = Some(config);
     }
 }
 
 /// Warns once if a route needs an automatic certificate while they are disabled.
-pub(crate) fn warn_when_wanted(router: &Router, sources: &mut JoinSet<()>) {
-    let mut wanted = router.automatic_domains();
+pub(crate) fn warn_if_needed(router: &Router, sources: &mut JoinSet<()>) {
+    let mut domains = router.automatic_domains();
     sources.spawn(async move {
-        if wanted.wait_for(|domains| !domains.is_empty()).await.is_ok() {
+        if domains.wait_for(|domains| !domains.is_empty()).await.is_ok() {
             warn!("routes want automatic certificates, which are off: --acme-folder switches them on");
         }
     });
@@ -252,13 +258,13 @@ mod tests {
 
     /// Parses these arguments and environment variables for a router with these default ports.
     fn automatic(arguments: &[&str], variables: &[(&str, &str)], tls: &[bool]) -> anyhow::Result<Option<Settings>> {
-        Ok(asked(arguments, variables, tls, false)?.map(|automatic| match automatic {
-            Automatic::Folder { folder, settings, .. } if folder.as_os_str() == "/acme" => settings,
+        Ok(parse(arguments, variables, tls, false)?.map(|automatic| match automatic {
+            Automatic::FileSystem { folder, settings, .. } if folder.as_os_str() == "/acme" => settings,
             other => panic!("{other:?}"),
         }))
     }
 
-    fn asked(
+    fn parse(
         arguments: &[&str],
         variables: &[(&str, &str)],
         tls: &[bool],
@@ -281,7 +287,7 @@ mod tests {
             limits: flynn_router::Limits::default(),
         };
         let variable =
-            |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
+            |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
         options.automatic(&variable, &router, in_cluster)
     }
 
@@ -301,16 +307,16 @@ mod tests {
 
     #[test]
     fn in_a_cluster_the_controller_keeps_them_unless_there_is_a_folder() {
-        let cluster = |variables| asked(&[], variables, &[false, true], true).expect("no mistake");
+        let cluster = |variables| parse(&[], variables, &[false, true], true).expect("no mistake");
         assert!(matches!(cluster(&[]), Some(Automatic::Controller { settings }) if settings.challenges.len() == 2));
-        assert!(matches!(cluster(&ALL), Some(Automatic::Folder { .. })));
+        assert!(matches!(cluster(&ALL), Some(Automatic::FileSystem { .. })));
     }
 
     #[test]
-    fn the_wish_is_tried_first_and_what_no_port_answers_is_not_tried() {
+    fn the_preferred_challenge_comes_first_and_each_needs_a_port() {
         use ChallengeKind::{Http01, TlsAlpn01};
-        let challenges = |wish: &[&str], tls: &[bool]| {
-            automatic(wish, &ALL, tls).expect("no mistake").expect("they are on").challenges
+        let challenges = |preferred: &[&str], tls: &[bool]| {
+            automatic(preferred, &ALL, tls).expect("no mistake").expect("they are on").challenges
         };
         assert_eq!(challenges(&["--acme-challenge", "tls-alpn-01"], &[false, true]), [TlsAlpn01, Http01]);
         assert_eq!(challenges(&[], &[true]), [TlsAlpn01]);
@@ -318,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_their_variable() {
+    fn errors_name_their_variable() {
         for (name, value) in [
             ("ACME_AGREE_TOS", "no"),
             ("ACME_DIRECTORY", "http://ca"),
@@ -338,12 +344,12 @@ mod tests {
         let settings = automatic(&options, &[], &[true]).expect("no mistake").expect("they are on");
         assert_eq!(settings.email, None);
         let account = [("ACME_EAB_KID", "kid"), ("ACME_EAB_HMAC_KEY", "c2VjcmV0LWtleQ==")];
-        let bound = asked(&options, &account, &[true], false).expect("no mistake");
+        let bound = parse(&options, &account, &[true], false).expect("no mistake");
         assert!(
-            matches!(bound, Some(Automatic::Folder { external_account: Some(account), .. }) if account.kid == "kid")
+            matches!(bound, Some(Automatic::FileSystem { external_account: Some(account), .. }) if account.kid == "kid")
         );
         let wrong = [("ACME_EAB_KID", "kid"), ("ACME_EAB_HMAC_KEY", "no key!")];
-        let err = asked(&options, &wrong, &[true], false).expect_err("a mistake");
+        let err = parse(&options, &wrong, &[true], false).expect_err("a mistake");
         assert!(err.to_string().contains("base64url"), "{err}");
     }
 }

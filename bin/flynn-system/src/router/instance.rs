@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use super::acme::{self, Certificates};
-use super::{Options, Vars, registration, routes};
+use super::{Options, Vars, registration, route_source};
 
 /// How long start-up waits for the backends of all services. Without them, a lone router would respond with 503 anyway.
 const BACKENDS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,37 +48,39 @@ impl Instance {
     pub(super) async fn start(
         setup: &Setup<'_>,
         sockets: Sockets,
-        former: Option<Arc<PredecessorRequests>>,
+        predecessor: Option<Arc<PredecessorRequests>>,
     ) -> anyhow::Result<Self> {
         let metrics = Metrics::new("flynn_router");
         let router = Router::new(setup.settings.clone(), &metrics);
-        if let Some(former) = former {
-            router.replaces(former);
+        if let Some(predecessor) = predecessor {
+            router.set_predecessor(predecessor);
         }
         let mut sources = JoinSet::new();
         let servers = (setup.vars)("DISCOVERD");
         let discovery = servers.map(|servers| Client::from_list(&servers).context("read DISCOVERD")).transpose()?;
         if let Some(client) = &discovery {
-            sources.spawn(discoverd::follow(client.clone(), router.interest(), router.changes()));
+            sources.spawn(discoverd::follow(client.clone(), router.routed_services(), router.changes()));
         }
-        let origin = setup.options.routes.origin(setup.vars)?;
-        let endpoints = origin.endpoints(discovery.as_ref(), &mut sources);
+        let source = setup.options.routes.source(setup.vars)?;
+        let endpoints = source.endpoints(discovery.as_ref(), &mut sources);
         // Load certificates before routes, so that the first connection finds them, also after a handover.
         let automatic = setup.options.acme.automatic(&setup.vars, &setup.settings, endpoints.is_some())?;
         let certificates = match automatic {
             Some(automatic) => {
-                Some(Certificates::open(automatic, endpoints.as_ref(), origin.kept_certificates(), &router).await?)
+                Some(Certificates::open(automatic, endpoints.as_ref(), source.certificate_cache_dir(), &router).await?)
             }
             None => None,
         };
-        routes::start(origin, endpoints, &router, &mut sources).await?;
-        if discovery.is_some() && tokio::time::timeout(BACKENDS_TIMEOUT, router.complete()).await.is_err() {
-            warn!("discoverd does not tell the backends of all services, serving without them");
+        route_source::start(source, endpoints, &router, &mut sources).await?;
+        if discovery.is_some()
+            && tokio::time::timeout(BACKENDS_TIMEOUT, router.wait_until_backends_known()).await.is_err()
+        {
+            warn!("timed out waiting for backends from discoverd: serving without them");
         }
         let engine = match certificates {
             Some(certificates) => Some(certificates.start(&router, &metrics, &mut sources).await?),
             None => {
-                acme::warn_when_wanted(&router, &mut sources);
+                acme::warn_if_needed(&router, &mut sources);
                 None
             }
         };
@@ -98,17 +100,17 @@ impl Instance {
     }
 
     /// Records the backends that the predecessor releases.
-    pub(super) fn hear(&mut self, control: Arc<Control>, former: Arc<PredecessorRequests>) {
+    pub(super) fn follow_predecessor(&mut self, control: Arc<Control>, predecessor: Arc<PredecessorRequests>) {
         self.sources.spawn(async move {
             while let Some(backend) = control.released().await {
-                former.released(backend);
+                predecessor.mark_released(backend);
             }
-            former.done();
+            predecessor.mark_done();
         });
     }
 
     /// Deregisters, drains and stops the router.
-    pub(super) async fn end(mut self) {
+    pub(super) async fn shut_down(mut self) {
         futures_util::future::join_all(self.registrations.into_iter().map(Registration::deregister)).await;
         if let Some(engine) = self.engine {
             // Release the lease first, so that another router can order during the drain.
@@ -121,13 +123,13 @@ impl Instance {
     /// Drains slowly and stays registered, because the successor serves at the same addresses. Starts immediately.
     pub(super) fn hand_over(self) -> impl Future<Output = ()> + Send + 'static {
         let Self { serving, mut sources, engine, registrations, .. } = self;
-        drop(registrations); // ends the heartbeats; what is registered stays
-        let ending = serving.hand_over();
+        drop(registrations); // stops the heartbeats without deregistering
+        let draining = serving.hand_over();
         async move {
             if let Some(engine) = engine {
                 engine.stop().await;
             }
-            ending.await;
+            draining.await;
             sources.shutdown().await;
         }
     }
@@ -140,5 +142,5 @@ async fn unavailable_page(options: &Options, url: Option<String>) -> anyhow::Res
     }
     let Some(url) = url else { return Ok(None) };
     let fetched = Page::fetch(&url).await.map_err(anyhow::Error::new);
-    Ok(fetched.inspect_err(|err| error!("ERROR_503_PAGE_URL is done without: {err:#}")).ok())
+    Ok(fetched.inspect_err(|err| error!("cannot load ERROR_503_PAGE_URL, using the default page: {err:#}")).ok())
 }

@@ -30,16 +30,15 @@ use crate::supervise::{self, Replacement, signal_children};
 
 /// Delay after a failed accept on the handover socket, for example when file descriptors run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
-
 /// Delay between attempts to replace this process after a worker has stalled.
 const REPLACE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Why the main loop returned.
-pub(super) enum End {
+pub(super) enum Exit {
     /// The process got a shutdown signal, or its parent supervises the successor.
     Done,
     /// A child serves and must be supervised. `shutting_down` means that a shutdown signal has already arrived.
-    Replaced { told: bool, replacement: Replacement },
+    Replaced { shutting_down: bool, replacement: Replacement },
 }
 
 /// Reads the signals that the router handles.
@@ -47,54 +46,54 @@ pub(super) enum End {
 /// All threads block them, and they are read one at a time. An unread signal stays pending for the supervisor that this
 /// process may become.
 struct Signals {
-    waiting: AsyncFd<SignalFd>,
+    fd: AsyncFd<SignalFd>,
     /// SIGUSR2 arrived while only shutdown signals were handled.
     is_replace_due: bool,
 }
 
-enum Order {
-    End,
+enum SignalEvent {
+    Shutdown,
     Replace,
     /// The child may have exited without acting on a forwarded signal.
-    ChildEnded,
+    ChildExited,
 }
 
 impl Signals {
     fn new() -> anyhow::Result<Self> {
-        let waiting = SignalFd::with_flags(&supervise::orders(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC);
+        let fd = SignalFd::with_flags(&supervise::handled_signals(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC);
         #[expect(deprecated, reason = "the new constructor is unsafe; an owned descriptor stays open as long as this")]
-        let registered = AsyncFd::new(waiting.context("listen to signals")?)?;
-        Ok(Self { waiting: registered, is_replace_due: false })
+        let registered = AsyncFd::new(fd.context("listen to signals")?)?;
+        Ok(Self { fd: registered, is_replace_due: false })
     }
 
-    async fn next(&mut self) -> Order {
-        if self.take_replace() { Order::Replace } else { self.read().await }
+    async fn next(&mut self) -> SignalEvent {
+        if self.take_replace() { SignalEvent::Replace } else { self.read().await }
     }
 
-    async fn read(&mut self) -> Order {
-        let taken = self.waiting.async_io(Interest::READABLE, |waiting| match waiting.read_signal() {
+    async fn read(&mut self) -> SignalEvent {
+        let number = self.fd.async_io(Interest::READABLE, |fd| match fd.read_signal() {
             Ok(Some(signal)) => Ok(signal.ssi_signo),
             Ok(None) => Err(io::ErrorKind::WouldBlock.into()),
             Err(err) => Err(err.into()),
         });
-        match taken.await {
-            Ok(number) if i64::from(number) == Signal::SIGUSR2 as i64 => Order::Replace,
-            Ok(number) if i64::from(number) == Signal::SIGCHLD as i64 => Order::ChildEnded,
-            Ok(_) => Order::End,
+        match number.await {
+            Ok(number) if i64::from(number) == Signal::SIGUSR2 as i64 => SignalEvent::Replace,
+            Ok(number) if i64::from(number) == Signal::SIGCHLD as i64 => SignalEvent::ChildExited,
+            Ok(_) => SignalEvent::Shutdown,
             Err(err) => {
-                warn!(%err, "signals cannot be read: this process ends");
-                Order::End
+                warn!(%err, "cannot read signals: shutting down");
+                SignalEvent::Shutdown
             }
         }
     }
 
     /// Waits for a shutdown signal. Defers SIGUSR2.
-    async fn end(&mut self) {
+    async fn wait_for_shutdown(&mut self) {
         loop {
             match self.read().await {
-                Order::End => return,
-                Order::Replace => self.is_replace_due = true,
-                Order::ChildEnded => {}
+                SignalEvent::Shutdown => return,
+                SignalEvent::Replace => self.is_replace_due = true,
+                SignalEvent::ChildExited => {}
             }
         }
     }
@@ -105,7 +104,7 @@ impl Signals {
 }
 
 /// Runs routers until a shutdown signal arrives or another process has replaced this one.
-pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> anyhow::Result<End> {
+pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> anyhow::Result<Exit> {
     let mut signals = Signals::new()?;
     let setup = Setup::new(options, vars).await?;
     let inherited = inheritance(options, vars).await?;
@@ -117,25 +116,25 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
     // Without a predecessor, listen now so that a successor waits for us. Otherwise the predecessor still owns the
     // path.
     let mut point = if predecessor.is_none() { meeting_point()? } else { None };
-    let mut former: Option<Arc<Control>> = None;
+    let mut predecessor_control: Option<Arc<Control>> = None;
     // Routers of this process that have handed over and still have connections.
-    let mut ending = JoinSet::new();
+    let mut draining = JoinSet::new();
     loop {
-        let used_there = predecessor.is_some().then(|| Arc::new(PredecessorRequests::default()));
+        let predecessor_requests = predecessor.is_some().then(|| Arc::new(PredecessorRequests::default()));
         let inherited_sockets = Sockets::inherited(std::mem::take(&mut sockets));
         let mut instance = tokio::select! {
-            instance = Instance::start(&setup, inherited_sockets, used_there.clone()) => instance?,
+            instance = Instance::start(&setup, inherited_sockets, predecessor_requests.clone()) => instance?,
             // There may be no routes for a long time.
-            () = signals.end() => return Ok(End::Done),
+            () = signals.wait_for_shutdown() => return Ok(Exit::Done),
         };
-        if let (Some(predecessor), Some(used_there)) = (predecessor.take(), used_there) {
-            let (control, told) = predecessor.serving().await;
-            if let Err(err) = told {
-                warn!(err = &err as &dyn std::error::Error, "the former process ended while this one took over");
+        if let (Some(predecessor), Some(predecessor_requests)) = (predecessor.take(), predecessor_requests) {
+            let (control, notified) = predecessor.serving().await;
+            if let Err(err) = notified {
+                warn!(err = &err as &dyn std::error::Error, "the predecessor exited during the handover");
             }
             let control = Arc::new(control);
-            instance.hear(Arc::clone(&control), used_there);
-            former = Some(control);
+            instance.follow_predecessor(Arc::clone(&control), predecessor_requests);
+            predecessor_control = Some(control);
         }
         notify("READY=1");
         if point.is_none() {
@@ -144,23 +143,31 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
         instance.register(vars);
         let Some(successor) = serve(&instance, &mut signals, point.as_ref(), program).await else {
             notify("STOPPING=1");
-            instance.end().await;
-            return Ok(End::Done);
+            instance.shut_down().await;
+            return Ok(Exit::Done);
         };
-        if let Some(former) = &former {
-            let _ = former.passed_on().await; // it may be gone
+        if let Some(predecessor_control) = &predecessor_control {
+            let _ = predecessor_control.passed_on().await; // it may have exited
         }
-        let kept = instance.serving.sockets().duplicates().unwrap_or_default();
-        let leave = Leave { drain: setup.settings.limits.drain, kept, ending: &mut ending, successor, instance };
-        match leave.run(&mut signals).await {
-            Left::Abandoned(kept) => {
+        let spare_sockets = instance.serving.sockets().duplicates().unwrap_or_default();
+        let handover = Handover {
+            drain: setup.settings.limits.drain,
+            spare_sockets,
+            draining: &mut draining,
+            successor,
+            instance,
+        };
+        match handover.run(&mut signals).await {
+            HandoverOutcome::Abandoned(spare_sockets) => {
                 warn!("the process that had taken over has ended, this one serves again");
-                sockets = kept;
-                point = None; // the path was the other one's
+                sockets = spare_sockets;
+                point = None; // the successor had taken over the path
             }
-            Left::Done { .. } if inherited.is_child => return Ok(End::Done),
-            Left::Done { told, replacement } => return Ok(End::Replaced { told, replacement }),
-            Left::Told => return Ok(End::Done),
+            HandoverOutcome::Done { .. } if inherited.is_child => return Ok(Exit::Done),
+            HandoverOutcome::Done { shutting_down, replacement } => {
+                return Ok(Exit::Replaced { shutting_down, replacement });
+            }
+            HandoverOutcome::Shutdown => return Ok(Exit::Done),
         }
     }
 }
@@ -173,129 +180,132 @@ async fn serve(
     program: &Path,
 ) -> Option<Successor> {
     let stalled = instance.serving.stalled();
-    let mut next_try = Instant::now();
+    let mut retry_at = Instant::now();
     loop {
         let successor = tokio::select! {
-            () = async { stalled.cancelled().await; tokio::time::sleep_until(next_try).await } => {
-                next_try = Instant::now() + REPLACE_RETRY_DELAY;
+            () = async { stalled.cancelled().await; tokio::time::sleep_until(retry_at).await } => {
+                retry_at = Instant::now() + REPLACE_RETRY_DELAY;
                 Successor::spawn(program)
             }
-            order = signals.next() => match order {
-                Order::End => return None,
-                Order::Replace => Successor::spawn(program),
-                Order::ChildEnded => continue,
+            event = signals.next() => match event {
+                SignalEvent::Shutdown => return None,
+                SignalEvent::Replace => Successor::spawn(program),
+                SignalEvent::ChildExited => continue,
             },
-            met = meet(point) => Ok(met),
+            successor = accept_successor(point) => Ok(successor),
         };
         let successor = match successor {
             Ok(successor) => successor,
             Err(err) => {
-                warn!("this process goes on: {err:#}");
+                warn!("cannot start a successor, still serving: {err:#}");
                 continue;
             }
         };
         let taken_over = tokio::select! {
             taken_over = successor.take_over(instance.serving.sockets()) => taken_over,
-            () = signals.end() => {
+            () = signals.wait_for_shutdown() => {
                 successor.give_up().await;
                 return None;
             }
         };
         let Err(err) = taken_over else { return Some(successor) };
-        let (ended, err) = (successor.give_up().await, anyhow::Error::new(err));
-        warn!("this process goes on, the other one does not take over and {ended}: {err:#}");
+        let ended = successor.give_up().await;
+        let err = anyhow::Error::new(err);
+        warn!("still serving, because the successor does not take over and {ended}: {err:#}");
     }
 }
 
 /// Waits for the next process that connects to the handover socket.
-async fn meet(point: Option<&MeetingPoint>) -> Successor {
+async fn accept_successor(point: Option<&MeetingPoint>) -> Successor {
     let Some(point) = point else { return std::future::pending().await };
     loop {
         match point.accept().await {
             Ok(control) => return Successor { control, child: None },
-            Err(err) => warn!(%err, "cannot take in the process that shall replace this one"),
+            Err(err) => warn!(%err, "cannot accept a successor on the handover socket"),
         }
         tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
     }
 }
 
 /// Drains this process after a successor has taken over.
-struct Leave<'a> {
+struct Handover<'a> {
     drain: Duration,
     /// Held in case the successor exits right away, because connections may wait in their queues.
-    kept: Vec<OwnedFd>,
-    ending: &'a mut JoinSet<()>,
+    spare_sockets: Vec<OwnedFd>,
+    draining: &'a mut JoinSet<()>,
     successor: Successor,
     instance: Instance,
 }
 
-enum Left {
+enum HandoverOutcome {
     /// The successor has exited. Holds the sockets that are still open.
     Abandoned(Vec<OwnedFd>),
     /// This process is drained and has a child. If `shutting_down`, the signal was forwarded to the children.
-    Done { told: bool, replacement: Replacement },
+    Done { shutting_down: bool, replacement: Replacement },
     /// A shutdown signal arrived, and there is no child to supervise.
-    Told,
+    Shutdown,
 }
 
-impl Leave<'_> {
-    async fn run(self, signals: &mut Signals) -> Left {
-        let Self { drain, mut kept, ending, successor: Successor { control, child }, instance } = self;
-        let cut_off = instance.serving.cut_off();
+impl Handover<'_> {
+    async fn run(self, signals: &mut Signals) -> HandoverOutcome {
+        let Self { drain, mut spare_sockets, draining, successor: Successor { control, child }, instance } = self;
+        let force_close = instance.serving.force_close();
         // A stalled worker will never finish its requests.
-        let mut is_hurried = instance.serving.stalled().is_cancelled();
+        let mut has_deadline = instance.serving.stalled().is_cancelled();
         // Fused, because the stream ends with the router and must not be polled afterwards.
         let mut drained = pin!(instance.serving.drained().fuse());
-        ending.spawn(instance.hand_over());
+        draining.spawn(instance.hand_over());
         info!("another process takes the connections");
         if let Err(err) = control.yielded().await {
             warn!(err = &err as &dyn std::error::Error, "the process that takes over has ended");
         }
         let mut abandoned = pin!(control.abandoned());
-        let mut proven = pin!(tokio::time::sleep(drain));
-        let mut hurry = pin!(tokio::time::sleep(drain));
-        let (mut is_told, is_parent, mut replacement) = (false, child.is_some(), Replacement::default());
+        let mut release_spares_timer = pin!(tokio::time::sleep(drain));
+        let mut force_close_timer = pin!(tokio::time::sleep(drain));
+        let mut shutting_down = false;
+        let is_parent = child.is_some();
+        let mut replacement = Replacement::default();
         if is_parent && signals.take_replace() {
-            replacement.ask();
+            replacement.request();
         }
         loop {
             tokio::select! {
-                () = abandoned.as_mut(), if !is_told => {
+                () = abandoned.as_mut(), if !shutting_down => {
                     if let Some(mut child) = child {
-                        let _ = child.wait(); // it has ended, or is about to
+                        let _ = child.wait(); // it has exited, or is about to
                     }
-                    return Left::Abandoned(kept);
+                    return HandoverOutcome::Abandoned(spare_sockets);
                 }
                 Some(backend) = drained.next() => {
-                    let _ = control.release(&backend).await; // it may be gone
+                    let _ = control.release(&backend).await; // it may have exited
                 }
-                () = proven.as_mut(), if !kept.is_empty() => kept.clear(),
-                () = hurry.as_mut(), if is_hurried && !cut_off.is_cancelled() => cut_off.cancel(),
-                left = ending.join_next() => match left {
-                    Some(_) if ending.is_empty() => {
-                        let _ = control.done().await; // it may be gone
+                () = release_spares_timer.as_mut(), if !spare_sockets.is_empty() => spare_sockets.clear(),
+                () = force_close_timer.as_mut(), if has_deadline && !force_close.is_cancelled() => force_close.cancel(),
+                joined = draining.join_next() => match joined {
+                    Some(_) if draining.is_empty() => {
+                        let _ = control.done().await; // it may have exited
                     }
                     Some(_) => {}
-                    None if is_told && !is_parent => return Left::Told,
-                    None if is_parent => return Left::Done { told: is_told, replacement },
+                    None if shutting_down && !is_parent => return HandoverOutcome::Shutdown,
+                    None if is_parent => return HandoverOutcome::Done { shutting_down, replacement },
                     // Wait to be stopped: exiting by ourselves would look like a crash to the parent.
                     None => tokio::select! {
-                        () = abandoned.as_mut() => return Left::Abandoned(kept),
-                        () = signals.end() => return Left::Told,
+                        () = abandoned.as_mut() => return HandoverOutcome::Abandoned(spare_sockets),
+                        () = signals.wait_for_shutdown() => return HandoverOutcome::Shutdown,
                     }
                 },
-                order = signals.next() => match order {
-                    Order::End => {
+                event = signals.next() => match event {
+                    SignalEvent::Shutdown => {
                         if is_parent {
                             signal_children(rustix::process::Signal::TERM);
                         }
-                        (is_told, is_hurried) = (true, true);
-                        kept.clear();
-                        hurry.as_mut().reset(Instant::now() + drain);
+                        (shutting_down, has_deadline) = (true, true);
+                        spare_sockets.clear();
+                        force_close_timer.as_mut().reset(Instant::now() + drain);
                     }
-                    Order::Replace if is_parent => replacement.ask(),
-                    Order::Replace => warn!("another process serves, SIGUSR2 is for that one"),
-                    Order::ChildEnded => replacement.child_ended(),
+                    SignalEvent::Replace if is_parent => replacement.request(),
+                    SignalEvent::Replace => warn!("another process serves, SIGUSR2 is for that one"),
+                    SignalEvent::ChildExited => replacement.child_exited(),
                 },
             }
         }

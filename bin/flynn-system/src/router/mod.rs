@@ -5,7 +5,7 @@ mod instance;
 mod lifetime;
 mod options;
 mod registration;
-mod routes;
+mod route_source;
 mod successor;
 
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use flynn_telemetry::LogConfig;
 
 pub(crate) use options::Options;
-pub(crate) use routes::with_two_dashes;
+pub(crate) use route_source::with_two_dashes;
 
 use crate::supervise;
 
@@ -24,7 +24,7 @@ pub(crate) type Vars<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Runs the router until shutdown. If a child replaces it, this process becomes the child's supervisor.
 pub(crate) fn run(options: &Options, vars: Vars<'_>) -> anyhow::Result<ExitCode> {
-    supervise::hold_orders()?;
+    supervise::block_signals()?;
     let vars = |name: &str| vars(name).filter(|value| !value.is_empty());
     let mut log = LogConfig::from_vars("router", vars)?;
     if vars("DEBUG").is_some() {
@@ -35,10 +35,10 @@ pub(crate) fn run(options: &Options, vars: Vars<'_>) -> anyhow::Result<ExitCode>
     let program = std::env::current_exe().context("find this program")?;
     // Sources and the API only: requests have threads of their own.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let ended = runtime.block_on(lifetime::run(options, &vars, &program));
-    if let Ok(lifetime::End::Replaced { told, replacement }) = ended {
-        return Err(supervise::become_supervisor(&program, told, replacement));
+    let result = runtime.block_on(lifetime::run(options, &vars, &program));
+    if let Ok(lifetime::Exit::Replaced { shutting_down, replacement }) = result {
+        return Err(supervise::become_supervisor(&program, shutting_down, replacement));
     }
     runtime.shutdown_timeout(Duration::ZERO);
-    ended.map(|_| ExitCode::SUCCESS)
+    result.map(|_| ExitCode::SUCCESS)
 }

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use tracing::warn;
 
 use super::acme::AcmeOptions;
-use super::routes::RouteOptions;
+use super::route_source::RouteOptions;
 
 /// Options of the router. Environment variables supply the other settings.
 #[derive(Args, Debug)]
@@ -82,7 +82,8 @@ pub(crate) struct Options {
 impl Options {
     /// Combines options and environment variables.
     pub(crate) fn settings(&self, vars: &impl Fn(&str) -> Option<String>) -> anyhow::Result<Settings> {
-        let listen = vars("LISTEN_IP").map(|text| text.parse().context("LISTEN_IP is no address")).transpose()?;
+        let listen =
+            vars("LISTEN_IP").map(|text| text.parse().context("LISTEN_IP is not an IP address")).transpose()?;
         if vars("LEGACY_TLS").is_some() {
             warn!("LEGACY_TLS is ignored: TLS 1.2 is the oldest version there is");
         }
@@ -106,8 +107,8 @@ impl Options {
             limits: Limits {
                 drain: Duration::from_secs(self.drain_seconds),
                 connections_per_client: self.connections_per_client,
-                body_pause: Duration::from_secs(self.body_pause_seconds),
-                response_pause: Duration::from_secs(self.response_pause_seconds),
+                body_timeout: Duration::from_secs(self.body_pause_seconds),
+                write_timeout: Duration::from_secs(self.response_pause_seconds),
                 backend_silence: Duration::from_secs(self.backend_silence_seconds),
                 worker_stall: Duration::from_secs(self.stall_seconds),
                 drain_handed_over: Duration::from_secs(self.tunnel_drain_seconds),
@@ -155,7 +156,7 @@ fn trusted_proxies(vars: &impl Fn(&str) -> Option<String>) -> anyhow::Result<Vec
     let list = vars("TRUSTED_PROXIES").unwrap_or_default();
     let network = |text: &str| {
         let one = text.parse::<IpAddr>().map(IpNet::from);
-        one.or_else(|_| text.parse()).with_context(|| format!("TRUSTED_PROXIES has {text:?}, which is no network"))
+        one.or_else(|_| text.parse()).with_context(|| format!("TRUSTED_PROXIES has {text:?}, which is not a network"))
     };
     list.split(',').map(str::trim).filter(|text| !text.is_empty()).map(network).collect()
 }
@@ -186,8 +187,8 @@ mod tests {
         let options = Command::try_parse_from(arguments)?.options;
         let key = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, [7; 32]);
         options.settings(&|name| {
-            let given = variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
-            given.or_else(|| (name == "COOKIE_KEY").then(|| key.clone())).filter(|value| !value.is_empty())
+            let value = variables.iter().find(|(variable, _)| *variable == name).map(|(_, value)| (*value).to_owned());
+            value.or_else(|| (name == "COOKIE_KEY").then(|| key.clone())).filter(|value| !value.is_empty())
         })
     }
 
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_their_variable() {
+    fn errors_name_their_variable() {
         for (name, value) in [
             ("COOKIE_KEY", ""),
             ("COOKIE_KEY", "???"),

@@ -11,7 +11,7 @@ use tracing::warn;
 pub(super) fn register(client: &Client, serving: &Serving, vars: impl Fn(&str) -> Option<String>) -> Vec<Registration> {
     let ip: Option<IpAddr> = ["EXTERNAL_IP", "LISTEN_IP"].into_iter().find_map(|name| vars(name)?.parse().ok());
     let Some(ip) = ip else {
-        warn!("neither EXTERNAL_IP nor LISTEN_IP says where this router is: it is not registered in discoverd");
+        warn!("cannot register in discoverd: set EXTERNAL_IP or LISTEN_IP");
         return Vec::new();
     };
     let services = [("router-api", serving.api_address()), ("router-http", serving.addresses().first().copied())];

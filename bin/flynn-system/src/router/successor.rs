@@ -31,7 +31,7 @@ impl Successor {
         command.args(std::env::args_os().skip(1));
         pass(&mut command, vec![(CONTROL, theirs)])?;
         let child = command.spawn().with_context(|| format!("start {}", program.display()))?;
-        info!(pid = child.id(), program = %program.display(), "started the process that shall replace this one");
+        info!(pid = child.id(), program = %program.display(), "started a successor process");
         Ok(Self { control, child: Some(child) })
     }
 
@@ -51,7 +51,7 @@ impl Successor {
     pub(super) async fn give_up(self) -> String {
         drop(self.control);
         let Some(mut child) = self.child else { return "is not ours".to_owned() };
-        let ended = tokio::task::spawn_blocking(move || end(&mut child)).await;
+        let ended = flynn_tasks::blocking(move || end(&mut child)).await;
         ended.unwrap_or_else(|err| format!("is lost: {err}"))
     }
 }
@@ -80,7 +80,7 @@ pub(super) async fn inheritance(options: &Options, vars: Vars<'_>) -> anyhow::Re
             Ok(Inheritance { sockets, predecessor: Some(predecessor), is_child })
         }
         Err(err) => {
-            warn!(err = &err as &dyn std::error::Error, "the former process gives no sockets");
+            warn!(err = &err as &dyn std::error::Error, "cannot take over the predecessor's sockets");
             Ok(Inheritance { sockets: Vec::new(), predecessor: None, is_child })
         }
     }

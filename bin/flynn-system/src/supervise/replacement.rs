@@ -10,29 +10,29 @@ use super::signal_children;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Replacement {
     /// In clock ticks since boot.
-    asked: Option<u64>,
+    requested_at: Option<u64>,
 }
 
 impl Replacement {
     /// Restores the request that was pending before exec.
-    pub(super) fn since(asked: Option<u64>) -> Self {
-        Self { asked }
+    pub(super) fn since(requested_at: Option<u64>) -> Self {
+        Self { requested_at }
     }
 
-    pub(super) fn asked(self) -> Option<u64> {
-        self.asked
+    pub(super) fn requested_at(self) -> Option<u64> {
+        self.requested_at
     }
 
-    pub(crate) fn ask(&mut self) {
-        self.asked = Some(now());
+    pub(crate) fn request(&mut self) {
+        self.requested_at = Some(now());
         signal_children(Signal::USR2);
     }
 
     /// Call this whenever a child exits: we have adopted its children, which may still need the signal.
-    pub(crate) fn child_ended(&mut self) {
-        let Some(asked) = self.asked else { return };
-        if descendants(std::process::id()).into_iter().filter_map(started).any(|started| started > asked) {
-            self.asked = None;
+    pub(crate) fn child_exited(&mut self) {
+        let Some(requested_at) = self.requested_at else { return };
+        if descendants(std::process::id()).into_iter().filter_map(started).any(|started| started > requested_at) {
+            self.requested_at = None;
         } else {
             signal_children(Signal::USR2);
         }
@@ -63,12 +63,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_begins_before_now() {
+    fn a_childs_start_time_is_in_the_recent_past() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().expect("sleep is there");
-        let began = started(child.id()).expect("it lives");
+        let started_at = started(child.id()).expect("it lives");
         assert!(descendants(std::process::id()).contains(&child.id()));
         child.kill().expect("it is our child");
         child.wait().expect("it is our child");
-        assert!(began <= now() && now() - began < 100 * rustix::param::clock_ticks_per_second(), "{began} {}", now());
+        assert!(
+            started_at <= now() && now() - started_at < 100 * rustix::param::clock_ticks_per_second(),
+            "{started_at} {}",
+            now()
+        );
     }
 }

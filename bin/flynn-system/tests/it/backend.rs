@@ -42,12 +42,12 @@ impl Backend {
     }
 
     /// Sets how it responds from now on.
-    pub(crate) fn be(&self, mode: &str) {
+    pub(crate) fn set_mode(&self, mode: &str) {
         let mut stream = TcpStream::connect(self.address()).expect("it listens");
         stream.set_read_timeout(Some(limit())).expect("a limit");
         stream.write_all(format!("GET /-/{mode} HTTP/1.1\r\n\r\n").as_bytes()).expect("it reads");
-        let mut answer = [0; 12];
-        stream.read_exact(&mut answer).expect("it answers");
-        assert_eq!(&answer, b"HTTP/1.1 200");
+        let mut response = [0; 12];
+        stream.read_exact(&mut response).expect("it answers");
+        assert_eq!(&response, b"HTTP/1.1 200");
     }
 }

@@ -20,10 +20,10 @@ socket.onerror = () => fetch('/said/error');
 fn serve_page() -> (std::net::SocketAddr, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound");
-    let (told, paths) = mpsc::channel();
+    let (sender, paths) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let told = told.clone();
+            let sender = sender.clone();
             std::thread::spawn(move || {
                 let mut reader = BufReader::new(&stream);
                 let mut path = None;
@@ -33,7 +33,7 @@ fn serve_page() -> (std::net::SocketAddr, mpsc::Receiver<String>) {
                     if line == "\r\n" {
                         let head = format!("Content-Type: text/html\r\nContent-Length: {}", PAGE.len());
                         let _ = write!(&stream, "HTTP/1.1 200 OK\r\n{head}\r\n\r\n{PAGE}");
-                        let _ = told.send(path.take().unwrap_or_default());
+                        let _ = sender.send(path.take().unwrap_or_default());
                     }
                     line.clear();
                 }
@@ -68,8 +68,8 @@ fn a_browser_talks_over_a_websocket() {
         let left = end.saturating_duration_since(std::time::Instant::now());
         let path = paths.recv_timeout(left).unwrap_or_else(|err| panic!("{err}; {}", router.log()));
         // The page itself is asked for too.
-        if let Some(said) = path.strip_prefix("/said/") {
-            assert_eq!(said, "hello");
+        if let Some(reply) = path.strip_prefix("/said/") {
+            assert_eq!(reply, "hello");
             return;
         }
     }

@@ -50,7 +50,7 @@ impl Site {
 fn curl_speaks_all_versions() {
     let site = Site::start();
     let (plain, tls, ca) = (site.plain(), site.tls(), site.ca().to_string_lossy().into_owned());
-    let told = ["-sS", "--ipv4", "--cacert", &ca, "-w", " %{http_code} %{http_version} %{num_connects}\n"];
+    let flags = ["-sS", "--ipv4", "--cacert", &ca, "-w", " %{http_code} %{http_version} %{num_connects}\n"];
     for (arguments, expected) in [
         (vec![plain.as_str(), plain.as_str()], "backend 1 200 1.1 1\nbackend 1 200 1.1 0\n"),
         (vec!["--http1.0", &plain], "backend 1 200 1.1 1\n"),
@@ -64,7 +64,7 @@ fn curl_speaks_all_versions() {
         (vec!["-I", "-o", "/dev/null", &plain], " 200 1.1 1\n"),
     ] {
         // An HTTP/1.0 request gets a 1.1 response: the version is the sender's (RFC 9110 section 6.2).
-        let output = site.run("curl", &[&told[..], &arguments[..]].concat());
+        let output = site.run("curl", &[&flags[..], &arguments[..]].concat());
         let output = output.replace(" 200 1 ", " 200 1.1 ").replace(" 200 1.0 ", " 200 1.1 ");
         assert_eq!(output, expected, "{arguments:?}");
     }
@@ -135,7 +135,7 @@ const read = stream => new Promise((resolve, reject) => {
 }
 
 #[test]
-fn h2load_gets_all_its_answers() {
+fn h2load_gets_all_its_responses() {
     let site = Site::start();
     let tls = format!("{}/", site.tls());
     for version in [&["-m", "10"][..], &["--h1"][..]] {

@@ -34,10 +34,10 @@ fn after_each() -> Duration {
 }
 
 /// Runs the load for the duration of one event. Some requests must complete, however slow the machine is.
-fn go_on(load: &Load) {
-    let begin = Instant::now();
+fn run_load(load: &Load) {
+    let start = Instant::now();
     serve_more(load, 50);
-    std::thread::sleep(after_each().saturating_sub(begin.elapsed()));
+    std::thread::sleep(after_each().saturating_sub(start.elapsed()));
 }
 
 /// Changes other routes and their certificates ten times per second until stopped.
@@ -68,44 +68,46 @@ fn no_request_fails_where_a_healthy_backend_is() {
         Router::start(&backends.iter().collect::<Vec<_>>(), &["--backend-silence-seconds", "1", "--handover", &point]);
     let address = |backend: &Backend| backend.address().to_string();
     let served = Mutex::new(backends.iter().map(address).collect::<Vec<_>>());
-    let (stop, file) = (AtomicBool::new(false), router.routes_file());
+    let stop = AtomicBool::new(false);
+    let file = router.routes_file();
     // This test leaves out WebSockets, which close with their backends.
-    let (load, begin) = (Load::start(&router, plan()), Instant::now());
+    let load = Load::start(&router, plan());
+    let start = Instant::now();
     // Lives until the load has ended.
     let mut upgraded = None;
     std::thread::scope(|scope| {
         scope.spawn(|| change_other_routes(&file, &served, &stop));
         let happened = catch_unwind(AssertUnwindSafe(|| {
-            go_on(&load);
+            run_load(&load);
             // Added.
             backends.push(Backend::start("backend 5"));
             served.lock().expect("no panic").push(address(&backends[4]));
-            go_on(&load);
+            run_load(&load);
             // Drained: removed from the list, then stopped once idle.
             served.lock().expect("no panic").remove(0);
-            go_on(&load);
+            run_load(&load);
             backends[0].signal(Signal::TERM);
-            go_on(&load);
+            run_load(&load);
             // Killed, while the list still has it.
             backends[1].signal(Signal::KILL);
-            go_on(&load);
+            run_load(&load);
             // Stopped: it still accepts connections but never responds.
             backends[2].signal(Signal::STOP);
             until("it is noticed", || (router.logged("backend hangs") > 0).then_some(()));
-            go_on(&load);
+            run_load(&load);
             backends[2].signal(Signal::CONT);
             until("it is taken back", || (router.logged("backend answers again") > 0).then_some(()));
-            go_on(&load);
-            backends[3].be("slow");
-            go_on(&load);
-            backends[3].be("garbage");
-            go_on(&load);
+            run_load(&load);
+            backends[3].set_mode("slow");
+            run_load(&load);
+            backends[3].set_mode("garbage");
+            run_load(&load);
             backends[3].signal(Signal::KILL);
-            go_on(&load);
+            run_load(&load);
             // The router restarts.
             for _ in 0..2 {
                 router.replace();
-                go_on(&load);
+                run_load(&load);
             }
             // Upgraded as in a deployment: the successor starts separately, then the old process is stopped.
             let before = router.logged(REPLACED);
@@ -113,14 +115,14 @@ fn no_request_fails_where_a_healthy_backend_is() {
             until("the next router serves", || (router.logged(REPLACED) > before).then_some(()));
             router.program.signal(Signal::TERM);
             assert_eq!(router.program.wait(), 0, "{}", router.log());
-            go_on(&load);
+            run_load(&load);
         }));
         stop.store(true, Ordering::Relaxed);
         if let Err(panic) = happened {
             resume_unwind(panic);
         }
     });
-    let seconds = begin.elapsed().as_secs_f64();
+    let seconds = start.elapsed().as_secs_f64();
     let outcome = load.stop();
     assert_eq!(outcome.failures, [""; 0], "{:?} were answered; {}", outcome.answered, router.log());
     let offered = plan().keep_alive + plan().handshakes + plan().http2;

@@ -90,7 +90,7 @@ fn a_successor_that_dies_changes_nothing() {
     let routes = std::fs::read_to_string(router.routes_file()).expect("it was written");
     std::fs::write(router.routes_file(), "{").expect("the folder is ours");
     router.program.signal(Signal::USR2);
-    until("the successor fails", || (router.logged("the other one does not take over") == 1).then_some(()));
+    until("the successor fails", || (router.logged("the successor does not take over") == 1).then_some(()));
     std::fs::write(router.routes_file(), routes).expect("the folder is ours");
     serve_more(&load, 50);
     // The successor is killed as soon as it has them.
@@ -100,7 +100,7 @@ fn a_successor_that_dies_changes_nothing() {
         flynn_handover::signal_to(child, Signal::KILL);
     }
     until("the router serves alone again", || {
-        let gave_up = router.logged("the other one does not take over") == 2;
+        let gave_up = router.logged("the successor does not take over") == 2;
         (gave_up || router.logged("this one serves again") == 1).then_some(())
     });
     serve_more(&load, 50);
@@ -136,15 +136,15 @@ fn an_idle_connection_is_answered_after_the_router_was_replaced() {
     let router = Router::start(&[&backend], &["--tunnel-drain-seconds", "2", "--drain-seconds", "60"]);
     let mut idle = connect(router.http);
     idle.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").expect("the router reads");
-    let mut answer = [0; 512];
-    let length = idle.read(&mut answer).expect("an answer");
-    assert!(answer[..length].ends_with(b"backend 1"));
+    let mut response = [0; 512];
+    let length = idle.read(&mut response).expect("an answer");
+    assert!(response[..length].ends_with(b"backend 1"));
     let mut websocket = connect(router.http);
     websocket
         .write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
         .expect("sent");
-    let length = websocket.read(&mut answer).expect("an answer");
-    let switched = String::from_utf8_lossy(&answer[..length]);
+    let length = websocket.read(&mut response).expect("an answer");
+    let switched = String::from_utf8_lossy(&response[..length]);
     assert!(switched.starts_with("HTTP/1.1 101 "), "{switched}; {}", router.log());
     router.replace();
     idle.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").expect("the router reads");
@@ -153,7 +153,7 @@ fn an_idle_connection_is_answered_after_the_router_was_replaced() {
     assert!(last.to_lowercase().contains("connection: close") && last.ends_with("backend 1"), "{last}");
     // A tunnel has its own drain timeout.
     websocket.set_read_timeout(Some(Duration::from_secs(30))).expect("a limit");
-    assert_eq!(websocket.read(&mut answer).expect("the connection ends well"), 0);
+    assert_eq!(websocket.read(&mut response).expect("the connection ends well"), 0);
     until("the former process only supervises", || only_supervises(router.program.pid()).then_some(()));
     assert!(router.get().ends_with("backend 1"));
 }
@@ -172,16 +172,16 @@ fn a_backend_is_drained_when_the_former_process_has_answered_too() {
     // Its tunnel stays with the process that is replaced.
     let mut tunnel = connect(router.http);
     tunnel.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n").expect("sent");
-    let mut answer = [0; 512];
-    let length = tunnel.read(&mut answer).expect("an answer");
-    assert!(answer[..length].starts_with(b"HTTP/1.1 101 "));
+    let mut response = [0; 512];
+    let length = tunnel.read(&mut response).expect("an answer");
+    assert!(response[..length].starts_with(b"HTTP/1.1 101 "));
     router.replace();
     let mut events = router.events("backend-up,backend-down,backend-drained");
     assert_eq!(events.next(), format!("backend-up {}", slow.address()));
     draining(&[&other]);
-    let mut said: Vec<String> = (0..2).map(|_| events.next()).collect();
-    said.sort();
-    assert_eq!(said, [format!("backend-down {}", slow.address()), format!("backend-up {}", other.address())]);
+    let mut received: Vec<String> = (0..2).map(|_| events.next()).collect();
+    received.sort();
+    assert_eq!(received, [format!("backend-down {}", slow.address()), format!("backend-up {}", other.address())]);
     assert_eq!(events.within(Duration::from_millis(500)), None, "the tunnel is in use");
     drop(tunnel);
     assert_eq!(events.next(), format!("backend-drained {}", slow.address()));
@@ -194,23 +194,24 @@ fn tcp_routes_are_handed_over_too() {
     let port = flynn_test_support::port::reserve();
     router.write(&routes(&[&backend], &[serde_json::json!({"type": "tcp", "port": port, "service": "s"})]));
     drop(connect(port));
-    let (stop, asked) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let completed = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let client = scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 let mut stream = TcpStream::connect(("127.0.0.1", port))?;
                 stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")?;
-                let mut answer = [0; 17];
-                stream.read_exact(&mut answer)?;
-                assert_eq!(&answer, b"HTTP/1.1 200 OK\r\n");
-                asked.fetch_add(1, Ordering::Relaxed);
+                let mut response = [0; 17];
+                stream.read_exact(&mut response)?;
+                assert_eq!(&response, b"HTTP/1.1 200 OK\r\n");
+                completed.fetch_add(1, Ordering::Relaxed);
             }
             std::io::Result::Ok(())
         });
         for _ in 0..5 {
-            let goal = asked.load(Ordering::Relaxed) + 20;
+            let goal = completed.load(Ordering::Relaxed) + 20;
             until("requests are answered", || {
-                (asked.load(Ordering::Relaxed) >= goal || client.is_finished()).then_some(())
+                (completed.load(Ordering::Relaxed) >= goal || client.is_finished()).then_some(())
             });
             router.replace();
         }
@@ -223,7 +224,7 @@ fn tcp_routes_are_handed_over_too() {
 }
 
 #[test]
-fn what_a_test_has_started_ends_with_it() {
+fn a_tests_processes_are_killed_with_it() {
     let backend = Backend::start("backend 1");
     let mut router = Router::start(&[&backend], &[]);
     router.replace();

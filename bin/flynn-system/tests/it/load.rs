@@ -33,7 +33,7 @@ pub(crate) struct Plan {
 }
 
 /// Limit on requests in flight. More would only show that the machine is too slow for the plan.
-const UNDER_WAY: usize = 4000;
+const MAX_IN_FLIGHT: usize = 4000;
 /// Connections that the HTTP/2 requests share.
 const HTTP2_CONNECTIONS: usize = 4;
 /// Attempts for an unprocessed request, each on a new connection.
@@ -83,7 +83,8 @@ impl Load {
             shared: (0..HTTP2_CONNECTIONS).map(|_| tokio::sync::Mutex::default()).collect(),
             outcome: Mutex::default(),
         });
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let websockets = runtime.block_on(async {
             let mut websockets = Vec::new();
             for _ in 0..plan.websockets {
@@ -91,7 +92,7 @@ impl Load {
             }
             websockets
         });
-        let slots = Arc::new(Semaphore::new(UNDER_WAY));
+        let slots = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         for (kind, rate) in [plan.keep_alive, plan.handshakes, plan.http2].into_iter().enumerate() {
             if rate > 0 {
                 let offering = offer(kind, rate, Arc::clone(&clients), Arc::clone(&slots), tasks.clone());
@@ -135,10 +136,10 @@ async fn offer(kind: usize, rate: u32, clients: Arc<Clients>, slots: Arc<Semapho
         let clients = Arc::clone(&clients);
         number += 1;
         tasks.spawn(async move {
-            let asked = tokio::time::timeout(limit(), clients.ask(kind, number)).await;
-            let asked = asked.unwrap_or_else(|_| Err(format!("no answer within {:?}", limit())));
+            let result = tokio::time::timeout(limit(), clients.round_trip(kind, number)).await;
+            let result = result.unwrap_or_else(|_| Err(format!("no answer within {:?}", limit())));
             let mut outcome = clients.outcome.lock().expect("no panic");
-            match asked {
+            match result {
                 Ok(()) => outcome.answered[kind] += 1,
                 Err(reason) => outcome.failures.push(format!("{}: {reason}", KINDS[kind])),
             }
@@ -149,7 +150,7 @@ async fn offer(kind: usize, rate: u32, clients: Arc<Clients>, slots: Arc<Semapho
 }
 
 impl Clients {
-    async fn ask(&self, kind: usize, number: usize) -> Result<(), String> {
+    async fn round_trip(&self, kind: usize, number: usize) -> Result<(), String> {
         match kind {
             0 => self.keep_alive().await,
             1 => self.handshake().await,

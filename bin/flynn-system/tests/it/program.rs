@@ -33,10 +33,10 @@ fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
     // The port closes at once: the router is draining.
     until("the router stops listening", || TcpStream::connect(("127.0.0.1", http)).err());
     taken.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ndone").expect("the router reads");
-    let mut answer = String::new();
-    client.read_to_string(&mut answer).expect("the connection ends well");
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("\r\n\r\ndone"), "{answer}");
-    assert!(answer.to_lowercase().contains("connection: close"), "{answer}");
+    let mut response = String::new();
+    client.read_to_string(&mut response).expect("the connection ends well");
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.ends_with("\r\n\r\ndone"), "{response}");
+    assert!(response.to_lowercase().contains("connection: close"), "{response}");
     assert_eq!(program.wait(), 0);
 }
 
@@ -45,13 +45,14 @@ fn a_request_at_the_time_of_sigterm_is_finished_and_the_program_ends_well() {
 fn note_requests(stream: &TcpStream, http: u16, notes: &Mutex<Vec<String>>) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
     loop {
-        let (mut head, mut length) = (String::new(), 0);
+        let mut head = String::new();
+        let mut length = 0;
         while !head.ends_with("\r\n\r\n") {
-            let begin = head.len();
+            let start = head.len();
             if reader.read_line(&mut head)? == 0 {
                 return Ok(());
             }
-            let line = head[begin..].to_ascii_lowercase();
+            let line = head[start..].to_ascii_lowercase();
             length = line.strip_prefix("content-length:").map_or(length, |text| text.trim().parse().expect("a length"));
         }
         let mut body = vec![0; length];
@@ -112,7 +113,7 @@ fn the_router_is_registered_while_it_serves() {
 }
 
 #[test]
-fn mistakes_end_the_program_with_a_reason() {
+fn configuration_errors_exit_with_a_reason() {
     let folder = tempfile::tempdir().expect("a folder");
     let (good, bad) = (folder.path().join("good.json"), folder.path().join("bad.json"));
     std::fs::write(&good, "{}").expect("the folder is ours");
@@ -125,9 +126,9 @@ fn mistakes_end_the_program_with_a_reason() {
         (&bad, "bad.json", ""),
     ] {
         let mut program = Program::start(command(routes, &[]).env(name, value).stderr(Stdio::piped()));
-        let mut said = String::new();
-        program.child.stderr.take().expect("it is piped").read_to_string(&mut said).expect("text");
-        assert_eq!(program.wait(), 1, "{said}");
-        assert!(said.contains(name), "{name} is named: {said}");
+        let mut output = String::new();
+        program.child.stderr.take().expect("it is piped").read_to_string(&mut output).expect("text");
+        assert_eq!(program.wait(), 1, "{output}");
+        assert!(output.contains(name), "{name} is named: {output}");
     }
 }

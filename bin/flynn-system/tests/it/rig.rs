@@ -113,8 +113,8 @@ pub(crate) fn command(routes: &Path, arguments: &[&str]) -> Command {
 }
 
 /// Polls until the check returns a value or times out.
-pub(crate) fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    flynn_test_support::timeout::wait_until(what, limit(), Duration::from_millis(10), look)
+pub(crate) fn until<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
+    flynn_test_support::timeout::wait_until(what, limit(), Duration::from_millis(10), check)
 }
 
 pub(crate) fn connect(port: u16) -> TcpStream {
@@ -193,9 +193,9 @@ impl Router {
     pub(crate) fn get(&self) -> String {
         let mut stream = connect(self.http);
         stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").expect("the router reads");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("the connection ends well");
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("the connection ends well");
+        response
     }
 
     /// Events of these kinds, of the process that serves.

@@ -9,7 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 
 use crate::domain::Domain;
-use crate::managed::KeyPem;
+use crate::record::KeyPem;
 
 /// A certificate's validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Validity {
 /// Why a chain is not what was ordered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidChain {
-    #[error("the chain is no PEM of certificates")]
+    #[error("the chain contains no valid PEM certificate")]
     Pem,
     #[error("the chain's first certificate cannot be read: {0}")]
     Certificate(String),
@@ -31,7 +31,7 @@ pub enum InvalidChain {
     OtherKey,
     #[error("the certificate does not name {0}")]
     OtherDomain(Domain),
-    #[error("the certificate ended at {0}")]
+    #[error("the certificate expired at {0}")]
     Expired(DateTime<Utc>),
 }
 
@@ -74,14 +74,14 @@ fn validity_of(leaf: &X509Certificate<'_>) -> Result<Validity, InvalidChain> {
 pub(crate) fn check(chain: &str, key: &KeyPem, domain: &Domain, now: DateTime<Utc>) -> Result<Validity, InvalidChain> {
     let leaf = leaf(chain)?;
     let (_, leaf) = x509_parser::parse_x509_certificate(&leaf).map_err(|err| unreadable(&err))?;
-    let key = rcgen::KeyPair::from_pem(key.reveal()).map_err(|_| InvalidChain::Key)?;
+    let key = rcgen::KeyPair::from_pem(key.expose()).map_err(|_| InvalidChain::Key)?;
     if leaf.public_key().raw != key.subject_public_key_info() {
         return Err(InvalidChain::OtherKey);
     }
     let names = leaf.subject_alternative_name().map_err(|err| unreadable(&err))?;
     let named = names.is_some_and(|names| {
-        let is_it = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(domain.as_str()));
-        names.value.general_names.iter().any(is_it)
+        let is_match = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(name) if name.eq_ignore_ascii_case(domain.as_str()));
+        names.value.general_names.iter().any(is_match)
     });
     if !named {
         return Err(InvalidChain::OtherDomain(domain.clone()));
@@ -100,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    fn made(names: &[&str], not_after_year: i32) -> (String, KeyPem) {
+    fn self_signed(names: &[&str], not_after_year: i32) -> (String, KeyPem) {
         let key = KeyPair::generate().unwrap();
         let names = names.iter().map(ToString::to_string).collect::<Vec<_>>();
         let mut params = CertificateParams::new(names).unwrap();
@@ -110,18 +110,18 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_is_taken_only_when_it_is_what_was_ordered() {
+    fn a_chain_must_match_its_order() {
         let domain: Domain = "a.example.com".parse().unwrap();
         let now = DateTime::UNIX_EPOCH + TimeDelta::days(20_000); // 2024
-        let (chain, key) = made(&["b.example.com", "A.example.com"], 2030);
+        let (chain, key) = self_signed(&["b.example.com", "A.example.com"], 2030);
         let validity = check(&chain, &key, &domain, now).unwrap();
         assert_eq!((validity.not_before.timestamp(), validity.not_after.timestamp()), (1_577_836_800, 1_893_456_000));
         assert_eq!(check("", &key, &domain, now), Err(InvalidChain::Pem));
-        assert_eq!(check(&chain, &made(&["x.y"], 2030).1, &domain, now), Err(InvalidChain::OtherKey));
+        assert_eq!(check(&chain, &self_signed(&["x.y"], 2030).1, &domain, now), Err(InvalidChain::OtherKey));
         assert_eq!(check(&chain, &KeyPem::new("x".into()), &domain, now), Err(InvalidChain::Key));
-        let (other, key) = made(&["example.com"], 2030);
+        let (other, key) = self_signed(&["example.com"], 2030);
         assert_eq!(check(&other, &key, &domain, now), Err(InvalidChain::OtherDomain(domain.clone())));
-        let (old, key) = made(&["a.example.com"], 2021);
+        let (old, key) = self_signed(&["a.example.com"], 2021);
         assert!(matches!(check(&old, &key, &domain, now), Err(InvalidChain::Expired(_))));
         let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         assert!(matches!(check(damaged, &key, &domain, now), Err(InvalidChain::Certificate(_))));

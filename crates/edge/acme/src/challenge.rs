@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::domain::Domain;
-use crate::managed::KeyPem;
+use crate::record::KeyPem;
 
 /// Path prefix of HTTP-01 challenges, before the token (RFC 8555 section 8.3).
 pub const HTTP_PATH: &str = "/.well-known/acme-challenge/";
@@ -41,7 +41,7 @@ impl std::str::FromStr for ChallengeKind {
         match text {
             "http-01" => Ok(Self::Http01),
             "tls-alpn-01" => Ok(Self::TlsAlpn01),
-            _ => Err(format!("{text:?} is no challenge: it must be http-01 or tls-alpn-01")),
+            _ => Err(format!("{text:?} is not a challenge type: use http-01 or tls-alpn-01")),
         }
     }
 }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_by_certificate_is_that_of_rfc_8737() {
+    fn the_challenge_certificate_follows_rfc_8737() {
         let domain: Domain = "a.example.com".parse().unwrap();
         let kind = ChallengeKind::TlsAlpn01;
         let challenge = Challenge { domain, kind, token: "t".into(), key_authorization: "t.thumb".into() };

@@ -21,7 +21,7 @@ pub enum InvalidDomain {
     Wildcard(String),
     #[error("{0:?} is an address: give the route a certificate, or name a domain")]
     Address(String),
-    #[error("{0:?} is no DNS name of at least two labels")]
+    #[error("{0:?} is not a DNS name of at least two labels")]
     Name(String),
 }
 
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_authority_certifies_this_way_is_refused_with_a_reason() {
+    fn unsupported_names_are_refused_with_a_reason() {
         for (text, reason) in [
             ("*.example.com", "wildcard"),
             ("*", "wildcard"),

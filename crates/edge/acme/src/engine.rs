@@ -16,11 +16,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{error, info, warn};
 
-use self::attempt::{Attempt, Ended, Orders, Outcome};
+use self::attempt::{Attempt, Orders, Outcome, TaskResult};
 use self::renewal_check::RenewalCheck;
 use crate::domain::Domain;
 use crate::metrics::AcmeMetrics;
-use crate::next::{Action, next};
+use crate::plan::{Action, next_action};
 use crate::settings::Settings;
 use crate::store::{ANNOUNCE_INTERVAL, Contents, Lease, Store, StoreError};
 use crate::view::View;
@@ -42,32 +42,38 @@ pub struct Engine {
 }
 
 /// The current settings, or `None` while ordering is disabled.
-pub type Wishes = watch::Receiver<Option<Settings>>;
+pub type SettingsUpdates = watch::Receiver<Option<Settings>>;
 
 impl Engine {
     /// Starts the engine for the domains in `names`. Its view is `initial` until it has read the store.
-    pub fn start(wishes: Wishes, store: Arc<dyn Store>, known: Arc<View>, names: Names, metrics: &Metrics) -> Self {
-        let (view, view_of) = watch::channel(known);
+    pub fn start(
+        settings: SettingsUpdates,
+        store: Arc<dyn Store>,
+        initial: Arc<View>,
+        names: Names,
+        metrics: &Metrics,
+    ) -> Self {
+        let (view, receiver) = watch::channel(initial);
         let stop = CancellationToken::new();
-        let this = Loop {
-            wishes,
+        let this = Reconciler {
+            settings,
             metrics: Arc::new(AcmeMetrics::new(metrics)),
             orders: None,
             store,
             names,
             view,
-            wanted: BTreeSet::new(),
-            told_at: None,
+            desired: BTreeSet::new(),
+            announced_at: None,
             lease: None,
             contents: Contents::default(),
             running: BTreeSet::new(),
             attempts: JoinSet::new(),
             not_before: BTreeMap::new(),
-            looking: false,
-            looks: BTreeMap::new(),
+            is_checking_renewal: false,
+            next_renewal_checks: BTreeMap::new(),
         };
         let task = tokio::spawn(this.run(stop.clone()));
-        Self { stop: stop.drop_guard(), task, view: view_of }
+        Self { stop: stop.drop_guard(), task, view: receiver }
     }
 
     /// Returns the certificates and challenges to serve, with updates.
@@ -79,13 +85,13 @@ impl Engine {
     pub async fn stop(self) {
         drop(self.stop);
         if self.task.await.is_err() {
-            warn!("the loop of automatic certificates had ended before");
+            warn!("the ACME engine had already failed");
         }
     }
 }
 
-struct Loop {
-    wishes: Wishes,
+struct Reconciler {
+    settings: SettingsUpdates,
     metrics: Arc<AcmeMetrics>,
     /// `None` while ordering is disabled.
     orders: Option<Arc<Orders>>,
@@ -93,33 +99,33 @@ struct Loop {
     names: Names,
     view: watch::Sender<Arc<View>>,
     /// The names that are valid for a certificate.
-    wanted: BTreeSet<Domain>,
-    told_at: Option<tokio::time::Instant>,
+    desired: BTreeSet<Domain>,
+    announced_at: Option<tokio::time::Instant>,
     lease: Option<Arc<dyn Lease>>,
     contents: Contents,
     running: BTreeSet<Domain>,
-    attempts: JoinSet<Ended>,
+    attempts: JoinSet<TaskResult>,
     /// Retry times of failures that could not be stored.
     not_before: BTreeMap<Domain, DateTime<Utc>>,
     /// A renewal check is running. Only one runs at a time, so that orders do not wait.
-    looking: bool,
-    looks: BTreeMap<Domain, DateTime<Utc>>,
+    is_checking_renewal: bool,
+    next_renewal_checks: BTreeMap<Domain, DateTime<Utc>>,
 }
 
-impl Loop {
+impl Reconciler {
     async fn run(mut self, stop: CancellationToken) {
         if stop.run_until_cancelled(self.store.ready()).await.is_none() {
             return;
         }
-        self.take_wishes().await;
-        self.take_names();
+        self.apply_settings().await;
+        self.apply_names();
         loop {
             // The store may be slow, and a round is safe to cancel and repeat.
-            let Some(round) = stop.run_until_cancelled(self.round()).await else { break };
+            let Some(round) = stop.run_until_cancelled(self.reconcile()).await else { break };
             let sleep = match round {
                 Ok(sleep) => sleep,
                 Err(err) => {
-                    error!(err = %with_causes(&err), "the store of automatic certificates does not answer");
+                    error!(err = %with_causes(&err), "cannot access the certificate store: retrying");
                     tokio::select! {
                         () = stop.cancelled() => break,
                         () = tokio::time::sleep(STORE_RETRY_DELAY) => continue,
@@ -132,58 +138,58 @@ impl Loop {
                 () = tokio::time::sleep(sleep) => {}
                 () = store.changed() => {}
                 changed = self.names.changed() => match changed {
-                    Ok(()) => self.take_names(),
+                    Ok(()) => self.apply_names(),
                     Err(_) => break,
                 },
-                () = changed(&mut self.wishes) => self.take_wishes().await,
-                Some(ended) = self.attempts.join_next() => self.take_end(ended),
+                () = changed(&mut self.settings) => self.apply_settings().await,
+                Some(result) = self.attempts.join_next() => self.apply_result(result),
             }
         }
         self.attempts.shutdown().await;
     }
 
     /// Applies new settings. Stops running orders; the next round resumes those that still apply.
-    async fn take_wishes(&mut self) {
-        let wishes = self.wishes.borrow_and_update().clone();
+    async fn apply_settings(&mut self) {
+        let settings = self.settings.borrow_and_update().clone();
         self.stop_attempts().await;
         self.not_before.clear();
-        self.looks.clear();
-        self.lease = self.lease.take().filter(|_| wishes.is_some());
-        self.metrics.leads.set(i64::from(self.lease.is_some()));
+        self.next_renewal_checks.clear();
+        self.lease = self.lease.take().filter(|_| settings.is_some());
+        self.metrics.holds_lease.set(i64::from(self.lease.is_some()));
         let orders = |settings| Orders::new(settings, self.store.propagation(), Arc::clone(&self.metrics));
-        self.orders = wishes.map(|settings| Arc::new(orders(settings)));
+        self.orders = settings.map(|settings| Arc::new(orders(settings)));
     }
 
     async fn stop_attempts(&mut self) {
         self.attempts.shutdown().await;
         self.running.clear();
-        self.looking = false;
+        self.is_checking_renewal = false;
     }
 
-    fn take_names(&mut self) {
+    fn apply_names(&mut self) {
         let names = Arc::clone(&self.names.borrow_and_update());
-        self.wanted.clear();
+        self.desired.clear();
         for name in names.iter() {
             match name.parse() {
-                Ok(domain) => drop(self.wanted.insert(domain)),
+                Ok(domain) => drop(self.desired.insert(domain)),
                 Err(err) => warn!(%err, "no certificate can be ordered for the domain of a route"),
             }
         }
-        self.told_at = None;
+        self.announced_at = None;
     }
 
-    fn take_end(&mut self, ended: Result<Ended, tokio::task::JoinError>) {
-        match ended {
-            Ok(Ended { domain, outcome }) => {
+    fn apply_result(&mut self, result: Result<TaskResult, tokio::task::JoinError>) {
+        match result {
+            Ok(TaskResult { domain, outcome }) => {
                 self.running.remove(&domain);
                 match outcome {
-                    Outcome::Looked { again_at } => {
-                        self.looking = false;
-                        self.looks.insert(domain, again_at);
+                    Outcome::RenewalChecked { again_at } => {
+                        self.is_checking_renewal = false;
+                        self.next_renewal_checks.insert(domain, again_at);
                     }
                     Outcome::Ordered { not_before } => {
                         // A new certificate has its own renewal window.
-                        self.looks.remove(&domain);
+                        self.next_renewal_checks.remove(&domain);
                         match not_before {
                             Some(time) => drop(self.not_before.insert(domain, time)),
                             None => drop(self.not_before.remove(&domain)),
@@ -197,44 +203,44 @@ impl Loop {
                 self.attempts.abort_all();
                 self.attempts.detach_all();
                 self.running.clear();
-                self.looking = false;
+                self.is_checking_renewal = false;
             }
         }
     }
 
     /// Runs one round. Returns how long to sleep before the next.
-    async fn round(&mut self) -> Result<Duration, StoreError> {
-        if self.told_at.is_none_or(|told| told.elapsed() >= ANNOUNCE_INTERVAL) {
-            self.store.want(&self.wanted).await?;
-            self.told_at = Some(tokio::time::Instant::now());
+    async fn reconcile(&mut self) -> Result<Duration, StoreError> {
+        if self.announced_at.is_none_or(|time| time.elapsed() >= ANNOUNCE_INTERVAL) {
+            self.store.announce(&self.desired).await?;
+            self.announced_at = Some(tokio::time::Instant::now());
         }
         self.contents = self.store.read().await?;
         let view = View::of(&self.contents);
-        self.view.send_if_modified(|present| {
-            let differ = **present != view;
-            if differ {
-                *present = Arc::new(view);
+        self.view.send_if_modified(|current| {
+            let is_changed = **current != view;
+            if is_changed {
+                *current = Arc::new(view);
             }
-            differ
+            is_changed
         });
-        self.metrics.tell(&self.contents, &self.wanted);
+        self.metrics.update(&self.contents, &self.desired);
         let Some(orders) = self.orders.clone() else { return Ok(MAX_SLEEP_DURATION) };
-        self.keep_lease().await?;
+        self.ensure_lease().await?;
         match self.lease.clone() {
-            Some(lease) => self.lead(&orders, &lease).await,
+            Some(lease) => self.start_due_actions(&orders, &lease).await,
             None => Ok(LEASE_RETRY_DELAY),
         }
     }
 
-    async fn keep_lease(&mut self) -> Result<(), StoreError> {
+    async fn ensure_lease(&mut self) -> Result<(), StoreError> {
         if self.lease.as_ref().is_some_and(|lease| !lease.is_held()) {
             warn!("the lease on automatic certificates is lost: another router may order now");
             self.stop_attempts().await;
             self.lease = None;
         }
         if self.lease.is_none() {
-            self.lease = self.store.lead().await?;
-            self.metrics.leads.set(i64::from(self.lease.is_some()));
+            self.lease = self.store.try_acquire_lease().await?;
+            self.metrics.holds_lease.set(i64::from(self.lease.is_some()));
             if self.lease.is_some() {
                 info!("this router orders automatic certificates");
                 // Pick up the previous holder's last writes.
@@ -245,32 +251,40 @@ impl Loop {
     }
 
     /// Starts the due action of each domain. Returns the time until the next one is due.
-    async fn lead(&mut self, orders: &Arc<Orders>, lease: &Arc<dyn Lease>) -> Result<Duration, StoreError> {
+    async fn start_due_actions(
+        &mut self,
+        orders: &Arc<Orders>,
+        lease: &Arc<dyn Lease>,
+    ) -> Result<Duration, StoreError> {
         let now = Utc::now();
         let mut sleep = MAX_SLEEP_DURATION;
-        let wanted: BTreeSet<Domain> = self.contents.wanted.union(&self.wanted).cloned().collect();
-        let known: BTreeSet<Domain> = self.contents.certificates.keys().cloned().collect();
-        for domain in wanted.union(&known).filter(|domain| !self.running.contains(*domain)).cloned().collect::<Vec<_>>()
+        let desired: BTreeSet<Domain> = self.contents.desired.union(&self.desired).cloned().collect();
+        let stored: BTreeSet<Domain> = self.contents.certificates.keys().cloned().collect();
+        for domain in
+            desired.union(&stored).filter(|domain| !self.running.contains(*domain)).cloned().collect::<Vec<_>>()
         {
             let managed = self.contents.certificates.get(&domain);
-            let mut action = next(managed.map(|managed| &**managed), wanted.contains(&domain), &orders.settings, now);
+            let mut action =
+                next_action(managed.map(|managed| &**managed), desired.contains(&domain), &orders.settings, now);
             if let Some(time) = self.not_before.get(&domain).filter(|time| now < **time) {
                 action = Action::Wait(*time);
             }
             match action {
                 Action::Wait(until) => {
-                    let look = if wanted.contains(&domain) { self.look(orders, lease, &domain, now) } else { None };
-                    let next = look.map_or(until, |look| until.min(look));
+                    let check =
+                        if desired.contains(&domain) { self.check_renewal(orders, lease, &domain, now) } else { None };
+                    let next = check.map_or(until, |check| until.min(check));
                     sleep = sleep.min((next - now).to_std().unwrap_or_default());
                 }
                 Action::Remove => {
                     info!(%domain, "no route needs this automatic certificate any more");
                     lease.remove(&domain).await?;
                     self.not_before.remove(&domain);
-                    self.looks.remove(&domain);
+                    self.next_renewal_checks.remove(&domain);
                 }
                 // At the concurrency limit: wait for an order to finish.
-                _ if self.running.len() - usize::from(self.looking) >= orders.settings.pace.parallel.max(1) => {}
+                _ if self.running.len() - usize::from(self.is_checking_renewal)
+                    >= orders.settings.timing.max_concurrent_orders.max(1) => {}
                 action => {
                     let managed = managed.cloned();
                     let attempt =
@@ -288,7 +302,7 @@ impl Loop {
     }
 
     /// Starts a domain's renewal check if it is due. Returns the time of the next check if that is in the future.
-    fn look(
+    fn check_renewal(
         &mut self,
         orders: &Arc<Orders>,
         lease: &Arc<dyn Lease>,
@@ -297,13 +311,13 @@ impl Loop {
     ) -> Option<DateTime<Utc>> {
         let managed = self.contents.certificates.get(domain)?;
         managed.issued.as_ref().filter(|issued| issued.directory == orders.settings.directory)?;
-        let again_at = self.looks.get(domain).filter(|again_at| now < **again_at).copied();
-        if again_at.is_none() && !self.looking {
-            let look =
+        let again_at = self.next_renewal_checks.get(domain).filter(|again_at| now < **again_at).copied();
+        if again_at.is_none() && !self.is_checking_renewal {
+            let check =
                 RenewalCheck { orders: Arc::clone(orders), lease: Arc::clone(lease), managed: Arc::clone(managed) };
-            self.attempts.spawn(look.run());
+            self.attempts.spawn(check.run());
             self.running.insert(domain.clone());
-            self.looking = true;
+            self.is_checking_renewal = true;
         }
         again_at
     }

@@ -1,7 +1,7 @@
 //! Automatic certificates: orders them by ACME (RFC 8555), renews them, and shares them between routers.
 //!
 //! ```text
-//!  wanted domains ─► engine ── next(…) ──► order ──► ACME server
+//! routed domains ─► engine ─── plan ────► order ──► ACME server
 //!                      │  ▲                  │
 //!        view: certificates, challenges      ▼
 //!                      └──────────────── store (shared by all routers; one of them holds the lease and orders)
@@ -24,9 +24,9 @@ mod chain;
 pub mod challenge;
 mod domain;
 mod engine;
-mod managed;
 mod metrics;
-pub mod next;
+pub mod plan;
+mod record;
 mod settings;
 pub mod store;
 mod view;
@@ -34,9 +34,9 @@ mod view;
 pub use chain::{InvalidChain, Validity};
 pub use challenge::{Challenge, ChallengeKind};
 pub use domain::{Domain, InvalidDomain};
-pub use engine::{Engine, Names, Wishes};
-pub use managed::{Failure, Issued, KeyPem, Managed, OpenOrder, RenewalWindow};
-pub use next::{Action, next};
-pub use settings::{LETS_ENCRYPT, Pace, Settings};
+pub use engine::{Engine, Names, SettingsUpdates};
+pub use plan::{Action, next_action};
+pub use record::{CertificateRecord, Failure, Issued, KeyPem, OpenOrder, RenewalWindow};
+pub use settings::{LETS_ENCRYPT, Settings, Timing};
 pub use store::ExternalAccount;
 pub use view::View;

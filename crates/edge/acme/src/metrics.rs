@@ -23,11 +23,11 @@ pub(crate) struct AcmeMetrics {
     pub(crate) issued: Counter,
     pub(crate) failures: Counter,
     /// 1 on the lease holder.
-    pub(crate) leads: Gauge,
+    pub(crate) holds_lease: Gauge,
     missing: Gauge,
     failing: Gauge,
     expiry: Family<DomainLabel, Gauge>,
-    told: Mutex<BTreeSet<Domain>>,
+    reported: Mutex<BTreeSet<Domain>>,
 }
 
 impl AcmeMetrics {
@@ -36,11 +36,11 @@ impl AcmeMetrics {
             orders: metrics.counter("acme_orders", "Orders of certificates that were begun or taken up again"),
             issued: metrics.counter("acme_certificates_issued", "Certificates that this process got"),
             failures: metrics.counter("acme_order_failures", "Orders that failed, see the log and last_error"),
-            leads: metrics.gauge("acme_orders_here", "Whether this process is the one that orders"),
+            holds_lease: metrics.gauge("acme_orders_here", "Whether this process is the one that orders"),
             missing: metrics.gauge("acme_certificates_missing", "Domains of routes that have no certificate yet"),
             failing: metrics.gauge("acme_certificates_failing", "Domains of routes whose last order failed"),
             expiry: Family::default(),
-            told: Mutex::default(),
+            reported: Mutex::default(),
         };
         let help = "When the automatic certificate of a domain ends, in Unix time";
         metrics.register("managed_certificate_expiry_timestamp_seconds", help, this.expiry.clone());
@@ -48,23 +48,23 @@ impl AcmeMetrics {
     }
 
     /// Updates the gauges of the desired certificates.
-    pub(crate) fn tell(&self, contents: &Contents, wanted: &BTreeSet<Domain>) {
-        let records = || wanted.iter().filter_map(|domain| contents.certificates.get(domain));
-        let mut told = BTreeSet::new();
+    pub(crate) fn update(&self, contents: &Contents, desired: &BTreeSet<Domain>) {
+        let records = || desired.iter().filter_map(|domain| contents.certificates.get(domain));
+        let mut reported = BTreeSet::new();
         for managed in records() {
             if let Some(issued) = &managed.issued {
                 let label = DomainLabel { domain: managed.domain.to_string() };
                 self.expiry.get_or_create(&label).set(issued.not_after.timestamp());
-                told.insert(managed.domain.clone());
+                reported.insert(managed.domain.clone());
             }
         }
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        self.missing.set(count(wanted.len() - told.len()));
+        self.missing.set(count(desired.len() - reported.len()));
         self.failing.set(count(records().filter(|managed| managed.failure.is_some()).count()));
-        let mut before = self.told.lock();
-        for gone in before.difference(&told) {
-            self.expiry.remove(&DomainLabel { domain: gone.to_string() });
+        let mut before = self.reported.lock();
+        for removed in before.difference(&reported) {
+            self.expiry.remove(&DomainLabel { domain: removed.to_string() });
         }
-        *before = told;
+        *before = reported;
     }
 }

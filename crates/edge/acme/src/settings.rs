@@ -20,36 +20,36 @@ pub struct Settings {
     pub roots: Option<Vec<CertificateDer<'static>>>,
     /// Challenges that the routers can serve, the preferred one first.
     pub challenges: Vec<ChallengeKind>,
-    pub pace: Pace,
+    pub timing: Timing,
 }
 
 /// Retry delays, timeouts and concurrency of orders.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct Timing {
     /// Delay after the first failure. It doubles with each further one.
-    pub first_retry: Duration,
-    pub longest_retry: Duration,
+    pub min_retry_delay: Duration,
+    pub max_retry_delay: Duration,
     /// Longest wait that a server may ask for by `Retry-After`.
-    pub longest_retry_after: Duration,
+    pub max_retry_after: Duration,
     /// A certificate is renewed this long before it expires, or when a third of its lifetime is left, whichever is
     /// later.
     pub renew_before: Duration,
     /// How long one order may take.
     pub order_timeout: Duration,
     /// Maximum number of concurrent orders.
-    pub parallel: usize,
+    pub max_concurrent_orders: usize,
 }
 
-impl Default for Pace {
+impl Default for Timing {
     fn default() -> Self {
         Self {
-            first_retry: Duration::from_secs(5 * 60),
-            longest_retry: Duration::from_secs(24 * 3600),
+            min_retry_delay: Duration::from_secs(5 * 60),
+            max_retry_delay: Duration::from_secs(24 * 3600),
             // Let's Encrypt's rate limits span a week.
-            longest_retry_after: Duration::from_secs(7 * 24 * 3600),
+            max_retry_after: Duration::from_secs(7 * 24 * 3600),
             renew_before: Duration::from_secs(30 * 24 * 3600),
             order_timeout: Duration::from_secs(5 * 60),
-            parallel: 4,
+            max_concurrent_orders: 4,
         }
     }
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use crate::challenge::Challenge;
 use crate::domain::Domain;
-use crate::managed::Managed;
+use crate::record::CertificateRecord;
 use crate::store::Contents;
 
 /// A snapshot of the store for a router.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
     /// Records with an issued certificate.
-    pub certificates: BTreeMap<Domain, Arc<Managed>>,
+    pub certificates: BTreeMap<Domain, Arc<CertificateRecord>>,
     /// Pending challenges.
     pub challenges: BTreeMap<Domain, Arc<Challenge>>,
 }

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use crypto_secretbox::aead::{Aead as _, KeyInit as _};
 use crypto_secretbox::{Key, Nonce, XSalsa20Poly1305};
+use flynn_types::secret::Secret;
 use http::{HeaderMap, HeaderValue, header};
 
 /// Name of the cookie.
@@ -17,7 +18,7 @@ const NONCE_BYTES: usize = 24;
 pub struct CookieKey {
     cipher: XSalsa20Poly1305,
     /// Other keys are derived from it.
-    secret: [u8; 32],
+    secret: Secret<[u8; 32]>,
 }
 
 /// Why a cookie key is invalid.
@@ -25,7 +26,7 @@ pub struct CookieKey {
 pub enum InvalidCookieKey {
     #[error("COOKIE_KEY is missing: it must be 32 bytes in standard base64")]
     Missing,
-    #[error("COOKIE_KEY is no standard base64")]
+    #[error("COOKIE_KEY is not standard base64")]
     Base64,
     #[error("COOKIE_KEY has {0} bytes, it must have 32")]
     Length(usize),
@@ -39,12 +40,12 @@ impl std::fmt::Debug for CookieKey {
 
 impl CookieKey {
     pub fn new(key: &[u8; 32]) -> Self {
-        Self { cipher: XSalsa20Poly1305::new(Key::from_slice(key)), secret: *key }
+        Self { cipher: XSalsa20Poly1305::new(Key::from_slice(key)), secret: Secret::new(*key) }
     }
 
     /// Returns the raw key, for deriving other cluster-wide keys.
     pub(crate) fn secret(&self) -> &[u8; 32] {
-        &self.secret
+        self.secret.expose()
     }
 
     /// A key that no other router has.
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_wrote_is_no_cookie() {
+    fn foreign_cookies_are_ignored() {
         let foreign = CookieKey::random().seal("10.0.0.1:80".parse().unwrap());
         for value in ["", "x", "====", "AAAA", &foreign] {
             assert_eq!(key().open(value), None, "{value}");
@@ -144,7 +145,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_value_upsets_the_key(value in ".*") {
+        fn arbitrary_values_do_not_open(value in ".*") {
             proptest::prop_assert_eq!(key().open(&value), None);
         }
     }

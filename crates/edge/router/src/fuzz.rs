@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use crate::backend::read;
-use crate::guard::{Frames, Scanner};
-use crate::route::place;
+use crate::guard::{FloodDetector, Scanner};
 use crate::source::file;
+use crate::validated_route::route_binding;
 
 /// Checks that the same HTTP/1 heads are accepted and refused however the bytes are split. Uses whole lines only,
 /// because an unfinished line may be refused early or at its end.
@@ -15,19 +15,21 @@ use crate::source::file;
 pub fn request_heads(bytes: &[u8], size: usize) {
     let lines = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let bytes = &bytes[..lines];
-    let whole = scanned(bytes.len().max(1), bytes);
-    assert_eq!(scanned(size.max(1), bytes), whole);
+    let whole = scan_heads(bytes.len().max(1), bytes);
+    assert_eq!(scan_heads(size.max(1), bytes), whole);
 }
 
 /// Returns the number of accepted bytes, and whether the next head was refused.
-fn scanned(size: usize, bytes: &[u8]) -> (usize, bool) {
-    let (mut scanner, mut held, mut passed) = (Scanner::default(), Vec::new(), 0);
+fn scan_heads(size: usize, bytes: &[u8]) -> (usize, bool) {
+    let mut scanner = Scanner::default();
+    let mut buffer = Vec::new();
+    let mut passed = 0;
     for piece in bytes.chunks(size) {
-        held.extend_from_slice(piece);
-        let scanned = scanner.feed(&held);
-        assert!(scanned.cleared <= held.len());
+        buffer.extend_from_slice(piece);
+        let scanned = scanner.feed(&buffer);
+        assert!(scanned.cleared <= buffer.len());
         passed += scanned.cleared;
-        held.drain(..scanned.cleared);
+        buffer.drain(..scanned.cleared);
         if scanned.refused.is_some() {
             return (passed, true);
         }
@@ -40,17 +42,19 @@ fn scanned(size: usize, bytes: &[u8]) -> (usize, bool) {
 /// # Panics
 /// Panics if the results differ.
 pub fn http2_frames(bytes: &[u8], size: usize) {
-    assert_eq!(watched(size.max(1), bytes), watched(bytes.len().max(1), bytes));
+    assert_eq!(scan_frames(size.max(1), bytes), scan_frames(bytes.len().max(1), bytes));
 }
 
-fn watched(size: usize, bytes: &[u8]) -> (usize, bool) {
-    let (mut frames, mut held, mut passed) = (Frames::default(), Vec::new(), 0);
+fn scan_frames(size: usize, bytes: &[u8]) -> (usize, bool) {
+    let mut frames = FloodDetector::default();
+    let mut buffer = Vec::new();
+    let mut passed = 0;
     for piece in bytes.chunks(size) {
-        held.extend_from_slice(piece);
-        let watched = frames.feed(&held);
-        passed += watched.cleared;
-        held.drain(..watched.cleared);
-        if watched.is_flood {
+        buffer.extend_from_slice(piece);
+        let scan = frames.feed(&buffer);
+        passed += scan.cleared;
+        buffer.drain(..scan.cleared);
+        if scan.is_flood {
             return (passed, true);
         }
     }
@@ -73,7 +77,7 @@ pub fn route_file(bytes: &[u8]) {
         file::Reader::default().parse(Path::new("routes.json"), bytes)
     {
         for route in &routes {
-            let _ = place(route);
+            let _ = route_binding(route);
         }
     }
 }

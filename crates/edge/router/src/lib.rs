@@ -1,9 +1,9 @@
 //! The router: proxies HTTP, HTTPS and TCP from the edge of the cluster to the backends of services.
 //!
 //! ```text
-//!  sources (file, controller, discoverd) ──► control ──► snapshot: routes, certificates     services: backends
+//!  sources (file, controller, discoverd) ──► builder ──► snapshot: routes, certificates     services: backends
 //!                                                            │ read by every request, never waited for │
-//!  listeners ─► PROXY header, TLS ─► guard ─► hyper ─► exchange ─► relay ─► pool ─► backend
+//!  listeners ─► PROXY header, TLS ─► guard ─► hyper ─► handler ─► relay ─► pool ─► backend
 //!        one thread and runtime per worker, from the listener's socket to the backend's
 //! ```
 //!
@@ -17,45 +17,45 @@
 
 #![forbid(unsafe_code)]
 
-mod api;
+mod accept_loop;
+mod admin_api;
 mod backend;
-pub mod balance;
-mod chunks;
-mod context;
-mod control;
+mod chunked_encoding;
 pub mod cookie;
-mod events;
-mod executor;
+mod custom_503_page;
+mod event_stream;
 #[cfg(fuzzing)]
 pub mod fuzz;
 mod guard;
 mod headers;
 mod http;
-mod listen;
+mod lifecycle;
+mod listening_sockets;
+pub mod load_balancer;
+mod local_executor;
 mod metrics;
-mod names;
-mod predecessor;
-mod proxied;
+mod predecessor_requests;
 pub mod proxy_protocol;
-mod route;
-mod router;
-mod service;
+mod proxy_protocol_stream;
+mod route_dependencies;
+mod service_backends;
 mod settings;
-mod shared;
-mod sockets;
+mod shared_state;
+mod snapshot_builder;
 pub mod source;
 pub mod table;
-mod tcp;
+mod tcp_proxy;
 mod tls;
-mod unavailable;
+mod validated_route;
 mod watchdog;
-mod worker;
+mod worker_context;
+mod worker_thread;
 
 pub use cookie::{CookieKey, InvalidCookieKey};
-pub use predecessor::PredecessorRequests;
-pub use route::InvalidRoute;
-pub use router::{ListenError, Router, Serving};
+pub use custom_503_page::{Page, PageError};
+pub use lifecycle::{ListenError, Router, Serving};
+pub use listening_sockets::Sockets;
+pub use predecessor_requests::PredecessorRequests;
 pub use settings::{HttpPort, Limits, Settings};
-pub use sockets::Sockets;
 pub use tls::{DefaultCertificate, InvalidCertificate};
-pub use unavailable::{Page, PageError};
+pub use validated_route::InvalidRoute;

@@ -28,13 +28,13 @@ pub(crate) struct ClassLabels {
 
 /// Why the router aborted a client's connection or request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct EndLabels {
+pub(crate) struct AbortLabels {
     reason: &'static str,
 }
 
 /// Counts clients that exceeded a limit, by reason.
 #[derive(Clone, Debug)]
-pub(crate) struct ClientsEnded {
+pub(crate) struct ClientAborts {
     pub(crate) slow_head: Counter,
     pub(crate) slow_body: Counter,
     pub(crate) slow_response: Counter,
@@ -45,12 +45,12 @@ pub(crate) struct ClientsEnded {
     pub(crate) too_many_connections: Counter,
 }
 
-impl ClientsEnded {
+impl ClientAborts {
     fn new(metrics: &Metrics) -> Self {
-        let family = Family::<EndLabels, Counter>::default();
+        let family = Family::<AbortLabels, Counter>::default();
         let help = "Connections and requests of clients that were ended for a limit";
         metrics.register("clients_ended", help, family.clone());
-        let counter = |reason| family.get_or_create_owned(&EndLabels { reason });
+        let counter = |reason| family.get_or_create_owned(&AbortLabels { reason });
         Self {
             slow_head: counter("slow_head"),
             slow_body: counter("slow_body"),
@@ -75,7 +75,7 @@ pub(crate) struct RouterMetrics {
     pub(crate) requests_resent: Counter,
     pub(crate) requests_refused: Counter,
     pub(crate) requests_unrouted: Counter,
-    pub(crate) clients_ended: ClientsEnded,
+    pub(crate) client_aborts: ClientAborts,
     pub(crate) routes: Gauge,
     pub(crate) routes_invalid: Gauge,
     requests: Family<ClassLabels, Counter>,
@@ -102,7 +102,7 @@ impl RouterMetrics {
             requests_resent: metrics.counter("requests_resent", "Requests sent again after a connection broke"),
             requests_refused: metrics.counter("requests_refused", "Requests that are not sound HTTP"),
             requests_unrouted: metrics.counter("requests_unrouted", "Requests that no route matches"),
-            clients_ended: ClientsEnded::new(metrics),
+            client_aborts: ClientAborts::new(metrics),
             routes: metrics.gauge("routes", "Routes that are served"),
             routes_invalid: metrics.gauge("routes_invalid", "Routes that cannot be served, see the log"),
             requests: Family::default(),
@@ -130,7 +130,7 @@ impl RouterMetrics {
     pub(crate) fn route(&self, id: &str, service: &str) -> RouteMetrics {
         let labels = RouteLabels { route: id.to_owned(), service: service.to_owned() };
         let class = |class| ClassLabels { route: id.to_owned(), service: service.to_owned(), class };
-        RouteMetrics(Arc::new(Figures {
+        RouteMetrics(Arc::new(RouteSeries {
             requests: CLASSES.map(|name| self.requests.get_or_create_owned(&class(name))),
             duration: self.durations.get_or_create_owned(&labels),
             in_flight: self.in_flight.get_or_create_owned(&labels),
@@ -155,10 +155,10 @@ impl RouterMetrics {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct RouteMetrics(Arc<Figures>);
+pub(crate) struct RouteMetrics(Arc<RouteSeries>);
 
 #[derive(Debug)]
-struct Figures {
+struct RouteSeries {
     requests: [Counter; 5],
     duration: Histogram,
     in_flight: Gauge,
@@ -168,25 +168,25 @@ struct Figures {
 }
 
 impl RouteMetrics {
-    pub(crate) fn begin(&self) {
+    pub(crate) fn start(&self) {
         self.0.in_flight.inc();
     }
 
     /// Records a finished connection of a TCP route.
-    pub(crate) fn end_tcp(&self, received: u64, sent: u64) {
+    pub(crate) fn finish_tcp(&self, received: u64, sent: u64) {
         self.0.in_flight.dec();
         self.0.tcp.inc();
         self.0.received.inc_by(received);
         self.0.sent.inc_by(sent);
     }
 
-    pub(crate) fn end(&self, status: StatusCode, took: Duration, received: u64, sent: u64) {
+    pub(crate) fn finish(&self, status: StatusCode, elapsed: Duration, received: u64, sent: u64) {
         self.0.in_flight.dec();
         let class = usize::from(status.as_u16() / 100).saturating_sub(1);
         if let Some(requests) = self.0.requests.get(class) {
             requests.inc();
         }
-        self.0.duration.observe(took.as_secs_f64());
+        self.0.duration.observe(elapsed.as_secs_f64());
         self.0.received.inc_by(received);
         self.0.sent.inc_by(sent);
     }

@@ -38,7 +38,8 @@ pub enum Version {
 ///
 /// IPv4-mapped addresses are written as IPv4. A mixed pair is written as IPv6, the only form that fits both.
 pub fn header(version: Version, source: SocketAddr, destination: SocketAddr) -> Vec<u8> {
-    let (mut from, mut to) = (source.ip().to_canonical(), destination.ip().to_canonical());
+    let mut from = source.ip().to_canonical();
+    let mut to = destination.ip().to_canonical();
     if from.is_ipv4() != to.is_ipv4() {
         (from, to) = (IpAddr::V6(mapped(from)), IpAddr::V6(mapped(to)));
     }
@@ -89,7 +90,7 @@ fn v1(bytes: &[u8]) -> Result<Parsed, Malformed> {
         return if bytes.len() < V1_MAX { Ok(Parsed::Incomplete) } else { Err(Malformed("its line does not end")) };
     };
     let line = bytes[..end].strip_suffix(b"\r").ok_or(Malformed("its line does not end in CR LF"))?;
-    let line = std::str::from_utf8(line).map_err(|_| Malformed("it is no text"))?;
+    let line = std::str::from_utf8(line).map_err(|_| Malformed("it is not UTF-8"))?;
     let length = end + 1;
     let fields: Vec<_> = line.split(' ').collect();
     let source = match fields[..] {
@@ -99,7 +100,7 @@ fn v1(bytes: &[u8]) -> Result<Parsed, Malformed> {
             let _: (IpAddr, u16) = (address(family, destination)?, port(destination_port)?);
             Some(SocketAddr::new(address(family, source)?, port(source_port)?))
         }
-        _ => return Err(Malformed("it has not six fields")),
+        _ => return Err(Malformed("it does not have six fields")),
     };
     Ok(Parsed::Header { length, source })
 }
@@ -108,13 +109,13 @@ fn address(family: &str, text: &str) -> Result<IpAddr, Malformed> {
     let address = match family {
         "TCP4" => text.parse::<Ipv4Addr>().map(IpAddr::V4),
         "TCP6" => text.parse::<Ipv6Addr>().map(IpAddr::V6),
-        _ => return Err(Malformed("its family is none of TCP4, TCP6 and UNKNOWN")),
+        _ => return Err(Malformed("its family is not TCP4, TCP6 or UNKNOWN")),
     };
-    address.map_err(|_| Malformed("an address is none of its family"))
+    address.map_err(|_| Malformed("an address does not match its family"))
 }
 
 fn port(text: &str) -> Result<u16, Malformed> {
-    text.parse().map_err(|_| Malformed("a port is no number up to 65535"))
+    text.parse().map_err(|_| Malformed("a port is not a number up to 65535"))
 }
 
 fn v2(bytes: &[u8]) -> Result<Parsed, Malformed> {
@@ -172,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_told_apart_at_once() {
+    fn other_bytes_are_recognized_immediately() {
         for bytes in [&b"G"[..], b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01", b"PROXX", b"\r\nx", b"PROXY\t"] {
             assert_eq!(parse(bytes), Ok(Parsed::Absent), "{bytes:?}");
         }
     }
 
     #[test]
-    fn what_backends_are_told_is_what_is_read() {
+    fn written_headers_parse_back() {
         for (source, destination, line) in [
             ("10.1.1.1:1000", "20.2.2.2:80", "PROXY TCP4 10.1.1.1 20.2.2.2 1000 80\r\n"),
             ("[fe80::1]:1000", "[::1]:80", "PROXY TCP6 fe80::1 ::1 1000 80\r\n"),
@@ -242,7 +243,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_bytes_upset_the_parser(start in 0..3_usize, bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
+        fn arbitrary_bytes_do_not_panic(start in 0..3_usize, bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
             let all = [[&b""[..], V1_START, V2_START][start], &bytes].concat();
             if let Ok(Parsed::Header { length, .. }) = parse(&all) {
                 proptest::prop_assert!(length <= all.len());

@@ -6,8 +6,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use crate::cookie::CookieKey;
+use crate::custom_503_page::Page;
 use crate::tls::DefaultCertificate;
-use crate::unavailable::Page;
 
 /// Timeouts and size limits.
 #[derive(Clone, Debug)]
@@ -42,20 +42,20 @@ pub struct Limits {
     /// Connections of one client (IPv4 address or IPv6 /64) to all HTTP and HTTPS ports. Unlimited by default, because
     /// a load balancer that hides its clients' addresses looks like a single client.
     pub connections_per_client: Option<u32>,
-    /// Timeout for the next [`body_least`](Self::body_least) bytes of a request body. It counts only time in which the
+    /// Timeout for the next [`min_body_bytes`](Self::min_body_bytes) bytes of a request body. It counts only time in which the
     /// backend would accept more, and stops applying once the response head arrives.
-    pub body_pause: Duration,
-    /// Bytes of a request body that must arrive within each [`body_pause`](Self::body_pause).
-    pub body_least: u64,
+    pub body_timeout: Duration,
+    /// Bytes of a request body that must arrive within each [`body_timeout`](Self::body_timeout).
+    pub min_body_bytes: u64,
     /// How long a client may leave available response data unread.
-    pub response_pause: Duration,
+    pub write_timeout: Duration,
     /// How long a client may wait for a response after half-closing a keep-alive connection. Most such clients have
     /// given up. Clients that declared the request to be their last may wait as long as they stay connected.
     pub half_closed: Duration,
     /// Silence of the API's event stream after which a comment is sent.
     pub event_keep_alive: Duration,
     /// How long the controller may be unreachable before the status reports that routes may be stale.
-    pub controller_absence: Duration,
+    pub controller_outage: Duration,
 }
 
 impl Default for Limits {
@@ -77,12 +77,12 @@ impl Default for Limits {
             connections: 100_000,
             connections_per_client: None,
             // Go Flynn has no limit. These abort only stuck transfers, not uploads that pause.
-            body_pause: Duration::from_secs(300),
-            body_least: 1024,
-            response_pause: Duration::from_secs(300),
+            body_timeout: Duration::from_secs(300),
+            min_body_bytes: 1024,
+            write_timeout: Duration::from_secs(300),
             half_closed: Duration::from_secs(10),
             event_keep_alive: Duration::from_secs(30),
-            controller_absence: Duration::from_secs(120),
+            controller_outage: Duration::from_secs(120),
         }
     }
 }
@@ -107,7 +107,7 @@ pub struct Settings {
     pub http: Vec<HttpPort>,
     /// Port of the router's own API. 0 lets the system choose, and `None` disables the API.
     pub api: Option<u16>,
-    /// HTTP and HTTPS connections may begin with a PROXY header.
+    /// HTTP and HTTPS connections may start with a PROXY header.
     pub proxy_protocol: bool,
     /// Load balancers in front of the router. If any are set, only they may send a PROXY header or `X-Forwarded-*`
     /// headers; those headers from other clients are replaced. They are exempt from the per-client connection limit.

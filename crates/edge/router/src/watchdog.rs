@@ -34,7 +34,7 @@ impl fmt::Display for Activity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Nothing => "nothing yet",
-            Self::Accepting => "took in a connection",
+            Self::Accepting => "accepted a connection",
             Self::Handshake => "began a TLS handshake",
             Self::Request => "began a request",
             Self::Response => "got a backend's response",
@@ -45,26 +45,26 @@ impl fmt::Display for Activity {
 
 /// A worker's heartbeat counter and last activity.
 #[derive(Debug, Default)]
-pub(crate) struct Pulse {
+pub(crate) struct Heartbeat {
     beats: AtomicU64,
     activity: AtomicU8,
     /// 0 until the thread runs.
     thread: AtomicI32,
 }
 
-impl Pulse {
+impl Heartbeat {
     /// Increments the counter for as long as this thread's runtime makes progress.
     pub(crate) async fn beat(&self) {
         self.thread.store(rustix::thread::gettid().as_raw_nonzero().get(), Ordering::Relaxed);
-        let mut times = tokio::time::interval(HEARTBEAT_INTERVAL);
-        times.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            times.tick().await;
+            ticks.tick().await;
             self.beats.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    pub(crate) fn note(&self, activity: Activity) {
+    pub(crate) fn set_activity(&self, activity: Activity) {
         self.activity.store(activity as u8, Ordering::Relaxed);
     }
 
@@ -75,12 +75,12 @@ impl Pulse {
     /// Describes a stalled thread.
     fn report(&self) -> String {
         let thread = self.thread.load(Ordering::Relaxed);
-        let known = |file: &str| {
+        let read_proc = |file: &str| {
             let text = std::fs::read_to_string(format!("/proc/self/task/{thread}/{file}")).unwrap_or_default();
             text.trim().replace('\n', " ← ")
         };
         // After the name in parentheses: the state and ten others, then its processor time.
-        let stat = known("stat");
+        let stat = read_proc("stat");
         let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
         let field = |index: usize| fields.get(index).copied().unwrap_or("?").to_owned();
         format!(
@@ -89,9 +89,9 @@ impl Pulse {
             field(0),
             field(11),
             field(12),
-            known("wchan"),
-            known("syscall"),
-            known("stack"),
+            read_proc("wchan"),
+            read_proc("syscall"),
+            read_proc("stack"),
         )
     }
 }
@@ -109,34 +109,34 @@ impl Watchdog {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
-    pub(crate) fn start(workers: Vec<Arc<Pulse>>, limit: Duration) -> std::io::Result<Self> {
+    pub(crate) fn start(workers: Vec<Arc<Heartbeat>>, limit: Duration) -> std::io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let stalled = CancellationToken::new();
         if !limit.is_zero() {
-            let told = stalled.clone();
-            let watch = move || watch(&workers, limit, &stopped, &told);
+            let token = stalled.clone();
+            let watch = move || watch(&workers, limit, &stopped, &token);
             std::thread::Builder::new().name("router-watchdog".to_owned()).spawn(watch)?;
         }
         Ok(Self { _stop: stop, stalled })
     }
 }
 
-fn watch(workers: &[Arc<Pulse>], limit: Duration, stopped: &mpsc::Receiver<()>, stalled: &CancellationToken) {
-    let pause = (limit / 4).clamp(HEARTBEAT_INTERVAL, Duration::from_secs(1));
-    let mut looks: Vec<HeartbeatTracker> = workers.iter().map(|_| HeartbeatTracker::default()).collect();
+fn watch(workers: &[Arc<Heartbeat>], limit: Duration, stopped: &mpsc::Receiver<()>, stalled: &CancellationToken) {
+    let interval = (limit / 4).clamp(HEARTBEAT_INTERVAL, Duration::from_secs(1));
+    let mut trackers: Vec<HeartbeatTracker> = workers.iter().map(|_| HeartbeatTracker::default()).collect();
     let mut last = Instant::now();
-    while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(pause) {
+    while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(interval) {
         let now = Instant::now();
         // If this thread was paused, so were the workers: a frozen machine is not a stall.
-        let all_paused = now.duration_since(last) > pause + limit / 2;
+        let all_paused = now.duration_since(last) > interval + limit / 2;
         last = now;
-        for (number, (worker, look)) in workers.iter().zip(&mut looks).enumerate() {
-            match look.at(worker.beats.load(Ordering::Relaxed), now, limit, all_paused) {
+        for (number, (worker, tracker)) in workers.iter().zip(&mut trackers).enumerate() {
+            match tracker.update(worker.beats.load(Ordering::Relaxed), now, limit, all_paused) {
                 Liveness::Stalled => {
-                    error!(worker = number, "worker stands still for {limit:?}: {}", worker.report());
+                    error!(worker = number, "worker stalled for {limit:?}: {}", worker.report());
                     stalled.cancel();
                 }
-                Liveness::Recovered => warn!(worker = number, "worker goes on"),
+                Liveness::Recovered => warn!(worker = number, "worker recovered"),
                 Liveness::Nothing => {}
             }
         }
@@ -160,7 +160,7 @@ enum Liveness {
 }
 
 impl HeartbeatTracker {
-    fn at(&mut self, beats: u64, now: Instant, limit: Duration, all_paused: bool) -> Liveness {
+    fn update(&mut self, beats: u64, now: Instant, limit: Duration, all_paused: bool) -> Liveness {
         let since = *self.since.get_or_insert(now);
         if beats != self.beats || all_paused {
             (self.beats, self.since) = (beats, Some(now));
@@ -179,9 +179,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_that_does_not_beat_is_told_once() {
-        let (begin, limit) = (Instant::now(), Duration::from_secs(10));
-        let mut look = HeartbeatTracker::default();
+    fn a_stalled_worker_is_reported_once() {
+        let start = Instant::now();
+        let limit = Duration::from_secs(10);
+        let mut tracker = HeartbeatTracker::default();
         for (second, beats, all_paused, expected) in [
             (0, 1, false, Liveness::Nothing),
             (9, 1, false, Liveness::Nothing),
@@ -194,17 +195,17 @@ mod tests {
             (3631, 3, false, Liveness::Nothing),
             (3632, 3, false, Liveness::Stalled),
         ] {
-            let now = begin + Duration::from_secs(second);
-            assert_eq!(look.at(beats, now, limit, all_paused), expected, "{second}");
+            let now = start + Duration::from_secs(second);
+            assert_eq!(tracker.update(beats, now, limit, all_paused), expected, "{second}");
         }
     }
 
     #[test]
-    fn a_report_tells_of_the_thread() {
-        let pulse = Pulse::default();
-        pulse.thread.store(rustix::thread::gettid().as_raw_nonzero().get(), Ordering::Relaxed);
-        pulse.note(Activity::Response);
-        let report = pulse.report();
+    fn a_report_describes_the_thread() {
+        let heartbeat = Heartbeat::default();
+        heartbeat.thread.store(rustix::thread::gettid().as_raw_nonzero().get(), Ordering::Relaxed);
+        heartbeat.set_activity(Activity::Response);
+        let report = heartbeat.report();
         assert!(report.contains("got a backend's response") && report.contains("state R"), "{report}");
     }
 }

@@ -7,7 +7,7 @@ use tracing::info;
 
 use super::order::Context;
 use super::{OrderError, Transport};
-use crate::managed::KeyPem;
+use crate::record::KeyPem;
 use crate::store::{Account, ExternalAccount};
 
 /// Returns the account. Registers it and updates its e-mail address if needed.
@@ -25,20 +25,20 @@ pub(super) async fn account(context: &Context<'_>, transport: &Transport) -> Res
         }
     };
     let client = match &account.url {
-        Some(url) => known(&account, url, transport).await?,
+        Some(url) => load(&account, url, transport).await?,
         None => match context.lease.external_account().await? {
             Some(external) => register_bound(context, &mut account, &external, transport).await?,
             None => register(context, &mut account, transport).await?,
         },
     };
     if account.email != context.settings.email {
-        tell_address(context, &mut account, &client).await?;
+        update_contact(context, &mut account, &client).await?;
     }
     Ok(client)
 }
 
 /// Marks the account as unregistered, after the certificate authority has lost it.
-pub(crate) async fn forget(context: &Context<'_>) -> Result<(), OrderError> {
+pub(crate) async fn reset_account(context: &Context<'_>) -> Result<(), OrderError> {
     if let Some(account) = context.lease.account(&context.settings.directory).await? {
         context.lease.put_account(&Account { url: None, email: None, ..account }).await?;
     }
@@ -50,11 +50,11 @@ fn builder(transport: &Transport) -> AccountBuilder {
 }
 
 fn pkcs8(account: &Account) -> Result<PrivatePkcs8KeyDer<'static>, OrderError> {
-    let key = KeyPair::from_pem(account.key.reveal())?;
+    let key = KeyPair::from_pem(account.key.expose())?;
     Ok(PrivatePkcs8KeyDer::from(key.serialize_der()))
 }
 
-async fn known(account: &Account, url: &str, transport: &Transport) -> Result<Client, OrderError> {
+async fn load(account: &Account, url: &str, transport: &Transport) -> Result<Client, OrderError> {
     let directory = account.directory.clone();
     let client = builder(transport).from_parts(url.to_owned(), pkcs8(account)?, directory).await;
     client.map_err(|err| OrderError::at("get the directory", &account.directory, err))
@@ -88,16 +88,17 @@ async fn register_bound(
     let key = KeyPair::from_pkcs8_der_and_sign_algo(credentials.private_key(), &PKCS_ECDSA_P256_SHA256)?;
     (account.key, account.url) = (KeyPem::new(key.serialize_pem()), Some(client.id().to_owned()));
     context.lease.put_account(account).await?;
-    let (directory, kid) = (&account.directory, &external.kid);
+    let directory = &account.directory;
+    let kid = &external.kid;
     info!(directory, account = client.id(), kid, "account with the certificate authority is registered and bound");
     Ok(client)
 }
 
-async fn tell_address(context: &Context<'_>, account: &mut Account, client: &Client) -> Result<(), OrderError> {
+async fn update_contact(context: &Context<'_>, account: &mut Account, client: &Client) -> Result<(), OrderError> {
     let contact = context.settings.email.as_ref().map(|email| format!("mailto:{email}"));
     let contacts: Vec<&str> = contact.iter().map(String::as_str).collect();
-    let told = client.update_contacts(&contacts).await;
-    told.map_err(|err| OrderError::at("note the e-mail address", &account.directory, err))?;
+    let result = client.update_contacts(&contacts).await;
+    result.map_err(|err| OrderError::at("update the e-mail address", &account.directory, err))?;
     account.email.clone_from(&context.settings.email);
     context.lease.put_account(account).await?;
     Ok(())

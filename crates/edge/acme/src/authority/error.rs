@@ -6,7 +6,7 @@ use instant_acme::{Error, Problem};
 use crate::chain::InvalidChain;
 use crate::challenge::ChallengeKind;
 use crate::domain::Domain;
-use crate::next::Cause;
+use crate::plan::Cause;
 use crate::store::StoreError;
 
 /// Namespace of problems (RFC 8555 section 6.7).
@@ -15,15 +15,15 @@ const URN: &str = "urn:ietf:params:acme:error:";
 /// Why an order produced no certificate.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OrderError {
-    #[error("the authority could not verify {domain} by {kind}: {}", words(problem))]
+    #[error("the authority could not verify {domain} by {kind}: {}", describe(problem))]
     Unverified { domain: Domain, kind: ChallengeKind, problem: Problem },
-    #[error("the authority offers {offered} to prove {domain}, of which the routers answer none")]
+    #[error("the authority offers {offered} to validate {domain}, but the routers support none of them")]
     NoChallenge { domain: Domain, offered: String },
-    #[error("the authority refused to {what}: {}", words(problem))]
+    #[error("the authority refused to {what}: {}", describe(problem))]
     Refused { what: &'static str, problem: Problem },
     #[error("cannot {what} at {directory}: {}", with_causes(source))]
     Unreachable { what: &'static str, directory: String, source: Error },
-    #[error("the authority was not done with {what} in time; the order is looked at again")]
+    #[error("the authority timed out ({what}); the order will be resumed")]
     Slow { what: &'static str },
     #[error("the authority issued a certificate that is not the one ordered: {0}")]
     Chain(#[from] InvalidChain),
@@ -51,12 +51,12 @@ impl OrderError {
     }
 
     /// Whether the server no longer knows the account.
-    pub(crate) fn lost_account(&self) -> bool {
+    pub(crate) fn is_account_lost(&self) -> bool {
         matches!(self, Self::Refused { .. }) && self.is("accountDoesNotExist")
     }
 
     /// Whether the order may still succeed and should be resumed.
-    pub(crate) fn keeps_order(&self) -> bool {
+    pub(crate) fn is_resumable(&self) -> bool {
         match self {
             Self::Slow { .. } | Self::Unreachable { .. } | Self::Store(_) => true,
             Self::Refused { .. } => {
@@ -82,16 +82,16 @@ impl OrderError {
 }
 
 /// Returns the server's message with advice for the operator.
-fn words(problem: &Problem) -> String {
+fn describe(problem: &Problem) -> String {
     let kind = problem.r#type.as_deref().unwrap_or_default();
     let kind = kind.strip_prefix(URN).unwrap_or(kind);
-    let mut said = problem.detail.clone().unwrap_or_default();
+    let mut message = problem.detail.clone().unwrap_or_default();
     for part in &problem.subproblems {
-        said = format!("{said}; {part}");
+        message = format!("{message}; {part}");
     }
     match advice(kind) {
-        Some(advice) => format!("{said} ({kind}: {advice})"),
-        None => format!("{said} ({kind})"),
+        Some(advice) => format!("{message} ({kind}: {advice})"),
+        None => format!("{message} ({kind})"),
     }
 }
 
@@ -99,12 +99,14 @@ fn advice(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "connection" => "the domain's address must lead to the routers, and no firewall may be between",
         "dns" => "the domain must resolve to the routers' addresses",
-        "unauthorized" | "incorrectResponse" => "somebody else answers at the domain's address: check its DNS records",
-        "tls" => "something between the authority and the routers ends TLS",
+        "unauthorized" | "incorrectResponse" => {
+            "another server responds at the domain's address: check its DNS records"
+        }
+        "tls" => "something between the authority and the routers terminates TLS",
         "caa" => "a CAA record of the domain forbids this authority",
         "rejectedIdentifier" => "the authority does not issue for this name",
         "rateLimited" => "it is tried again when the limit allows",
-        "userActionRequired" => "the terms have changed: agree to them anew",
+        "userActionRequired" => "the terms have changed: agree to them again",
         "externalAccountRequired" => {
             "this authority wants an account on its website: make one, and configure its key id and HMAC key (--eab-kid, --eab-hmac-key)"
         }
@@ -140,10 +142,10 @@ mod tests {
     #[test]
     fn an_order_is_kept_while_it_may_still_succeed() {
         let refused = |kind| OrderError::at("finish an order", "d", Error::Api(problem(kind)));
-        for (kind, kept) in [("badNonce", true), ("rateLimited", true), ("malformed", false), ("badCSR", false)] {
-            assert_eq!(refused(kind).keeps_order(), kept, "{kind}");
+        for (kind, resumable) in [("badNonce", true), ("rateLimited", true), ("malformed", false), ("badCSR", false)] {
+            assert_eq!(refused(kind).is_resumable(), resumable, "{kind}");
         }
-        assert!(OrderError::at("x", "d", Error::Timeout(None)).keeps_order());
-        assert!(refused("accountDoesNotExist").lost_account() && !refused("malformed").lost_account());
+        assert!(OrderError::at("x", "d", Error::Timeout(None)).is_resumable());
+        assert!(refused("accountDoesNotExist").is_account_lost() && !refused("malformed").is_account_lost());
     }
 }

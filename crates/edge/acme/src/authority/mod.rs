@@ -6,7 +6,7 @@ mod order;
 mod renewal;
 mod transport;
 
-pub(crate) use account::forget;
+pub(crate) use account::reset_account;
 pub(crate) use error::OrderError;
 pub(crate) use order::{Context, finish, place};
 pub(crate) use renewal::renewal_window;

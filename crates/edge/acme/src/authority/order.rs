@@ -19,7 +19,7 @@ use super::{OrderError, Transport};
 use crate::chain;
 use crate::challenge::{Challenge, ChallengeKind};
 use crate::domain::Domain;
-use crate::managed::{Issued, KeyPem, Managed, OpenOrder};
+use crate::record::{CertificateRecord, Issued, KeyPem, OpenOrder};
 use crate::settings::Settings;
 use crate::store::Lease;
 
@@ -42,7 +42,7 @@ impl Context<'_> {
     /// Returns the back-off and timeout for polling an order.
     fn polling(&self) -> RetryPolicy {
         let first = Duration::from_millis(250);
-        RetryPolicy::new().initial_delay(first).backoff(1.5).timeout(self.settings.pace.order_timeout)
+        RetryPolicy::new().initial_delay(first).backoff(1.5).timeout(self.settings.timing.order_timeout)
     }
 }
 
@@ -50,7 +50,7 @@ impl Context<'_> {
 pub(crate) async fn place(
     context: &Context<'_>,
     transport: &Transport,
-    managed: &mut Managed,
+    managed: &mut CertificateRecord,
     kind: ChallengeKind,
 ) -> Result<OpenOrder, OrderError> {
     let account = account(context, transport).await?;
@@ -78,7 +78,7 @@ pub(crate) async fn place(
 }
 
 /// Identifies the certificate being replaced, if the same certificate authority issued it.
-fn replaced(managed: &Managed, settings: &Settings) -> Option<CertificateIdentifier<'static>> {
+fn replaced(managed: &CertificateRecord, settings: &Settings) -> Option<CertificateIdentifier<'static>> {
     let issued = managed.issued.as_ref().filter(|issued| issued.directory == settings.directory)?;
     chain::identifier(&issued.chain)
 }
@@ -108,9 +108,9 @@ pub(crate) async fn finish(
     let mut order = account.order(open.url.clone()).await.map_err(context.failed("find the order"))?;
     let mut kind = open.challenge;
     if order.state().status == OrderStatus::Pending {
-        kind = prove(context, &mut order, domain, open.challenge).await?;
+        kind = respond_to_challenges(context, &mut order, domain, open.challenge).await?;
         let polled = order.poll_ready(&context.polling()).await;
-        let outcome = unverified(&mut order, domain, kind).await;
+        let outcome = check_challenges(&mut order, domain, kind).await;
         let _ = context.lease.remove_challenge(domain).await; // the engine removes what is left
         outcome?;
         polled.map_err(context.failed("verify the domain"))?;
@@ -123,7 +123,7 @@ pub(crate) async fn finish(
         OrderStatus::Processing | OrderStatus::Valid => {}
         OrderStatus::Pending => return Err(OrderError::Slow { what: "the verification" }),
         OrderStatus::Invalid => {
-            unverified(&mut order, domain, kind).await?;
+            check_challenges(&mut order, domain, kind).await?;
             return Err(OrderError::Refused { what: "fulfil the order", problem: failure(&mut order) });
         }
     }
@@ -141,13 +141,13 @@ pub(crate) async fn finish(
 }
 
 /// Responds to the order's pending challenges. Returns the kind of challenge that was used.
-async fn prove(
+async fn respond_to_challenges(
     context: &Context<'_>,
     order: &mut Order,
     domain: &Domain,
-    wish: ChallengeKind,
+    preferred: ChallengeKind,
 ) -> Result<ChallengeKind, OrderError> {
-    let mut used = wish;
+    let mut used = preferred;
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization.map_err(context.failed("get the challenges"))?;
@@ -157,8 +157,9 @@ async fn prove(
             _ => continue,
         }
         let offers = |kind| authorization.challenges.iter().any(|challenge| kind_of(&challenge.r#type) == Some(kind));
-        let mine = [wish].into_iter().chain(context.settings.challenges.iter().copied()).find(|kind| offers(*kind));
-        let Some(kind) = mine else {
+        let supported =
+            [preferred].into_iter().chain(context.settings.challenges.iter().copied()).find(|kind| offers(*kind));
+        let Some(kind) = supported else {
             let offered: Vec<_> =
                 authorization.challenges.iter().map(|challenge| format!("{:?}", challenge.r#type)).collect();
             return Err(OrderError::NoChallenge { domain: domain.clone(), offered: offered.join(", ") });
@@ -171,8 +172,8 @@ async fn prove(
         }
         let key_authorization = challenge.key_authorization().as_str().to_owned();
         let token = challenge.token.clone();
-        let answer = Challenge { domain: domain.clone(), kind, token, key_authorization };
-        context.lease.put_challenge(&answer).await?;
+        let pending = Challenge { domain: domain.clone(), kind, token, key_authorization };
+        context.lease.put_challenge(&pending).await?;
         tokio::time::sleep(context.propagation).await;
         if challenge.status == ChallengeStatus::Pending {
             challenge.set_ready().await.map_err(context.failed("begin the verification"))?;
@@ -197,7 +198,7 @@ fn type_of(kind: ChallengeKind) -> ChallengeType {
 }
 
 /// Fails with the error of a failed challenge, which the order itself does not contain.
-async fn unverified(order: &mut Order, domain: &Domain, used: ChallengeKind) -> Result<(), OrderError> {
+async fn check_challenges(order: &mut Order, domain: &Domain, used: ChallengeKind) -> Result<(), OrderError> {
     if order.state().status != OrderStatus::Invalid {
         return Ok(());
     }
@@ -232,6 +233,6 @@ fn failure(order: &mut Order) -> Problem {
 fn request(domain: &Domain, key: &KeyPem) -> Result<Vec<u8>, OrderError> {
     let mut params = CertificateParams::new(vec![domain.to_string()])?;
     params.distinguished_name = DistinguishedName::new();
-    let key = KeyPair::from_pem(key.reveal())?;
+    let key = KeyPair::from_pem(key.expose())?;
     Ok(params.serialize_request(&key)?.der().to_vec())
 }

@@ -9,7 +9,7 @@ use super::account::account;
 use super::order::Context;
 use super::{OrderError, Transport};
 use crate::chain;
-use crate::managed::{Issued, RenewalWindow};
+use crate::record::{Issued, RenewalWindow};
 
 /// Bounds on the polling interval that the server suggests (RFC 9773 section 4.3).
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -23,9 +23,9 @@ pub(crate) async fn renewal_window(
 ) -> Result<(Option<RenewalWindow>, Duration), OrderError> {
     let Some(certificate) = chain::identifier(&issued.chain) else { return Ok((None, MAX_POLL_INTERVAL)) };
     match account(context, transport).await?.renewal_info(&certificate).await {
-        Ok((info, pause)) => Ok((window(info), pause.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))),
+        Ok((info, delay)) => Ok((window(info), delay.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))),
         Err(Error::Unsupported(_)) => Ok((None, MAX_POLL_INTERVAL)),
-        Err(err) => Err(OrderError::at("tell when to renew a certificate", &issued.directory, err)),
+        Err(err) => Err(OrderError::at("get the renewal window", &issued.directory, err)),
     }
 }
 

@@ -15,7 +15,7 @@ use rustls_pki_types::CertificateDer;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Chains have a few thousand bytes.
-const MAX_ANSWER: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// An HTTP client for one certificate authority. Clones share their connections.
 #[derive(Clone, Debug)]
@@ -56,10 +56,10 @@ impl HttpClient for Transport {
             let Ok(body) = body.collect().await;
             let request = Request::from_parts(head, body.to_bytes());
             let response =
-                this.client.send_as_is(request, MAX_ANSWER).await.map_err(|err| Error::Other(Box::new(err)))?;
+                this.client.send_as_is(request, MAX_RESPONSE_BYTES).await.map_err(|err| Error::Other(Box::new(err)))?;
             if response.status().is_client_error() || response.status().is_server_error() {
-                let asked = retry_after(response.headers(), SystemTime::now());
-                *this.retry_after.lock() = asked;
+                let requested = retry_after(response.headers(), SystemTime::now());
+                *this.retry_after.lock() = requested;
             }
             Ok(BytesResponse::from(response.map(Full::new)))
         })
@@ -81,9 +81,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_seconds_or_a_date() {
+    fn retry_after_is_seconds_or_a_date() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_717);
-        for (value, pause) in [
+        for (value, delay) in [
             ("120", Some(120)),
             ("Sun, 06 Nov 1994 08:49:37 GMT", Some(60)),
             ("Sun, 06 Nov 1994 08:00:00 GMT", None),
@@ -91,7 +91,7 @@ mod tests {
             ("-1", None),
         ] {
             let headers = HeaderMap::from_iter([(header::RETRY_AFTER, value.parse().unwrap())]);
-            assert_eq!(retry_after(&headers, now), pause.map(Duration::from_secs), "{value}");
+            assert_eq!(retry_after(&headers, now), delay.map(Duration::from_secs), "{value}");
         }
         assert_eq!(retry_after(&HeaderMap::new(), now), None);
     }

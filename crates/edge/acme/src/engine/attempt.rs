@@ -7,11 +7,11 @@ use chrono::{DateTime, Utc};
 use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 
-use crate::authority::{Context, OrderError, Transport, finish, forget, place};
+use crate::authority::{Context, OrderError, Transport, finish, place, reset_account};
 use crate::domain::Domain;
-use crate::managed::{Issued, Managed};
 use crate::metrics::AcmeMetrics;
-use crate::next::{Action, failed};
+use crate::plan::{Action, next_failure};
+use crate::record::{CertificateRecord, Issued};
 use crate::settings::Settings;
 use crate::store::Lease;
 
@@ -42,7 +42,7 @@ pub(super) struct Attempt {
 }
 
 /// The result of an order or a renewal check.
-pub(super) struct Ended {
+pub(super) struct TaskResult {
     pub(super) domain: Domain,
     pub(super) outcome: Outcome,
 }
@@ -51,39 +51,44 @@ pub(super) enum Outcome {
     /// `not_before` is the retry time of a failure that could not be stored.
     Ordered { not_before: Option<DateTime<Utc>> },
     /// `again_at` is the time of the next check.
-    Looked { again_at: DateTime<Utc> },
+    RenewalChecked { again_at: DateTime<Utc> },
 }
 
 impl Attempt {
     /// Executes the action. `managed` is the domain's stored record.
-    pub(super) async fn run(self, managed: Option<Arc<Managed>>, action: Action) -> Ended {
+    pub(super) async fn run(self, managed: Option<Arc<CertificateRecord>>, action: Action) -> TaskResult {
         let id = || uuid::Uuid::new_v4().to_string();
         let mut managed = match managed {
-            Some(managed) => Managed::clone(&managed),
-            None => Managed::new(self.domain.clone(), id(), Utc::now()),
+            Some(managed) => CertificateRecord::clone(&managed),
+            None => CertificateRecord::new(self.domain.clone(), id(), Utc::now()),
         };
         self.orders.metrics.orders.inc();
         let transport = self.orders.transport.for_order();
         let outcome = self.order(&transport, &mut managed, action).await;
         let not_before = match outcome {
-            Ok(issued) => self.note_success(managed, issued).await,
-            Err(err) => self.note_failure(managed, &err, transport.retry_after()).await,
+            Ok(issued) => self.record_success(managed, issued).await,
+            Err(err) => self.record_failure(managed, &err, transport.retry_after()).await,
         };
-        Ended { domain: self.domain, outcome: Outcome::Ordered { not_before } }
+        TaskResult { domain: self.domain, outcome: Outcome::Ordered { not_before } }
     }
 
-    async fn order(&self, transport: &Transport, managed: &mut Managed, action: Action) -> Result<Issued, OrderError> {
+    async fn order(
+        &self,
+        transport: &Transport,
+        managed: &mut CertificateRecord,
+        action: Action,
+    ) -> Result<Issued, OrderError> {
         let context = self.orders.context(&self.lease);
         let kind = match action {
             Action::Order(kind) => kind,
             Action::Resume(open) => {
-                info!(domain = %self.domain, order = open.url, "open order is taken up again");
+                info!(domain = %self.domain, order = open.url, "resuming an open order");
                 match finish(&context, transport, &self.domain, &open).await {
-                    Err(err @ OrderError::Refused { .. }) if !err.keeps_order() => {
+                    Err(err @ OrderError::Refused { .. }) if !err.is_resumable() => {
                         // The server has lost or invalidated the order, so place a new one immediately.
-                        warn!(domain = %self.domain, %err, "open order is given up for a new one");
-                        if err.lost_account() {
-                            forget(&context).await?;
+                        warn!(domain = %self.domain, %err, "cannot resume the open order: placing a new one");
+                        if err.is_account_lost() {
+                            reset_account(&context).await?;
                         }
                         open.challenge
                     }
@@ -93,9 +98,9 @@ impl Attempt {
             Action::Remove | Action::Wait(_) => unreachable!("attempts are for orders"),
         };
         let open = match place(&context, transport, managed, kind).await {
-            Err(err) if err.lost_account() => {
+            Err(err) if err.is_account_lost() => {
                 warn!(domain = %self.domain, %err, "a new account is made");
-                forget(&context).await?;
+                reset_account(&context).await?;
                 place(&context, transport, managed, kind).await?
             }
             placed => placed?,
@@ -104,33 +109,39 @@ impl Attempt {
         finish(&context, transport, &self.domain, &open).await
     }
 
-    async fn note_success(&self, managed: Managed, issued: Issued) -> Option<DateTime<Utc>> {
+    async fn record_success(&self, managed: CertificateRecord, issued: Issued) -> Option<DateTime<Utc>> {
         self.orders.metrics.issued.inc();
         let not_after = issued.not_after;
-        let (issued, updated_at) = (Some(issued), Utc::now());
-        let managed = Managed { issued, renewal: None, order: None, failure: None, updated_at, ..managed };
+        let issued = Some(issued);
+        let updated_at = Utc::now();
+        let managed = CertificateRecord { issued, renewal: None, order: None, failure: None, updated_at, ..managed };
         match self.lease.put(&managed).await {
             Ok(()) => {
                 info!(domain = %self.domain, %not_after, "automatic certificate is issued");
                 None
             }
             // The stored record still has the order; resuming it returns the same certificate.
-            Err(err) => self.note_failure(managed, &err.into(), None).await,
+            Err(err) => self.record_failure(managed, &err.into(), None).await,
         }
     }
 
     /// Stores the failure and its retry time. Returns that time if the write fails.
-    async fn note_failure(&self, managed: Managed, err: &OrderError, asked: Option<Duration>) -> Option<DateTime<Utc>> {
+    async fn record_failure(
+        &self,
+        managed: CertificateRecord,
+        err: &OrderError,
+        retry_after: Option<Duration>,
+    ) -> Option<DateTime<Utc>> {
         self.orders.metrics.failures.inc();
         let now = Utc::now();
-        let failure = failed(&managed, err.cause(asked), &self.orders.settings, now);
+        let failure = next_failure(&managed, err.cause(retry_after), &self.orders.settings, now);
         let retry_at = failure.retry_at;
         warn!(domain = %self.domain, err = failure.last_error, %retry_at, "automatic certificate is not issued");
-        let order = managed.order.clone().filter(|_| err.keeps_order());
-        let managed = Managed { order, failure: Some(failure), updated_at: now, ..managed };
-        let noted = self.lease.put(&managed).await;
-        let err = noted.err()?;
-        error!(domain = %self.domain, err = %OrderError::from(err), "the failure cannot be noted");
+        let order = managed.order.clone().filter(|_| err.is_resumable());
+        let managed = CertificateRecord { order, failure: Some(failure), updated_at: now, ..managed };
+        let result = self.lease.put(&managed).await;
+        let err = result.err()?;
+        error!(domain = %self.domain, err = %OrderError::from(err), "cannot store the order's failure");
         Some(retry_at)
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use chrono::Utc;
 use tracing::{debug, info};
 
-use super::attempt::{Ended, Orders, Outcome};
+use super::attempt::{Orders, Outcome, TaskResult};
 use crate::authority::{OrderError, renewal_window};
-use crate::managed::Managed;
+use crate::record::CertificateRecord;
 use crate::store::Lease;
 
 /// Delay after an error of the certificate authority or the store.
@@ -17,30 +17,35 @@ const RETRY_DELAY: Duration = Duration::from_secs(3600);
 pub(super) struct RenewalCheck {
     pub(super) orders: Arc<Orders>,
     pub(super) lease: Arc<dyn Lease>,
-    pub(super) managed: Arc<Managed>,
+    pub(super) managed: Arc<CertificateRecord>,
 }
 
 impl RenewalCheck {
     /// Fetches the renewal window and stores it if it has changed.
-    pub(super) async fn run(self) -> Ended {
-        let pause = self.ask().await.unwrap_or_else(|err| {
-            debug!(domain = %self.managed.domain, %err, "the authority does not say when to renew a certificate");
+    pub(super) async fn run(self) -> TaskResult {
+        let delay = self.fetch_window().await.unwrap_or_else(|err| {
+            debug!(domain = %self.managed.domain, %err, "cannot fetch the certificate's renewal window");
             RETRY_DELAY
         });
-        Ended { domain: self.managed.domain.clone(), outcome: Outcome::Looked { again_at: Utc::now() + pause } }
+        TaskResult {
+            domain: self.managed.domain.clone(),
+            outcome: Outcome::RenewalChecked { again_at: Utc::now() + delay },
+        }
     }
 
-    async fn ask(&self) -> Result<Duration, OrderError> {
-        let Managed { domain, issued: Some(issued), renewal, .. } = &*self.managed else { return Ok(RETRY_DELAY) };
+    async fn fetch_window(&self) -> Result<Duration, OrderError> {
+        let CertificateRecord { domain, issued: Some(issued), renewal, .. } = &*self.managed else {
+            return Ok(RETRY_DELAY);
+        };
         let transport = self.orders.transport.for_order();
-        let (window, pause) = renewal_window(&self.orders.context(&self.lease), &transport, issued).await?;
+        let (window, delay) = renewal_window(&self.orders.context(&self.lease), &transport, issued).await?;
         if window != *renewal {
             if let Some(window) = &window {
                 let why = window.explanation.as_deref();
-                info!(%domain, start = %window.start, end = %window.end, why, "the authority says when to renew the certificate");
+                info!(%domain, start = %window.start, end = %window.end, why, "received a new renewal window");
             }
-            self.lease.put(&Managed { renewal: window, ..Managed::clone(&self.managed) }).await?;
+            self.lease.put(&CertificateRecord { renewal: window, ..CertificateRecord::clone(&self.managed) }).await?;
         }
-        Ok(pause)
+        Ok(delay)
     }
 }

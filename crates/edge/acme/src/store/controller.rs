@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use flynn_controller_client::{Client, ClientError, Endpoint, Endpoints};
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use flynn_types::acme::{AcmeConfig, AcmeRecord, AcmeRecords};
 use futures_util::StreamExt as _;
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ use self::lease::ControllerLease;
 use super::{Contents, Lease, Store, StoreError};
 use crate::challenge::Challenge;
 use crate::domain::Domain;
-use crate::managed::Managed;
+use crate::record::CertificateRecord;
 use crate::settings::LETS_ENCRYPT;
 use crate::view::View;
 
@@ -47,7 +47,7 @@ pub struct ControllerStore {
 
 struct Shared {
     endpoints: Endpoints,
-    known: watch::Sender<RecordCache>,
+    cache: watch::Sender<RecordCache>,
     /// The change that was read last.
     read: watch::Sender<u64>,
 }
@@ -67,16 +67,16 @@ struct RecordCache {
 #[derive(Clone, Debug)]
 struct Entry {
     revision: i64,
-    managed: Arc<Managed>,
+    managed: Arc<CertificateRecord>,
     challenge: Option<Arc<Challenge>>,
 }
 
 impl RecordCache {
     /// Applies a record unless a newer revision is cached. `directory` is the issuer of records that name none.
-    fn take(&mut self, record: &AcmeRecord, directory: &str) {
+    fn apply(&mut self, record: &AcmeRecord, directory: &str) {
         let domain = match record.certificate.domain.parse::<Domain>() {
             Ok(domain) => domain,
-            Err(err) => return debug!(%err, "a record of automatic certificates is left out"),
+            Err(err) => return debug!(%err, "skipping a certificate record with an invalid domain"),
         };
         if self.domains.get(&domain).is_some_and(|entry| entry.revision >= record.revision) {
             return;
@@ -96,12 +96,12 @@ impl RecordCache {
     }
 
     /// Applies a page of records. Returns whether anything changed.
-    fn advance(&mut self, answer: &AcmeRecords, directory: &str) -> bool {
+    fn advance(&mut self, page: &AcmeRecords, directory: &str) -> bool {
         let before = self.changes;
-        answer.records.iter().for_each(|record| self.take(record, directory));
-        let is_new = self.config.as_ref() != Some(&answer.config);
-        self.config = Some(answer.config.clone());
-        self.revision = self.revision.max(answer.revision);
+        page.records.iter().for_each(|record| self.apply(record, directory));
+        let is_new = self.config.as_ref() != Some(&page.config);
+        self.config = Some(page.config.clone());
+        self.revision = self.revision.max(page.revision);
         is_new || before != self.changes
     }
 
@@ -111,7 +111,7 @@ impl RecordCache {
             certificates: each().map(|(domain, entry)| (domain.clone(), Arc::clone(&entry.managed))).collect(),
             challenges: each().filter_map(|(domain, entry)| Some((domain.clone(), entry.challenge.clone()?))).collect(),
             // Each router knows all routes of the cluster, and so all domains.
-            wanted: BTreeSet::new(),
+            desired: BTreeSet::new(),
         }
     }
 }
@@ -128,31 +128,31 @@ impl ControllerStore {
     ///
     /// # Errors
     /// Fails if the directory cannot be read or created.
-    pub async fn start(endpoints: Endpoints, folder: Option<PathBuf>) -> Result<Self, StoreError> {
-        let kept = match folder {
-            Some(folder) => Some(DiskCache::open(folder).await?),
+    pub async fn start(endpoints: Endpoints, dir: Option<PathBuf>) -> Result<Self, StoreError> {
+        let disk = match dir {
+            Some(dir) => Some(DiskCache::open(dir).await?),
             None => None,
         };
-        let domains = kept.iter().flat_map(DiskCache::known).map(|managed| {
+        let domains = disk.iter().flat_map(DiskCache::records).map(|managed| {
             (managed.domain.clone(), Entry { revision: 0, managed: Arc::clone(managed), challenge: None })
         });
-        let known = watch::Sender::new(RecordCache { domains: domains.collect(), ..RecordCache::default() });
-        let shared = Arc::new(Shared { endpoints, known, read: watch::Sender::new(0) });
-        let keeping = disk_cache::keep(kept, shared.known.subscribe());
-        let tasks = [tokio::spawn(follow(Arc::clone(&shared))), tokio::spawn(keeping)];
+        let cache = watch::Sender::new(RecordCache { domains: domains.collect(), ..RecordCache::default() });
+        let shared = Arc::new(Shared { endpoints, cache, read: watch::Sender::new(0) });
+        let writer = disk_cache::write_updates(disk, shared.cache.subscribe());
+        let tasks = [tokio::spawn(follow(Arc::clone(&shared))), tokio::spawn(writer)];
         Ok(Self { shared, _tasks: tasks.map(AbortOnDropHandle::new) })
     }
 
     /// Returns the currently cached certificates and challenges.
     pub fn view(&self) -> View {
-        View::of(&self.shared.known.borrow().contents())
+        View::of(&self.shared.cache.borrow().contents())
     }
 
     /// Waits for a configuration that differs from `last`.
-    pub async fn config_after(&self, last: Option<&AcmeConfig>) -> AcmeConfig {
-        let mut known = self.shared.known.subscribe();
-        let other = known.wait_for(|known| known.config.is_some() && known.config.as_ref() != last).await;
-        other.ok().and_then(|known| known.config.clone()).expect("the sender is ours")
+    pub async fn wait_for_config_change(&self, last: Option<&AcmeConfig>) -> AcmeConfig {
+        let mut cache = self.shared.cache.subscribe();
+        let other = cache.wait_for(|cache| cache.config.is_some() && cache.config.as_ref() != last).await;
+        other.ok().and_then(|cache| cache.config.clone()).expect("the sender is ours")
     }
 }
 
@@ -160,31 +160,31 @@ impl ControllerStore {
 impl Store for ControllerStore {
     async fn ready(&self) {
         // Cannot fail: `self` owns the sender.
-        let _ = self.shared.known.subscribe().wait_for(|known| known.config.is_some()).await;
+        let _ = self.shared.cache.subscribe().wait_for(|cache| cache.config.is_some()).await;
     }
 
     async fn read(&self) -> Result<Contents, StoreError> {
-        let known = self.shared.known.borrow();
-        self.shared.read.send_replace(known.changes);
-        Ok(known.contents())
+        let cache = self.shared.cache.borrow();
+        self.shared.read.send_replace(cache.changes);
+        Ok(cache.contents())
     }
 
     async fn changed(&self) {
         let read = *self.shared.read.borrow();
-        let _ = self.shared.known.subscribe().wait_for(|known| known.changes != read).await;
+        let _ = self.shared.cache.subscribe().wait_for(|cache| cache.changes != read).await;
     }
 
-    async fn want(&self, _: &BTreeSet<Domain>) -> Result<(), StoreError> {
+    async fn announce(&self, _: &BTreeSet<Domain>) -> Result<(), StoreError> {
         Ok(())
     }
 
-    async fn lead(&self) -> Result<Option<Arc<dyn Lease>>, StoreError> {
+    async fn try_acquire_lease(&self) -> Result<Option<Arc<dyn Lease>>, StoreError> {
         // No router acquires the lease while no controller is reachable.
-        let taken = tokio::time::timeout(REQUEST_TIMEOUT, ControllerLease::take(&self.shared)).await;
-        match taken.unwrap_or(Ok(None)) {
+        let acquired = tokio::time::timeout(REQUEST_TIMEOUT, ControllerLease::try_acquire(&self.shared)).await;
+        match acquired.unwrap_or(Ok(None)) {
             Ok(lease) => Ok(lease.map(|lease| Arc::new(lease) as Arc<dyn Lease>)),
             Err(err) if err.is_retryable() => {
-                debug!(%err, "no controller says who orders certificates");
+                debug!(%err, "cannot reach a controller to acquire the ACME lease");
                 Ok(None)
             }
             Err(err) => Err(StoreError { what: "take the lease on orders".into(), source: Box::new(err) }),
@@ -202,16 +202,17 @@ async fn follow(shared: Arc<Shared>) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut last = None;
     while let Some(endpoint) = Endpoint::choose(&mut endpoints, last.as_ref()).await {
-        let (client, mut watched) = (endpoint.client(), shared.endpoints.clone());
-        let ended = tokio::select! {
-            ended = shared.follow(&client, || backoff.reset()) => ended,
+        let client = endpoint.client();
+        let mut watched = shared.endpoints.clone();
+        let result = tokio::select! {
+            result = shared.follow(&client, || backoff.reset()) => result,
             () = endpoint.gone(&mut watched) => Ok(()),
         };
-        match ended {
-            Ok(()) => debug!(url = endpoint.url, "a controller tells nothing more of automatic certificates"),
+        match result {
+            Ok(()) => debug!(url = endpoint.url, "the controller's certificate stream closed"),
             // The route source already warns about an unreachable controller.
-            Err(err) if err.is_retryable() => debug!(%err, "automatic certificates are not followed"),
-            Err(err) => warn!(%err, "automatic certificates are not followed"),
+            Err(err) if err.is_retryable() => debug!(%err, "cannot follow the controller's certificates"),
+            Err(err) => warn!(%err, "cannot follow the controller's certificates"),
         }
         last = Some(endpoint);
         tokio::time::sleep(backoff.pause()).await;
@@ -220,14 +221,14 @@ async fn follow(shared: Arc<Shared>) {
 
 impl Shared {
     /// Follows one controller until its stream ends or a request fails.
-    async fn follow(&self, client: &Client, mut works: impl FnMut()) -> Result<(), ClientError> {
+    async fn follow(&self, client: &Client, mut on_progress: impl FnMut()) -> Result<(), ClientError> {
         // Subscribe before reading, so that no change is missed.
         let Ok(changes) = tokio::time::timeout(REQUEST_TIMEOUT, client.acme_changes()).await else { return Ok(()) };
         let mut changes = changes?;
         loop {
-            let Ok(learnt) = tokio::time::timeout(REQUEST_TIMEOUT, self.learn(client)).await else { return Ok(()) };
-            learnt?;
-            works();
+            let Ok(synced) = tokio::time::timeout(REQUEST_TIMEOUT, self.sync(client)).await else { return Ok(()) };
+            synced?;
+            on_progress();
             match tokio::time::timeout(RESYNC_INTERVAL, changes.next()).await {
                 Ok(Some(change)) => change?,
                 Ok(None) => return Ok(()),
@@ -237,17 +238,17 @@ impl Shared {
     }
 
     /// Fetches and applies the changes since the cached revision.
-    async fn learn(&self, client: &Client) -> Result<(), ClientError> {
-        let (asked, is_first) = {
-            let known = self.known.borrow();
-            (known.revision, known.config.is_none())
+    async fn sync(&self, client: &Client) -> Result<(), ClientError> {
+        let (since, is_first) = {
+            let cache = self.cache.borrow();
+            (cache.revision, cache.config.is_none())
         };
-        let mut page = client.acme_records(asked).await?;
+        let mut page = client.acme_records(since).await?;
         let directory = directory(Some(&page.config));
         // Until the first record exists, every response is marked as a full list.
-        if !page.restart || (asked == 0 && !is_first && page.records.is_empty()) {
+        if !page.restart || (since == 0 && !is_first && page.records.is_empty()) {
             loop {
-                self.known.send_if_modified(|known| known.advance(&page, &directory));
+                self.cache.send_if_modified(|cache| cache.advance(&page, &directory));
                 if !page.more {
                     return Ok(());
                 }
@@ -263,21 +264,21 @@ impl Shared {
             }
             page = client.acme_records(page.revision).await?;
         }
-        self.known.send_modify(|known| {
+        self.cache.send_modify(|cache| {
             // Keep records that the lease wrote in the meantime, which are newer than the list. After a database
             // rollback, however, the newer records are the lost ones.
-            if asked == 0 {
-                let newer = std::mem::take(&mut known.domains).into_iter();
+            if since == 0 {
+                let newer = std::mem::take(&mut cache.domains).into_iter();
                 all.domains.extend(newer.filter(|(_, entry)| entry.revision > all.revision));
             }
-            all.changes = known.changes + 1;
-            *known = all;
+            all.changes = cache.changes + 1;
+            *cache = all;
         });
         Ok(())
     }
 
     /// Applies the record that a write returned.
-    fn wrote(&self, record: &AcmeRecord) {
-        self.known.send_modify(|known| known.take(record, &known.directory()));
+    fn apply_write(&self, record: &AcmeRecord) {
+        self.cache.send_modify(|cache| cache.apply(record, &cache.directory()));
     }
 }

@@ -4,23 +4,22 @@
 //! be lost, for example with a broken connection, refuses writes from then on.
 
 pub mod controller;
-mod files;
-pub mod folder;
+pub mod file_system;
+mod json_files;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::challenge::Challenge;
 use crate::domain::Domain;
-use crate::managed::{KeyPem, Managed};
+use crate::record::{CertificateRecord, KeyPem};
 
 /// A failed store operation.
 #[derive(Debug, thiserror::Error)]
@@ -35,10 +34,10 @@ pub struct StoreError {
 /// The readable state of a store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Contents {
-    pub certificates: BTreeMap<Domain, Arc<Managed>>,
+    pub certificates: BTreeMap<Domain, Arc<CertificateRecord>>,
     pub challenges: BTreeMap<Domain, Arc<Challenge>>,
     /// The domains that any router has announced recently.
-    pub wanted: BTreeSet<Domain>,
+    pub desired: BTreeSet<Domain>,
 }
 
 /// An account with a certificate authority.
@@ -58,27 +57,21 @@ pub struct Account {
 }
 
 /// The external account binding that some certificate authorities require (RFC 8555 section 7.3.4).
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalAccount {
     pub kid: String,
-    hmac_key: Vec<u8>,
+    hmac_key: Secret<Vec<u8>>,
 }
 
 impl ExternalAccount {
     /// Returns `None` unless `hmac_key` is non-empty base64url, the form that certificate authorities show.
     pub fn new(kid: &str, hmac_key: &str) -> Option<Self> {
         let hmac_key = BASE64_URL_SAFE_NO_PAD.decode(hmac_key.trim_end_matches('=')).ok()?;
-        (!hmac_key.is_empty()).then(|| Self { kid: kid.to_owned(), hmac_key })
+        (!hmac_key.is_empty()).then(|| Self { kid: kid.to_owned(), hmac_key: Secret::new(hmac_key) })
     }
 
     pub(crate) fn hmac_key(&self) -> &[u8] {
-        &self.hmac_key
-    }
-}
-
-impl fmt::Debug for ExternalAccount {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExternalAccount").field("kid", &self.kid).finish_non_exhaustive()
+        self.hmac_key.expose()
     }
 }
 
@@ -95,10 +88,10 @@ pub trait Store: Send + Sync {
     async fn changed(&self);
 
     /// Announces the domains that this process's routes name. Must be repeated every [`ANNOUNCE_INTERVAL`].
-    async fn want(&self, domains: &BTreeSet<Domain>) -> Result<(), StoreError>;
+    async fn announce(&self, domains: &BTreeSet<Domain>) -> Result<(), StoreError>;
 
     /// Acquires the lease unless another process holds it. It is released on drop or when the process exits.
-    async fn lead(&self) -> Result<Option<Arc<dyn Lease>>, StoreError>;
+    async fn try_acquire_lease(&self) -> Result<Option<Arc<dyn Lease>>, StoreError>;
 
     /// Returns how long a write takes to reach all routers.
     fn propagation(&self) -> Duration;
@@ -121,7 +114,7 @@ pub trait Lease: Send + Sync {
     /// Returns the binding for new accounts.
     async fn external_account(&self) -> Result<Option<ExternalAccount>, StoreError>;
 
-    async fn put(&self, managed: &Managed) -> Result<(), StoreError>;
+    async fn put(&self, managed: &CertificateRecord) -> Result<(), StoreError>;
 
     async fn remove(&self, domain: &Domain) -> Result<(), StoreError>;
 
@@ -129,8 +122,4 @@ pub trait Lease: Send + Sync {
     async fn put_challenge(&self, challenge: &Challenge) -> Result<(), StoreError>;
 
     async fn remove_challenge(&self, domain: &Domain) -> Result<(), StoreError>;
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }

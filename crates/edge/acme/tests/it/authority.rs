@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use flynn_acme::{ChallengeKind, Pace, Settings};
+use flynn_acme::{ChallengeKind, Settings, Timing};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -25,7 +25,7 @@ pub(crate) struct Authority {
 pub(crate) struct RequestLog {
     pub(crate) orders: Vec<Value>,
     /// Certificates whose renewal information was requested.
-    pub(crate) looks: Vec<String>,
+    pub(crate) renewal_checks: Vec<String>,
 }
 
 impl Authority {
@@ -34,10 +34,10 @@ impl Authority {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let seen = Arc::<Mutex<RequestLog>>::default();
-        let book = Arc::clone(&seen);
+        let log = Arc::clone(&seen);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve(stream, address, window.clone(), Arc::clone(&book)));
+                tokio::spawn(serve(stream, address, window.clone(), Arc::clone(&log)));
             }
         });
         Self { address, seen }
@@ -54,7 +54,7 @@ impl Authority {
             roots: None,
             challenges: vec![ChallengeKind::Http01],
             // Only `Retry-After` can delay the retry.
-            pace: Pace { first_retry: Duration::ZERO, longest_retry: Duration::ZERO, ..Pace::default() },
+            timing: Timing { min_retry_delay: Duration::ZERO, max_retry_delay: Duration::ZERO, ..Timing::default() },
         }
     }
 }
@@ -62,20 +62,21 @@ impl Authority {
 async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2]>, seen: Arc<Mutex<RequestLog>>) {
     let mut stream = BufReader::new(stream);
     loop {
-        let (mut head, mut length) = (String::new(), 0);
+        let mut head = String::new();
+        let mut length = 0;
         while !head.ends_with("\r\n\r\n") {
-            let begin = head.len();
+            let start = head.len();
             if stream.read_line(&mut head).await.unwrap_or(0) == 0 {
                 return;
             }
-            let line = head[begin..].to_ascii_lowercase();
+            let line = head[start..].to_ascii_lowercase();
             length = line.strip_prefix("content-length:").map_or(length, |text| text.trim().parse().expect("a length"));
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.expect("a body");
         let url = |path: &str| format!("http://{address}/{path}");
         let target = head.split(' ').nth(1).expect("a target");
-        let (status, headers, answer) = match (target, &window) {
+        let (status, headers, response) = match (target, &window) {
             ("/dir", _) => {
                 let mut directory =
                     json!({ "newNonce": url("nonce"), "newAccount": url("account"), "newOrder": url("order") });
@@ -98,15 +99,17 @@ async fn serve(stream: TcpStream, address: SocketAddr, window: Option<[String; 2
             }
             (other, Some([start, end])) if other.starts_with("/renewal/") => {
                 let certificate = other.trim_start_matches("/renewal/").to_owned();
-                seen.lock().looks.push(certificate);
+                seen.lock().renewal_checks.push(certificate);
                 let info = json!({ "suggestedWindow": { "start": start, "end": end } });
                 ("200 OK", "Retry-After: 21600\r\n".to_owned(), info.to_string())
             }
             (other, _) => panic!("{other} is not asked for"),
         };
-        let head =
-            format!("HTTP/1.1 {status}\r\nReplay-Nonce: bm9uY2U\r\n{headers}Content-Length: {}\r\n\r\n", answer.len());
-        let answer = [head, answer].concat();
-        stream.write_all(answer.as_bytes()).await.expect("the client reads");
+        let head = format!(
+            "HTTP/1.1 {status}\r\nReplay-Nonce: bm9uY2U\r\n{headers}Content-Length: {}\r\n\r\n",
+            response.len()
+        );
+        let response = [head, response].concat();
+        stream.write_all(response.as_bytes()).await.expect("the client reads");
     }
 }

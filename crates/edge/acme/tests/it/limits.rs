@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_acme::store::Store as _;
-use flynn_acme::store::folder::FolderStore;
+use flynn_acme::store::file_system::FileSystemStore;
 use flynn_acme::{Engine, Failure};
 use flynn_telemetry::Metrics;
 use tokio::sync::watch;
@@ -15,7 +15,7 @@ use crate::authority::{Authority, RETRY_AFTER_SECONDS};
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits until the last order of a domain has failed.
-async fn failure(store: &FolderStore, domain: &str) -> Failure {
+async fn failure(store: &FileSystemStore, domain: &str) -> Failure {
     let domain = domain.parse().expect("a domain");
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
@@ -29,17 +29,17 @@ async fn failure(store: &FolderStore, domain: &str) -> Failure {
 }
 
 #[tokio::test]
-async fn an_authority_that_asks_for_a_pause_gets_it() {
+async fn retry_after_is_respected() {
     let authority = Authority::start(None).await;
     let folder = tempfile::tempdir().expect("a folder");
-    let store = Arc::new(FolderStore::open(folder.path().to_owned()).await.expect("the folder is ours"));
+    let store = Arc::new(FileSystemStore::open(folder.path().to_owned()).await.expect("the folder is ours"));
     let names = |names: &[&str]| Arc::new(names.iter().map(|name| Arc::from(*name)).collect::<BTreeSet<Arc<str>>>());
-    let (wanted, wanted_of) = watch::channel(names(&["a.example.com"]));
+    let (domains, receiver) = watch::channel(names(&["a.example.com"]));
     let engine = Engine::start(
         watch::channel(Some(authority.settings())).1,
         Arc::clone(&store) as _,
         Arc::default(),
-        wanted_of,
+        receiver,
         &Metrics::new("flynn_router"),
     );
     let first = failure(&store, "a.example.com").await;
@@ -53,7 +53,7 @@ async fn an_authority_that_asks_for_a_pause_gets_it() {
         "{first:?}"
     );
     // Adding a domain makes the engine reconcile all of them.
-    wanted.send_replace(names(&["a.example.com", "b.example.com"]));
+    domains.send_replace(names(&["a.example.com", "b.example.com"]));
     failure(&store, "b.example.com").await;
     assert_eq!(failure(&store, "a.example.com").await, first);
     assert_eq!(authority.seen().orders.len(), 2, "one for each");

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_acme::store::Store as _;
-use flynn_acme::store::folder::FolderStore;
-use flynn_acme::{ChallengeKind, Engine, Issued, KeyPem, Managed};
+use flynn_acme::store::file_system::FileSystemStore;
+use flynn_acme::{CertificateRecord, ChallengeKind, Engine, Issued, KeyPem};
 use flynn_telemetry::Metrics;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::sync::watch;
@@ -17,7 +17,7 @@ use crate::limits::WAIT_TIMEOUT;
 const DOMAIN: &str = "a.example.com";
 
 /// A certificate that was issued just now for 90 days.
-fn fresh(directory: &str) -> Managed {
+fn fresh(directory: &str) -> CertificateRecord {
     let mut params = CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate");
@@ -34,13 +34,16 @@ fn fresh(directory: &str) -> Managed {
         directory: directory.to_owned(),
         challenge: ChallengeKind::Http01,
     };
-    Managed { issued: Some(issued), ..Managed::new(DOMAIN.parse().expect("a domain"), "id".to_owned(), now) }
+    CertificateRecord {
+        issued: Some(issued),
+        ..CertificateRecord::new(DOMAIN.parse().expect("a domain"), "id".to_owned(), now)
+    }
 }
 
-async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return found;
         }
         assert!(tokio::time::Instant::now() < deadline, "waited in vain until {what}");
@@ -54,9 +57,9 @@ async fn a_certificate_that_will_be_revoked_is_replaced_at_once() {
     for (window, is_due) in [([time(-2), time(-1)], true), ([time(1000), time(1001)], false)] {
         let authority = Authority::start(Some(window.clone())).await;
         let folder = tempfile::tempdir().expect("a folder");
-        let store = Arc::new(FolderStore::open(folder.path().to_owned()).await.expect("the folder is ours"));
+        let store = Arc::new(FileSystemStore::open(folder.path().to_owned()).await.expect("the folder is ours"));
         let settings = authority.settings();
-        let lease = store.lead().await.expect("the folder is ours").expect("nobody else has it");
+        let lease = store.try_acquire_lease().await.expect("the folder is ours").expect("nobody else has it");
         lease.put(&fresh(&settings.directory)).await.expect("the folder is ours");
         drop(lease);
         let (_wanted, names) = watch::channel(Arc::new(BTreeSet::from([Arc::from(DOMAIN)])));
@@ -75,7 +78,7 @@ async fn a_certificate_that_will_be_revoked_is_replaced_at_once() {
         assert_eq!(noted.await.start.timestamp(), start);
         if is_due {
             let order = until("a certificate is ordered", async || authority.seen().orders.first().cloned()).await;
-            assert_eq!(order["replaces"].as_str(), Some(&*authority.seen().looks[0]), "{order}");
+            assert_eq!(order["replaces"].as_str(), Some(&*authority.seen().renewal_checks[0]), "{order}");
         }
         engine.stop().await;
         assert_eq!(authority.seen().orders.len(), usize::from(is_due), "{window:?}");

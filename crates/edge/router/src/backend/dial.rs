@@ -14,22 +14,23 @@ use tokio::net::TcpStream;
 use tracing::debug;
 
 use super::UploadBody;
-use crate::executor::LocalExecutor;
+use crate::local_executor::LocalExecutor;
 
 /// Idle time before the kernel sends keep-alive probes. It drops the connection if they go unanswered for the same time
 /// again, so that a request does not wait forever for a host that lost power.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
-const KEEP_ALIVE_TRIES: u32 = 3;
+const KEEP_ALIVE_RETRIES: u32 = 3;
 /// Maximum size of the headers of one HTTP/2 response, in bytes.
-const MAX_HTTP2_FIELDS: u32 = 256 * 1024;
+const MAX_HTTP2_HEADER_BYTES: u32 = 256 * 1024;
 
 /// Connects within `limit`.
 pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<TcpStream> {
     let connected = tokio::time::timeout(limit, TcpStream::connect(address)).await;
     let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    let _ = stream.set_nodelay(true); // only slower without
+    let _ = stream.set_nodelay(true); // a failure only adds latency
     let keep_alive = TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL);
-    let keep_alive = keep_alive.with_interval(KEEP_ALIVE_INTERVAL / KEEP_ALIVE_TRIES).with_retries(KEEP_ALIVE_TRIES);
+    let keep_alive =
+        keep_alive.with_interval(KEEP_ALIVE_INTERVAL / KEEP_ALIVE_RETRIES).with_retries(KEEP_ALIVE_RETRIES);
     let _ = SockRef::from(&stream).set_tcp_keepalive(&keep_alive);
     Ok(stream)
 }
@@ -37,27 +38,27 @@ pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<Tcp
 /// The sending side of an HTTP/2 connection, and the backend's limit of concurrent streams.
 pub(super) struct Http2Sender {
     pub(super) sender: http2::SendRequest<UploadBody>,
-    pub(super) most_streams: Rc<Cell<usize>>,
+    pub(super) max_streams: Rc<Cell<usize>>,
 }
 
 /// Opens a cleartext HTTP/2 connection with prior knowledge. Sends no pings: gRPC servers treat them as an attack.
 pub(super) async fn open_h2c(address: SocketAddr, limit: Duration) -> io::Result<Http2Sender> {
     let stream = TokioIo::new(dial(address, limit).await?);
     let mut builder = http2::Builder::new(LocalExecutor);
-    builder.max_header_list_size(MAX_HTTP2_FIELDS);
+    builder.max_header_list_size(MAX_HTTP2_HEADER_BYTES);
     let (sender, mut connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-    let most_streams = Rc::new(Cell::new(connection.current_max_send_streams()));
-    let most = Rc::clone(&most_streams);
+    let max_streams = Rc::new(Cell::new(connection.current_max_send_streams()));
+    let max = Rc::clone(&max_streams);
     tokio::task::spawn_local(async move {
         let driven = std::future::poll_fn(|cx| {
             let end = Pin::new(&mut connection).poll(cx);
             // The backend sends the limit in its first SETTINGS frame and may change it later.
-            most.set(connection.current_max_send_streams());
+            max.set(connection.current_max_send_streams());
             end
         });
         if let Err(err) = driven.await {
             debug!(%address, %err, "connection to a backend ended early");
         }
     });
-    Ok(Http2Sender { sender, most_streams })
+    Ok(Http2Sender { sender, max_streams })
 }

@@ -1,21 +1,22 @@
 //! Backends: their health, the connections to them, and the bodies on those connections.
 
+mod connection_lease;
 mod dial;
-mod h2c;
+mod h2c_pool;
+mod hang_detection;
+pub(crate) mod health;
 mod http1;
-mod lease;
-mod min_rate;
+mod min_upload_rate;
 mod pool;
-mod probe;
 mod reachability;
-mod upload;
+mod request_body;
 
+pub(crate) use connection_lease::{BackendBody, Lease, SendError};
 pub(crate) use dial::dial;
+pub(crate) use hang_detection::{POLL_INTERVAL, eject_as_hung, wait_until_hung};
 #[cfg(fuzzing)]
 pub(crate) use http1::read;
-pub(crate) use http1::{PoolReturn, Tunnel};
-pub(crate) use lease::{BackendBody, Lease, NoAnswer};
+pub(crate) use http1::{PoolReturn, StaleCheck, Tunnel};
 pub(crate) use pool::Pool;
-pub(crate) use probe::{POLL_INTERVAL, pass_over, wait_until_hung};
 pub(crate) use reachability::{IDLE_THRESHOLD, wait_until_unreachable};
-pub(crate) use upload::{Upload, UploadBody, UploadFailure};
+pub(crate) use request_body::{Upload, UploadBody, UploadFailure};

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::h2c::Multiplexed;
-use super::http1::Connection;
-use crate::service::Backend;
+use super::h2c_pool::H2cPool;
+use super::http1::{Connection, StaleCheck};
+use crate::backend::health::Backend;
 
 /// Idle HTTP/1 connections by backend, newest last, and the HTTP/2 connections.
 #[derive(Default)]
 pub(crate) struct Pool {
-    backends: RefCell<HashMap<u64, IdleOf>>,
+    backends: RefCell<HashMap<u64, IdleConnections>>,
     per_backend: usize,
-    pub(super) multiplexed: Multiplexed,
+    pub(super) h2c: H2cPool,
 }
 
-struct IdleOf {
+struct IdleConnections {
     backend: Arc<Backend>,
     idle: VecDeque<Idle>,
 }
@@ -35,21 +35,21 @@ impl Pool {
     }
 
     /// Returns the most recently used connection that is not stale. Drops the stale ones that it skips.
-    pub(super) fn take(&self, backend: u64, force_peek: bool) -> Option<Connection> {
+    pub(super) fn take(&self, backend: u64, check: StaleCheck) -> Option<Connection> {
         let mut backends = self.backends.borrow_mut();
         let idle = &mut backends.get_mut(&backend)?.idle;
         let mut connections = std::iter::from_fn(|| idle.pop_back()).map(|idle| idle.connection);
-        connections.find(|connection| !connection.is_stale(force_peek))
+        connections.find(|connection| !connection.is_stale(check))
     }
 
     /// Keeps a connection whose response was read to its end.
     pub(super) fn put(&self, backend: Arc<Backend>, connection: Connection) {
-        if backend.is_gone() {
+        if backend.is_removed() {
             return;
         }
         let mut backends = self.backends.borrow_mut();
         let id = backend.id;
-        let idle = &mut backends.entry(id).or_insert_with(|| IdleOf { backend, idle: VecDeque::new() }).idle;
+        let idle = &mut backends.entry(id).or_insert_with(|| IdleConnections { backend, idle: VecDeque::new() }).idle;
         if idle.len() >= self.per_backend {
             idle.pop_front();
         }
@@ -59,10 +59,12 @@ impl Pool {
     /// Closes connections that are stale or were idle for `limit`, and those to removed backends.
     pub(crate) fn expire(&self, limit: Duration) {
         let now = Instant::now();
-        self.backends.borrow_mut().retain(|_, of| {
-            of.idle.retain(|idle| !idle.connection.is_stale(false) && now.duration_since(idle.since) < limit);
-            !of.idle.is_empty() && !of.backend.is_gone()
+        self.backends.borrow_mut().retain(|_, entry| {
+            entry
+                .idle
+                .retain(|idle| !idle.connection.is_stale(StaleCheck::Cached) && now.duration_since(idle.since) < limit);
+            !entry.idle.is_empty() && !entry.backend.is_removed()
         });
-        self.multiplexed.expire(limit);
+        self.h2c.expire(limit);
     }
 }

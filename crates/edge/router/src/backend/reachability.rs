@@ -10,31 +10,31 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::{POLL_INTERVAL, dial};
-use crate::service::Backend;
+use crate::backend::health::{Backend, Reachability};
 use crate::settings::Limits;
 
 /// Silence of a backend after which its reachability is checked.
 pub(crate) const IDLE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Waits until the backend's host has been unreachable for `min_duration`.
-pub(crate) async fn wait_until_unreachable(backend: &Arc<Backend>, limits: &Limits, how_long: Duration) {
-    while backend.away_for().is_none_or(|away| away < how_long) {
-        let pause = backend.due_in(IDLE_THRESHOLD);
-        if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
+pub(crate) async fn wait_until_unreachable(backend: &Arc<Backend>, limits: &Limits, min_duration: Duration) {
+    while !matches!(backend.reachability(), Reachability::Unreachable(duration) if duration >= min_duration) {
+        let delay = backend.next_reachability_check_in(IDLE_THRESHOLD);
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
             continue;
         }
-        let Some(_probing) = backend.begin_probe() else {
+        let Some(_probing) = backend.try_start_probe() else {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
-        let is_there = takes_connections(&dial(backend.address, limits.dial).await);
-        backend.dialled(is_there);
+        let is_reachable = proves_reachable(&dial(backend.address, limits.dial).await);
+        backend.record_reachability(is_reachable);
     }
 }
 
 /// A host that refuses the connection is reachable too.
-fn takes_connections(dialled: &io::Result<TcpStream>) -> bool {
-    let silences = [ErrorKind::TimedOut, ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable];
-    !dialled.as_ref().is_err_and(|err| silences.contains(&err.kind()))
+fn proves_reachable(dialled: &io::Result<TcpStream>) -> bool {
+    let unreachable_errors = [ErrorKind::TimedOut, ErrorKind::HostUnreachable, ErrorKind::NetworkUnreachable];
+    !dialled.as_ref().is_err_and(|err| unreachable_errors.contains(&err.kind()))
 }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// Each shard has its own lock, so that workers rarely contend.
-const PARTS: usize = 64;
+const SHARDS: usize = 64;
 
 /// Connections by client.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimiter {
-    parts: [Mutex<HashMap<IpAddr, u32>>; PARTS],
+    shards: [Mutex<HashMap<IpAddr, u32>>; SHARDS],
     hasher: RandomState,
 }
 
@@ -27,34 +27,34 @@ pub(crate) struct ConnectionPermit {
 
 impl ConnectionLimiter {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { parts: std::array::from_fn(|_| Mutex::default()), hasher: RandomState::new() })
+        Arc::new(Self { shards: std::array::from_fn(|_| Mutex::default()), hasher: RandomState::new() })
     }
 
     /// Counts a connection. Returns `None` if its client already has `max`.
-    pub(crate) fn acquire(self: &Arc<Self>, address: IpAddr, most: u32) -> Option<ConnectionPermit> {
+    pub(crate) fn acquire(self: &Arc<Self>, address: IpAddr, max: u32) -> Option<ConnectionPermit> {
         let client = client(address);
-        let mut part = self.part(client).lock();
-        let count = part.entry(client).or_insert(0);
-        if *count >= most {
+        let mut shard = self.shard(client).lock();
+        let count = shard.entry(client).or_insert(0);
+        if *count >= max {
             return None;
         }
         *count += 1;
         Some(ConnectionPermit { limiter: Arc::clone(self), client })
     }
 
-    fn part(&self, client: IpAddr) -> &Mutex<HashMap<IpAddr, u32>> {
-        let hash = usize::try_from(self.hasher.hash_one(client) % PARTS as u64).unwrap_or_default();
-        &self.parts[hash]
+    fn shard(&self, client: IpAddr) -> &Mutex<HashMap<IpAddr, u32>> {
+        let hash = usize::try_from(self.hasher.hash_one(client) % SHARDS as u64).unwrap_or_default();
+        &self.shards[hash]
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut part = self.limiter.part(self.client).lock();
-        if let Some(count) = part.get_mut(&self.client) {
+        let mut shard = self.limiter.shard(self.client).lock();
+        if let Some(count) = shard.get_mut(&self.client) {
             *count -= 1;
             if *count == 0 {
-                part.remove(&self.client);
+                shard.remove(&self.client);
             }
         }
     }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_client_has_so_many_seats() {
+    fn each_client_has_its_own_limit() {
         let limiter = ConnectionLimiter::new();
         let acquire = |address: &str| limiter.acquire(address.parse().unwrap(), 2);
         let permits = [acquire("10.0.0.1"), acquire("::ffff:10.0.0.1"), acquire("fe80::1"), acquire("fe80::2")];
@@ -82,6 +82,6 @@ mod tests {
         assert!(acquire("10.0.0.2").is_some() && acquire("fe80:0:0:1::1").is_some());
         drop(permits);
         assert!(acquire("10.0.0.1").is_some());
-        assert!(limiter.parts.iter().all(|part| part.lock().is_empty()), "nothing is left of who has gone");
+        assert!(limiter.shards.iter().all(|shard| shard.lock().is_empty()), "nothing is left of who has gone");
     }
 }

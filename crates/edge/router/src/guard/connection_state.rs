@@ -13,9 +13,9 @@ use super::Refusal;
 /// All on one thread; atomics only because hyper wants a connection that could be sent to another.
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
-    begin: Instant,
+    start: Instant,
     /// Requests whose response is not complete.
-    busy: AtomicU32,
+    in_flight: AtomicU32,
     /// Requests so far.
     requests: AtomicU64,
     /// When the last request finished, in milliseconds since `start`.
@@ -26,8 +26,8 @@ pub(crate) struct ConnectionState {
 impl ConnectionState {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            begin: Instant::now(),
-            busy: AtomicU32::new(0),
+            start: Instant::now(),
+            in_flight: AtomicU32::new(0),
             requests: AtomicU64::new(0),
             idle_since_ms: AtomicU64::new(0),
             refusal: OnceLock::new(),
@@ -36,14 +36,14 @@ impl ConnectionState {
 
     /// Counts a request as in flight until the guard is dropped.
     pub(crate) fn request(self: &Arc<Self>) -> RequestGuard {
-        self.busy.fetch_add(1, Ordering::Relaxed);
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
         self.requests.fetch_add(1, Ordering::Relaxed);
         RequestGuard(Arc::clone(self))
     }
 
     /// Returns the number of requests whose response is not complete.
-    pub(crate) fn busy(&self) -> u32 {
-        self.busy.load(Ordering::Relaxed)
+    pub(crate) fn in_flight(&self) -> u32 {
+        self.in_flight.load(Ordering::Relaxed)
     }
 
     /// Requests so far.
@@ -62,26 +62,27 @@ impl ConnectionState {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.busy() == 0
+        self.in_flight() == 0
     }
 
     /// Waits until the connection has been idle for `first` before its first request, or for `idle` after one. For
     /// HTTP/2 only; the HTTP/1 guard has its own timer.
-    pub(crate) async fn idle_for(&self, first: Duration, idle: Duration) {
+    pub(crate) async fn wait_until_idle_for(&self, first: Duration, idle: Duration) {
         loop {
             let limit = if self.requests() == 0 { first } else { idle };
-            let (now, over) = (Instant::now(), self.idle_since() + limit);
-            if self.is_idle() && over <= now {
+            let now = Instant::now();
+            let deadline = self.idle_since() + limit;
+            if self.is_idle() && deadline <= now {
                 return;
             }
             // A request may start or finish in the meantime and change which timeout applies.
             let step = now + first.min(idle);
-            tokio::time::sleep_until(if self.is_idle() { over.min(step) } else { step }).await;
+            tokio::time::sleep_until(if self.is_idle() { deadline.min(step) } else { step }).await;
         }
     }
 
     pub(super) fn idle_since(&self) -> Instant {
-        self.begin + Duration::from_millis(self.idle_since_ms.load(Ordering::Relaxed))
+        self.start + Duration::from_millis(self.idle_since_ms.load(Ordering::Relaxed))
     }
 }
 
@@ -91,8 +92,8 @@ pub(crate) struct RequestGuard(Arc<ConnectionState>);
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
-        let now_ms = u64::try_from(self.0.begin.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = u64::try_from(self.0.start.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.0.idle_since_ms.store(now_ms, Ordering::Relaxed);
-        self.0.busy.fetch_sub(1, Ordering::Relaxed);
+        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -18,35 +18,35 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct HalfClosed {
     /// When to give up even if the client is still connected.
-    until: Option<Instant>,
+    deadline: Option<Instant>,
     next_check: Pin<Box<Sleep>>,
 }
 
 impl HalfClosed {
     /// Starts checking that the client is still connected, for at most `timeout`.
-    pub(super) fn new(client: &TcpStream, patience: Option<Duration>) -> Self {
+    pub(super) fn new(client: &TcpStream, timeout: Option<Duration>) -> Self {
         let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL);
-        let _ = SockRef::from(client).set_tcp_keepalive(&probes); // found out later without
+        let _ = SockRef::from(client).set_tcp_keepalive(&probes); // a failure only delays detection
         let now = Instant::now();
-        let until = patience.map(|patience| now + patience);
-        Self { until, next_check: Box::pin(tokio::time::sleep_until(next_check(now, until))) }
+        let deadline = timeout.map(|timeout| now + timeout);
+        Self { deadline, next_check: Box::pin(tokio::time::sleep_until(next_check(now, deadline))) }
     }
 
     /// Ready when the client has reset the connection or the deadline has passed.
-    pub(super) fn poll_gone(&mut self, cx: &mut Context<'_>, client: &TcpStream) -> Poll<()> {
+    pub(super) fn poll_disconnected(&mut self, cx: &mut Context<'_>, client: &TcpStream) -> Poll<()> {
         loop {
             ready!(self.next_check.as_mut().poll(cx));
             let now = Instant::now();
             let is_reset = !matches!(client.take_error(), Ok(None));
-            if is_reset || self.until.is_some_and(|until| until <= now) {
+            if is_reset || self.deadline.is_some_and(|deadline| deadline <= now) {
                 return Poll::Ready(());
             }
-            self.next_check.as_mut().reset(next_check(now, self.until));
+            self.next_check.as_mut().reset(next_check(now, self.deadline));
         }
     }
 }
 
-fn next_check(now: Instant, until: Option<Instant>) -> Instant {
+fn next_check(now: Instant, deadline: Option<Instant>) -> Instant {
     let next = now + CHECK_INTERVAL;
-    until.map_or(next, |until| next.min(until))
+    deadline.map_or(next, |deadline| next.min(deadline))
 }

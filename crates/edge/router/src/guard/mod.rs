@@ -2,23 +2,23 @@
 
 mod connection_limit;
 mod connection_state;
-mod frames;
 mod half_closed;
-mod http2;
-mod io;
-mod linger;
-mod scan;
-mod stall;
+mod http1_socket;
+mod http1_validator;
+mod http2_flood_detector;
+mod http2_socket;
+mod lingering_close;
+mod write_timeout;
 
 use tokio::net::TcpStream;
 
 pub(crate) use connection_limit::ConnectionLimiter;
 pub(crate) use connection_state::{ConnectionState, RequestGuard};
-pub(crate) use http2::GuardedHttp2;
-pub(crate) use io::Guarded;
-pub(crate) use scan::{MAX_FIELDS, MAX_HEAD};
+pub(crate) use http1_socket::GuardedHttp1;
+pub(crate) use http1_validator::{MAX_HEAD, MAX_HEADERS};
+pub(crate) use http2_socket::GuardedHttp2;
 #[cfg(fuzzing)]
-pub(crate) use {frames::Frames, scan::Scanner};
+pub(crate) use {http1_validator::Scanner, http2_flood_detector::FloodDetector};
 
 /// A client connection, with or without TLS.
 pub(crate) trait Connection {
@@ -41,4 +41,4 @@ pub(crate) enum Refusal {
 pub(crate) const REFUSED_METHOD: &str = "FLYNN-REFUSED";
 
 /// The head that hyper gets instead of a refused one.
-const STAND_IN: &[u8] = b"FLYNN-REFUSED / HTTP/1.1\r\nhost: refused\r\n\r\n";
+const PLACEHOLDER_HEAD: &[u8] = b"FLYNN-REFUSED / HTTP/1.1\r\nhost: refused\r\n\r\n";

@@ -13,25 +13,25 @@ const TRAILERS: HeaderName = HeaderName::from_static("trailers");
 
 /// The `X-Forwarded-*` values of a client, computed once per connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Via {
+pub(crate) struct Forwarded {
     /// The client's address without a port.
     pub(crate) client: HeaderValue,
     /// `http` or `https`
     pub(crate) proto: HeaderValue,
     /// The router's port.
     pub(crate) port: HeaderValue,
-    pub(crate) claims: Claims,
+    pub(crate) policy: ForwardedPolicy,
 }
 
 /// How to treat `X-Forwarded-*` headers that a client sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claims {
+pub(crate) enum ForwardedPolicy {
     /// Append our value.
-    AddedTo,
+    Append,
     /// The client is a trusted proxy: keep its values and add only missing headers.
-    Believed,
+    Trust,
     /// Replace them with our values.
-    Dropped,
+    Replace,
 }
 
 /// Turns a client's headers into those that the backend gets.
@@ -39,28 +39,28 @@ pub(crate) enum Claims {
 /// Returns the request id. `fresh_id` generates one if the client sent no acceptable id.
 pub(crate) fn rewrite_request(
     headers: &mut HeaderMap,
-    via: &Via,
+    via: &Forwarded,
     unix_ms: u64,
     fresh_id: impl FnOnce() -> HeaderValue,
 ) -> HeaderValue {
-    if headers.keys().any(is_for_one_hop) {
-        let takes_trailers = takes_trailers(headers);
+    if headers.keys().any(is_hop_by_hop) {
+        let accepts_trailers = accepts_trailers(headers);
         strip_hop_by_hop(headers);
-        if takes_trailers {
+        if accepts_trailers {
             headers.insert(TE, HeaderValue::from_static("trailers"));
         }
     }
     for (name, value) in
         [(X_FORWARDED_FOR, &via.client), (X_FORWARDED_PROTO, &via.proto), (X_FORWARDED_PORT, &via.port)]
     {
-        match (via.claims, headers.entry(name)) {
+        match (via.policy, headers.entry(name)) {
             (_, Entry::Vacant(entry)) => drop(entry.insert(value.clone())),
-            (Claims::Believed, Entry::Occupied(_)) => {}
-            (Claims::AddedTo, Entry::Occupied(mut entry)) => {
+            (ForwardedPolicy::Trust, Entry::Occupied(_)) => {}
+            (ForwardedPolicy::Append, Entry::Occupied(mut entry)) => {
                 let joined = join(entry.iter().chain([value]), b", ");
                 entry.insert(joined.unwrap_or_else(|| value.clone()));
             }
-            (Claims::Dropped, Entry::Occupied(mut entry)) => drop(entry.insert(value.clone())),
+            (ForwardedPolicy::Replace, Entry::Occupied(mut entry)) => drop(entry.insert(value.clone())),
         }
     }
     headers.insert(X_REQUEST_START, HeaderValue::from(unix_ms));
@@ -77,13 +77,13 @@ pub(crate) fn rewrite_request(
 
 /// Turns a backend's headers into those that the client gets.
 pub(crate) fn rewrite_response(headers: &mut HeaderMap) {
-    if headers.keys().any(is_for_one_hop) {
+    if headers.keys().any(is_hop_by_hop) {
         strip_hop_by_hop(headers);
     }
 }
 
 /// One pass over the names is cheaper than a lookup for each of these, which most messages do not have.
-fn is_for_one_hop(name: &HeaderName) -> bool {
+fn is_hop_by_hop(name: &HeaderName) -> bool {
     [CONNECTION, UPGRADE, TE, TRANSFER_ENCODING, TRAILERS].contains(name)
 }
 
@@ -109,7 +109,7 @@ fn strip_hop_by_hop(headers: &mut HeaderMap) {
     headers.remove(TRANSFER_ENCODING);
 }
 
-fn takes_trailers(headers: &HeaderMap) -> bool {
+fn accepts_trailers(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(TE).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(',')).any(|token| token.trim().eq_ignore_ascii_case("trailers"))
 }

@@ -12,7 +12,7 @@ mod tests {
     #[test]
     fn ids_of_the_right_shape_are_kept() {
         let letters = |count: usize| "a".repeat(count);
-        for (id, kept) in [
+        for (id, accepted) in [
             (String::new(), false),
             (letters(1), false),
             (letters(19), false),
@@ -23,7 +23,7 @@ mod tests {
             ("/-AZaz09+=/-AZaz09+=".into(), true),
             ("äaaaaaaaaaaaaaaaaaaaaaa".into(), false),
         ] {
-            assert_eq!(is_acceptable(id.as_bytes()), kept, "{id}");
+            assert_eq!(is_acceptable(id.as_bytes()), accepted, "{id}");
         }
     }
 }

@@ -10,12 +10,12 @@ fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
 }
 
 fn forwarded(lines: &[(&'static str, &'static str)]) -> HeaderMap {
-    forwarded_with(Claims::AddedTo, lines)
+    forwarded_with(ForwardedPolicy::Append, lines)
 }
 
-fn forwarded_with(claims: Claims, lines: &[(&'static str, &'static str)]) -> HeaderMap {
-    let via = Via {
-        claims,
+fn forwarded_with(policy: ForwardedPolicy, lines: &[(&'static str, &'static str)]) -> HeaderMap {
+    let via = Forwarded {
+        policy,
         client: HeaderValue::from_static("1.2.3.4"),
         proto: HeaderValue::from_static("https"),
         port: HeaderValue::from_static("443"),
@@ -51,15 +51,15 @@ fn forwarded_headers_are_appended_in_one_line() {
 }
 
 #[test]
-fn with_trusted_proxies_their_word_counts_and_nobody_elses() {
+fn only_trusted_proxies_keep_their_forwarded_headers() {
     let lines = [("x-forwarded-for", "9.9.9.9"), ("x-forwarded-proto", "http")];
-    let values = |claims| {
-        let map = forwarded_with(claims, &lines);
+    let values = |policy| {
+        let map = forwarded_with(policy, &lines);
         ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-port"].map(|name| value(&map, name).to_owned())
     };
-    assert_eq!(values(Claims::AddedTo), ["9.9.9.9, 1.2.3.4", "http, https", "443"]);
-    assert_eq!(values(Claims::Believed), ["9.9.9.9", "http", "443"]);
-    assert_eq!(values(Claims::Dropped), ["1.2.3.4", "https", "443"]);
+    assert_eq!(values(ForwardedPolicy::Append), ["9.9.9.9, 1.2.3.4", "http, https", "443"]);
+    assert_eq!(values(ForwardedPolicy::Trust), ["9.9.9.9", "http", "443"]);
+    assert_eq!(values(ForwardedPolicy::Replace), ["1.2.3.4", "https", "443"]);
 }
 
 #[test]
@@ -69,8 +69,8 @@ fn the_start_of_a_request_is_ours() {
 
 #[test]
 fn unfit_request_ids_are_replaced() {
-    let kept = "12345678901234567890";
-    assert_eq!(value(&forwarded(&[("x-request-id", kept)]), "x-request-id"), kept);
+    let accepted = "12345678901234567890";
+    assert_eq!(value(&forwarded(&[("x-request-id", accepted)]), "x-request-id"), accepted);
     assert_eq!(value(&forwarded(&[("x-request-id", "123456789012")]), "x-request-id"), "fresh");
     assert_eq!(value(&forwarded(&[]), "x-request-id"), "fresh");
 }
@@ -110,7 +110,7 @@ fn connection_decides_what_stays() {
 }
 
 #[test]
-fn nobody_removes_what_says_where_a_message_goes_or_ends() {
+fn connection_cannot_remove_routing_or_framing_headers() {
     let map =
         forwarded(&[("connection", "host, content-length, x-forwarded-for"), ("host", "h"), ("content-length", "1")]);
     assert!(map.contains_key("host") && map.contains_key("content-length") && map.contains_key("x-forwarded-for"));

@@ -7,40 +7,42 @@ use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, LOCAT
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 
-use crate::guard::{MAX_FIELDS, REFUSED_METHOD, Refusal};
+use crate::guard::{MAX_HEADERS, REFUSED_METHOD, Refusal};
 use crate::headers::X_REQUEST_ID;
-use crate::http::body::ResponseBody;
-use crate::http::context::ConnectionContext;
+use crate::http::access_log::{AccessLogEntry, RequestRecord};
+use crate::http::connection_context::ConnectionContext;
+use crate::http::error_page::{HEALTH_PATH, Reason};
+use crate::http::host_and_request_id::{host, request_id};
 use crate::http::https_redirect::{STRICT_TRANSPORT_SECURITY, redirect};
-use crate::http::page::{HEALTH_PATH, Reason};
-use crate::http::record::{Line, Record};
 use crate::http::relay::relay;
-use crate::http::request::{host, request_id};
-use crate::route::HttpRoute;
+use crate::http::response_body::ResponseBody;
 use crate::table::{DEFAULT_PORTS, host_name};
+use crate::validated_route::HttpRoute;
 use crate::watchdog::Activity;
 
 /// Handles a request. Never fails: a request that cannot be relayed gets an error page.
-pub(crate) async fn answer(context: &ConnectionContext, request: Request<Incoming>) -> Response<ResponseBody> {
-    context.worker.pulse.note(Activity::Request);
-    let busy = context.connection_state.request();
+pub(crate) async fn handle_request(context: &ConnectionContext, request: Request<Incoming>) -> Response<ResponseBody> {
+    context.worker.heartbeat.set_activity(Activity::Request);
+    let guard = context.connection_state.request();
     let version = request.version();
     let mut response = match decide(context, &request) {
-        Decision::Page(reason) => context.own_answer(reason, None, &request, busy),
-        Decision::Maintenance(route) => context.own_answer(Reason::Maintenance, Some(&route), &request, busy),
-        Decision::Challenge(answer) => {
-            text(StatusCode::OK, answer, request_id(request.headers())).map(|answer| ResponseBody::page(answer, busy))
+        Decision::Page(reason) => context.local_response(reason, None, &request, guard),
+        Decision::Maintenance(route) => context.local_response(Reason::Maintenance, Some(&route), &request, guard),
+        Decision::Challenge(body) => {
+            text(StatusCode::OK, body, request_id(request.headers())).map(|body| ResponseBody::page(body, guard))
         }
         Decision::Redirect(route, location) => {
             let id = request_id(request.headers());
-            let line = context.line(&route, &request).map(|line| Box::new(Line { request_id: id.clone(), ..*line }));
+            let log_entry = context
+                .log_entry(&route, &request)
+                .map(|log_entry| Box::new(AccessLogEntry { request_id: id.clone(), ..*log_entry }));
             let mut response = text(StatusCode::PERMANENT_REDIRECT, Bytes::new(), id);
             response.headers_mut().insert(LOCATION, location);
-            Record::new(&route.metrics, None, line).status = response.status();
-            response.map(|empty| ResponseBody::page(empty, busy))
+            RequestRecord::new(&route.metrics, None, log_entry).status = response.status();
+            response.map(|empty| ResponseBody::page(empty, guard))
         }
         Decision::Relay(route) => {
-            let mut response = relay(context, &route, request, busy).await;
+            let mut response = relay(context, &route, request, guard).await;
             if let Some(hsts) = route.hsts.as_ref().filter(|_| context.origin.is_tls()) {
                 // The backend's own header takes precedence.
                 response.headers_mut().entry(STRICT_TRANSPORT_SECURITY).or_insert_with(|| hsts.clone());
@@ -92,8 +94,8 @@ fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision 
     let path = request.uri().path();
     let snapshot = shared.snapshot.load();
     let name = host_name(host);
-    if let Some(answer) = snapshot.challenges.text(&name, path) {
-        return Decision::Challenge(answer.clone());
+    if let Some(body) = snapshot.challenges.text(&name, path) {
+        return Decision::Challenge(body.clone());
     }
     if let Some(route) = snapshot.table.find(context.origin.port_key, &name, path) {
         if route.maintenance {
@@ -117,7 +119,7 @@ fn refusal_of_http2(request: &Request<Incoming>) -> Option<Refusal> {
     let headers = request.headers();
     // Cookies arrive in many headers and are forwarded as one.
     let cookies = headers.get_all(COOKIE).iter().count();
-    if headers.len() - cookies > MAX_FIELDS {
+    if headers.len() - cookies > MAX_HEADERS {
         return Some(Refusal::HeadTooLarge);
     }
     let authority = request.uri().authority().map(|authority| authority.as_str().as_bytes());

@@ -28,8 +28,8 @@ pub(crate) fn redirect(host: &str, path_and_query: &str, https_port: u16) -> Opt
         None => (host, false),
     };
     let port = if has_port && https_port != 443 { format!(":{https_port}") } else { String::new() };
-    let is_sound = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:[]%".contains(&byte);
-    if name.is_empty() || !name.bytes().all(is_sound) {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:[]%".contains(&byte);
+    if name.is_empty() || !name.bytes().all(is_valid) {
         return None;
     }
     let path = if path_and_query.starts_with('/') { path_and_query } else { "/" };
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_says_what_the_route_says() {
+    fn the_hsts_header_matches_the_route() {
         let all = Hsts { max_age: 31_536_000, include_subdomains: true, preload: true };
         assert_eq!(hsts(&all), "max-age=31536000; includeSubDomains; preload");
         assert_eq!(hsts(&Hsts { max_age: 0, ..Hsts::default() }), "max-age=0");

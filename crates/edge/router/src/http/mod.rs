@@ -1,20 +1,20 @@
 //! The client side of HTTP: connections, requests and responses.
 
-mod attempts;
-mod body;
+mod access_log;
 mod connection;
-mod context;
+mod connection_context;
+mod error_page;
 mod handler;
-mod head;
+mod host_and_request_id;
 pub(crate) mod https_redirect;
-mod page;
-mod record;
 mod relay;
-mod request;
+mod response_body;
 mod retry;
-mod stalls;
+mod retry_loop;
+mod rewrite_request;
+mod stalled_streams;
 mod tunnel;
 
 pub(crate) use connection::serve;
-pub(crate) use context::Origin;
+pub(crate) use connection_context::Origin;
 pub(crate) use tunnel::{Traffic, copy_both_ways};

@@ -11,25 +11,25 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use crate::backend::{BackendBody, Tunnel, Upload};
-use crate::context::Worker;
 use crate::cookie;
 use crate::guard::RequestGuard;
 use crate::headers::{rewrite_response, wants_upgrade};
-use crate::http::attempts::Attempts;
-use crate::http::body::{Relayed, ResponseBody};
-use crate::http::context::ConnectionContext;
-use crate::http::head::{make_head, strip_for_http2};
-use crate::http::page::Reason;
-use crate::http::record::{Line, Record};
+use crate::http::access_log::{AccessLogEntry, RequestRecord};
+use crate::http::connection_context::ConnectionContext;
+use crate::http::error_page::Reason;
+use crate::http::response_body::{Relayed, ResponseBody};
+use crate::http::retry_loop::RetryLoop;
+use crate::http::rewrite_request::{rewrite_head, strip_for_http2};
 use crate::http::tunnel::{Traffic, copy_both_ways};
-use crate::route::{BackendProtocol, HttpRoute};
+use crate::validated_route::{BackendProtocol, HttpRoute};
+use crate::worker_context::Worker;
 
 /// Relays a request and returns the response for the client.
 pub(super) async fn relay(
     context: &ConnectionContext,
     route: &Arc<HttpRoute>,
     mut request: Request<Incoming>,
-    busy: RequestGuard,
+    guard: RequestGuard,
 ) -> Response<ResponseBody> {
     let settings = &context.worker.shared.settings;
     // HTTP/1.0 and HTTP/2 have no upgrades.
@@ -37,32 +37,33 @@ pub(super) async fn relay(
         && route.protocol == BackendProtocol::Http1
         && wants_upgrade(request.headers());
     let client_upgrade = upgrade.then(|| hyper::upgrade::on(&mut request));
-    let line = context.line(route, &request);
+    let log_entry = context.log_entry(route, &request);
     let pinned = match route.sticky {
         true => cookie::find(request.headers()).and_then(|value| settings.cookie_key.open(value)),
         false => None,
     };
     let (mut head, incoming) = request.into_parts();
-    let request_id = make_head(&mut head, context, &incoming, route.protocol);
+    let request_id = rewrite_head(&mut head, context, &incoming, route.protocol);
     let upload = Upload::new(incoming, route.max_body, &settings.limits);
-    let line = line.map(|line| Box::new(Line { request_id: request_id.clone(), ..*line }));
-    let mut record = Record::new(&route.metrics, Some(Rc::clone(&upload)), line);
+    let log_entry =
+        log_entry.map(|log_entry| Box::new(AccessLogEntry { request_id: request_id.clone(), ..*log_entry }));
+    let mut record = RequestRecord::new(&route.metrics, Some(Rc::clone(&upload)), log_entry);
     let accept = head.headers.get(ACCEPT).cloned();
-    let attempts = Attempts { worker: &context.worker, route, upload: &upload, pinned, upgrade };
-    let answered = if upload.is_too_large() {
-        context.worker.shared.metrics.clients_ended.large_body.inc();
+    let attempts = RetryLoop { worker: &context.worker, route, upload: &upload, pinned, upgrade };
+    let result = if upload.is_too_large() {
+        context.worker.shared.metrics.client_aborts.large_body.inc();
         Err(Reason::BodyTooLarge)
     } else {
         attempts.run(head, &mut record).await
     };
-    let (mut response, address) = match answered {
-        Ok(answered) => answered,
+    let (mut response, address) = match result {
+        Ok(result) => result,
         Err(reason) => {
             record.status = reason.status();
-            return context.page(reason, accept.as_ref(), &request_id, busy);
+            return context.page(reason, accept.as_ref(), &request_id, guard);
         }
     };
-    upload.let_take_its_time();
+    upload.disable_min_rate();
     let pinned_to = (route.sticky && pinned != Some(address)).then_some(address);
     *response.version_mut() = Version::HTTP_11;
     rewrite_response(response.headers_mut());
@@ -70,41 +71,41 @@ pub(super) async fn relay(
         response.headers_mut().append(SET_COOKIE, cookie::set_cookie(&settings.cookie_key.seal(address)));
     }
     record.status = response.status();
-    record.located(response.headers().get(LOCATION));
+    record.record_location(response.headers().get(LOCATION));
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let (head, body) = response.into_parts();
         if let Some((client, backend)) = client_upgrade.zip(body.into_tunnel()) {
             open_tunnel(&context.worker, client, backend, record);
         }
-        return Response::from_parts(head, ResponseBody::page(bytes::Bytes::new(), busy));
+        return Response::from_parts(head, ResponseBody::page(bytes::Bytes::new(), guard));
     }
     if upgrade {
         // The bytes after the request were not validated, so no other request may follow.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    pass_on(context, response, record, busy)
+    stream_response(context, response, record, guard)
 }
 
 /// Attaches the record and the guard to the response body, so that they live until it is sent.
-fn pass_on(
+fn stream_response(
     context: &ConnectionContext,
     mut response: Response<BackendBody>,
-    record: Record,
-    busy: RequestGuard,
+    record: RequestRecord,
+    guard: RequestGuard,
 ) -> Response<ResponseBody> {
-    let Some(stalls) = &context.stalls else {
-        return response.map(|incoming| ResponseBody::relayed(Relayed::new(incoming, record), busy));
+    let Some(stall_monitor) = &context.stall_monitor else {
+        return response.map(|incoming| ResponseBody::relayed(Relayed::new(incoming, record), guard));
     };
     strip_for_http2(response.headers_mut());
     response.map(|incoming| {
         let relayed = Rc::new(RefCell::new(Relayed::new(incoming, record)));
-        stalls.note(&relayed);
-        ResponseBody::shared(relayed, busy)
+        stall_monitor.track(&relayed);
+        ResponseBody::shared(relayed, guard)
     })
 }
 
 /// Joins both connections once the client's is upgraded. The tunnel counts as in flight until both sides close.
-fn open_tunnel(worker: &Rc<Worker>, client: OnUpgrade, mut backend: Tunnel, mut record: Record) {
+fn open_tunnel(worker: &Rc<Worker>, client: OnUpgrade, mut backend: Tunnel, mut record: RequestRecord) {
     let shared = Arc::clone(&worker.shared);
     let tunnel = async move {
         shared.metrics.tunnels.inc();
@@ -113,8 +114,8 @@ fn open_tunnel(worker: &Rc<Worker>, client: OnUpgrade, mut backend: Tunnel, mut 
             let traffic = Traffic::default();
             let copying = copy_both_ways(&mut client, &mut backend, &traffic);
             // An error just closes the tunnel.
-            let _ = shared.cut_off.run_until_cancelled(copying).await;
-            record.tunnelled(&traffic);
+            let _ = shared.force_close.run_until_cancelled(copying).await;
+            record.record_tunnel_traffic(&traffic);
         }
         shared.metrics.tunnels.dec();
     };

@@ -2,7 +2,7 @@
 
 use http::Method;
 
-use crate::route::BackendProtocol;
+use crate::validated_route::BackendProtocol;
 
 const MAX_RETRIES: usize = 2;
 
@@ -27,7 +27,7 @@ pub(super) enum FailureKind {
     Refused,
     /// The connection broke. The backend may have processed the request.
     Broken,
-    /// The backend does not answer probes either, and there is another one.
+    /// The backend does not respond to probes either, and there is another one.
     Hung,
     /// The client has waited long enough, or the response is invalid.
     Final,

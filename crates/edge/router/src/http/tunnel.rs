@@ -8,21 +8,21 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Read size. The buffer is per thread: a tunnel allocates only while its receiver is slower than its sender.
-const PIECE: usize = 32 * 1024;
+const BUFFER_SIZE: usize = 32 * 1024;
 
 thread_local! {
-    static SPACE: RefCell<Box<[u8]>> = RefCell::new(vec![0; PIECE].into_boxed_slice());
+    static BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER_SIZE].into_boxed_slice());
 }
 
 /// Bytes that a tunnel has carried so far.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     /// From the first connection to the second.
-    pub(crate) there: Cell<u64>,
-    pub(crate) back: Cell<u64>,
+    pub(crate) to_backend: Cell<u64>,
+    pub(crate) to_client: Cell<u64>,
 }
 
-struct Way<'a> {
+struct Direction<'a> {
     /// Bytes that were read but could not be written yet.
     pending: Vec<u8>,
     written: usize,
@@ -46,16 +46,16 @@ where
     A: AsyncRead + AsyncWrite + Unpin,
     B: AsyncRead + AsyncWrite + Unpin,
 {
-    let (mut there, mut back) = (Way::new(&traffic.there), Way::new(&traffic.back));
+    let (mut to_backend, mut to_client) = (Direction::new(&traffic.to_backend), Direction::new(&traffic.to_client));
     std::future::poll_fn(|cx| {
-        let first = there.poll(cx, a, b)?;
-        let second = back.poll(cx, b, a)?;
+        let first = to_backend.poll(cx, a, b)?;
+        let second = to_client.poll(cx, b, a)?;
         if first.is_ready() && second.is_ready() { Poll::Ready(Ok(())) } else { Poll::Pending }
     })
     .await
 }
 
-impl<'a> Way<'a> {
+impl<'a> Direction<'a> {
     fn new(bytes: &'a Cell<u64>) -> Self {
         Self { pending: Vec::new(), written: 0, flush: false, state: State::Open, bytes }
     }
@@ -82,7 +82,7 @@ impl<'a> Way<'a> {
                 }
                 State::Open => {}
             }
-            if SPACE.with_borrow_mut(|space| self.poll_piece(cx, from, to, space))?.is_pending() {
+            if BUFFER.with_borrow_mut(|scratch| self.poll_piece(cx, from, to, scratch))?.is_pending() {
                 if self.flush {
                     ready!(Pin::new(&mut *to).poll_flush(cx))?;
                     self.flush = false;
@@ -98,13 +98,13 @@ impl<'a> Way<'a> {
         cx: &mut Context<'_>,
         from: &mut R,
         to: &mut W,
-        space: &mut [u8],
+        scratch: &mut [u8],
     ) -> Poll<io::Result<()>>
     where
         R: AsyncRead + Unpin,
         W: AsyncWrite + Unpin,
     {
-        let mut piece = ReadBuf::new(space);
+        let mut piece = ReadBuf::new(scratch);
         match ready!(Pin::new(from).poll_read(cx, &mut piece)) {
             // TLS peers may close without close_notify.
             Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => {}
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_end_is_passed_on_while_the_other_way_goes_on() {
+    async fn a_half_close_is_forwarded_while_the_other_direction_continues() {
         let ((mut client, mut near), (mut far, mut backend)) = (duplex(7), duplex(5));
         let traffic = Traffic::default();
         let tunnel = async {
@@ -170,6 +170,6 @@ mod tests {
             assert_eq!(received, "still here");
         };
         tokio::join!(tunnel, talk);
-        assert_eq!((traffic.there.get(), traffic.back.get()), (10_000, 10));
+        assert_eq!((traffic.to_backend.get(), traffic.to_client.get()), (10_000, 10));
     }
 }

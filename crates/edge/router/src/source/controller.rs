@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use flynn_controller_client::{Client, ClientError, RouteChange, RouteEvent};
 pub use flynn_controller_client::{Endpoint, Endpoints};
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use futures_util::StreamExt as _;
 use rand::Rng as _;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
-pub use connection_status::Contact;
+pub use connection_status::ControllerStatus;
 pub use endpoints::locate;
-pub use route_cache::{KeptError, RouteCache};
+pub use route_cache::{RouteCache, RouteCacheError};
 
 use super::{Change, Changes};
 
@@ -32,9 +32,16 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Sends the controller's routes until the router stops, and writes them to `cache` if there is one.
-pub async fn follow(endpoints: Endpoints, changes: Changes, kept: Option<RouteCache>, contact: Arc<Contact>) {
-    let (listener, keeper) = (changes.clone(), kept.map(RouteCache::keeper));
-    let follower = Follower { endpoints, changes, keeper, contact, seen: None, list_at: Instant::now() };
+pub async fn follow(
+    endpoints: Endpoints,
+    changes: Changes,
+    cache: Option<RouteCache>,
+    controller_status: Arc<ControllerStatus>,
+) {
+    let listener = changes.clone();
+    let cache_writer = cache.map(RouteCache::start_writer);
+    let follower =
+        Follower { endpoints, changes, cache_writer, controller_status, last_event_id: None, list_at: Instant::now() };
     tokio::select! {
         () = follower.run() => {}
         () = listener.closed() => {}
@@ -44,137 +51,137 @@ pub async fn follow(endpoints: Endpoints, changes: Changes, kept: Option<RouteCa
 struct Follower {
     endpoints: Endpoints,
     changes: Changes,
-    keeper: Option<route_cache::Keeper>,
-    contact: Arc<Contact>,
+    cache_writer: Option<route_cache::CacheWriter>,
+    controller_status: Arc<ControllerStatus>,
     /// The last event that was forwarded.
-    seen: Option<i64>,
+    last_event_id: Option<i64>,
     /// When the list is to be read again.
     list_at: Instant,
 }
 
 /// Why a session with a controller ended.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum SessionEnd {
     #[error(transparent)]
     Failed(#[from] ClientError),
     #[error("the controller ended the stream")]
-    ByController,
-    #[error("the controller is gone from there")]
-    Moved,
-    #[error("the controller's database was taken back to an older state")]
-    Rewound,
-    #[error("nobody listens")]
-    NobodyListens,
+    StreamClosed,
+    #[error("the controller is no longer registered at this address")]
+    Deregistered,
+    #[error("the controller's database was rolled back")]
+    RolledBack,
+    #[error("the router has stopped")]
+    RouterStopped,
 }
 
 impl Follower {
     async fn run(mut self) {
         let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
-        let mut is_told = false;
-        let contact = Arc::clone(&self.contact);
+        let mut has_warned = false;
+        let controller_status = Arc::clone(&self.controller_status);
         let mut last: Option<Endpoint> = None;
         while let Some(endpoint) = Endpoint::choose(&mut self.endpoints, last.as_ref()).await {
-            let mut works = || {
+            let mut on_progress = || {
                 backoff.reset();
-                contact.mark_connected();
-                if std::mem::take(&mut is_told) {
-                    info!(controller = endpoint.url, "routes are followed again");
+                controller_status.mark_connected();
+                if std::mem::take(&mut has_warned) {
+                    info!(controller = endpoint.url, "reconnected to the controller's route stream");
                 }
             };
             let mut watched = self.endpoints.clone();
-            let ended = tokio::select! {
-                ended = self.session(&endpoint, &mut works) => ended,
-                () = endpoint.gone(&mut watched) => Ended::Moved,
+            let reason = tokio::select! {
+                reason = self.session(&endpoint, &mut on_progress) => reason,
+                () = endpoint.gone(&mut watched) => SessionEnd::Deregistered,
             };
-            contact.mark_disconnected();
-            let pause = match &ended {
-                Ended::NobodyListens => return,
-                Ended::Moved | Ended::Rewound => Duration::ZERO,
-                Ended::Failed(_) | Ended::ByController => backoff.pause(),
+            controller_status.mark_disconnected();
+            let delay = match &reason {
+                SessionEnd::RouterStopped => return,
+                SessionEnd::Deregistered | SessionEnd::RolledBack => Duration::ZERO,
+                SessionEnd::Failed(_) | SessionEnd::StreamClosed => backoff.pause(),
             };
-            if is_told {
-                debug!(controller = endpoint.url, err = %ended, "routes are not followed");
+            if has_warned {
+                debug!(controller = endpoint.url, err = %reason, "cannot follow the controller's routes");
             } else {
-                warn!(controller = endpoint.url, err = %ended, "routes are not followed, the last ones known are served");
+                warn!(controller = endpoint.url, err = %reason, "cannot follow the controller's routes: serving the last known ones");
             }
-            is_told = true;
+            has_warned = true;
             last = Some(endpoint);
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
     /// Follows one controller until it fails. Cancel safe: the next session resumes after the last forwarded event.
-    async fn session(&mut self, endpoint: &Endpoint, works: &mut impl FnMut()) -> Ended {
-        match self.follow(&endpoint.client(), works).await {
-            Ok(ended) | Err(ended) => ended,
+    async fn session(&mut self, endpoint: &Endpoint, on_progress: &mut impl FnMut()) -> SessionEnd {
+        match self.follow(&endpoint.client(), on_progress).await {
+            Ok(reason) | Err(reason) => reason,
         }
     }
 
-    async fn follow(&mut self, client: &Client, works: &mut impl FnMut()) -> Result<Ended, Ended> {
-        if let Some(seen) = self.seen
-            && client.newest_event().await? < seen
+    async fn follow(&mut self, client: &Client, on_progress: &mut impl FnMut()) -> Result<SessionEnd, SessionEnd> {
+        if let Some(last_event_id) = self.last_event_id
+            && client.newest_event().await? < last_event_id
         {
             // The database was rolled back, so new events will reuse ids that we have seen.
-            self.seen = None;
-            return Err(Ended::Rewound);
+            self.last_event_id = None;
+            return Err(SessionEnd::RolledBack);
         }
-        let mut events = client.route_changes(self.seen).await?;
-        if self.seen.is_none() {
+        let mut events = client.route_changes(self.last_event_id).await?;
+        if self.last_event_id.is_none() {
             // The stream does not include earlier changes.
             self.list(client).await?;
         }
-        works();
+        on_progress();
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(self.list_at) => self.list(client).await?,
                 event = events.next() => match event {
-                    Some(event) => self.take(event?).await?,
-                    None => return Ok(Ended::ByController),
+                    Some(event) => self.apply(event?).await?,
+                    None => return Ok(SessionEnd::StreamClosed),
                 },
             }
-            works();
+            on_progress();
         }
     }
 
     /// Fetches and sends the full list of routes.
-    async fn list(&mut self, client: &Client) -> Result<(), Ended> {
+    async fn list(&mut self, client: &Client) -> Result<(), SessionEnd> {
         let mut routes = Vec::new();
         for route in client.routes().await? {
             match route {
                 Ok(route) => routes.push(route),
-                Err(err) => error!(%err, "route is left out"),
+                Err(err) => error!(%err, "skipping an invalid route"),
             }
         }
-        if let Some(keeper) = &mut self.keeper {
-            keeper.all(&routes);
+        if let Some(cache_writer) = &mut self.cache_writer {
+            cache_writer.replace_all(&routes);
         }
-        self.tell(Change::Routes(routes)).await?;
-        let pause = RESYNC_INTERVAL.mul_f64(rand::rng().random_range(0.5..=1.0));
-        self.list_at = Instant::now() + pause;
+        self.send(Change::Routes(routes)).await?;
+        let delay = RESYNC_INTERVAL.mul_f64(rand::rng().random_range(0.5..=1.0));
+        self.list_at = Instant::now() + delay;
         Ok(())
     }
 
-    async fn take(&mut self, RouteEvent { id, change }: RouteEvent) -> Result<(), Ended> {
+    async fn apply(&mut self, RouteEvent { id, change }: RouteEvent) -> Result<(), SessionEnd> {
         match change {
             RouteChange::Set(route) => {
-                if let Some(keeper) = &mut self.keeper {
-                    keeper.set(&route);
+                if let Some(cache_writer) = &mut self.cache_writer {
+                    cache_writer.set(&route);
                 }
-                self.tell(Change::Set(route)).await?;
+                self.send(Change::Set(route)).await?;
             }
             RouteChange::Removed { id } => {
-                if let Some(keeper) = &mut self.keeper {
-                    keeper.remove(&id);
+                if let Some(cache_writer) = &mut self.cache_writer {
+                    cache_writer.remove(&id);
                 }
-                self.tell(Change::Remove { id: id.into() }).await?;
+                self.send(Change::Remove { id: id.into() }).await?;
             }
-            RouteChange::Unreadable(err) => error!(%err, "route is left as it was"),
+            RouteChange::Unreadable(err) => error!(%err, "ignoring an invalid route update"),
         }
-        self.seen = Some(id);
+        self.last_event_id = Some(id);
         Ok(())
     }
 
-    async fn tell(&self, change: Change) -> Result<(), Ended> {
-        self.changes.send(change).await.map_err(|_| Ended::NobodyListens)
+    async fn send(&self, change: Change) -> Result<(), SessionEnd> {
+        self.changes.send(change).await.map_err(|_| SessionEnd::RouterStopped)
     }
 }

@@ -8,28 +8,28 @@ use flynn_types::discoverd::EventKind;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::warn;
 
-use super::{Change, Changes, Instance, Interest, Membership};
+use super::{Change, Changes, Instance, Membership, RoutedServices};
 
 /// Follows services until the router stops. A service keeps its instances while discoverd is unreachable.
-pub async fn follow(client: Client, mut interest: Interest, changes: Changes) {
+pub async fn follow(client: Client, mut routed_services: RoutedServices, changes: Changes) {
     let mut watches: BTreeMap<Arc<str>, AbortHandle> = BTreeMap::new();
     let mut running = JoinSet::new();
     loop {
-        let wanted = Arc::clone(&interest.borrow_and_update());
+        let desired = Arc::clone(&routed_services.borrow_and_update());
         watches.retain(|service, watch| {
-            let keep = wanted.contains(service);
+            let keep = desired.contains(service);
             if !keep {
                 watch.abort();
             }
             keep
         });
-        for service in wanted.iter() {
+        for service in desired.iter() {
             watches
                 .entry(Arc::clone(service))
                 .or_insert_with(|| running.spawn(follow_service(client.clone(), Arc::clone(service), changes.clone())));
         }
         tokio::select! {
-            change = interest.changed() => if change.is_err() { return },
+            change = routed_services.changed() => if change.is_err() { return },
             () = changes.closed() => return,
             Some(_ended) = running.join_next() => {}
         }

@@ -41,7 +41,7 @@ const MTIME_MARGIN: Duration = Duration::from_millis(200);
 pub enum FileError {
     #[error("read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("{} is no route file", path.display())]
+    #[error("{} is not a valid route file", path.display())]
     Syntax { path: PathBuf, source: serde_json::Error },
     #[error("{} has two routes with the id {id:?}", path.display())]
     SameId { path: PathBuf, id: String },
@@ -94,7 +94,7 @@ async fn bytes(path: &Path) -> Result<Vec<u8>, FileError> {
 pub(crate) struct Reader {
     hasher: RandomState,
     /// The routes of the last good file by [`Reader::hash`] of their text.
-    known: HashMap<u64, Arc<Route>>,
+    current: HashMap<u64, Arc<Route>>,
 }
 
 impl Reader {
@@ -106,27 +106,28 @@ impl Reader {
     pub(crate) fn parse(&mut self, path: &Path, bytes: &[u8]) -> Result<Change, FileError> {
         let syntax = |source| FileError::Syntax { path: path.to_owned(), source };
         let document: Document<&RawValue> = serde_json::from_slice(bytes).map_err(syntax)?;
-        let (mut ids, mut known) = (BTreeSet::new(), HashMap::with_capacity(document.routes.len()));
+        let mut ids = BTreeSet::new();
+        let mut current = HashMap::with_capacity(document.routes.len());
         let mut routes = Vec::with_capacity(document.routes.len());
         for text in document.routes {
             let hash = self.hash(text.get().as_bytes());
-            let route = match self.known.get(&hash) {
+            let route = match self.current.get(&hash) {
                 Some(route) => Arc::clone(route),
                 None => match serde_json::from_str(text.get()) {
-                    Ok(route) => Arc::new(named(route)),
+                    Ok(route) => Arc::new(with_default_id(route)),
                     // Parse the whole file again, so that the error has the file's line number.
                     Err(err) => {
                         return Err(syntax(serde_json::from_slice::<Document<Route>>(bytes).err().unwrap_or(err)));
                     }
                 },
             };
-            known.insert(hash, Arc::clone(&route));
+            current.insert(hash, Arc::clone(&route));
             routes.push(route);
         }
         if let Some(twice) = routes.iter().find(|route| !ids.insert(&*route.id)) {
             return Err(FileError::SameId { path: path.to_owned(), id: twice.id.clone() });
         }
-        self.known = known;
+        self.current = current;
         let services = document.services.into_iter().map(|(service, members)| {
             let instances = members.instances.into_iter().map(|member| match member {
                 Member::Address(address) => Instance::new(address),
@@ -139,7 +140,7 @@ impl Reader {
 }
 
 /// Derives an id for a route that has none.
-fn named(mut route: Route) -> Route {
+fn with_default_id(mut route: Route) -> Route {
     if route.id.is_empty() {
         let kind = if route.kind == RouteKind::Tcp { "tcp" } else { "http" };
         route.id = format!("{kind}:{}:{}{}", route.port, route.domain, route.path);
@@ -149,19 +150,22 @@ fn named(mut route: Route) -> Route {
 
 /// Sends the file's content at the start and after every change, until the router stops.
 pub async fn follow(path: PathBuf, changes: Changes) {
-    let (mut reader, mut stamp, mut content, mut settled) = (Reader::default(), None, None, Instant::now());
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut reader = Reader::default();
+    let mut stamp = None;
+    let mut content = None;
+    let mut settled = Instant::now();
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
-        let seen = stamp_of(&path).await;
-        if stamp.as_ref() == Some(&seen) && Instant::now() >= settled {
+        ticks.tick().await;
+        let new_stamp = stamp_of(&path).await;
+        if stamp.as_ref() == Some(&new_stamp) && Instant::now() >= settled {
             continue;
         }
-        if stamp.as_ref() != Some(&seen) {
+        if stamp.as_ref() != Some(&new_stamp) {
             settled = Instant::now() + MTIME_MARGIN;
         }
-        stamp = Some(seen);
+        stamp = Some(new_stamp);
         let read = bytes(&path).await;
         let hash = read.as_ref().ok().map(|bytes| reader.hash(bytes));
         if content == Some(hash) {
@@ -177,7 +181,7 @@ pub async fn follow(path: PathBuf, changes: Changes) {
             }
             Err(err) => {
                 let reason = std::error::Error::source(&err).map(ToString::to_string).unwrap_or_default();
-                error!(%err, reason, "route file cannot be used, the last good one is");
+                error!(%err, reason, "route file cannot be used: serving the last valid version");
             }
         }
     }
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_means_nothing_says_where() {
+    fn errors_locate_the_problem_in_the_file() {
         for (text, reason) in [
             ("", "EOF"),
             (r#"{"routes": [{"type": "udp"}]}"#, "udp"),
@@ -225,7 +229,7 @@ mod tests {
         }
     }
     #[test]
-    fn what_stays_in_a_file_is_not_parsed_again() {
+    fn unchanged_routes_are_not_parsed_again() {
         let mut reader = Reader::default();
         let mut routes = |text: &str| match reader.parse(Path::new("routes.json"), text.as_bytes()) {
             Ok(Change::Everything { routes, .. }) => routes,

@@ -18,13 +18,13 @@ use flynn_types::router::Route;
 use tokio::sync::{mpsc, watch};
 
 /// Capacity of the change queue. Sources wait while it is full.
-pub const CHANGES: usize = 1024;
+pub const CHANGE_QUEUE_CAPACITY: usize = 1024;
 
 /// Takes changes from sources.
 pub type Changes = mpsc::Sender<Change>;
 
 /// The services that routes name.
-pub type Interest = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
+pub type RoutedServices = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;
 
 /// The domains that need automatic certificates.
 pub type Domains = watch::Receiver<Arc<BTreeSet<Arc<str>>>>;

@@ -1,16 +1,16 @@
 //! The routing table: finds the route for a port, host and path. Pure.
 
 mod host;
-mod path;
-mod shards;
+mod path_tree;
+mod sharded_map;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use host::{canonical, host_name};
 
-use path::{Node, decoded};
-use shards::Shards;
+use path_tree::{Node, decoded};
+use sharded_map::ShardedMap;
 
 /// The port key of routes on the default ports.
 pub const DEFAULT_PORTS: u16 = 0;
@@ -30,14 +30,14 @@ pub struct Mount {
 #[derive(Clone, Debug)]
 pub struct Table<T> {
     ports: BTreeMap<u16, Port<T>>,
-    mounts: Shards<Arc<str>, Arc<Mount>>,
+    mounts: ShardedMap<Arc<str>, Arc<Mount>>,
 }
 
 #[derive(Clone, Debug)]
 struct Port<T> {
-    exact: Shards<Arc<str>, Arc<Site<T>>>,
+    exact: ShardedMap<Arc<str>, Arc<Site<T>>>,
     /// Keyed by the suffix after `*.`
-    wildcards: Shards<Arc<str>, Arc<Site<T>>>,
+    wildcards: ShardedMap<Arc<str>, Arc<Site<T>>>,
     any: Option<Arc<Site<T>>>,
 }
 
@@ -46,20 +46,20 @@ type Site<T> = Node<(Arc<str>, T)>;
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { ports: BTreeMap::new(), mounts: Shards::default() }
+        Self { ports: BTreeMap::new(), mounts: ShardedMap::default() }
     }
 }
 
 impl<T> Default for Port<T> {
     fn default() -> Self {
-        Self { exact: Shards::default(), wildcards: Shards::default(), any: None }
+        Self { exact: ShardedMap::default(), wildcards: ShardedMap::default(), any: None }
     }
 }
 
 impl<T: Clone> Table<T> {
     /// Mounts a route. Removes it from its previous mount and replaces any route at the new one.
     pub fn set(&mut self, id: &Arc<str>, mount: Mount, route: T) {
-        if self.mounts.get(id).is_some_and(|former| **former != mount) {
+        if self.mounts.get(id).is_some_and(|previous| **previous != mount) {
             self.remove(id);
         }
         let port = self.ports.entry(mount.port).or_default();
@@ -68,7 +68,7 @@ impl<T: Clone> Table<T> {
             None if &*mount.domain == "*" => port.any.get_or_insert_default(),
             None => port.exact.entry((*mount.domain).into()),
         };
-        *Arc::make_mut(site).place(&mount.path) = Some((Arc::clone(id), route));
+        *Arc::make_mut(site).entry(&mount.path) = Some((Arc::clone(id), route));
         self.mounts.insert(Arc::clone(id), Arc::new(mount));
     }
 
@@ -76,28 +76,28 @@ impl<T: Clone> Table<T> {
     pub fn remove(&mut self, id: &str) {
         let Some(mount) = self.mounts.remove(id) else { return };
         let Some(port) = self.ports.get_mut(&mount.port) else { return };
-        let leave = |site: &mut Arc<Site<T>>| {
+        let unmount = |site: &mut Arc<Site<T>>| {
             let site = Arc::make_mut(site);
-            let place = site.place(&mount.path);
-            if place.as_ref().is_some_and(|(holder, _)| **holder == *id) {
-                *place = None;
+            let entry = site.entry(&mount.path);
+            if entry.as_ref().is_some_and(|(holder, _)| **holder == *id) {
+                *entry = None;
             }
             site.prune();
             site.is_empty()
         };
         match mount.domain.strip_prefix("*.") {
             Some(suffix) => {
-                if port.wildcards.get_mut(suffix).is_some_and(leave) {
+                if port.wildcards.get_mut(suffix).is_some_and(unmount) {
                     port.wildcards.remove(suffix);
                 }
             }
             None if &*mount.domain == "*" => {
-                if port.any.as_mut().is_some_and(leave) {
+                if port.any.as_mut().is_some_and(unmount) {
                     port.any = None;
                 }
             }
             None => {
-                if port.exact.get_mut(&*mount.domain).is_some_and(leave) {
+                if port.exact.get_mut(&*mount.domain).is_some_and(unmount) {
                     port.exact.remove(&*mount.domain);
                 }
             }
@@ -110,20 +110,20 @@ impl<T> Table<T> {
     pub fn find(&self, port: u16, host: &str, path: &str) -> Option<&T> {
         let site = self.site(port, host)?;
         if !site.has_paths() {
-            return site.here.as_ref().map(|(_, route)| route);
+            return site.value.as_ref().map(|(_, route)| route);
         }
         site.deepest(&decoded(path)).map(|(_, route)| route)
     }
 
     /// The `/` route of the domain that a host belongs to.
     pub fn domain(&self, port: u16, host: &str) -> Option<&T> {
-        self.site(port, host)?.here.as_ref().map(|(_, route)| route)
+        self.site(port, host)?.value.as_ref().map(|(_, route)| route)
     }
 
     /// A domain without a route for `/` does not exist: its other routes wait for that one.
     fn site(&self, port: u16, host: &str) -> Option<&Site<T>> {
         let port = self.ports.get(&port)?;
-        let rooted = |site: &&Arc<Site<T>>| site.here.is_some();
+        let rooted = |site: &&Arc<Site<T>>| site.value.is_some();
         port.exact
             .get(host)
             .filter(rooted)

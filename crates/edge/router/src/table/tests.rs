@@ -85,7 +85,7 @@ fn a_domain_that_matched_is_final() {
 }
 
 #[test]
-fn ports_are_worlds_of_their_own() {
+fn ports_have_separate_routes() {
     let mut table = table(&["a.b"]);
     table.set(&"other".into(), mount(8080, "a.b"), "other");
     assert_eq!(table.find(DEFAULT_PORTS, "a.b", "/"), Some(&"a.b"));
@@ -127,7 +127,7 @@ fn a_route_that_moves_leaves_its_former_place() {
 
 proptest::proptest! {
     #[test]
-    fn no_host_or_path_upsets_a_table(host in ".*", path in ".*") {
+    fn the_catch_all_matches_any_host_and_path(host in ".*", path in ".*") {
         let table = table(&["*", "*/a/", "a.b", "*.c"]);
         proptest::prop_assert!(table.find(DEFAULT_PORTS, &host_name(&host), &path).is_some());
     }

@@ -12,11 +12,11 @@ use sha2::{Digest as _, Sha256};
 /// Why a certificate cannot be presented.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidCertificate {
-    #[error("the certificate is no PEM")]
+    #[error("the certificate is not valid PEM")]
     Pem(#[source] rustls_pki_types::pem::Error),
-    #[error("the certificate's text holds none")]
+    #[error("the PEM text contains no certificate")]
     Empty,
-    #[error("the key is no PEM of a PKCS#1, PKCS#8 or SEC1 key")]
+    #[error("the key is not a PKCS#1, PKCS#8 or SEC1 key in PEM")]
     Key(#[source] rustls_pki_types::pem::Error),
     #[error("the key is encrypted: give it without a passphrase (openssl pkey -in … -out …)")]
     EncryptedKey,
@@ -36,7 +36,7 @@ pub(crate) fn certified_key(chain: &str, key: &str) -> Result<CertifiedKey, Inva
 }
 
 /// Loads a pair that we generated, without checks: they would reject the critical ACME extension.
-pub(super) fn own_key_pair(chain: &str, key: &str) -> Result<CertifiedKey, InvalidCertificate> {
+pub(super) fn unchecked_key_pair(chain: &str, key: &str) -> Result<CertifiedKey, InvalidCertificate> {
     let (chain, key) = read(chain, key)?;
     let key = aws_lc_rs::default_provider().key_provider.load_private_key(key).map_err(InvalidCertificate::Pair)?;
     Ok(CertifiedKey::new(chain, key))
@@ -73,7 +73,7 @@ impl DefaultCertificate {
 /// Certificates in use. Routes with the same certificate share it, and a route change does not parse it again.
 #[derive(Debug, Default)]
 pub(crate) struct CertificateCache {
-    known: HashMap<[u8; 32], Weak<CertifiedKey>>,
+    cached: HashMap<[u8; 32], Weak<CertifiedKey>>,
 }
 
 impl CertificateCache {
@@ -85,16 +85,16 @@ impl CertificateCache {
             hash.update(text);
         }
         let hash: [u8; 32] = hash.finalize().into();
-        if let Some(known) = self.known.get(&hash).and_then(Weak::upgrade) {
-            return Ok(known);
+        if let Some(cached) = self.cached.get(&hash).and_then(Weak::upgrade) {
+            return Ok(cached);
         }
         let certified = Arc::new(certified_key(chain, key)?);
-        self.known.insert(hash, Arc::downgrade(&certified));
+        self.cached.insert(hash, Arc::downgrade(&certified));
         Ok(certified)
     }
 
     /// Removes certificates that no route uses.
     pub(crate) fn prune(&mut self) {
-        self.known.retain(|_, certificate| certificate.strong_count() > 0);
+        self.cached.retain(|_, certificate| certificate.strong_count() > 0);
     }
 }

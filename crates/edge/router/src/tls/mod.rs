@@ -1,12 +1,12 @@
 //! TLS to clients: certificates, their choice by name, the handshake.
 
-mod accept;
+mod acme_challenges;
 mod certificate;
-mod challenges;
-mod tickets;
+mod handshake;
+mod session_tickets;
 
-pub(crate) use accept::{Acceptor, handshake};
+pub(crate) use acme_challenges::Challenges;
 pub(crate) use certificate::CertificateCache;
 pub use certificate::{DefaultCertificate, InvalidCertificate};
-pub(crate) use challenges::Challenges;
-pub(crate) use tickets::Tickets;
+pub(crate) use handshake::{Acceptor, handshake};
+pub(crate) use session_tickets::Tickets;

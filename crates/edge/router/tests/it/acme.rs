@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_acme::store::Store as _;
-use flynn_acme::store::folder::FolderStore;
-use flynn_acme::{ChallengeKind, Engine, ExternalAccount, Managed, Pace, Settings, View};
+use flynn_acme::store::file_system::FileSystemStore;
+use flynn_acme::{CertificateRecord, ChallengeKind, Engine, ExternalAccount, Settings, Timing, View};
 use flynn_pebble::{Options, Pebble};
 use flynn_router::source::acme;
 use flynn_types::router::Route;
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::backend::Backend;
-use crate::rig::{Refusing, Rig, WAIT_TIMEOUT, members, route, within};
+use crate::rig::{ClosedPort, Rig, WAIT_TIMEOUT, members, route, within};
 use crate::tls::Trust;
 
 const DOMAIN: &str = "shop.example.com";
@@ -48,27 +48,27 @@ fn settings(pebble: &Pebble) -> Settings {
         roots: Some(vec![root]),
         challenges: vec![ChallengeKind::Http01, ChallengeKind::TlsAlpn01],
         // Shortened from minutes.
-        pace: Pace { first_retry: Duration::from_millis(500), ..Pace::default() },
+        timing: Timing { min_retry_delay: Duration::from_millis(500), ..Timing::default() },
     }
 }
 
 /// The engine of a router.
-struct Orders {
+struct RunningEngine {
     engine: Engine,
     follow: JoinHandle<()>,
 }
 
-impl Orders {
+impl RunningEngine {
     async fn start(rig: &Rig, settings: Settings, folder: &Path) -> Self {
         Self::with(rig, settings, folder, None).await
     }
 
     async fn with(rig: &Rig, settings: Settings, folder: &Path, external: Option<ExternalAccount>) -> Self {
-        let store = FolderStore::open(folder.to_owned()).await.expect("the folder is ours");
+        let store = FileSystemStore::open(folder.to_owned()).await.expect("the folder is ours");
         let store = store.with_external_account(external);
-        let known = Arc::new(View::of(&store.read().await.expect("the folder is ours")));
-        let wishes = watch::channel(Some(settings)).1;
-        let engine = Engine::start(wishes, Arc::new(store), known, rig.serving.automatic_domains(), &rig.metrics);
+        let initial = Arc::new(View::of(&store.read().await.expect("the folder is ours")));
+        let updates = watch::channel(Some(settings)).1;
+        let engine = Engine::start(updates, Arc::new(store), initial, rig.serving.automatic_domains(), &rig.metrics);
         let follow = tokio::spawn(acme::follow(engine.view(), rig.serving.changes()));
         Self { engine, follow }
     }
@@ -84,10 +84,10 @@ fn trust(pebble: &Pebble) -> Trust {
 }
 
 /// Polls until the check returns a value.
-async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT * flynn_test_support::timeout::factor() * 2;
     loop {
-        if let Some(seen) = look().await {
+        if let Some(seen) = check().await {
             return seen;
         }
         assert!(tokio::time::Instant::now() < deadline, "waited in vain until {what}");
@@ -100,18 +100,18 @@ async fn served(pebble: &Pebble, address: SocketAddr, domain: &str) {
     let trust = trust(pebble);
     let mut last = String::new();
     let served = until("the certificate is served", async || {
-        let answer = trust.get(address, domain).await;
-        last = format!("{answer:?}");
-        (answer.as_deref() == Ok("200 app")).then_some(())
+        let response = trust.get(address, domain).await;
+        last = format!("{response:?}");
+        (response.as_deref() == Ok("200 app")).then_some(())
     });
     served.await;
 }
 
 /// Returns the stored record of a domain.
-async fn kept(folder: &Path, domain: &str) -> Option<Managed> {
-    let store = FolderStore::open(folder.to_owned()).await.expect("the folder is ours");
+async fn stored(folder: &Path, domain: &str) -> Option<CertificateRecord> {
+    let store = FileSystemStore::open(folder.to_owned()).await.expect("the folder is ours");
     let contents = store.read().await.expect("the folder is ours");
-    contents.certificates.get(&domain.parse().expect("a domain")).map(|managed| Managed::clone(managed))
+    contents.certificates.get(&domain.parse().expect("a domain")).map(|managed| CertificateRecord::clone(managed))
 }
 
 #[tokio::test]
@@ -119,9 +119,9 @@ async fn a_route_gets_its_certificate_by_http_without_a_restart() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
-    let orders_of = Orders::start(&rig, settings(&pebble), folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings(&pebble), folder.path()).await;
     served(&pebble, rig.https(), DOMAIN).await;
-    let managed = kept(folder.path(), DOMAIN).await.expect("it is kept");
+    let managed = stored(folder.path(), DOMAIN).await.expect("it is kept");
     let issued = managed.issued.clone().expect("it is issued");
     assert_eq!((issued.challenge, managed.order, managed.failure), (ChallengeKind::Http01, None, None));
     assert_eq!(pebble.orders(), 1);
@@ -137,17 +137,17 @@ async fn a_route_gets_its_certificate_by_http_without_a_restart() {
 #[tokio::test]
 async fn an_authority_that_wants_an_account_on_its_website_gets_its_key() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
-    let (kid, key) =
-        ("kid-1".to_owned(), "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W".to_owned());
+    let kid = "kid-1".to_owned();
+    let key = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W".to_owned();
     let external_account = Some((kid.clone(), key.clone()));
     let options = Options { external_account, ..Options::new(rig.http().port(), rig.https().port()) };
     let pebble = Pebble::start(options);
     let folder = tempfile::tempdir().expect("a folder");
-    let orders_of = Orders::start(&rig, settings(&pebble), folder.path()).await;
-    let failure = until("an order has failed", async || kept(folder.path(), DOMAIN).await?.failure).await;
+    let orders_of = RunningEngine::start(&rig, settings(&pebble), folder.path()).await;
+    let failure = until("an order has failed", async || stored(folder.path(), DOMAIN).await?.failure).await;
     assert!(failure.last_error.contains("--eab-kid"), "{failure:?}");
     orders_of.stop().await;
-    let orders_of = Orders::with(&rig, settings(&pebble), folder.path(), ExternalAccount::new(&kid, &key)).await;
+    let orders_of = RunningEngine::with(&rig, settings(&pebble), folder.path(), ExternalAccount::new(&kid, &key)).await;
     served(&pebble, rig.https(), DOMAIN).await;
     // The account is used again.
     rig.set(automatic("other.example.com")).await;
@@ -161,9 +161,9 @@ async fn a_certificate_is_got_by_tls_where_that_is_wished() {
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
     let settings = Settings { challenges: vec![ChallengeKind::TlsAlpn01, ChallengeKind::Http01], ..settings(&pebble) };
-    let orders_of = Orders::start(&rig, settings, folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings, folder.path()).await;
     served(&pebble, rig.https(), DOMAIN).await;
-    let issued = kept(folder.path(), DOMAIN).await.and_then(|managed| managed.issued).expect("it is issued");
+    let issued = stored(folder.path(), DOMAIN).await.and_then(|managed| managed.issued).expect("it is issued");
     assert_eq!((issued.challenge, pebble.orders()), (ChallengeKind::TlsAlpn01, 1));
     // Without a pending challenge, the router does not support the protocol.
     let handshake = trust(&pebble).connect(rig.https(), DOMAIN, &["acme-tls/1"], rustls::ALL_VERSIONS).await;
@@ -174,30 +174,30 @@ async fn a_certificate_is_got_by_tls_where_that_is_wished() {
 #[tokio::test]
 async fn where_one_challenge_fails_the_other_one_is_tried_at_once() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
-    let nobody = Refusing::new();
-    let pebble = Pebble::start(Options::new(nobody.address().port(), rig.https().port()));
+    let closed_port = ClosedPort::new();
+    let pebble = Pebble::start(Options::new(closed_port.address().port(), rig.https().port()));
     let folder = tempfile::tempdir().expect("a folder");
-    let pace = Pace { first_retry: Duration::from_secs(3600), ..Pace::default() };
-    let orders_of = Orders::start(&rig, Settings { pace, ..settings(&pebble) }, folder.path()).await;
+    let timing = Timing { min_retry_delay: Duration::from_secs(3600), ..Timing::default() };
+    let orders_of = RunningEngine::start(&rig, Settings { timing, ..settings(&pebble) }, folder.path()).await;
     served(&pebble, rig.https(), DOMAIN).await;
-    let managed = kept(folder.path(), DOMAIN).await.expect("it is kept");
+    let managed = stored(folder.path(), DOMAIN).await.expect("it is kept");
     assert_eq!(managed.issued.expect("it is issued").challenge, ChallengeKind::TlsAlpn01);
     assert_eq!((managed.failure, pebble.orders()), (None, 2), "{:#?}", pebble.log());
     orders_of.stop().await;
 }
 
 #[tokio::test]
-async fn a_failed_order_is_told_and_tried_again_after_a_pause() {
+async fn a_failed_order_is_reported_and_retried_after_a_delay() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     // The validation port is closed at first, and leads to the router later.
-    let port = Refusing::new();
+    let port = ClosedPort::new();
     let address = port.address();
     let pebble = Pebble::start(Options::new(address.port(), rig.https().port()));
     let folder = tempfile::tempdir().expect("a folder");
     let only_http = Settings { challenges: vec![ChallengeKind::Http01], ..settings(&pebble) };
-    let orders_of = Orders::start(&rig, only_http, folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, only_http, folder.path()).await;
     let failure = until("two orders have failed", async || {
-        kept(folder.path(), DOMAIN).await?.failure.filter(|failure| failure.count >= 2)
+        stored(folder.path(), DOMAIN).await?.failure.filter(|failure| failure.count >= 2)
     })
     .await;
     for part in [DOMAIN, "http-01", "refused"] {
@@ -212,7 +212,7 @@ async fn a_failed_order_is_told_and_tried_again_after_a_pause() {
     drop(port);
     let forward = forward(address, rig.http()).await;
     served(&pebble, rig.https(), DOMAIN).await;
-    assert_eq!(kept(folder.path(), DOMAIN).await.expect("it is kept").failure, None);
+    assert_eq!(stored(folder.path(), DOMAIN).await.expect("it is kept").failure, None);
     forward.abort();
     orders_of.stop().await;
 }
@@ -229,14 +229,14 @@ async fn forward(from: SocketAddr, to: SocketAddr) -> JoinHandle<()> {
 }
 
 #[tokio::test]
-async fn an_authority_that_is_away_or_has_forgotten_us_is_asked_again() {
+async fn orders_are_retried_after_an_outage_or_a_lost_account() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let mut pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
     pebble.stop();
-    let orders_of = Orders::start(&rig, settings(&pebble), folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings(&pebble), folder.path()).await;
     let failure =
-        until("an order has failed", async || kept(folder.path(), DOMAIN).await?.failure.filter(|f| f.count >= 1))
+        until("an order has failed", async || stored(folder.path(), DOMAIN).await?.failure.filter(|f| f.count >= 1))
             .await;
     assert!(failure.last_error.contains(&pebble.directory()), "{failure:?}");
     pebble.restart();
@@ -254,9 +254,11 @@ async fn a_certificate_is_renewed_while_requests_are_served() {
     let validity = Duration::from_secs(12);
     let pebble = Pebble::start(Options { validity, ..Options::new(rig.http().port(), rig.https().port()) });
     let folder = tempfile::tempdir().expect("a folder");
-    let orders_of = Orders::start(&rig, settings(&pebble), folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings(&pebble), folder.path()).await;
     served(&pebble, rig.https(), DOMAIN).await;
-    let (trust, mut seen, mut requests) = (trust(&pebble), BTreeSet::new(), 0);
+    let trust = trust(&pebble);
+    let mut seen = BTreeSet::new();
+    let mut requests = 0;
     let mut open = trust.https(rig.https(), DOMAIN).await.expect("the certificate is good");
     until("three certificates were served", async || {
         // Each makes a new handshake, which fails if the certificate has expired.
@@ -280,10 +282,10 @@ async fn two_routers_with_one_folder_order_once_and_both_serve() {
     // The certificate authority contacts the first router, even while the second one orders.
     let pebble = pebble(&one);
     let folder = tempfile::tempdir().expect("a folder");
-    let second = Orders::start(&two, settings(&pebble), folder.path()).await;
+    let second = RunningEngine::start(&two, settings(&pebble), folder.path()).await;
     let leads = async |rig: &Rig| (rig.metric("flynn_router_acme_orders_here ") == Some(1.0)).then_some(());
     until("the second one orders", async || leads(&two).await).await;
-    let first = Orders::start(&one, settings(&pebble), folder.path()).await;
+    let first = RunningEngine::start(&one, settings(&pebble), folder.path()).await;
     for domain in [DOMAIN, "b.example.com"] {
         served(&pebble, one.https(), domain).await;
         served(&pebble, two.https(), domain).await;
@@ -303,13 +305,13 @@ async fn a_route_that_goes_and_comes_back_has_its_certificate_at_once() {
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
-    let orders_of = Orders::start(&rig, settings(&pebble), folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings(&pebble), folder.path()).await;
     served(&pebble, rig.https(), DOMAIN).await;
     let trust = trust(&pebble);
     rig.remove("shop.example.com/").await;
     assert!(trust.get(rig.https(), DOMAIN).await.is_err(), "nobody has the name");
-    let gone = async || rig.metric("flynn_router_managed_certificate_expiry_timestamp_seconds{domain").is_none();
-    until("its figures are gone", async || gone().await.then_some(())).await;
+    let is_removed = async || rig.metric("flynn_router_managed_certificate_expiry_timestamp_seconds{domain").is_none();
+    until("its figures are gone", async || is_removed().await.then_some(())).await;
     rig.set(automatic(DOMAIN)).await;
     assert_eq!(trust.get(rig.https(), DOMAIN).await, Ok("200 app".into()));
     // Without a managed domain, the route uses its own certificate, if any.
@@ -329,13 +331,13 @@ async fn another_authority_gives_another_certificate_and_until_then_the_old_one_
     let (rig, _backend) = router(vec![automatic(DOMAIN)]).await;
     let (old, mut new) = (pebble(&rig), pebble(&rig));
     let folder = tempfile::tempdir().expect("a folder");
-    let orders_of = Orders::start(&rig, settings(&old), folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings(&old), folder.path()).await;
     served(&old, rig.https(), DOMAIN).await;
     orders_of.stop().await;
     new.stop();
     let other = Settings { email: None, ..settings(&new) };
-    let orders_of = Orders::start(&rig, other, folder.path()).await;
-    until("an order has failed", async || kept(folder.path(), DOMAIN).await?.failure).await;
+    let orders_of = RunningEngine::start(&rig, other, folder.path()).await;
+    until("an order has failed", async || stored(folder.path(), DOMAIN).await?.failure).await;
     served(&old, rig.https(), DOMAIN).await;
     new.restart();
     served(&new, rig.https(), DOMAIN).await;
@@ -347,7 +349,7 @@ async fn challenges_of_others_reach_the_app() {
     let (rig, backend) = router(vec![automatic(DOMAIN), route("plain.example.com", "s")]).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
-    let orders_of = Orders::start(&rig, settings(&pebble), folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings(&pebble), folder.path()).await;
     served(&pebble, rig.https(), DOMAIN).await;
     for host in [DOMAIN, "plain.example.com"] {
         assert_eq!(rig.get_path(host, "/.well-known/acme-challenge/of-the-app").await, "200 app");
@@ -363,7 +365,7 @@ async fn a_name_that_cannot_be_ordered_harms_no_other() {
     let (rig, _backend) = router(routes.to_vec()).await;
     let pebble = pebble(&rig);
     let folder = tempfile::tempdir().expect("a folder");
-    let orders_of = Orders::start(&rig, settings(&pebble), folder.path()).await;
+    let orders_of = RunningEngine::start(&rig, settings(&pebble), folder.path()).await;
     served(&pebble, rig.https(), DOMAIN).await;
     assert_eq!(pebble.orders(), 1);
     orders_of.stop().await;

@@ -38,7 +38,7 @@ impl ReceivedRequest {
 pub(crate) struct Backend {
     pub(crate) address: SocketAddr,
     connections: Arc<AtomicUsize>,
-    seen: Arc<Mutex<Vec<ReceivedRequest>>>,
+    received: Arc<Mutex<Vec<ReceivedRequest>>>,
     task: JoinHandle<()>,
 }
 
@@ -51,21 +51,21 @@ impl Drop for Backend {
 impl Backend {
     /// Responds to every request with its name.
     pub(crate) async fn named(name: &'static str) -> Self {
-        Self::answering(move |_| Response::new(Full::new(Bytes::from_static(name.as_bytes())))).await
+        Self::responding(move |_| Response::new(Full::new(Bytes::from_static(name.as_bytes())))).await
     }
 
     /// Responds with the result of the given function.
-    pub(crate) async fn answering(
-        answer: impl Fn(&ReceivedRequest) -> Response<Full<Bytes>> + Send + Sync + 'static,
+    pub(crate) async fn responding(
+        handler: impl Fn(&ReceivedRequest) -> Response<Full<Bytes>> + Send + Sync + 'static,
     ) -> Self {
-        let answer = Arc::new(answer);
-        let seen = Arc::new(Mutex::new(Vec::new()));
-        let book = Arc::clone(&seen);
+        let handler = Arc::new(handler);
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let log = Arc::clone(&received);
         let serve = move |stream: TcpStream| {
-            let (answer, book) = (Arc::clone(&answer), Arc::clone(&book));
+            let (handler, log) = (Arc::clone(&handler), Arc::clone(&log));
             async move {
                 let service = service_fn(move |request: Request<Incoming>| {
-                    let (answer, book) = (Arc::clone(&answer), Arc::clone(&book));
+                    let (handler, log) = (Arc::clone(&handler), Arc::clone(&log));
                     async move {
                         let (head, body) = request.into_parts();
                         let body = body.collect().await;
@@ -77,9 +77,9 @@ impl Backend {
                             },
                         );
                         let target = head.uri.to_string();
-                        let seen = ReceivedRequest { target, headers: head.headers, body, trailers };
-                        let response = answer(&seen);
-                        book.lock().push(seen);
+                        let received = ReceivedRequest { target, headers: head.headers, body, trailers };
+                        let response = handler(&received);
+                        log.lock().push(received);
                         Ok::<_, Infallible>(response)
                     }
                 });
@@ -88,7 +88,7 @@ impl Backend {
             }
         };
         let mut backend = Self::serving(serve).await;
-        backend.seen = seen;
+        backend.received = received;
         backend
     }
 
@@ -115,7 +115,7 @@ impl Backend {
                 running.spawn(serve(stream));
             }
         });
-        Self { address, connections, seen: Arc::default(), task }
+        Self { address, connections, received: Arc::default(), task }
     }
 
     /// Connections accepted so far.
@@ -124,12 +124,12 @@ impl Backend {
     }
 
     /// All requests so far.
-    pub(crate) fn seen(&self) -> Vec<ReceivedRequest> {
-        self.seen.lock().clone()
+    pub(crate) fn received(&self) -> Vec<ReceivedRequest> {
+        self.received.lock().clone()
     }
 
     /// The last request.
     pub(crate) fn last(&self) -> ReceivedRequest {
-        self.seen.lock().last().expect("a request came").clone()
+        self.received.lock().last().expect("a request came").clone()
     }
 }

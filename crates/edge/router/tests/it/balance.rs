@@ -3,36 +3,36 @@
 use flynn_types::router::Route;
 
 use crate::backend::Backend;
-use crate::client::{Answer, Client};
-use crate::rig::{Rig, cookie_key, eventually, led, members, route, sticky};
+use crate::client::{Client, RawResponse};
+use crate::rig::{Rig, cookie_key, eventually, members, route, sticky, with_leader};
 
 /// Sends a request with a cookie. Returns the response and the cookie that it sets.
-async fn ask(rig: &Rig, cookie: &str) -> (Answer, Option<String>) {
+async fn round_trip(rig: &Rig, cookie: &str) -> (RawResponse, Option<String>) {
     let line = if cookie.is_empty() { String::new() } else { format!("Cookie: a=b; _backend={cookie}\r\n") };
-    let answer = rig.client().await.ask(format!("GET / HTTP/1.1\r\nHost: example.com\r\n{line}\r\n")).await;
-    let set = answer.header("set-cookie").map(|line| {
+    let response = rig.client().await.round_trip(format!("GET / HTTP/1.1\r\nHost: example.com\r\n{line}\r\n")).await;
+    let set = response.header("set-cookie").map(|line| {
         let value = line.strip_prefix("_backend=").and_then(|rest| rest.strip_suffix("; Path=/"));
         value.expect("the cookie has a path and nothing else").to_owned()
     });
-    (answer, set)
+    (response, set)
 }
 
 #[tokio::test]
 async fn a_client_stays_with_its_backend() {
     let (first, second) = (Backend::named("1").await, Backend::named("2").await);
     let rig = Rig::start(vec![sticky("example.com", "s")], vec![members("s", &[first.address])]).await;
-    let (_, cookie) = ask(&rig, "").await;
+    let (_, cookie) = round_trip(&rig, "").await;
     let cookie = cookie.expect("the first response sets a cookie");
     assert_eq!(cookie_key().open(&cookie), Some(first.address));
     rig.members(members("s", &[first.address, second.address])).await;
     for _ in 0..10 {
-        let (answer, set) = ask(&rig, &cookie).await;
-        assert_eq!((answer.text().as_str(), set), ("1", None));
+        let (response, set) = round_trip(&rig, &cookie).await;
+        assert_eq!((response.text().as_str(), set), ("1", None));
     }
     rig.members(members("s", &[second.address])).await;
     for _ in 0..10 {
-        let (answer, set) = ask(&rig, &cookie).await;
-        assert_eq!(answer.text(), "2");
+        let (response, set) = round_trip(&rig, &cookie).await;
+        assert_eq!(response.text(), "2");
         assert_eq!(cookie_key().open(&set.expect("a new cookie")), Some(second.address));
     }
 }
@@ -53,9 +53,9 @@ async fn upgrades_are_sticky_too() {
         let mut client = rig.client().await;
         let lines = format!("Connection: upgrade\r\nUpgrade: x\r\nCookie: _backend={cookie}");
         client.send(format!("GET / HTTP/1.1\r\nHost: example.com\r\n{lines}\r\n\r\n")).await;
-        let answer = client.head().await;
-        assert_eq!(answer.status, 101);
-        answer.header("set-cookie").map(|line| line["_backend=".len()..].trim_end_matches("; Path=/").to_owned())
+        let response = client.head().await;
+        assert_eq!(response.status, 101);
+        response.header("set-cookie").map(|line| line["_backend=".len()..].trim_end_matches("; Path=/").to_owned())
     };
     let cookie = upgrade("").await.expect("a cookie");
     rig.members(members("s", &[first.address, second.address])).await;
@@ -68,13 +68,13 @@ async fn upgrades_are_sticky_too() {
 }
 
 #[tokio::test]
-async fn a_cookie_of_somebody_else_is_replaced() {
+async fn a_foreign_cookie_is_replaced() {
     let backend = Backend::named("1").await;
     let rig = Rig::start(vec![sticky("example.com", "s")], vec![members("s", &[backend.address])]).await;
     let foreign = flynn_router::CookieKey::random().seal(backend.address);
     for cookie in ["garbage", &foreign] {
-        let (answer, set) = ask(&rig, cookie).await;
-        assert_eq!((answer.status, cookie_key().open(&set.expect("a cookie"))), (200, Some(backend.address)));
+        let (response, set) = round_trip(&rig, cookie).await;
+        assert_eq!((response.status, cookie_key().open(&set.expect("a cookie"))), (200, Some(backend.address)));
         assert!(backend.last().header("cookie").contains(cookie), "the backend sees it as well");
     }
 }
@@ -99,7 +99,7 @@ async fn requests_avoid_a_busy_backend() {
         open.push(client);
     }
     for _ in 0..10 {
-        assert_eq!(ask(&rig, "").await.0.status, 200);
+        assert_eq!(round_trip(&rig, "").await.0.status, 200);
     }
     assert_eq!(slow.connections(), 10);
 }
@@ -109,11 +109,11 @@ async fn only_the_leader_is_asked() {
     let (one, two) = (Backend::named("1").await, Backend::named("2").await);
     let addresses = [one.address, two.address];
     let leads = Route { leader: true, ..route("example.com", "s") };
-    let rig = Rig::start(vec![leads], vec![led("s", &addresses, two.address)]).await;
+    let rig = Rig::start(vec![leads], vec![with_leader("s", &addresses, two.address)]).await;
     for _ in 0..10 {
         assert_eq!(rig.get("example.com").await, "200 2");
     }
-    rig.members(led("s", &addresses, one.address)).await;
+    rig.members(with_leader("s", &addresses, one.address)).await;
     for _ in 0..10 {
         assert_eq!(rig.get("example.com").await, "200 1");
     }
@@ -130,17 +130,17 @@ async fn a_changed_route_holds_for_the_next_request_and_ends_no_other() {
     })
     .await;
     let two = Backend::named("2").await;
-    let services = vec![led("s", &[one.address], one.address)];
+    let services = vec![with_leader("s", &[one.address], one.address)];
     let rig = Rig::start(vec![route("example.com", "s")], services).await;
     let mut open = rig.client().await;
     open.send("GET / HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
     open.head().await;
-    rig.members(led("s", &[one.address, two.address], two.address)).await;
+    rig.members(with_leader("s", &[one.address, two.address], two.address)).await;
     rig.set(Route { leader: true, sticky: true, ..route("example.com", "s") }).await;
-    let (answer, set) = ask(&rig, "").await;
-    assert_eq!((answer.text().as_str(), set.is_some()), ("2", true));
+    let (response, set) = round_trip(&rig, "").await;
+    assert_eq!((response.text().as_str(), set.is_some()), ("2", true));
     rig.set(Route { leader: true, ..route("example.com", "s") }).await;
-    assert_eq!(ask(&rig, "").await.1, None);
+    assert_eq!(round_trip(&rig, "").await.1, None);
     assert_eq!(open.bytes(4).await, b"1\r\nx", "the open response goes on");
     eventually(1, async || one.connections()).await;
 }

@@ -37,7 +37,7 @@ async fn targets_arrive_byte_by_byte() {
 }
 
 #[tokio::test]
-async fn what_a_backend_has_sent_is_passed_on_at_once() {
+async fn response_data_is_forwarded_immediately() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").await;
@@ -114,17 +114,17 @@ async fn connections_are_used_again_unless_the_route_says_otherwise() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
-    let ask = async |client: &mut crate::client::Client| {
+    let round_trip = async |client: &mut crate::client::Client| {
         assert_eq!(client.get("example.com", "/").await.text(), "b");
         (backend.connections(), backend.last().header("connection").to_owned())
     };
-    assert_eq!(ask(&mut client).await, (1, String::new()));
-    assert_eq!(ask(&mut client).await, (1, String::new()));
+    assert_eq!(round_trip(&mut client).await, (1, String::new()));
+    assert_eq!(round_trip(&mut client).await, (1, String::new()));
     rig.set(Route { disable_keep_alives: true, ..route("example.com", "s") }).await;
-    assert_eq!(ask(&mut client).await, (2, "close".into()));
-    assert_eq!(ask(&mut client).await, (3, "close".into()));
+    assert_eq!(round_trip(&mut client).await, (2, "close".into()));
+    assert_eq!(round_trip(&mut client).await, (3, "close".into()));
     rig.set(route("example.com", "s")).await;
-    assert_eq!(ask(&mut client).await, (3, String::new()), "the first connection is still there");
+    assert_eq!(round_trip(&mut client).await, (3, String::new()), "the first connection is still there");
 }
 
 #[tokio::test]
@@ -133,7 +133,7 @@ async fn a_length_of_zero_stays_one() {
     let rig = rig_of(&backend).await;
     for method in ["POST", "PUT", "GET"] {
         let request = format!("{method} / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 0\r\n\r\n");
-        assert_eq!(rig.client().await.ask(request).await.text(), "b");
+        assert_eq!(rig.client().await.round_trip(request).await.text(), "b");
         let seen = backend.last();
         assert_eq!((seen.header("content-length"), seen.header("transfer-encoding")), ("0", ""), "{method}");
     }
@@ -147,9 +147,9 @@ async fn a_response_that_breaks_off_looks_broken() {
             backend.send(format!("HTTP/1.1 200 OK\r\n{framing}\r\n\r\n{part}")).await;
         })
         .await;
-        let answer = rig_of(&backend).await.client().await.get("example.com", "/").await;
-        assert_eq!((answer.status, answer.is_complete), (200, false), "{framing}");
-        assert_eq!(answer.text(), "abc");
+        let response = rig_of(&backend).await.client().await.get("example.com", "/").await;
+        assert_eq!((response.status, response.is_complete), (200, false), "{framing}");
+        assert_eq!(response.text(), "abc");
     }
 }
 
@@ -159,7 +159,7 @@ async fn trailers_pass_both_ways() {
     let rig = rig_of(&backend).await;
     let request = "POST / HTTP/1.1\r\nHost: example.com\r\nTransfer-Encoding: chunked\r\nTrailer: X-Sum\r\n\r\n\
                    3\r\nabc\r\n0\r\nX-Sum: 42\r\n\r\n";
-    assert_eq!(rig.client().await.ask(request).await.text(), "b");
+    assert_eq!(rig.client().await.round_trip(request).await.text(), "b");
     let seen = backend.last();
     assert_eq!(seen.body.as_ref(), b"abc");
     assert_eq!(seen.trailers.expect("trailers")["x-sum"], "42");
@@ -173,9 +173,9 @@ async fn trailers_pass_both_ways() {
     .await;
     rig.members(members("s", &[backend.address])).await;
     let request = "GET / HTTP/1.1\r\nHost: example.com\r\nTE: trailers\r\nConnection: TE\r\n\r\n";
-    let answer = rig.client().await.ask(request).await;
-    assert_eq!((answer.text().as_str(), answer.is_complete), ("abc", true));
-    assert_eq!(answer.trailers, [("x-sum".to_owned(), "42".to_owned())]);
+    let response = rig.client().await.round_trip(request).await;
+    assert_eq!((response.text().as_str(), response.is_complete), ("abc", true));
+    assert_eq!(response.trailers, [("x-sum".to_owned(), "42".to_owned())]);
 }
 
 #[tokio::test]
@@ -203,7 +203,8 @@ async fn bodies_pass_in_constant_memory() {
         client.send(&piece).await;
     }
     assert_eq!(client.head().await.status, 200);
-    let (mut left, mut space) = (SIZE - client.read_already(), vec![0; 1 << 16]);
+    let mut left = SIZE - client.read_already();
+    let mut space = vec![0; 1 << 16];
     while left > 0 {
         let read = within(client.stream.read(&mut space)).await.expect("the download comes");
         assert!(read > 0);
@@ -223,13 +224,13 @@ async fn old_clients_get_no_chunks() {
     .await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
-    let answer = client.ask("GET / HTTP/1.0\r\nHost: example.com\r\n\r\n").await;
-    assert_eq!((answer.text().as_str(), answer.header("transfer-encoding")), ("abc", None));
+    let response = client.round_trip("GET / HTTP/1.0\r\nHost: example.com\r\n\r\n").await;
+    assert_eq!((response.text().as_str(), response.header("transfer-encoding")), ("abc", None));
     assert!(client.is_closed().await);
 }
 
 #[tokio::test]
-async fn a_silent_backend_is_waited_for_only_so_long() {
+async fn a_silent_backend_times_out() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.is_closed().await;
@@ -244,7 +245,7 @@ async fn a_silent_backend_is_waited_for_only_so_long() {
 }
 
 #[tokio::test]
-async fn a_client_that_expects_is_told_to_continue_and_the_backend_sees_it() {
+async fn expect_gets_100_continue_and_reaches_the_backend() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
@@ -252,20 +253,20 @@ async fn a_client_that_expects_is_told_to_continue_and_the_backend_sees_it() {
     client.send(head).await;
     let interim = client.bytes(25).await;
     assert_eq!(String::from_utf8_lossy(&interim), "HTTP/1.1 100 Continue\r\n\r\n");
-    assert_eq!(client.ask("abc").await.text(), "b");
+    assert_eq!(client.round_trip("abc").await.text(), "b");
     let seen = backend.last();
     assert_eq!((seen.body.as_ref(), seen.header("expect")), (&b"abc"[..], "100-continue"));
 }
 
 #[tokio::test]
-async fn an_upload_that_breaks_off_looks_broken_also_behind_the_begin_of_its_answer() {
-    let (heard, mut hears) = tokio::sync::mpsc::channel(1);
+async fn an_aborted_upload_looks_truncated_even_after_the_response_starts() {
+    let (report, mut reports) = tokio::sync::mpsc::channel(1);
     let backend = Backend::scripted(move |mut backend| {
-        let heard = heard.clone();
+        let report = report.clone();
         async move {
             backend.head_of_request().await;
             backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n").await;
-            heard.send(backend.rest().await).await.expect("the test waits");
+            report.send(backend.rest().await).await.expect("the test waits");
         }
     })
     .await;
@@ -275,12 +276,12 @@ async fn an_upload_that_breaks_off_looks_broken_also_behind_the_begin_of_its_ans
     assert_eq!(client.head().await.status, 200);
     client.send("3\r\ndef\r\n").await;
     drop(client);
-    let heard = within(hears.recv()).await.expect("the backend hears");
-    assert!(b"3\r\nabc\r\n3\r\ndef\r\n".starts_with(&heard[..]), "{:?}", String::from_utf8_lossy(&heard));
+    let report = within(reports.recv()).await.expect("the backend hears");
+    assert!(b"3\r\nabc\r\n3\r\ndef\r\n".starts_with(&report[..]), "{:?}", String::from_utf8_lossy(&report));
 }
 
 #[tokio::test]
-async fn an_early_answer_ends_no_upload() {
+async fn an_early_response_does_not_stop_the_upload() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nearly").await;
@@ -294,7 +295,7 @@ async fn an_early_answer_ends_no_upload() {
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
     client.send("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 4194304\r\n\r\n").await;
-    assert_eq!(client.answer(false).await.text(), "early");
+    assert_eq!(client.response(false).await.text(), "early");
     client.send(vec![b'x'; 1 << 22]).await;
     // The connection stays usable after the body.
     let next = Backend::named("next").await;
@@ -307,7 +308,7 @@ async fn a_get_with_a_body_of_unknown_length_keeps_it() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let request = "GET / HTTP/1.1\r\nHost: example.com\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n";
-    assert_eq!(rig.client().await.ask(request).await.text(), "b");
+    assert_eq!(rig.client().await.round_trip(request).await.text(), "b");
     assert_eq!(backend.last().body.as_ref(), b"abc");
 }
 
@@ -316,7 +317,7 @@ async fn a_head_response_keeps_its_length() {
     let backend = Backend::named("four").await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
-    let answer = client.ask("HEAD / HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
-    assert_eq!(answer.header("content-length"), Some("4"));
+    let response = client.round_trip("HEAD / HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
+    assert_eq!(response.header("content-length"), Some("4"));
     assert_eq!(client.get("example.com", "/").await.text(), "four");
 }

@@ -14,7 +14,7 @@ pub(crate) struct Client<S = TcpStream> {
 
 /// A response as received.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     /// In wire order, with lower-case names.
     pub(crate) headers: Vec<(String, String)>,
@@ -23,9 +23,9 @@ pub(crate) struct Answer {
     pub(crate) is_complete: bool,
 }
 
-impl Answer {
+impl RawResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| &**value)
+        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
     }
 
     pub(crate) fn text(&self) -> String {
@@ -49,34 +49,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         within(self.stream.flush()).await.expect("the router reads");
     }
 
-    pub(crate) async fn get(&mut self, host: &str, path: &str) -> Answer {
-        self.ask(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n")).await
+    pub(crate) async fn get(&mut self, host: &str, path: &str) -> RawResponse {
+        self.round_trip(format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n")).await
     }
 
     /// Sends a request and reads its response.
-    pub(crate) async fn ask(&mut self, request: impl AsRef<[u8]>) -> Answer {
+    pub(crate) async fn round_trip(&mut self, request: impl AsRef<[u8]>) -> RawResponse {
         let is_head = request.as_ref().starts_with(b"HEAD ");
         self.send(request).await;
-        self.answer(is_head).await
+        self.response(is_head).await
     }
 
     /// Reads a response to its end, or to where it breaks off.
-    pub(crate) async fn answer(&mut self, is_head: bool) -> Answer {
-        let mut answer = self.head().await;
-        if is_head || answer.status < 200 || answer.status == 204 || answer.status == 304 {
-            return answer;
+    pub(crate) async fn response(&mut self, is_head: bool) -> RawResponse {
+        let mut response = self.head().await;
+        if is_head || response.status < 200 || response.status == 204 || response.status == 304 {
+            return response;
         }
-        if answer.header("transfer-encoding") == Some("chunked") {
-            answer.is_complete = self.chunks(&mut answer).await;
-        } else if let Some(length) = answer.header("content-length") {
+        if response.header("transfer-encoding") == Some("chunked") {
+            response.is_complete = self.chunks(&mut response).await;
+        } else if let Some(length) = response.header("content-length") {
             let length: usize = length.parse().expect("a length");
-            answer.is_complete = self.fill(length).await;
-            answer.body = self.buffer.drain(..length.min(self.buffer.len())).collect();
+            response.is_complete = self.fill(length).await;
+            response.body = self.buffer.drain(..length.min(self.buffer.len())).collect();
         } else {
             while self.more().await {}
-            answer.body = std::mem::take(&mut self.buffer);
+            response.body = std::mem::take(&mut self.buffer);
         }
-        answer
+        response
     }
 
     /// Reads a request head, acting as a backend. Empty if the router has closed the connection.
@@ -93,7 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     /// Reads the head of a response, past interim ones.
-    pub(crate) async fn head(&mut self) -> Answer {
+    pub(crate) async fn head(&mut self) -> RawResponse {
         loop {
             let end = loop {
                 if let Some(end) = find(&self.buffer, b"\r\n\r\n") {
@@ -102,9 +102,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
                 assert!(self.more().await, "the connection ended within a head: {:?}", self.buffer);
             };
             let head: Vec<u8> = self.buffer.drain(..end).collect();
-            let answer = parse_head(&head);
-            if answer.status != 100 {
-                return answer;
+            let response = parse_head(&head);
+            if response.status != 100 {
+                return response;
             }
         }
     }
@@ -131,7 +131,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         self.buffer.is_empty() && !self.more().await
     }
 
-    async fn chunks(&mut self, answer: &mut Answer) -> bool {
+    async fn chunks(&mut self, response: &mut RawResponse) -> bool {
         loop {
             let Some(line) = self.line().await else { return false };
             let size = usize::from_str_radix(line.trim(), 16).expect("the size of a chunk");
@@ -139,10 +139,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
                 break;
             }
             if !self.fill(size + 2).await {
-                answer.body.append(&mut self.buffer);
+                response.body.append(&mut self.buffer);
                 return false;
             }
-            answer.body.extend(self.buffer.drain(..size));
+            response.body.extend(self.buffer.drain(..size));
             self.buffer.drain(..2);
         }
         loop {
@@ -150,7 +150,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
             if line.is_empty() {
                 return true;
             }
-            answer.trailers.push(field(&line));
+            response.trailers.push(field(&line));
         }
     }
 
@@ -205,7 +205,7 @@ fn field(line: &str) -> (String, String) {
     (name.to_ascii_lowercase(), value.trim().to_owned())
 }
 
-fn parse_head(head: &[u8]) -> Answer {
+fn parse_head(head: &[u8]) -> RawResponse {
     let text = String::from_utf8_lossy(head);
     let mut lines = text.trim_end().split("\r\n");
     let status_line = lines.next().expect("a status line");
@@ -213,5 +213,5 @@ fn parse_head(head: &[u8]) -> Answer {
     assert!(matches!(words.next(), Some("HTTP/1.0" | "HTTP/1.1")), "{status_line:?} begins no response");
     let status = words.next().and_then(|status| status.parse().ok()).expect("a status");
     let headers = lines.map(field).collect();
-    Answer { status, headers, body: Vec::new(), trailers: Vec::new(), is_complete: true }
+    RawResponse { status, headers, body: Vec::new(), trailers: Vec::new(), is_complete: true }
 }

@@ -45,7 +45,8 @@ impl Controller {
     /// Starts a controller that registers in this discoverd.
     async fn registered(database: &Database, discovery: Option<&flynn_discoverd_client::Client>) -> Self {
         let listener = TcpListener::bind((LOOPBACK, 0)).await.expect("a free port");
-        let (address, shutdown) = (listener.local_addr().expect("it is bound"), CancellationToken::new());
+        let address = listener.local_addr().expect("it is bound");
+        let shutdown = CancellationToken::new();
         let meta = BTreeMap::from([("AUTH_KEY".to_owned(), KEY.to_owned())]);
         let instance = Instance::new("http", &address.to_string(), meta);
         let discovery = discovery.map(|client| Discovery { client: client.clone(), instance });
@@ -121,16 +122,20 @@ impl Cluster {
         Self::of(database, controller, endpoint, None).await
     }
 
-    async fn of(database: Database, controller: Controller, endpoint: Endpoint, kept: Option<RouteCache>) -> Self {
+    async fn of(database: Database, controller: Controller, endpoint: Endpoint, cache: Option<RouteCache>) -> Self {
         let created = controller.http().send_json(Method::POST, "/apps", &json!({ "name": "shop" })).await;
         let backend = Backend::named("app").await;
         // Shorter than any outage of these tests.
-        let limits = Limits { controller_absence: Duration::ZERO, ..Limits::default() };
+        let limits = Limits { controller_outage: Duration::ZERO, ..Limits::default() };
         let settings = Settings { limits, ..settings() };
         let rig = Rig::with(settings, Vec::new(), vec![members("s", &[backend.address])]).await;
-        let (endpoints, known) = watch::channel(vec![endpoint]);
-        let source =
-            AbortOnDropHandle::new(tokio::spawn(follow(known, rig.serving.changes(), kept, rig.serving.contact())));
+        let (endpoints, current) = watch::channel(vec![endpoint]);
+        let source = AbortOnDropHandle::new(tokio::spawn(follow(
+            current,
+            rig.serving.changes(),
+            cache,
+            rig.serving.controller_status(),
+        )));
         let app = created.expect("an app");
         Self { database, controller, app, rig, endpoints, backend, _source: source }
     }
@@ -151,21 +156,21 @@ impl Cluster {
     async fn wait_until_healthy(&self, healthy: bool) {
         let api = self.rig.serving.api_address().expect("there is an API");
         let status = async || {
-            let answer = Client::connect(api).await.get("router", "/.well-known/status").await;
-            (answer.status, answer.text().contains("no controller has answered"))
+            let response = Client::connect(api).await.get("router", "/.well-known/status").await;
+            (response.status, response.text().contains("no controller has answered"))
         };
         eventually(if healthy { (200, false) } else { (500, true) }, status).await;
     }
 }
 
 /// A proxy that can be switched to drop its connections and refuse new ones.
-struct Cut {
+struct FaultProxy {
     address: SocketAddr,
     open: watch::Sender<bool>,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Cut {
+impl FaultProxy {
     async fn to(server: SocketAddr) -> Self {
         let listener = TcpListener::bind((LOOPBACK, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -195,7 +200,9 @@ async fn routes_and_certificates_of_the_controller_are_served_as_they_change() {
     let cluster = Cluster::start().await;
     let authority = Authority::new();
     let pair = authority.issue(&["a.example.com"]);
-    let (domain, cert, key) = ("a.example.com", &pair.chain, &pair.key);
+    let domain = "a.example.com";
+    let cert = &pair.chain;
+    let key = &pair.key;
     let route = json!({ "type": "http", "domain": domain, "service": "s", "tls_cert": cert, "tls_key": key });
     let route = cluster.create(route).await;
     cluster.wait_until_served("a.example.com", true).await;
@@ -222,10 +229,11 @@ async fn tcp_routes_get_a_port_that_is_served_at_once_and_again_by_others() {
     let cluster = Cluster::start().await;
     let answers = async |port: u16| {
         let mut stream = TcpStream::connect((LOOPBACK, port)).await.ok()?;
-        let (mut answer, request) = (Vec::new(), b"GET / HTTP/1.1\r\nHost: any\r\nConnection: close\r\n\r\n");
+        let mut response = Vec::new();
+        let request = b"GET / HTTP/1.1\r\nHost: any\r\nConnection: close\r\n\r\n";
         stream.write_all(request).await.ok()?;
-        within(stream.read_to_end(&mut answer)).await.ok()?;
-        answer.ends_with(b"\r\n\r\napp").then_some(())
+        within(stream.read_to_end(&mut response)).await.ok()?;
+        response.ends_with(b"\r\n\r\napp").then_some(())
     };
     let mut before = None;
     for _ in 0..2 {
@@ -251,9 +259,9 @@ async fn a_controller_that_moves_is_followed_to_where_it_is() {
     })
     .await;
     for former in [cluster.controller.endpoint(), endpoint(hanging.address)] {
-        let known = |endpoint| drop(cluster.endpoints.send_replace(vec![endpoint]));
-        known(former);
-        known(moved.endpoint());
+        let current = |endpoint| drop(cluster.endpoints.send_replace(vec![endpoint]));
+        current(former);
+        current(moved.endpoint());
         let route = moved.create(&cluster.app, http_route("b.org")).await;
         cluster.wait_until_served("b.org", true).await;
         moved.delete(&cluster.app, &route).await;
@@ -290,10 +298,10 @@ async fn controllers_are_found_in_discoverd_with_their_key_wherever_they_are_by_
 }
 
 #[tokio::test]
-async fn what_changes_while_the_stream_is_broken_is_made_up_for() {
+async fn changes_during_a_broken_stream_are_caught_up() {
     let database = database().await;
     let controller = Controller::start(&database).await;
-    let cut = Cut::to(controller.address).await;
+    let cut = FaultProxy::to(controller.address).await;
     let through = endpoint(cut.address);
     let cluster = Cluster::of(database, controller, through, None).await;
     let mut route = cluster.create(http_route("0.org")).await;
@@ -302,13 +310,14 @@ async fn what_changes_while_the_stream_is_broken_is_made_up_for() {
     for round in 1..=5 {
         cut.open.send_replace(false);
         cluster.controller.delete(&cluster.app, &route).await;
-        let (gone, host) = (std::mem::take(&mut route).domain, format!("{round}.org"));
+        let removed = std::mem::take(&mut route).domain;
+        let host = format!("{round}.org");
         route = cluster.create(http_route(&host)).await;
-        assert_eq!(cluster.rig.get(&gone).await, "200 app", "what is known is served meanwhile");
+        assert_eq!(cluster.rig.get(&removed).await, "200 app", "what is known is served meanwhile");
         cluster.wait_until_healthy(false).await;
         cut.open.send_replace(true);
         cluster.wait_until_served(&host, true).await;
-        cluster.wait_until_served(&gone, false).await;
+        cluster.wait_until_served(&removed, false).await;
         cluster.wait_until_healthy(true).await;
     }
 }
@@ -317,21 +326,21 @@ async fn what_changes_while_the_stream_is_broken_is_made_up_for() {
 async fn a_change_before_the_first_event_of_a_stream_is_made_up_for() {
     let database = database().await;
     let controller = Controller::start(&database).await;
-    let cut = Cut::to(controller.address).await;
+    let cut = FaultProxy::to(controller.address).await;
     let through = endpoint(cut.address);
     let cluster = Cluster::of(database, controller, through, None).await;
     // Streams that break before their first event.
     for round in 0..5 {
         cut.open.send_replace(false);
         let host = format!("{round}.org");
-        insert_quietly(&cluster.database, &cluster.app, &host).await;
+        insert_without_event(&cluster.database, &cluster.app, &host).await;
         cut.open.send_replace(true);
         cluster.wait_until_served(&host, true).await;
     }
 }
 
 /// Inserts a route without an event.
-async fn insert_quietly(database: &Database, app: &App, domain: &str) {
+async fn insert_without_event(database: &Database, app: &App, domain: &str) {
     let insert = format!(
         "INSERT INTO http_routes (parent_ref, service, domain, path, drain_backends, leader, sticky)
          VALUES ('controller/apps/{}', 's', '{domain}', '/', false, false, false)",
@@ -341,7 +350,7 @@ async fn insert_quietly(database: &Database, app: &App, domain: &str) {
 }
 
 #[tokio::test]
-async fn a_database_that_was_taken_back_does_not_make_routers_deaf() {
+async fn routers_follow_changes_after_a_database_rollback() {
     let cluster = Cluster::start().await;
     for name in ["a", "b", "c"] {
         let route = cluster.create(http_route(&format!("{name}.org"))).await;
@@ -360,8 +369,9 @@ async fn a_database_that_was_taken_back_does_not_make_routers_deaf() {
 async fn routes_that_cannot_be_used_harm_no_other_of_five_thousand() {
     let database = database().await;
     let controller = Controller::start(&database).await;
-    let (endpoint, kept) = (controller.endpoint(), tempfile::tempdir().expect("a folder"));
-    let kept = RouteCache::new(kept.path().join("routes.json"));
+    let endpoint = controller.endpoint();
+    let cache = tempfile::tempdir().expect("a folder");
+    let cache = RouteCache::new(cache.path().join("routes.json"));
     let app: App = {
         let created = controller.http().send_json(Method::POST, "/apps", &json!({ "name": "many" })).await;
         created.expect("an app")
@@ -376,41 +386,46 @@ async fn routes_that_cannot_be_used_harm_no_other_of_five_thousand() {
     // Rules would refuse one of them; databases of old clusters have such rows.
     sql.execute("SET session_replication_role = replica").await.expect("no rules");
     sql.execute(AssertSqlSafe(many)).await.expect("rows");
-    let cluster = Cluster::of(database, controller, endpoint, Some(kept)).await;
+    let cluster = Cluster::of(database, controller, endpoint, Some(cache)).await;
     cluster.wait_until_served("5000.org", true).await;
     cluster.wait_until_served("1.org", true).await;
     cluster.wait_until_served("77.org", false).await;
     assert_eq!(cluster.rig.metric("flynn_router_routes "), Some(4999.0));
     assert_eq!(cluster.rig.metric("flynn_router_routes_invalid "), Some(1.0));
-    assert!(!cluster.backend.seen().is_empty());
+    assert!(!cluster.backend.received().is_empty());
 }
 
 #[tokio::test]
-async fn what_was_known_is_served_while_no_controller_answers() {
+async fn cached_routes_are_served_without_a_controller() {
     let database = database().await;
     let controller = Controller::start(&database).await;
     let folder = tempfile::tempdir().expect("a folder");
-    let (endpoint, kept) = (controller.endpoint(), RouteCache::new(folder.path().join("routes.json")));
-    let cluster = Cluster::of(database, controller, endpoint, Some(kept.clone())).await;
+    let endpoint = controller.endpoint();
+    let cache = RouteCache::new(folder.path().join("routes.json"));
+    let cluster = Cluster::of(database, controller, endpoint, Some(cache.clone())).await;
     cluster.create(http_route("a.org")).await;
     cluster.wait_until_served("a.org", true).await;
-    let known = async || kept.read().await.expect("a file").unwrap_or_default();
-    eventually(1, async || known().await.len()).await;
+    let current = async || cache.read().await.expect("a file").unwrap_or_default();
+    eventually(1, async || current().await.len()).await;
     let Cluster { controller, database, app, endpoints, .. } = cluster;
     controller.stop().await;
     // A second router, which starts without a controller.
     let backend = Backend::named("app").await;
     let rig = Rig::start(Vec::new(), vec![members("s", &[backend.address])]).await;
-    rig.tell(Change::Routes(known().await)).await;
+    rig.apply(Change::Routes(current().await)).await;
     assert_eq!(rig.get("a.org").await, "200 app");
     let reborn = Controller::start(&database).await;
     endpoints.send_replace(Vec::new());
-    let source =
-        tokio::spawn(follow(endpoints.subscribe(), rig.serving.changes(), Some(kept.clone()), rig.serving.contact()));
+    let source = tokio::spawn(follow(
+        endpoints.subscribe(),
+        rig.serving.changes(),
+        Some(cache.clone()),
+        rig.serving.controller_status(),
+    ));
     endpoints.send_replace(vec![reborn.endpoint()]);
     reborn.create(&app, http_route("b.org")).await;
     eventually("200 app".to_owned(), async || rig.get("b.org").await).await;
     assert_eq!(rig.get("a.org").await, "200 app");
-    eventually(2, async || known().await.len()).await;
+    eventually(2, async || current().await.len()).await;
     source.abort();
 }

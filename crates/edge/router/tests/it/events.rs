@@ -33,14 +33,14 @@ impl Subscriber {
     }
 
     /// The next events in short: `set example.com/`, `backend-up <address>`.
-    async fn said(&mut self, count: usize) -> Vec<String> {
-        let mut said = Vec::new();
+    async fn summaries(&mut self, count: usize) -> Vec<String> {
+        let mut summaries = Vec::new();
         for _ in 0..count {
             let event = self.next().await;
             let what = event.route.map(|route| route.id).or(event.backend.map(|backend| backend.addr));
-            said.push(format!("{} {}", event.event.as_str(), what.expect("it is about something")));
+            summaries.push(format!("{} {}", event.event.as_str(), what.expect("it is about something")));
         }
-        said
+        summaries
     }
 }
 
@@ -49,7 +49,7 @@ fn draining(domain: &str, service: &str) -> Route {
 }
 
 #[tokio::test]
-async fn routes_are_told_without_keys() {
+async fn route_events_omit_keys() {
     let rig = Rig::start(vec![], vec![]).await;
     let mut subscriber = Subscriber::new(&rig, "set,remove").await;
     let certificate = Certificate { cert: "CERT".into(), key: "SECRET".into(), ..Certificate::default() };
@@ -63,23 +63,23 @@ async fn routes_are_told_without_keys() {
 }
 
 #[tokio::test]
-async fn who_comes_late_gets_what_is_and_only_of_routes_that_drain() {
+async fn a_late_subscriber_gets_the_current_state_of_draining_routes() {
     let addresses: [std::net::SocketAddr; 3] = [1, 2, 3].map(|port| ([10, 0, 0, 1], port).into());
     let routes = vec![draining("example.com", "s"), route("other.com", "t")];
     let services = vec![members("s", &addresses[..2]), members("t", &addresses[2..])];
     let rig = Rig::start(routes, services).await;
     let mut subscriber = Subscriber::new(&rig, ALL).await;
     let replay = ["set example.com/", "backend-up 10.0.0.1:1", "backend-up 10.0.0.1:2"];
-    assert_eq!(subscriber.said(3).await, replay);
+    assert_eq!(subscriber.summaries(3).await, replay);
     rig.members(members("t", &[])).await;
     rig.set(draining("third.com", "t")).await;
-    assert_eq!(subscriber.said(1).await, ["set third.com/"], "nothing was told of the other service");
+    assert_eq!(subscriber.summaries(1).await, ["set third.com/"], "nothing was told of the other service");
     rig.members(members("t", &addresses[2..])).await;
-    assert_eq!(subscriber.said(1).await, ["backend-up 10.0.0.1:3"]);
+    assert_eq!(subscriber.summaries(1).await, ["backend-up 10.0.0.1:3"]);
     rig.remove("third.com/").await;
-    let mut said = subscriber.said(3).await;
-    said.sort();
-    assert_eq!(said, ["backend-down 10.0.0.1:3", "backend-drained 10.0.0.1:3", "remove third.com/"]);
+    let mut summaries = subscriber.summaries(3).await;
+    summaries.sort();
+    assert_eq!(summaries, ["backend-down 10.0.0.1:3", "backend-drained 10.0.0.1:3", "remove third.com/"]);
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn a_backend_is_drained_when_its_last_request_and_tunnel_are_over() {
     let rig = Rig::start(vec![draining("example.com", "s")], vec![members("s", &[backend.address])]).await;
     let address = backend.address;
     let mut subscriber = Subscriber::new(&rig, "backend-up,backend-down,backend-drained").await;
-    assert_eq!(subscriber.said(1).await, [format!("backend-up {address}")]);
+    assert_eq!(subscriber.summaries(1).await, [format!("backend-up {address}")]);
     let (mut request, mut tunnel) = (rig.client().await, rig.client().await);
     request.send("GET / HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
     request.head().await;
@@ -107,20 +107,20 @@ async fn a_backend_is_drained_when_its_last_request_and_tunnel_are_over() {
     assert_eq!(tunnel.head().await.status, 101);
 
     rig.members(members("s", &[])).await;
-    assert_eq!(subscriber.said(1).await, [format!("backend-down {address}")]);
+    assert_eq!(subscriber.summaries(1).await, [format!("backend-down {address}")]);
     assert_eq!(rig.get("example.com").await, "503 Service Unavailable\n", "new requests find nobody");
     assert_eq!(request.bytes(4).await, b"1\r\nx", "the open request goes on");
     // Another backend is announced meanwhile. The first is not drained until both connections have closed.
-    let other = crate::rig::Refusing::new();
+    let other = crate::rig::ClosedPort::new();
     drop(request);
     rig.members(members("s", &[other.address()])).await;
-    assert_eq!(subscriber.said(1).await, [format!("backend-up {}", other.address())]);
+    assert_eq!(subscriber.summaries(1).await, [format!("backend-up {}", other.address())]);
     drop(tunnel);
-    assert_eq!(subscriber.said(1).await, [format!("backend-drained {address}")]);
+    assert_eq!(subscriber.summaries(1).await, [format!("backend-drained {address}")]);
 }
 
 #[tokio::test]
-async fn a_subscriber_that_reads_nothing_delays_nobody() {
+async fn a_subscriber_that_reads_nothing_blocks_nothing() {
     let rig = Rig::start(vec![draining("example.com", "s")], vec![]).await;
     let _asleep = Subscriber::new(&rig, ALL).await;
     let mut nothing = Subscriber::new(&rig, "").await;
@@ -152,20 +152,20 @@ async fn a_silent_stream_has_comments_and_nothing_else() {
 #[tokio::test]
 async fn a_backend_is_drained_when_the_former_process_has_released_it_too() {
     let addresses: [std::net::SocketAddr; 2] = [1, 2].map(|port| ([10, 0, 0, 1], port).into());
-    let former = std::sync::Arc::new(flynn_router::PredecessorRequests::default());
+    let predecessor = std::sync::Arc::new(flynn_router::PredecessorRequests::default());
     let routes = vec![draining("example.com", "s")];
-    let rig = Rig::replacing(&former, routes, vec![members("s", &addresses)]).await;
+    let rig = Rig::replacing(&predecessor, routes, vec![members("s", &addresses)]).await;
     let mut subscriber = Subscriber::new(&rig, "backend-down,backend-drained").await;
     rig.members(members("s", &addresses[1..])).await;
-    assert_eq!(subscriber.said(1).await, ["backend-down 10.0.0.1:1"]);
+    assert_eq!(subscriber.summaries(1).await, ["backend-down 10.0.0.1:1"]);
     // Releasing another address, or the same address of another job, does not drain this backend.
-    former.released("10.0.0.1:2 ".into());
-    former.released("10.0.0.1:1 other-job".into());
+    predecessor.mark_released("10.0.0.1:2 ".into());
+    predecessor.mark_released("10.0.0.1:1 other-job".into());
     let early = tokio::time::timeout(Duration::from_millis(200), subscriber.next()).await;
     assert!(early.is_err(), "{early:?}");
-    former.released("10.0.0.1:1 ".into());
-    assert_eq!(subscriber.said(1).await, ["backend-drained 10.0.0.1:1"]);
-    former.done();
+    predecessor.mark_released("10.0.0.1:1 ".into());
+    assert_eq!(subscriber.summaries(1).await, ["backend-drained 10.0.0.1:1"]);
+    predecessor.mark_done();
     rig.members(members("s", &addresses[..1])).await;
-    assert_eq!(subscriber.said(2).await, ["backend-down 10.0.0.1:2", "backend-drained 10.0.0.1:2"]);
+    assert_eq!(subscriber.summaries(2).await, ["backend-down 10.0.0.1:2", "backend-drained 10.0.0.1:2"]);
 }

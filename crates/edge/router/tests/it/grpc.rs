@@ -16,10 +16,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use crate::backend::Backend;
-use crate::rig::{LOOPBACK, Refusing, Rig, eventually, members, route, settings, within};
+use crate::rig::{ClosedPort, LOOPBACK, Rig, eventually, members, route, settings, within};
 use crate::tls::{Authority, http2_of, with_certificate};
 
-type Answering = SendResponse<Bytes>;
+type Responder = SendResponse<Bytes>;
 
 /// A backend of HTTP/2, frame by frame.
 struct Http2Backend {
@@ -38,9 +38,9 @@ impl Drop for Http2Backend {
 impl Http2Backend {
     /// Runs a handler for each request. A connection accepts `max` concurrent requests and `last` in total.
     async fn with<F>(
-        most: u32,
+        max: u32,
         last: usize,
-        answer: impl Fn(Request<RecvStream>, Answering) -> F + Clone + Send + 'static,
+        handler: impl Fn(Request<RecvStream>, Responder) -> F + Clone + Send + 'static,
     ) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
@@ -48,24 +48,25 @@ impl Http2Backend {
         let listener = TcpListener::bind((LOOPBACK, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let (connections, requests) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let (opened, taken) = (Arc::clone(&connections), Arc::clone(&requests));
+        let (opened, accepted) = (Arc::clone(&connections), Arc::clone(&requests));
         let task = tokio::spawn(async move {
             let mut running = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 opened.fetch_add(1, Ordering::SeqCst);
-                let (answer, taken) = (answer.clone(), Arc::clone(&taken));
+                let handler = handler.clone();
+                let accepted = Arc::clone(&accepted);
                 running.spawn(async move {
                     let mut builder = h2::server::Builder::new();
                     let Ok(mut connection): Result<Connection<TcpStream, Bytes>, _> =
-                        builder.max_concurrent_streams(most).handshake(stream).await
+                        builder.max_concurrent_streams(max).handshake(stream).await
                     else {
                         return;
                     };
                     let mut count = 0;
-                    let mut answering = tokio::task::JoinSet::new();
+                    let mut responding = tokio::task::JoinSet::new();
                     while let Some(Ok((request, response))) = connection.accept().await {
-                        taken.fetch_add(1, Ordering::SeqCst);
-                        answering.spawn(answer(request, response));
+                        accepted.fetch_add(1, Ordering::SeqCst);
+                        responding.spawn(handler(request, response));
                         count += 1;
                         if count == last {
                             connection.graceful_shutdown();
@@ -77,11 +78,11 @@ impl Http2Backend {
         Self { address, connections, requests, task }
     }
 
-    async fn new<F>(answer: impl Fn(Request<RecvStream>, Answering) -> F + Clone + Send + 'static) -> Self
+    async fn new<F>(handler: impl Fn(Request<RecvStream>, Responder) -> F + Clone + Send + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        Self::with(1000, usize::MAX, answer).await
+        Self::with(1000, usize::MAX, handler).await
     }
 
     fn connections(&self) -> usize {
@@ -94,7 +95,7 @@ impl Http2Backend {
 }
 
 /// Echoes the body as it arrives, then sends a status. The response head describes the request.
-async fn echo(request: Request<RecvStream>, mut response: Answering) {
+async fn echo(request: Request<RecvStream>, mut response: Responder) {
     let (head, mut body) = request.into_parts();
     let te = head.headers.get("te").map_or("none", |te| te.to_str().expect("text"));
     let saw = format!("{} {} te={te} {}", head.method, head.uri, head.headers.contains_key("upgrade"));
@@ -124,7 +125,8 @@ async fn rig_of(addresses: &[SocketAddr]) -> Rig {
 }
 
 async fn over_tls(addresses: &[SocketAddr]) -> (Authority, Rig) {
-    let (authority, rig) = (Authority::new(), rig_of(addresses).await);
+    let authority = Authority::new();
+    let rig = rig_of(addresses).await;
     rig.set(with_certificate(h2c("a.org", "s"), &authority.issue(&["a.org"]))).await;
     (authority, rig)
 }
@@ -169,29 +171,29 @@ async fn grpc_passes_from_end_to_end_and_both_ways_at_once() {
 }
 
 #[tokio::test]
-async fn http1_clients_get_answers_of_http2_backends() {
+async fn http1_clients_reach_http2_backends() {
     let backend = Http2Backend::new(echo).await;
     let rig = rig_of(&[backend.address]).await;
     let mut client = rig.client().await;
     for _ in 0..3 {
         let lines = "Transfer-Encoding: chunked\r\nConnection: upgrade\r\nUpgrade: websocket\r\nTE: trailers";
         let head = format!("POST //x?y HTTP/1.1\r\nHost: a.org\r\n{lines}\r\n\r\n");
-        let answer = client.ask(format!("{head}3\r\nabc\r\n0\r\n\r\n")).await;
-        assert_eq!((answer.status, answer.text().as_str(), answer.is_complete), (200, "abc", true));
-        assert_eq!(answer.header("saw"), Some("POST http://a.org//x?y te=trailers false"));
+        let response = client.round_trip(format!("{head}3\r\nabc\r\n0\r\n\r\n")).await;
+        assert_eq!((response.status, response.text().as_str(), response.is_complete), (200, "abc", true));
+        assert_eq!(response.header("saw"), Some("POST http://a.org//x?y te=trailers false"));
     }
-    let answer = client.ask("POST / HTTP/1.1\r\nHost: a.org\r\nContent-Length: 3\r\n\r\nabc").await;
-    assert_eq!(answer.text(), "abc");
-    assert_eq!(rig.client().await.ask("GET /old HTTP/1.0\r\nHost: a.org\r\n\r\n").await.status, 200);
+    let response = client.round_trip("POST / HTTP/1.1\r\nHost: a.org\r\nContent-Length: 3\r\n\r\nabc").await;
+    assert_eq!(response.text(), "abc");
+    assert_eq!(rig.client().await.round_trip("GET /old HTTP/1.0\r\nHost: a.org\r\n\r\n").await.status, 200);
     assert_eq!((backend.connections(), backend.requests()), (1, 5));
 }
 
 #[tokio::test]
 async fn requests_share_a_connection_until_it_is_full() {
     let hold = Arc::new(tokio::sync::Semaphore::new(0));
-    for (most, connections) in [(1000, 1), (4, 5)] {
+    for (max, connections) in [(1000, 1), (4, 5)] {
         let held = Arc::clone(&hold);
-        let backend = Http2Backend::with(most, usize::MAX, move |_request, mut response: Answering| {
+        let backend = Http2Backend::with(max, usize::MAX, move |_request, mut response: Responder| {
             let held = Arc::clone(&held);
             async move {
                 let permit = within(held.acquire()).await.expect("the test goes on");
@@ -215,7 +217,7 @@ async fn requests_share_a_connection_until_it_is_full() {
         assert_eq!(backend.connections(), connections);
         hold.add_permits(20);
         for mut client in clients {
-            assert_eq!(client.answer(false).await.status, 200);
+            assert_eq!(client.response(false).await.status, 200);
         }
     }
 }
@@ -232,28 +234,28 @@ async fn many_at_once_wait_for_the_same_new_connection() {
         client.send("GET / HTTP/1.1\r\nHost: a.org\r\n\r\n").await;
     }
     for mut client in clients {
-        assert_eq!(client.answer(false).await.status, 200);
+        assert_eq!(client.response(false).await.status, 200);
     }
     assert_eq!(backend.connections(), 1);
 }
 
 #[tokio::test]
-async fn a_backend_that_says_good_bye_loses_no_request() {
+async fn a_backends_goaway_loses_no_request() {
     let backend = Http2Backend::with(1000, 3, echo).await;
     let rig = rig_of(&[backend.address]).await;
     let mut client = rig.client().await;
     for _ in 0..100 {
-        let answer = client.ask("POST / HTTP/1.1\r\nHost: a.org\r\nContent-Length: 3\r\n\r\nabc").await;
-        assert_eq!((answer.status, answer.text().as_str()), (200, "abc"));
+        let response = client.round_trip("POST / HTTP/1.1\r\nHost: a.org\r\nContent-Length: 3\r\n\r\nabc").await;
+        assert_eq!((response.status, response.text().as_str()), (200, "abc"));
     }
     assert!(backend.connections() >= 30, "{}", backend.connections());
 }
 
 #[tokio::test]
-async fn what_a_backend_refuses_is_asked_again_and_what_it_may_have_done_is_not() {
-    let asked = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&asked);
-    let backend = Http2Backend::new(move |request: Request<RecvStream>, mut response: Answering| {
+async fn refused_streams_are_retried_and_possibly_processed_ones_are_not() {
+    let received = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&received);
+    let backend = Http2Backend::new(move |request: Request<RecvStream>, mut response: Responder| {
         let nth = count.fetch_add(1, Ordering::SeqCst);
         async move {
             match request.uri().path() {
@@ -272,15 +274,16 @@ async fn what_a_backend_refuses_is_asked_again_and_what_it_may_have_done_is_not(
     .await;
     let (authority, rig) = over_tls(&[backend.address]).await;
     let mut client = rig.client().await;
-    let mut ask = async |method: &str, path: &str| {
-        asked.store(0, Ordering::SeqCst);
-        let answer = client.ask(format!("{method} {path} HTTP/1.1\r\nHost: a.org\r\nContent-Length: 0\r\n\r\n")).await;
-        (answer.status, asked.load(Ordering::SeqCst))
+    let mut round_trip = async |method: &str, path: &str| {
+        received.store(0, Ordering::SeqCst);
+        let answer =
+            client.round_trip(format!("{method} {path} HTTP/1.1\r\nHost: a.org\r\nContent-Length: 0\r\n\r\n")).await;
+        (answer.status, received.load(Ordering::SeqCst))
     };
-    assert_eq!(ask("POST", "/refused").await, (200, 2));
-    assert_eq!(ask("POST", "/broken").await, (503, 1));
-    assert_eq!(ask("GET", "/broken").await, (503, 3));
-    assert_eq!(ask("GET", "/").await, (200, 1));
+    assert_eq!(round_trip("POST", "/refused").await, (200, 2));
+    assert_eq!(round_trip("POST", "/broken").await, (503, 1));
+    assert_eq!(round_trip("GET", "/broken").await, (503, 3));
+    assert_eq!(round_trip("GET", "/").await, (200, 1));
     assert_eq!(backend.connections(), 1, "streams fail, connections do not");
     let answer = rig.client().await.get("a.org", "/cut").await;
     assert_eq!((answer.status, answer.is_complete), (200, false));
@@ -295,7 +298,7 @@ async fn what_a_backend_refuses_is_asked_again_and_what_it_may_have_done_is_not(
 #[tokio::test]
 async fn a_client_that_leaves_ends_the_backends_stream_only() {
     let (left, mut leaves) = tokio::sync::mpsc::channel(1);
-    let backend = Http2Backend::new(move |_request, mut response: Answering| {
+    let backend = Http2Backend::new(move |_request, mut response: Responder| {
         let left = left.clone();
         async move {
             let reason = std::future::poll_fn(|cx| response.poll_reset(cx)).await;
@@ -317,8 +320,10 @@ async fn a_client_that_leaves_ends_the_backends_stream_only() {
 }
 
 #[tokio::test]
-async fn backends_that_refuse_or_speak_something_else_are_passed_over() {
-    let (refusing, old, good) = (Refusing::new(), Backend::named("old").await, Http2Backend::new(echo).await);
+async fn backends_that_refuse_or_lack_http2_are_skipped() {
+    let refusing = ClosedPort::new();
+    let old = Backend::named("old").await;
+    let good = Http2Backend::new(echo).await;
     let rig = rig_of(&[refusing.address(), old.address, good.address]).await;
     for _ in 0..20 {
         assert_eq!(rig.client().await.get("a.org", "/").await.status, 200);
@@ -338,10 +343,10 @@ async fn grpc_web_passes_byte_by_byte_over_either_version_of_http() {
         let size = u32::try_from(bytes.len()).expect("it is short").to_be_bytes();
         [&[flag], &size[..], bytes].concat()
     };
-    let (asked, trailers) = (framed(0, &message), framed(0x80, b"grpc-status: 0\r\ngrpc-message: fine\r\n"));
+    let (received, trailers) = (framed(0, &message), framed(0x80, b"grpc-status: 0\r\ngrpc-message: fine\r\n"));
     let answered = [framed(0, &message), trailers].concat();
     let body = answered.clone();
-    let backend = Backend::answering(move |_| {
+    let backend = Backend::responding(move |_| {
         let response = Response::builder().header("content-type", "application/grpc-web+proto");
         response.body(Full::from(body.clone())).expect("a response")
     })
@@ -351,19 +356,19 @@ async fn grpc_web_passes_byte_by_byte_over_either_version_of_http() {
     let rig = Rig::start(routes, vec![members("s", &[backend.address])]).await;
     let lines = "Content-Type: application/grpc-web+proto\r\nX-Grpc-Web: 1\r\nX-User-Agent: grpc-web-javascript/0.1";
     let head = format!("POST /controller.Controller/StreamApps HTTP/1.1\r\nHost: a.org\r\n{lines}\r\n");
-    let request = [format!("{head}Content-Length: {}\r\n\r\n", asked.len()).as_bytes(), &asked].concat();
+    let request = [format!("{head}Content-Length: {}\r\n\r\n", received.len()).as_bytes(), &received].concat();
     let mut client = authority.https(rig.https(), "a.org").await.expect("a handshake");
-    let answer = client.ask(request).await;
+    let answer = client.round_trip(request).await;
     assert_eq!((answer.status, answer.header("content-type")), (200, Some("application/grpc-web+proto")));
-    assert!(answer.body == answered && backend.last().body == asked);
+    assert!(answer.body == answered && backend.last().body == received);
 
     let mut sender = http2_of(&authority, &rig, "a.org").await;
     let request = Request::post("https://a.org/controller.Controller/StreamApps");
     let request = request.header("content-type", "application/grpc-web+proto").header("x-grpc-web", "1");
-    let request = request.body(Full::new(Bytes::from(asked.clone()))).expect("a request");
+    let request = request.body(Full::new(Bytes::from(received.clone()))).expect("a request");
     let response = within(sender.send_request(request)).await.expect("a response");
     assert!(within(response.into_body().collect()).await.expect("a body").to_bytes() == answered);
     let seen = backend.last();
-    assert!(seen.body == asked);
+    assert!(seen.body == received);
     assert_eq!((seen.header("x-grpc-web"), seen.header("content-type")), ("1", "application/grpc-web+proto"));
 }

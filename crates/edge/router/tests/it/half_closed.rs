@@ -41,14 +41,14 @@ async fn slow_echo() -> Backend {
 }
 
 /// Sends everything, half-closes immediately, and reads until EOF.
-async fn ask<S: AsyncRead + AsyncWrite + Unpin>(mut client: Client<S>, request: &str) -> String {
+async fn round_trip<S: AsyncRead + AsyncWrite + Unpin>(mut client: Client<S>, request: &str) -> String {
     client.send(request).await;
     within(client.stream.shutdown()).await.expect("half of the connection closes");
     String::from_utf8_lossy(&client.rest().await).into_owned()
 }
 
 #[tokio::test]
-async fn a_client_that_has_nothing_more_to_say_gets_its_answer() {
+async fn a_half_closed_client_gets_its_response() {
     let backend = slow_echo().await;
     let pair = Authority::new();
     let certificate = pair.issue(&["example.com"]);
@@ -71,31 +71,35 @@ async fn a_client_that_has_nothing_more_to_say_gets_its_answer() {
     ] {
         let behind_proxy = format!("PROXY TCP4 1.1.1.123 20.2.2.2 1000 2000\r\n{request}");
         let tls = pair.https(rig.https(), "example.com").await.expect("a handshake");
-        let (plain, proxied, tls) =
-            tokio::join!(ask(rig.client().await, &request), ask(rig.client().await, &behind_proxy), ask(tls, &request));
-        for (way, answer) in [("plain", plain), ("PROXY", proxied), ("TLS", tls)] {
-            let got: Vec<_> = answer.split("HTTP/1.").skip(1).map(|answer| answer.split("\r\n\r\n").nth(1)).collect();
+        let (plain, proxied, tls) = tokio::join!(
+            round_trip(rig.client().await, &request),
+            round_trip(rig.client().await, &behind_proxy),
+            round_trip(tls, &request)
+        );
+        for (way, response) in [("plain", plain), ("PROXY", proxied), ("TLS", tls)] {
+            let got: Vec<_> =
+                response.split("HTTP/1.").skip(1).map(|response| response.split("\r\n\r\n").nth(1)).collect();
             let expected: Vec<_> = bodies.iter().map(|body| Some(*body)).collect();
-            assert_eq!(got, expected, "{name}, {way}: {answer:?}");
+            assert_eq!(got, expected, "{name}, {way}: {response:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn an_upgrade_passes_on_an_end_that_came_before_it() {
+async fn an_upgrade_forwards_an_earlier_half_close() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         tokio::time::sleep(SLOW_RESPONSE_DELAY).await;
         backend.send("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n").await;
-        let said = backend.rest().await;
-        backend.send(said.to_ascii_uppercase()).await;
+        let payload = backend.rest().await;
+        backend.send(payload.to_ascii_uppercase()).await;
     })
     .await;
     let rig = Rig::start(vec![route("example.com", "s")], vec![members("s", &[backend.address])]).await;
-    for said in ["", "hello"] {
+    for payload in ["", "hello"] {
         let upgrade = "GET / HTTP/1.1\r\nHost: example.com\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n";
-        let answer = ask(rig.client().await, &format!("{upgrade}{said}")).await;
-        assert!(answer.starts_with("HTTP/1.1 101 ") && answer.ends_with(&said.to_uppercase()), "{answer:?}");
+        let response = round_trip(rig.client().await, &format!("{upgrade}{payload}")).await;
+        assert!(response.starts_with("HTTP/1.1 101 ") && response.ends_with(&payload.to_uppercase()), "{response:?}");
     }
 }
 

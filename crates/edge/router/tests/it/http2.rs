@@ -78,9 +78,9 @@ struct Frame {
 #[derive(Debug, PartialEq, Eq)]
 enum End {
     /// With a response, of which the status was sent as an entry of the static table or a literal.
-    Answered(u16),
+    Responded(u16),
     Reset(u32),
-    GoneAway(u32),
+    GoAway(u32),
     Closed,
 }
 
@@ -88,7 +88,7 @@ struct Http2(TlsStream<TcpStream>);
 
 impl Http2 {
     /// Connects and sends the preface and SETTINGS.
-    async fn begin(rig: &Rig, authority: &Authority) -> Self {
+    async fn connect(rig: &Rig, authority: &Authority) -> Self {
         let stream = authority.connect(rig.https(), "a.org", &["h2"], rustls::ALL_VERSIONS).await;
         let mut this = Self(stream.expect("a handshake"));
         this.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
@@ -120,13 +120,13 @@ impl Http2 {
         let mut status = 0;
         while let Some(frame) = self.next().await {
             match frame.kind {
-                GOAWAY if code(&frame.payload[4..8]) != 0 => return End::GoneAway(code(&frame.payload[4..8])),
+                GOAWAY if code(&frame.payload[4..8]) != 0 => return End::GoAway(code(&frame.payload[4..8])),
                 RST_STREAM if frame.stream == stream && status == 0 => return End::Reset(code(&frame.payload)),
                 HEADERS if frame.stream == stream => status = status_of(&frame.payload),
                 _ => {}
             }
             if frame.stream == stream && frame.flags & END_STREAM != 0 && matches!(frame.kind, HEADERS | DATA) {
-                return End::Answered(status);
+                return End::Responded(status);
             }
         }
         End::Closed
@@ -142,7 +142,8 @@ fn status_of(block: &[u8]) -> u16 {
         // A literal with the name of entry 8, Huffman-coded: digits 0 to 2 have five bits, 3 to 9 six.
         [0x48 | 0x08, size, coded @ ..] if size & 0x80 != 0 => {
             let bits: String = coded[..usize::from(size & 0x7f)].iter().map(|byte| format!("{byte:08b}")).collect();
-            let (mut rest, mut status) = (bits.as_str(), 0);
+            let mut rest = bits.as_str();
+            let mut status = 0;
             for _ in 0..3 {
                 let five = u16::from_str_radix(&rest[..5], 2).expect("bits");
                 let (digit, used) = match five {
@@ -158,7 +159,8 @@ fn status_of(block: &[u8]) -> u16 {
 }
 
 async fn rig_with(limits: Limits) -> (Authority, Backend, Rig) {
-    let (authority, backend) = (Authority::new(), Backend::named("b").await);
+    let authority = Authority::new();
+    let backend = Backend::named("b").await;
     let routes = vec![with_certificate(route("a.org", "s"), &authority.issue(&["a.org"]))];
     let services = vec![members("s", &[backend.address])];
     let rig = Rig::with(Settings { limits, ..settings() }, routes, services).await;
@@ -170,7 +172,8 @@ async fn floods_of_frames_end_their_connection() {
     let (authority, backend, rig) = rig_with(Limits::default()).await;
     let unfinished = frame(HEADERS, END_HEADERS, 1, &block(&REQUEST));
     let begun = frame(HEADERS, END_STREAM, 1, &[]);
-    let (before, mut floods) = (resident_bytes(), 0.0);
+    let before = resident_bytes();
+    let mut floods = 0.0;
     for (name, first, each, ours) in [
         ("pings", vec![], frame(PING, 0, 0, &[0; 8]), true),
         ("settings", vec![], frame(SETTINGS, 0, 0, &[]), true),
@@ -181,11 +184,11 @@ async fn floods_of_frames_end_their_connection() {
         ("continuations", begun.clone(), frame(CONTINUATION, 0, 1, &[]), false),
         ("long continuations", begun, frame(CONTINUATION, 0, 1, &block(&[("x", &"y".repeat(10_000))])), false),
     ] {
-        let mut client = Http2::begin(&rig, &authority).await;
+        let mut client = Http2::connect(&rig, &authority).await;
         client.send(&first).await;
         client.send(&each.repeat(20_000.min((4 << 20) / each.len()))).await;
         let end = client.end_of(u32::MAX).await;
-        assert_eq!(end, End::GoneAway(ENHANCE_YOUR_CALM), "{name}");
+        assert_eq!(end, End::GoAway(ENHANCE_YOUR_CALM), "{name}");
         floods += f64::from(u8::from(ours));
         assert_eq!(rig.metric("flynn_router_clients_ended_total{reason=\"flood\"} "), Some(floods), "{name}");
     }
@@ -198,12 +201,12 @@ async fn floods_of_frames_end_their_connection() {
 #[tokio::test]
 async fn rapid_resets_end_their_connection_and_few_reach_a_backend() {
     let (authority, backend, rig) = rig_with(Limits::default()).await;
-    let mut client = Http2::begin(&rig, &authority).await;
+    let mut client = Http2::connect(&rig, &authority).await;
     for stream in 0..10_000 {
         let id = 2 * stream + 1;
         client.send(&[request(id, &[]), frame(RST_STREAM, 0, id, &8_u32.to_be_bytes())].concat()).await;
     }
-    assert_eq!(client.end_of(u32::MAX).await, End::GoneAway(ENHANCE_YOUR_CALM));
+    assert_eq!(client.end_of(u32::MAX).await, End::GoAway(ENHANCE_YOUR_CALM));
     assert!(backend.connections() <= 1100, "{}", backend.connections());
     let in_flight = "flynn_router_requests_in_flight{route=\"a.org/\",service=\"s\"} ";
     eventually(Some(0.0), async || rig.metric(in_flight)).await;
@@ -212,25 +215,25 @@ async fn rapid_resets_end_their_connection_and_few_reach_a_backend() {
 #[tokio::test]
 async fn requests_that_are_called_off_now_and_then_are_no_flood() {
     let (authority, _backend, rig) = rig_with(Limits::default()).await;
-    let mut client = Http2::begin(&rig, &authority).await;
+    let mut client = Http2::connect(&rig, &authority).await;
     for stream in 0..800 {
         let id = 4 * stream + 1;
         client.send(&[request(id, &[]), request(id + 2, &[])].concat()).await;
         client.send(&frame(RST_STREAM, 0, id, &8_u32.to_be_bytes())).await;
-        assert_eq!(client.end_of(id + 2).await, End::Answered(200));
+        assert_eq!(client.end_of(id + 2).await, End::Responded(200));
     }
 }
 
 #[tokio::test]
 async fn heads_that_are_too_large_are_refused() {
     let (authority, backend, rig) = rig_with(Limits::default()).await;
-    let mut client = Http2::begin(&rig, &authority).await;
+    let mut client = Http2::connect(&rig, &authority).await;
     let names: Vec<String> = (0..101).map(|n| format!("x-{n}")).collect();
     let fields: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "y")).collect();
     client.send(&request(1, &fields)).await;
-    assert_eq!(client.end_of(1).await, End::Answered(431), "too many fields");
+    assert_eq!(client.end_of(1).await, End::Responded(431), "too many fields");
     client.send(&request(3, &vec![("cookie", "a=b"); 101])).await;
-    assert_eq!(client.end_of(3).await, End::Answered(200), "cookies are one field");
+    assert_eq!(client.end_of(3).await, End::Responded(200), "cookies are one field");
     // 140 KB in frames of at most 16 KiB.
     let large = "y".repeat(14_000);
     let first = frame(HEADERS, END_STREAM, 5, &block(&[&REQUEST[..], &[("x-0", &large)]].concat()));
@@ -239,8 +242,8 @@ async fn heads_that_are_too_large_are_refused() {
         let flags = if name == "x-9" { END_HEADERS } else { 0 };
         client.send(&frame(CONTINUATION, flags, 5, &block(&[(name, &large)]))).await;
     }
-    assert_eq!(client.end_of(5).await, End::Answered(431), "too many bytes");
-    assert_eq!(backend.seen().len(), 1);
+    assert_eq!(client.end_of(5).await, End::Responded(431), "too many bytes");
+    assert_eq!(backend.received().len(), 1);
 
     // 4 KB indexed once and referenced 16,000 times: 20 KB expand to 64 MB.
     let mut bomb = block(&REQUEST);
@@ -251,7 +254,7 @@ async fn heads_that_are_too_large_are_refused() {
     client.send(&frame(HEADERS, END_STREAM, 7, &bomb)).await;
     client.send(&frame(CONTINUATION, END_HEADERS, 7, &[0xbe; 16_000])).await;
     let end = client.end_of(7).await;
-    assert!(matches!(end, End::Answered(431) | End::GoneAway(ENHANCE_YOUR_CALM)), "{end:?}");
+    assert!(matches!(end, End::Responded(431) | End::GoAway(ENHANCE_YOUR_CALM)), "{end:?}");
     let grown = resident_bytes().saturating_sub(before);
     assert!(grown < 16 << 20, "{grown} bytes more than before");
 }
@@ -269,7 +272,7 @@ async fn nothing_is_smuggled_from_http2_to_http1() {
         let head = frame(HEADERS, END_HEADERS, 1, &block(&fields));
         [head, frame(DATA, END_STREAM, 1, body.as_bytes())].concat()
     };
-    let reset = |code| vec![End::Reset(code), End::GoneAway(code)];
+    let reset = |code| vec![End::Reset(code), End::GoAway(code)];
     for (name, bytes, ends) in [
         ("transfer-encoding", with(&[("transfer-encoding", "chunked")]), reset(PROTOCOL_ERROR)),
         ("connection", with(&[("connection", "close")]), reset(PROTOCOL_ERROR)),
@@ -286,20 +289,20 @@ async fn nothing_is_smuggled_from_http2_to_http1() {
         ("no path", instead(":path", ""), reset(PROTOCOL_ERROR)),
         ("space in the method", instead(":method", "GET / HTTP/1.1\r\nx: GET"), reset(PROTOCOL_ERROR)),
         ("newline in the authority", instead(":authority", "a.org\r\nx: y"), reset(PROTOCOL_ERROR)),
-        ("another host", with(&[("host", "b.org")]), vec![End::Answered(400)]),
-        ("two hosts", with(&[("host", "a.org"), ("host", "a.org")]), vec![End::Answered(400)]),
-        ("body longer than told", post(&[("content-length", "3")], "abcGET / HTTP/1.1"), reset(PROTOCOL_ERROR)),
-        ("body shorter than told", post(&[("content-length", "9")], "abc"), reset(PROTOCOL_ERROR)),
+        ("another host", with(&[("host", "b.org")]), vec![End::Responded(400)]),
+        ("two hosts", with(&[("host", "a.org"), ("host", "a.org")]), vec![End::Responded(400)]),
+        ("body longer than declared", post(&[("content-length", "3")], "abcGET / HTTP/1.1"), reset(PROTOCOL_ERROR)),
+        ("body shorter than declared", post(&[("content-length", "9")], "abc"), reset(PROTOCOL_ERROR)),
         ("two lengths", post(&[("content-length", "3"), ("content-length", "4")], "abc"), reset(PROTOCOL_ERROR)),
         ("no number", post(&[("content-length", "3,3")], "abc"), reset(PROTOCOL_ERROR)),
         ("a pseudo-field behind", with(&[(":path", "/b")]), reset(PROTOCOL_ERROR)),
     ] {
-        let mut client = Http2::begin(&rig, &authority).await;
+        let mut client = Http2::connect(&rig, &authority).await;
         client.send(&bytes).await;
         let end = client.end_of(1).await;
         assert!(ends.contains(&end), "{name}: {end:?}");
     }
-    assert!(backend.seen().is_empty(), "{:?}", backend.seen());
+    assert!(backend.received().is_empty(), "{:?}", backend.received());
 }
 
 #[tokio::test]
@@ -308,24 +311,24 @@ async fn http2_opens_no_tunnels() {
     let plain = [(":method", "CONNECT"), (":authority", "a.org")];
     let extended = [&[(":method", "CONNECT"), (":protocol", "websocket")], &REQUEST[1..]].concat();
     for (name, fields) in [("CONNECT", plain.to_vec()), ("extended CONNECT", extended)] {
-        let mut client = Http2::begin(&rig, &authority).await;
+        let mut client = Http2::connect(&rig, &authority).await;
         let first = client.next().await.expect("settings");
         let offers = first.payload.chunks_exact(6).any(|setting| setting[..2] == [0, 8]);
         assert!(first.kind == SETTINGS && !offers, "ENABLE_CONNECT_PROTOCOL is not offered: {first:?}");
         client.send(&frame(HEADERS, END_HEADERS, 1, &block(&fields))).await;
         let end = client.end_of(1).await;
-        assert!(matches!(end, End::Answered(405) | End::Reset(PROTOCOL_ERROR)), "{name}: {end:?}");
+        assert!(matches!(end, End::Responded(405) | End::Reset(PROTOCOL_ERROR)), "{name}: {end:?}");
     }
     assert_eq!(backend.connections(), 0);
 }
 
 #[tokio::test]
-async fn who_is_slow_to_ask_is_let_go() {
+async fn a_client_that_is_slow_to_send_a_request_is_disconnected() {
     let limits = Limits { request_head: Duration::from_millis(200), ..Limits::default() };
     let (authority, _backend, rig) = rig_with(limits).await;
     let silent = authority.connect(rig.https(), "a.org", &["h2"], rustls::ALL_VERSIONS).await.expect("a handshake");
-    let polite = Http2::begin(&rig, &authority).await;
-    let mut half = Http2::begin(&rig, &authority).await;
+    let polite = Http2::connect(&rig, &authority).await;
+    let mut half = Http2::connect(&rig, &authority).await;
     half.send(&frame(HEADERS, END_STREAM, 1, &block(&REQUEST))).await;
     for mut client in [Http2(silent), polite, half] {
         while client.next().await.is_some() {}
@@ -344,13 +347,13 @@ async fn endless() -> Backend {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_not_read_lets_its_backend_go_and_others_go_on() {
-    let limits = Limits { response_pause: Duration::from_millis(400), ..Limits::default() };
+async fn an_unread_stream_releases_its_backend_and_others_continue() {
+    let limits = Limits { write_timeout: Duration::from_millis(400), ..Limits::default() };
     let (authority, _backend, rig) = rig_with(limits).await;
     let endless = endless().await;
     rig.set(route("a.org/endless/", "t")).await;
     rig.members(members("t", &[endless.address])).await;
-    let mut client = Http2::begin(&rig, &authority).await;
+    let mut client = Http2::connect(&rig, &authority).await;
     let to_endless = [&REQUEST[..3], &[(":path", "/endless/")]].concat();
     client.send(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(&to_endless))).await;
     let in_flight = "flynn_router_requests_in_flight{route=\"a.org/endless/\",service=\"t\"} ";

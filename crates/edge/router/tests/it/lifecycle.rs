@@ -14,7 +14,7 @@ use crate::rig::{Rig, eventually, members, route, settings, within};
 const HEALTH: &str = "/.well-known/flynn-router/health";
 
 #[tokio::test]
-async fn the_api_tells_status_and_figures_and_nothing_else() {
+async fn the_api_serves_status_and_metrics_and_404_elsewhere() {
     let backend = Backend::named("b").await;
     let rig = Rig::start(vec![route("example.com", "s")], vec![members("s", &[backend.address])]).await;
     rig.get("example.com").await;
@@ -56,15 +56,15 @@ async fn the_health_check_shadows_no_app() {
 }
 
 #[tokio::test]
-async fn requests_that_run_at_the_end_are_finished() {
+async fn requests_in_flight_finish_on_shutdown() {
     let finish = Arc::new(Semaphore::new(0));
-    let told = Arc::clone(&finish);
+    let gate = Arc::clone(&finish);
     let backend = Backend::scripted(move |mut backend| {
-        let told = Arc::clone(&told);
+        let gate = Arc::clone(&gate);
         async move {
             backend.head_of_request().await;
             backend.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n").await;
-            let _ = within(told.acquire()).await;
+            let _ = within(gate.acquire()).await;
             backend.send("1\r\nb\r\n0\r\n\r\n").await;
         }
     })
@@ -77,8 +77,8 @@ async fn requests_that_run_at_the_end_are_finished() {
     let drain = tokio::spawn(rig.serving.drain());
     eventually(true, async || tokio::net::TcpStream::connect(address).await.is_err()).await;
     finish.add_permits(1);
-    let answer = running.answer(false).await;
-    assert_eq!((answer.text().as_str(), answer.is_complete), ("ab", true));
+    let response = running.response(false).await;
+    assert_eq!((response.text().as_str(), response.is_complete), ("ab", true));
     // A request in transit gets its response, and then the connection closes.
     assert!(idle.is_closed().await);
     within(drain).await.expect("the drain ends");
@@ -95,8 +95,8 @@ async fn a_request_on_an_open_connection_during_the_drain_is_the_last() {
     tokio::task::yield_now().await;
     let address = client.stream.peer_addr().expect("connected");
     eventually(true, async || tokio::net::TcpStream::connect(address).await.is_err()).await;
-    let answer = client.get("example.com", "/").await;
-    assert_eq!((answer.text().as_str(), answer.header("connection")), ("b", Some("close")));
+    let response = client.get("example.com", "/").await;
+    assert_eq!((response.text().as_str(), response.header("connection")), ("b", Some("close")));
     within(drain).await.expect("the drain ends");
 }
 

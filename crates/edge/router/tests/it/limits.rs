@@ -14,7 +14,7 @@ use crate::client::from;
 use crate::rig::{Rig, eventually, members, route, settings, within};
 use crate::tls::{Authority, http2_of, with_certificate};
 
-fn ended(rig: &Rig, reason: &str) -> Option<f64> {
+fn aborts(rig: &Rig, reason: &str) -> Option<f64> {
     rig.metric(&format!("flynn_router_clients_ended_total{{reason=\"{reason}\"}} "))
 }
 
@@ -30,20 +30,20 @@ async fn a_route_in_maintenance_says_so_and_leaves_its_backends_alone() {
     assert_eq!(client.get("example.com", "/").await.text(), "b");
     rig.set(Route { maintenance: true, ..route("example.com", "s") }).await;
     let id = "12345678901234567890";
-    let mut ask = async |accept: &str| {
+    let mut round_trip = async |accept: &str| {
         let lines = format!("Host: example.com\r\nAccept: {accept}\r\nX-Request-Id: {id}");
-        let answer = client.ask(format!("GET / HTTP/1.1\r\n{lines}\r\n\r\n")).await;
-        assert_eq!((answer.status, answer.header("retry-after")), (503, Some("120")), "{accept}");
-        assert_eq!(answer.header("x-request-id"), Some(id));
-        answer
+        let response = client.round_trip(format!("GET / HTTP/1.1\r\n{lines}\r\n\r\n")).await;
+        assert_eq!((response.status, response.header("retry-after")), (503, Some("120")), "{accept}");
+        assert_eq!(response.header("x-request-id"), Some(id));
+        response
     };
-    assert_eq!(ask("*/*").await.text(), "Down for maintenance\n");
-    let page = ask("text/html,*/*;q=0.8").await;
+    assert_eq!(round_trip("*/*").await.text(), "Down for maintenance\n");
+    let page = round_trip("text/html,*/*;q=0.8").await;
     assert_eq!(page.header("content-type"), Some("text/html; charset=utf-8"));
     assert!(page.text().contains("maintenance") && page.text().contains(id), "{}", page.text());
-    let json: serde_json::Value = serde_json::from_slice(&ask("application/json").await.body).expect("JSON");
+    let json: serde_json::Value = serde_json::from_slice(&round_trip("application/json").await.body).expect("JSON");
     assert_eq!((&json["code"], &json["retry"], &json["request_id"]), (&"maintenance".into(), &true.into(), &id.into()));
-    assert_eq!(backend.seen().len(), 1);
+    assert_eq!(backend.received().len(), 1);
     rig.set(route("example.com", "s")).await;
     assert_eq!(rig.get("example.com").await, "200 b");
 }
@@ -66,33 +66,37 @@ async fn bodies_over_a_routes_limit_are_refused_however_they_come() {
         ("another route", post("other.com", "Content-Length: 1001") + &"x".repeat(1001), 200),
     ] {
         let mut client = rig.client().await;
-        let answer = client.ask(request).await;
-        assert_eq!(answer.status, status, "{name}");
+        let response = client.round_trip(request).await;
+        assert_eq!(response.status, status, "{name}");
         if status == 413 {
-            assert_eq!((answer.text().as_str(), answer.header("connection")), ("Content Too Large\n", Some("close")));
+            assert_eq!(
+                (response.text().as_str(), response.header("connection")),
+                ("Content Too Large\n", Some("close"))
+            );
             assert!(client.is_closed().await, "{name}");
         }
     }
-    assert_eq!(ended(&rig, "large_body"), Some(5.0));
-    assert!(backend.seen().iter().all(|seen| seen.body.len() <= 1001));
+    assert_eq!(aborts(&rig, "large_body"), Some(5.0));
+    assert!(backend.received().iter().all(|seen| seen.body.len() <= 1001));
     // The client is to blame, so the backend is not ejected.
     assert_eq!(rig.get("example.com").await, "200 b");
 }
 
 #[tokio::test]
 async fn bodies_over_a_routes_limit_are_refused_over_http2() {
-    let (authority, backend) = (Authority::new(), Backend::named("b").await);
+    let authority = Authority::new();
+    let backend = Backend::named("b").await;
     let limited = Route { max_body_bytes: 1000, ..route("a.org", "s") };
     let routes = vec![with_certificate(limited, &authority.issue(&["a.org"]))];
     let rig = rig_with(Limits::default(), routes, &backend).await;
     let mut sender = http2_of(&authority, &rig, "a.org").await;
     for (size, status) in [(1000, 200), (1001, 413), (1_000_000, 413), (10, 200)] {
-        for known in [true, false] {
+        for has_length in [true, false] {
             let body = Full::new(Bytes::from(vec![b'x'; size]));
-            let body = if known { body.boxed() } else { body.map_frame(|frame| frame).boxed() };
+            let body = if has_length { body.boxed() } else { body.map_frame(|frame| frame).boxed() };
             let request = Request::post("https://a.org/").body(body).expect("a request");
             let response = within(sender.send_request(request)).await.expect("a response");
-            assert_eq!(response.status(), status, "{size} {known}");
+            assert_eq!(response.status(), status, "{size} {has_length}");
         }
     }
 }
@@ -100,19 +104,19 @@ async fn bodies_over_a_routes_limit_are_refused_over_http2() {
 #[tokio::test]
 async fn a_body_that_comes_too_slowly_is_given_up() {
     let backend = Backend::named("b").await;
-    let limits = Limits { body_pause: Duration::from_millis(200), body_least: 100, ..Limits::default() };
+    let limits = Limits { body_timeout: Duration::from_millis(200), min_body_bytes: 100, ..Limits::default() };
     let rig = rig_with(limits, vec![route("example.com", "s")], &backend).await;
     let mut client = rig.client().await;
     client.send("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 1000\r\n\r\nx").await;
-    let answer = client.answer(false).await;
-    assert_eq!((answer.status, answer.text().as_str()), (408, "Request Timeout\n"));
+    let response = client.response(false).await;
+    assert_eq!((response.status, response.text().as_str()), (408, "Request Timeout\n"));
     assert!(client.is_closed().await);
-    assert_eq!(ended(&rig, "slow_body"), Some(1.0));
+    assert_eq!(aborts(&rig, "slow_body"), Some(1.0));
     assert_eq!(rig.get("example.com").await, "200 b", "the backend did nothing wrong");
 }
 
 #[tokio::test]
-async fn who_has_its_answer_may_go_on_asking_slowly() {
+async fn an_upload_may_be_slow_once_the_response_has_started() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\n").await;
@@ -123,7 +127,7 @@ async fn who_has_its_answer_may_go_on_asking_slowly() {
         }
     })
     .await;
-    let limits = Limits { body_pause: Duration::from_millis(50), ..Limits::default() };
+    let limits = Limits { body_timeout: Duration::from_millis(50), ..Limits::default() };
     let rig = rig_with(limits, vec![route("example.com", "s")], &backend).await;
     let mut client = rig.client().await;
     client.send("POST / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 8\r\n\r\nping").await;
@@ -136,19 +140,19 @@ async fn who_has_its_answer_may_go_on_asking_slowly() {
 }
 
 #[tokio::test]
-async fn who_takes_nothing_of_its_response_is_let_go() {
+async fn a_client_that_stops_reading_is_disconnected() {
     let backend = Backend::scripted(async |mut backend| {
         backend.head_of_request().await;
         backend.send("HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n").await;
         while backend.stream.write_all(&[b'x'; 1 << 16]).await.is_ok() {}
     })
     .await;
-    let limits = Limits { response_pause: Duration::from_millis(300), ..Limits::default() };
+    let limits = Limits { write_timeout: Duration::from_millis(300), ..Limits::default() };
     let rig = rig_with(limits, vec![route("example.com", "s")], &backend).await;
     let mut client = rig.client().await;
     client.send("GET / HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
     let in_flight = "flynn_router_requests_in_flight{route=\"example.com/\",service=\"s\"} ";
-    eventually(Some(1.0), async || ended(&rig, "slow_response")).await;
+    eventually(Some(1.0), async || aborts(&rig, "slow_response")).await;
     eventually(Some(0.0), async || rig.metric(in_flight)).await;
     // One that reads, if slowly, gets more than fits into any buffer.
     let mut client = rig.client().await;
@@ -162,7 +166,7 @@ async fn who_takes_nothing_of_its_response_is_let_go() {
 }
 
 #[tokio::test]
-async fn a_client_has_only_so_many_connections() {
+async fn connections_per_client_are_limited() {
     let backend = Backend::named("b").await;
     let limits = Limits { connections_per_client: Some(3), ..Limits::default() };
     let trusted_proxies = vec!["127.0.0.9/32".parse().expect("a network")];
@@ -176,7 +180,7 @@ async fn a_client_has_only_so_many_connections() {
     }
     let mut refused = rig.client().await;
     assert!(refused.is_closed().await);
-    assert_eq!(ended(&rig, "crowd"), Some(1.0));
+    assert_eq!(aborts(&rig, "crowd"), Some(1.0));
     assert_eq!(from("127.0.0.2", rig.http()).await.get("example.com", "/").await.text(), "b", "others may");
     // A trusted proxy has no limit; each client behind it is counted separately.
     let mut proxied = Vec::new();

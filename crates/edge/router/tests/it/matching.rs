@@ -34,10 +34,11 @@ async fn paths_choose_the_service_and_arrive_unstripped() {
     let routes = vec![route("foo.bar/2/", "2"), route("foo.bar/3", "3"), route("foo.bar/", "1")];
     let services = backends.iter().zip(["1", "2", "3"]).map(|(backend, name)| members(name, &[backend.address]));
     let rig = Rig::start(routes, services.collect()).await;
-    for (path, answer) in [("/", "200 1"), ("/2", "200 2"), ("/2/x?y=1", "200 2"), ("/3/", "200 3"), ("/23", "200 1")] {
-        assert_eq!(rig.get_path("foo.bar", path).await, answer, "{path}");
+    for (path, response) in [("/", "200 1"), ("/2", "200 2"), ("/2/x?y=1", "200 2"), ("/3/", "200 3"), ("/23", "200 1")]
+    {
+        assert_eq!(rig.get_path("foo.bar", path).await, response, "{path}");
     }
-    assert!(backends[1].seen().iter().any(|seen| seen.target == "/2/x?y=1"));
+    assert!(backends[1].received().iter().any(|seen| seen.target == "/2/x?y=1"));
 }
 
 #[tokio::test]
@@ -46,8 +47,8 @@ async fn additional_ports_serve_the_routes_that_name_them() {
     let services = vec![members("s", &[default.address]), members("t", &[other.address])];
     let rig = Rig::start(vec![route("app", "s")], services).await;
     let extra = async |rig: &Rig| {
-        let answer = crate::client::Client::connect(rig.extra_http()).await.get("app", "/").await;
-        format!("{} {}", answer.status, answer.text())
+        let response = crate::client::Client::connect(rig.extra_http()).await.get("app", "/").await;
+        format!("{} {}", response.status, response.text())
     };
     assert_eq!(extra(&rig).await, "404 Not Found\n");
     let port = rig.extra_http().port();
@@ -83,7 +84,7 @@ async fn a_new_list_replaces_the_old_one_and_unknown_ids_are_ignored() {
     let rig = Rig::start(vec![route("one", "s")], vec![members("s", &[backend.address])]).await;
     rig.remove("unknown").await;
     assert_eq!(rig.get("one").await, "200 b");
-    rig.tell(Change::Routes(vec![route("two", "s")])).await;
+    rig.apply(Change::Routes(vec![route("two", "s")])).await;
     assert_eq!((rig.get("one").await, rig.get("two").await), ("404 Not Found\n".into(), "200 b".into()));
 }
 
@@ -92,12 +93,12 @@ async fn one_route_that_cannot_be_used_stops_no_other() {
     let backend = Backend::named("b").await;
     let mut routes: Vec<_> = (0..5000).map(|n| route(&format!("app{n}.example.com"), "s")).collect();
     routes.insert(2500, route("a b", "s"));
-    let begin = std::time::Instant::now();
+    let start = std::time::Instant::now();
     let rig = Rig::start(routes, vec![members("s", &[backend.address])]).await;
     for n in [0, 2499, 2500, 4999] {
         assert_eq!(rig.get(&format!("app{n}.example.com")).await, "200 b");
     }
-    assert!(begin.elapsed().as_secs() < 5);
+    assert!(start.elapsed().as_secs() < 5);
     assert_eq!(rig.metric("flynn_router_routes_invalid "), Some(1.0));
 }
 

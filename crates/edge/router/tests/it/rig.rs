@@ -54,11 +54,11 @@ impl Rig {
 
     /// A router that has taken over from another process.
     pub(crate) async fn replacing(
-        former: &Arc<PredecessorRequests>,
+        predecessor: &Arc<PredecessorRequests>,
         routes: Vec<Route>,
         services: Vec<Membership>,
     ) -> Self {
-        Self::of(settings(), Some(former), routes, services).await
+        Self::of(settings(), Some(predecessor), routes, services).await
     }
 
     pub(crate) async fn with(settings: Settings, routes: Vec<Route>, services: Vec<Membership>) -> Self {
@@ -67,19 +67,21 @@ impl Rig {
 
     async fn of(
         settings: Settings,
-        former: Option<&Arc<PredecessorRequests>>,
+        predecessor: Option<&Arc<PredecessorRequests>>,
         routes: Vec<Route>,
         services: Vec<Membership>,
     ) -> Self {
         let metrics = Metrics::new("flynn_router");
         let router = Router::new(settings, &metrics);
-        if let Some(former) = former {
-            router.replaces(Arc::clone(former));
+        if let Some(predecessor) = predecessor {
+            router.set_predecessor(Arc::clone(predecessor));
         }
         let changes = router.changes();
         changes.send(everything(routes, services)).await.expect("the router takes changes");
         // Ten thousand certificates are read slowly by a debug build on a busy machine.
-        tokio::time::timeout(6 * WAIT_TIMEOUT, router.synced()).await.expect("the router takes the routes in");
+        tokio::time::timeout(6 * WAIT_TIMEOUT, router.wait_until_synced())
+            .await
+            .expect("the router takes the routes in");
         let serving = router.listen("v1", Sockets::default()).expect("loopback has free ports");
         Self { serving, changes, metrics }
     }
@@ -106,7 +108,7 @@ impl Rig {
     }
 
     /// Sends a change and waits until it is applied.
-    pub(crate) async fn tell(&self, change: Change) {
+    pub(crate) async fn apply(&self, change: Change) {
         let mut applied = self.serving.applied();
         applied.mark_unchanged();
         self.changes.send(change).await.expect("the router takes changes");
@@ -114,15 +116,15 @@ impl Rig {
     }
 
     pub(crate) async fn set(&self, route: Route) {
-        self.tell(Change::Set(Box::new(route))).await;
+        self.apply(Change::Set(Box::new(route))).await;
     }
 
     pub(crate) async fn remove(&self, id: &str) {
-        self.tell(Change::Remove { id: id.into() }).await;
+        self.apply(Change::Remove { id: id.into() }).await;
     }
 
     pub(crate) async fn members(&self, membership: Membership) {
-        self.tell(Change::Members(membership)).await;
+        self.apply(Change::Members(membership)).await;
     }
 
     /// The body of a `GET /` for a host, by a new connection, with its status before it.
@@ -131,8 +133,8 @@ impl Rig {
     }
 
     pub(crate) async fn get_path(&self, host: &str, path: &str) -> String {
-        let answer = self.client().await.get(host, path).await;
-        format!("{} {}", answer.status, answer.text())
+        let response = self.client().await.get(host, path).await;
+        format!("{} {}", response.status, response.text())
     }
 
     /// Returns the value of the metric line with this prefix.
@@ -167,14 +169,14 @@ pub(crate) fn members(service: &str, addresses: &[SocketAddr]) -> Membership {
     Membership { service: service.into(), instances, leader: None }
 }
 
-pub(crate) fn led(service: &str, addresses: &[SocketAddr], leader: SocketAddr) -> Membership {
+pub(crate) fn with_leader(service: &str, addresses: &[SocketAddr], leader: SocketAddr) -> Membership {
     Membership { leader: Some(leader), ..members(service, addresses) }
 }
 
 /// A loopback address that refuses connections: its port is bound but not listening.
-pub(crate) struct Refusing(socket2::Socket);
+pub(crate) struct ClosedPort(socket2::Socket);
 
-impl Refusing {
+impl ClosedPort {
     pub(crate) fn new() -> Self {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
         socket.bind(&SocketAddr::new(LOOPBACK, 0).into()).expect("a free port");
@@ -192,14 +194,14 @@ pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
 }
 
 /// Polls until the result equals `expected`.
-pub(crate) async fn eventually<T, F>(expected: T, mut ask: impl FnMut() -> F)
+pub(crate) async fn eventually<T, F>(expected: T, mut check: impl FnMut() -> F)
 where
     T: PartialEq + std::fmt::Debug,
     F: Future<Output = T>,
 {
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
-        let last = ask().await;
+        let last = check().await;
         if last == expected {
             return;
         }

@@ -70,10 +70,11 @@ async fn heads_that_could_be_read_in_two_ways_are_refused() {
         "Host : other.com",
     ] {
         let mut client = rig.client().await;
-        let answer =
-            client.ask(format!("POST / HTTP/1.1\r\nHost: example.com\r\n{lines}\r\n\r\n0\r\n\r\n{SMUGGLED}")).await;
-        assert_eq!(answer.status, 400, "{lines:?}");
-        assert_eq!(answer.header("connection"), Some("close"), "{lines:?}");
+        let response = client
+            .round_trip(format!("POST / HTTP/1.1\r\nHost: example.com\r\n{lines}\r\n\r\n0\r\n\r\n{SMUGGLED}"))
+            .await;
+        assert_eq!(response.status, 400, "{lines:?}");
+        assert_eq!(response.header("connection"), Some("close"), "{lines:?}");
         assert!(client.is_closed().await, "nothing behind {lines:?} is looked at");
     }
     assert_eq!(backend.connections(), 0);
@@ -99,8 +100,8 @@ async fn request_lines_that_could_be_read_in_two_ways_are_refused() {
         "FLYNN-REFUSED / HTTP/1.1",
     ] {
         let mut client = rig.client().await;
-        let answer = client.ask(format!("{line}\r\nHost: example.com\r\n\r\n")).await;
-        assert_eq!(answer.status, 400, "{line:?}");
+        let response = client.round_trip(format!("{line}\r\nHost: example.com\r\n\r\n")).await;
+        assert_eq!(response.status, 400, "{line:?}");
         assert!(client.is_closed().await, "{line:?}");
     }
     assert_eq!(backend.connections(), 0);
@@ -132,11 +133,11 @@ async fn chunks_that_could_be_read_in_two_ways_end_the_connection() {
         assert!(answers.matches("HTTP/1.1").count() <= 1, "{body:?}: {answers}");
         assert!(!answers.contains("200 OK"), "{body:?}: {answers}");
     }
-    assert!(backend.seen().iter().all(|seen| seen.target != "/smuggled"), "{:?}", backend.seen());
+    assert!(backend.received().iter().all(|seen| seen.target != "/smuggled"), "{:?}", backend.received());
 }
 
 #[tokio::test]
-async fn what_is_unusual_and_sound_means_the_same_to_the_backend() {
+async fn unusual_valid_requests_mean_the_same_to_the_backend() {
     let (backend, rig) = rig().await;
     let chunks = "3;ext=\"a;b\"\r\nabc\r\n0003\r\nabc\r\n0\r\n\r\n";
     for (name, request, length) in [
@@ -156,12 +157,13 @@ async fn what_is_unusual_and_sound_means_the_same_to_the_backend() {
         ("a body of GET", "GET / HTTP/1.1\r\nHost: example.com\r\nContent-Length: 44\r\n\r\n", 44),
     ] {
         let mut client = rig.client().await;
-        let before = backend.seen().len();
-        let answer =
-            client.ask(if length == 44 { format!("{request}{}", &SMUGGLED[..44]) } else { request.to_owned() }).await;
-        assert_eq!((answer.status, answer.text().as_str()), (200, "b"), "{name}");
+        let before = backend.received().len();
+        let response = client
+            .round_trip(if length == 44 { format!("{request}{}", &SMUGGLED[..44]) } else { request.to_owned() })
+            .await;
+        assert_eq!((response.status, response.text().as_str()), (200, "b"), "{name}");
         assert_eq!(backend.last().body.len(), length, "{name}");
-        assert_eq!(backend.seen().len(), before + 1, "{name}");
+        assert_eq!(backend.received().len(), before + 1, "{name}");
         assert_eq!(client.get("example.com", "/next").await.text(), "b", "{name}: the next request is the next");
         assert_eq!(backend.last().target, "/next");
     }
@@ -171,26 +173,26 @@ async fn what_is_unusual_and_sound_means_the_same_to_the_backend() {
 async fn the_targets_host_is_the_one_that_counts() {
     let (backend, rig) = rig().await;
     let mut client = rig.client().await;
-    let ask = async |client: &mut crate::client::Client, target: &str, host: &str| {
-        client.ask(format!("GET {target} HTTP/1.1\r\nHost: {host}\r\n\r\n")).await.status
+    let round_trip = async |client: &mut crate::client::Client, target: &str, host: &str| {
+        client.round_trip(format!("GET {target} HTTP/1.1\r\nHost: {host}\r\n\r\n")).await.status
     };
-    assert_eq!(ask(&mut client, "http://example.com/x", "other.com").await, 200);
+    assert_eq!(round_trip(&mut client, "http://example.com/x", "other.com").await, 200);
     assert_eq!((backend.last().header("host"), &*backend.last().target), ("example.com", "http://example.com/x"));
-    assert_eq!(ask(&mut client, "http://me:secret@example.com:80/x", "other.com").await, 200);
+    assert_eq!(round_trip(&mut client, "http://me:secret@example.com:80/x", "other.com").await, 200);
     assert_eq!(backend.last().header("host"), "example.com:80");
-    assert_eq!(ask(&mut client, "http://other.com/x", "example.com").await, 503);
+    assert_eq!(round_trip(&mut client, "http://other.com/x", "example.com").await, 503);
 }
 
 #[tokio::test]
-async fn trailers_say_nothing_about_their_message() {
+async fn forbidden_trailers_are_removed() {
     let (backend, rig) = rig().await;
     let forbidden = "Content-Length: 1\r\nTransfer-Encoding: x\r\nHost: other.com\r\nConnection: x\r\n\
                      Authorization: x\r\nCookie: x\r\nX-Forwarded-For: 6.6.6.6\r\n";
     let names = "Content-Length, Transfer-Encoding, Host, Connection, Authorization, Cookie, X-Forwarded-For, X-Sum";
     let head =
         format!("POST / HTTP/1.1\r\nHost: example.com\r\nTransfer-Encoding: chunked\r\nTrailer: {names}\r\n\r\n");
-    let answer = rig.client().await.ask(format!("{head}3\r\nabc\r\n0\r\n{forbidden}X-Sum: 42\r\n\r\n")).await;
-    assert_eq!(answer.text(), "b");
+    let response = rig.client().await.round_trip(format!("{head}3\r\nabc\r\n0\r\n{forbidden}X-Sum: 42\r\n\r\n")).await;
+    assert_eq!(response.text(), "b");
     let trailers = backend.last().trailers.expect("trailers");
     assert_eq!((trailers.len(), &trailers["x-sum"]), (1, &http::HeaderValue::from_static("42")));
 
@@ -201,6 +203,6 @@ async fn trailers_say_nothing_about_their_message() {
     })
     .await;
     rig.members(members("s", &[backend.address])).await;
-    let answer = rig.client().await.ask("GET / HTTP/1.1\r\nHost: example.com\r\nTE: trailers\r\n\r\n").await;
-    assert_eq!(answer.trailers, [("x-sum".to_owned(), "42".to_owned())]);
+    let response = rig.client().await.round_trip("GET / HTTP/1.1\r\nHost: example.com\r\nTE: trailers\r\n\r\n").await;
+    assert_eq!(response.trailers, [("x-sum".to_owned(), "42".to_owned())]);
 }

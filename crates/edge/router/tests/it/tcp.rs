@@ -11,14 +11,14 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::backend::Backend;
 use crate::client::Client;
-use crate::rig::{LOOPBACK, Rig, eventually, led, members, settings, tcp_route, within};
+use crate::rig::{LOOPBACK, Rig, eventually, members, settings, tcp_route, with_leader, within};
 
 /// Sends a greeting, and echoes the client's bytes after its EOF.
 async fn greeter(greeting: &'static str) -> Backend {
     Backend::scripted(move |mut backend| async move {
         backend.send(greeting).await;
-        let heard = backend.rest().await;
-        backend.send(heard).await;
+        let received = backend.rest().await;
+        backend.send(received).await;
     })
     .await
 }
@@ -53,11 +53,12 @@ async fn a_port_is_open_while_it_has_a_route() {
 #[tokio::test]
 async fn the_leader_gets_the_connections() {
     let (one, two) = (greeter("one ").await, greeter("two ").await);
-    let (port, addresses) = (flynn_test_support::port::reserve(), [one.address, two.address]);
+    let port = flynn_test_support::port::reserve();
+    let addresses = [one.address, two.address];
     let leads = Route { leader: true, ..tcp_route(port, "s") };
-    let rig = Rig::start(vec![leads], vec![led("s", &addresses, two.address)]).await;
+    let rig = Rig::start(vec![leads], vec![with_leader("s", &addresses, two.address)]).await;
     eventually(Some("two asdf".to_owned()), async || talk(port).await).await;
-    rig.members(led("s", &addresses, one.address)).await;
+    rig.members(with_leader("s", &addresses, one.address)).await;
     for _ in 0..20 {
         assert_eq!(talk(port).await.as_deref(), Some("one asdf"));
     }
@@ -71,18 +72,18 @@ async fn routes_at_the_start_are_served_and_lists_again_change_nothing() {
     eventually(Some("hi asdf".to_owned()), async || talk(port).await).await;
     let files = || std::fs::read_dir("/proc/self/fd").expect("Linux").count();
     for _ in 0..10 {
-        rig.tell(Change::Routes(vec![tcp_route(port, "s")])).await;
+        rig.apply(Change::Routes(vec![tcp_route(port, "s")])).await;
     }
     let before = files();
     for _ in 0..10 {
-        rig.tell(Change::Routes(vec![tcp_route(port, "s")])).await;
+        rig.apply(Change::Routes(vec![tcp_route(port, "s")])).await;
         assert_eq!(talk(port).await.as_deref(), Some("hi asdf"));
     }
     eventually(true, async || files() <= before).await;
 }
 
 #[tokio::test]
-async fn without_backends_connections_end_and_the_router_goes_on() {
+async fn without_backends_connections_close_and_the_router_keeps_serving() {
     let port = flynn_test_support::port::reserve();
     let rig = Rig::start(vec![tcp_route(port, "s")], vec![]).await;
     eventually(true, async || TcpStream::connect((LOOPBACK, port)).await.is_ok()).await;
@@ -114,17 +115,17 @@ async fn backends_learn_of_their_clients_where_a_route_says_so() {
         [("v1", &b"PROXY TCP4 127.0.0.1 127.0.0.1 "[..]), ("v2", b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c")]
     {
         let port = flynn_test_support::port::reserve();
-        let told = Route { proxy_protocol: version.into(), ..tcp_route(port, "s") };
-        let rig = Rig::start(vec![told], vec![members("s", &[backend.address])]).await;
+        let with_header = Route { proxy_protocol: version.into(), ..tcp_route(port, "s") };
+        let rig = Rig::start(vec![with_header], vec![members("s", &[backend.address])]).await;
         eventually(true, async || TcpStream::connect((LOOPBACK, port)).await.is_ok()).await;
         let mut client = Client::connect((LOOPBACK, port).into()).await;
         let source = client.stream.local_addr().expect("connected");
         client.send("asdf").await;
         within(client.stream.shutdown()).await.expect("half of it closes");
-        let heard = client.rest().await;
-        assert!(heard.starts_with(start) && heard.ends_with(b"asdf"), "{version}: {heard:?}");
-        let Ok(Parsed::Header { length, source: Some(told) }) = parse(&heard) else { panic!("{heard:?}") };
-        assert_eq!((length, told), (heard.len() - 4, source));
+        let received = client.rest().await;
+        assert!(received.starts_with(start) && received.ends_with(b"asdf"), "{version}: {received:?}");
+        let Ok(Parsed::Header { length, source: Some(reported) }) = parse(&received) else { panic!("{received:?}") };
+        assert_eq!((length, reported), (received.len() - 4, source));
         drop(rig);
     }
 }
@@ -136,14 +137,14 @@ async fn backends_learn_of_clients_of_ipv6_too() {
     let port = TcpListener::bind((loopback, 0)).await.expect("a free port").local_addr().expect("bound").port();
     for version in ["v1", "v2"] {
         let settings = Settings { listen_tcp: Some(loopback), ..settings() };
-        let told = Route { proxy_protocol: version.into(), ..tcp_route(port, "s") };
-        let rig = Rig::with(settings, vec![told], vec![members("s", &[backend.address])]).await;
+        let with_header = Route { proxy_protocol: version.into(), ..tcp_route(port, "s") };
+        let rig = Rig::with(settings, vec![with_header], vec![members("s", &[backend.address])]).await;
         eventually(true, async || TcpStream::connect((loopback, port)).await.is_ok()).await;
         let mut client = Client::connect((loopback, port).into()).await;
         let source = client.stream.local_addr().expect("connected");
         within(client.stream.shutdown()).await.expect("half of it closes");
-        let heard = client.rest().await;
-        assert_eq!(parse(&heard), Ok(Parsed::Header { length: heard.len(), source: Some(source) }), "{version}");
+        let received = client.rest().await;
+        assert_eq!(parse(&received), Ok(Parsed::Header { length: received.len(), source: Some(source) }), "{version}");
         within(rig.serving.drain()).await;
     }
 }

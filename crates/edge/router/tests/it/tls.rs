@@ -99,8 +99,8 @@ impl Trust {
     /// Returns the HTTPS response for a name, or the error.
     pub(crate) async fn get(&self, address: SocketAddr, name: &str) -> Result<String, String> {
         let mut client = self.https(address, name).await.map_err(|err| err.to_string())?;
-        let answer = client.get(name, "/").await;
-        Ok(format!("{} {}", answer.status, answer.text()))
+        let response = client.get(name, "/").await;
+        Ok(format!("{} {}", response.status, response.text()))
     }
 }
 

@@ -10,7 +10,7 @@ const UPGRADE: &str = "GET / HTTP/1.1\r\nHost: example.com\r\nConnection: Upgrad
 const SWITCHING: &str = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: pinger\r\n\r\n";
 
 /// A backend that upgrades, then echoes in upper case until the client closes.
-async fn shouting() -> Backend {
+async fn uppercase_echo() -> Backend {
     Backend::scripted(async |mut backend| {
         loop {
             let head = backend.head_of_request().await;
@@ -23,8 +23,8 @@ async fn shouting() -> Backend {
             backend.send("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nb").await;
         }
         backend.send(SWITCHING).await;
-        let said = backend.rest().await;
-        backend.send(said.to_ascii_uppercase()).await;
+        let payload = backend.rest().await;
+        backend.send(payload.to_ascii_uppercase()).await;
     })
     .await
 }
@@ -34,30 +34,30 @@ async fn rig_of(backend: &Backend) -> Rig {
 }
 
 #[tokio::test]
-async fn another_protocol_passes_both_ways_and_so_does_each_end() {
-    let backend = shouting().await;
+async fn a_tunnel_forwards_data_and_eof_in_both_directions() {
+    let backend = uppercase_echo().await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
     assert_eq!(client.get("example.com", "/").await.text(), "b", "an ordinary request first");
     // The first bytes follow the request immediately.
     client.send(format!("{UPGRADE}ping!")).await;
-    let answer = client.head().await;
-    assert_eq!((answer.status, answer.header("upgrade")), (101, Some("pinger")));
+    let response = client.head().await;
+    assert_eq!((response.status, response.header("upgrade")), (101, Some("pinger")));
     client.send("more").await;
     within(client.stream.shutdown()).await.expect("half of the connection closes");
     assert_eq!(client.rest().await, b"PING!MORE");
 }
 
 #[tokio::test]
-async fn a_backends_end_leaves_the_clients_way_open() {
-    let (heard, mut hears) = tokio::sync::mpsc::channel(1);
+async fn a_client_can_send_after_the_backends_half_close() {
+    let (report, mut reports) = tokio::sync::mpsc::channel(1);
     let backend = Backend::scripted(move |mut backend| {
-        let heard = heard.clone();
+        let report = report.clone();
         async move {
             backend.head_of_request().await;
             backend.send(format!("{SWITCHING}bye")).await;
             backend.stream.shutdown().await.expect("half of the connection closes");
-            heard.send(backend.rest().await).await.expect("the test waits");
+            report.send(backend.rest().await).await.expect("the test waits");
         }
     })
     .await;
@@ -68,7 +68,7 @@ async fn a_backends_end_leaves_the_clients_way_open() {
     assert_eq!(client.rest().await, b"bye");
     client.send("still here").await;
     drop(client);
-    assert_eq!(within(hears.recv()).await.expect("the backend hears"), b"still here");
+    assert_eq!(within(reports.recv()).await.expect("the backend hears"), b"still here");
 }
 
 #[tokio::test]
@@ -78,9 +78,9 @@ async fn any_spelling_takes_the_upgrade_path_and_a_refusal_ends_the_connection()
     for spelling in ["upgrade", "Upgrade", "upGradE", "keep-alive, Upgrade"] {
         let mut client = rig.client().await;
         let lines = format!("Connection: {spelling}\r\nUpgrade: Some-proto-2");
-        let answer = client.ask(format!("GET / HTTP/1.1\r\nHost: example.com\r\n{lines}\r\n\r\n")).await;
-        assert_eq!((answer.status, answer.text().as_str()), (200, "no"));
-        assert_eq!(answer.header("connection"), Some("close"));
+        let response = client.round_trip(format!("GET / HTTP/1.1\r\nHost: example.com\r\n{lines}\r\n\r\n")).await;
+        assert_eq!((response.status, response.text().as_str()), (200, "no"));
+        assert_eq!(response.header("connection"), Some("close"));
         assert!(client.is_closed().await);
         let seen = backend.last();
         assert_eq!(seen.header("upgrade"), "Some-proto-2");
@@ -93,8 +93,8 @@ async fn no_tunnel_is_opened_for_a_connect() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
     let mut client = rig.client().await;
-    let answer = client.ask("CONNECT example.com:443 HTTP/1.1\r\nHost: example.com:443\r\n\r\n").await;
-    assert_eq!(answer.status, 405);
+    let response = client.round_trip("CONNECT example.com:443 HTTP/1.1\r\nHost: example.com:443\r\n\r\n").await;
+    assert_eq!(response.status, 405);
     assert_eq!(backend.connections(), 0);
     assert!(client.is_closed().await);
 }
@@ -103,14 +103,14 @@ async fn no_tunnel_is_opened_for_a_connect() {
 async fn options_of_the_server_are_the_routers() {
     let backend = Backend::named("b").await;
     let rig = rig_of(&backend).await;
-    let answer = rig.client().await.ask("OPTIONS * HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
-    assert_eq!((answer.status, answer.text().as_str()), (200, ""));
+    let response = rig.client().await.round_trip("OPTIONS * HTTP/1.1\r\nHost: example.com\r\n\r\n").await;
+    assert_eq!((response.status, response.text().as_str()), (200, ""));
     assert_eq!(backend.connections(), 0);
 }
 
 #[tokio::test]
 async fn tunnels_count_as_load_until_they_end() {
-    let (busy, idle) = (shouting().await, shouting().await);
+    let (busy, idle) = (uppercase_echo().await, uppercase_echo().await);
     let rig = rig_of(&busy).await;
     let mut tunnel = rig.client().await;
     tunnel.send(UPGRADE).await;
@@ -127,9 +127,9 @@ async fn tunnels_count_as_load_until_they_end() {
 
 #[tokio::test]
 async fn an_upgrade_tries_all_backends() {
-    let refusing: Vec<_> = (0..6).map(|_| crate::rig::Refusing::new()).collect();
-    let good = shouting().await;
-    let mut addresses: Vec<_> = refusing.iter().map(crate::rig::Refusing::address).collect();
+    let refusing: Vec<_> = (0..6).map(|_| crate::rig::ClosedPort::new()).collect();
+    let good = uppercase_echo().await;
+    let mut addresses: Vec<_> = refusing.iter().map(crate::rig::ClosedPort::address).collect();
     addresses.push(good.address);
     let rig = Rig::start(vec![route("example.com", "s")], vec![members("s", &addresses)]).await;
     let mut client: Client = rig.client().await;

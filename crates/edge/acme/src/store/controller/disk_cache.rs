@@ -5,56 +5,58 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_tasks::blocking;
 use tokio::sync::watch;
 use tracing::error;
 
 use super::RecordCache;
 use crate::domain::Domain;
-use crate::managed::Managed;
-use crate::store::files::{self, Cache};
-use crate::store::{StoreError, blocking};
+use crate::record::CertificateRecord;
+use crate::store::StoreError;
+use crate::store::json_files::{self, Cache};
 
 /// Minimum time between writes, which batches bursts of changes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A directory and the records written to it.
 pub(super) struct DiskCache {
-    folder: PathBuf,
-    written: BTreeMap<Domain, Arc<Managed>>,
+    dir: PathBuf,
+    written: BTreeMap<Domain, Arc<CertificateRecord>>,
 }
 
 impl DiskCache {
-    pub(super) async fn open(folder: PathBuf) -> Result<Self, StoreError> {
+    pub(super) async fn open(dir: PathBuf) -> Result<Self, StoreError> {
         let read = blocking({
-            let folder = folder.clone();
+            let dir = dir.clone();
             move || {
-                files::make(&folder)?;
-                files::remove_leftovers([folder.clone()], &[]);
-                Cache::<Managed>::default().read(&folder)
+                json_files::create_dir(&dir)?;
+                json_files::remove_leftovers([dir.clone()], &[]);
+                Cache::<CertificateRecord>::default().read(&dir)
             }
         });
-        let what = format!("read the kept certificates in {}", folder.display());
-        let read = read.await.map_err(|source| StoreError { what, source: Box::new(source) })?;
+        let what = format!("read the cached certificates in {}", dir.display());
+        let read = read.await.flatten().map_err(|source| StoreError { what, source: Box::new(source) })?;
         let written = read.into_iter().map(|managed| (managed.domain.clone(), managed)).collect();
-        Ok(Self { folder, written })
+        Ok(Self { dir, written })
     }
 
-    pub(super) fn known(&self) -> impl Iterator<Item = &Arc<Managed>> {
+    pub(super) fn records(&self) -> impl Iterator<Item = &Arc<CertificateRecord>> {
         self.written.values()
     }
 
     /// Writes changed records and deletes removed ones.
-    async fn write(&mut self, now: BTreeMap<Domain, Arc<Managed>>) -> std::io::Result<()> {
-        let gone: Vec<Domain> = self.written.keys().filter(|domain| !now.contains_key(*domain)).cloned().collect();
-        for domain in gone {
-            let path = file(&self.folder, &domain);
-            blocking(move || files::remove(&path)).await?;
+    async fn write(&mut self, now: BTreeMap<Domain, Arc<CertificateRecord>>) -> std::io::Result<()> {
+        let removed: Vec<Domain> = self.written.keys().filter(|domain| !now.contains_key(*domain)).cloned().collect();
+        for domain in removed {
+            let path = file(&self.dir, &domain);
+            blocking(move || json_files::remove(&path)).await??;
             self.written.remove(&domain);
         }
         for (domain, managed) in now {
             if self.written.get(&domain) != Some(&managed) {
-                let (path, text) = (file(&self.folder, &domain), serde_json::to_vec(&*managed)?);
-                blocking(move || files::replace(&path, &text)).await?;
+                let path = file(&self.dir, &domain);
+                let text = serde_json::to_vec(&*managed)?;
+                blocking(move || json_files::replace(&path, &text)).await??;
                 self.written.insert(domain, managed);
             }
         }
@@ -62,26 +64,26 @@ impl DiskCache {
     }
 }
 
-fn file(folder: &Path, domain: &Domain) -> PathBuf {
-    folder.join(format!("{domain}.json"))
+fn file(dir: &Path, domain: &Domain) -> PathBuf {
+    dir.join(format!("{domain}.json"))
 }
 
 /// Writes the issued certificates after every change, until the sender is dropped.
-pub(super) async fn keep(kept: Option<DiskCache>, mut known: watch::Receiver<RecordCache>) {
-    let Some(mut kept) = kept else { return };
+pub(super) async fn write_updates(disk: Option<DiskCache>, mut cache: watch::Receiver<RecordCache>) {
+    let Some(mut disk) = disk else { return };
     let mut failed = false;
-    while known.changed().await.is_ok() {
+    while cache.changed().await.is_ok() {
         let issued = {
-            let known = known.borrow_and_update();
-            let issued = known.domains.iter().filter(|(_, entry)| entry.managed.issued.is_some());
+            let cache = cache.borrow_and_update();
+            let issued = cache.domains.iter().filter(|(_, entry)| entry.managed.issued.is_some());
             issued.map(|(domain, entry)| (domain.clone(), Arc::clone(&entry.managed))).collect()
         };
-        match kept.write(issued).await {
+        match disk.write(issued).await {
             Ok(()) => failed = false,
             // Log only once: every write fails while the disk is full.
             Err(err) if !std::mem::replace(&mut failed, true) => {
-                let folder = kept.folder.display();
-                error!(%err, %folder, "certificates cannot be kept: a restart while no controller answers would be without");
+                let dir = disk.dir.display();
+                error!(%err, folder = %dir, "cannot cache certificates: a restart will need the controller");
             }
             Err(_) => {}
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use flynn_controller_client::{Client, ClientError, Endpoint};
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use flynn_types::acme::{AcmeAccount, AcmeRecord};
 use serde_json::json;
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ use tracing::debug;
 use super::{Shared, record};
 use crate::challenge::Challenge;
 use crate::domain::Domain;
-use crate::managed::{KeyPem, Managed};
+use crate::record::{CertificateRecord, KeyPem};
 use crate::store::{Account, ExternalAccount, Lease, StoreError};
 
 /// The lease expires 15 s after its last renewal.
@@ -37,21 +37,22 @@ pub(super) struct ControllerLease {
 
 impl ControllerLease {
     /// Acquires the lease unless another router holds it, then fetches the earlier holders' writes.
-    pub(super) async fn take(shared: &Arc<Shared>) -> Result<Option<Self>, ClientError> {
+    pub(super) async fn try_acquire(shared: &Arc<Shared>) -> Result<Option<Self>, ClientError> {
         let Some(endpoint) = Endpoint::choose(&mut shared.endpoints.clone(), None).await else { return Ok(None) };
         let client = endpoint.client();
         let holder = uuid::Uuid::new_v4().to_string();
         let Some(term) = client.take_acme_lease(&holder).await? else { return Ok(None) };
-        let (held, stop) = (Arc::new(AtomicBool::new(true)), CancellationToken::new());
+        let held = Arc::new(AtomicBool::new(true));
+        let stop = CancellationToken::new();
         // The task releases the lease when it is dropped. If that fails, the lease expires.
-        tokio::spawn(keep(Arc::clone(shared), holder, term, Arc::clone(&held), stop.clone()));
+        tokio::spawn(keep_renewing(Arc::clone(shared), holder, term, Arc::clone(&held), stop.clone()));
         let lease = Self { shared: Arc::clone(shared), term, held, _stop: stop.drop_guard() };
-        shared.learn(&client).await?;
+        shared.sync(&client).await?;
         Ok(Some(lease))
     }
 
     /// Sends an idempotent request, and retries it across controllers for [`WRITE_RETRY_TIMEOUT`].
-    async fn ask<T, F>(&self, what: &str, ask: impl Fn(Client) -> F) -> Result<T, StoreError>
+    async fn request<T, F>(&self, what: &str, request: impl Fn(Client) -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, ClientError>> + Send,
     {
@@ -63,9 +64,9 @@ impl ControllerLease {
             let failed = |source: Reason| StoreError { what: what.to_owned(), source };
             let endpoint = tokio::time::timeout_at(until, Endpoint::choose(&mut endpoints, last.as_ref())).await;
             let Ok(Some(endpoint)) = endpoint else { return Err(failed("no controller is known".into())) };
-            let answer = tokio::time::timeout(REQUEST_TIMEOUT, ask(endpoint.client())).await;
-            let err: Reason = match answer {
-                Ok(Ok(answer)) => return Ok(answer),
+            let response = tokio::time::timeout(REQUEST_TIMEOUT, request(endpoint.client())).await;
+            let err: Reason = match response {
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(err)) if err.status() == Some(409) => {
                     self.held.store(false, Ordering::Relaxed);
                     return Err(failed(err.into()));
@@ -77,23 +78,23 @@ impl ControllerLease {
             if Instant::now() >= until {
                 return Err(failed(err));
             }
-            debug!(%err, what, "is tried again");
+            debug!(%err, what, "retrying a controller request");
             last = Some(endpoint);
             tokio::time::sleep(backoff.pause()).await;
         }
     }
 
-    async fn write<F>(&self, what: &str, ask: impl Fn(Client) -> F) -> Result<(), StoreError>
+    async fn write<F>(&self, what: &str, request: impl Fn(Client) -> F) -> Result<(), StoreError>
     where
         F: Future<Output = Result<AcmeRecord, ClientError>> + Send,
     {
-        self.shared.wrote(&self.ask(what, ask).await?);
+        self.shared.apply_write(&self.request(what, request).await?);
         Ok(())
     }
 }
 
 /// Renews the lease until it is stopped or lost. While no controller is up, no other router can acquire it.
-async fn keep(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBool>, stop: CancellationToken) {
+async fn keep_renewing(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBool>, stop: CancellationToken) {
     let mut endpoints = shared.endpoints.clone();
     let mut last = None;
     while stop.run_until_cancelled(tokio::time::sleep(RENEW_INTERVAL)).await.is_some() {
@@ -103,7 +104,7 @@ async fn keep(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBo
             Ok(Ok(_)) => {
                 held.store(false, Ordering::Relaxed);
                 // Wake the engine, which checks the lease on every change.
-                shared.known.send_modify(|known| known.changes += 1);
+                shared.cache.send_modify(|cache| cache.changes += 1);
                 return;
             }
             Ok(Err(_)) | Err(_) => last = Some(endpoint),
@@ -112,7 +113,7 @@ async fn keep(shared: Arc<Shared>, holder: String, term: i64, held: Arc<AtomicBo
     let release = async {
         let Some(endpoint) = Endpoint::choose(&mut endpoints, last.as_ref()).await else { return };
         let released = endpoint.client().release_acme_lease(&holder).await;
-        let _ = released.inspect_err(|err| debug!(%err, "the lease on orders runs out by itself"));
+        let _ = released.inspect_err(|err| debug!(%err, "cannot release the ACME lease: it will expire"));
     };
     let _ = tokio::time::timeout(RENEW_INTERVAL, release).await;
 }
@@ -127,54 +128,63 @@ impl Lease for ControllerLease {
     async fn account(&self, directory: &str) -> Result<Option<Account>, StoreError> {
         let term = self.term;
         let account =
-            self.ask("read the account", move |client| async move { client.acme_account(term).await }).await?;
+            self.request("read the account", move |client| async move { client.acme_account(term).await }).await?;
         if account.key.is_empty() {
             return Ok(None);
         }
-        let told = |text: String| Some(text).filter(|text| account.directory == directory && !text.is_empty());
-        let (url, email) = (told(account.url.clone()), told(account.email.clone()));
+        let if_current = |text: String| Some(text).filter(|text| account.directory == directory && !text.is_empty());
+        let (url, email) = (if_current(account.url.clone()), if_current(account.email.clone()));
         Ok(Some(Account { directory: directory.to_owned(), key: KeyPem::new(account.key), url, email }))
     }
 
     async fn put_account(&self, account: &Account) -> Result<(), StoreError> {
         let account = AcmeAccount {
-            key: account.key.reveal().to_owned(),
+            key: account.key.expose().to_owned(),
             directory: account.directory.clone(),
             url: account.url.clone().unwrap_or_default(),
             email: account.email.clone().unwrap_or_default(),
         };
-        let (account, term) = (&account, self.term);
-        self.ask("write the account", move |client| async move { client.put_acme_account(term, account).await }).await
+        let account = &account;
+        let term = self.term;
+        self.request("write the account", move |client| async move { client.put_acme_account(term, account).await })
+            .await
     }
 
     async fn external_account(&self) -> Result<Option<ExternalAccount>, StoreError> {
         let term = self.term;
-        let ask = move |client: Client| async move { client.acme_external_account(term).await };
-        let account = self.ask("read the external account", ask).await?;
+        let request = move |client: Client| async move { client.acme_external_account(term).await };
+        let account = self.request("read the external account", request).await?;
         // The controller has validated the key.
         Ok(ExternalAccount::new(account.eab_kid.as_deref().unwrap_or_default(), &account.eab_hmac_key))
     }
 
-    async fn put(&self, managed: &Managed) -> Result<(), StoreError> {
+    async fn put(&self, managed: &CertificateRecord) -> Result<(), StoreError> {
         let (certificate, notes) = record::write(managed);
-        let (certificate, notes, term) = (&certificate, &notes, self.term);
-        let what = format!("write what became of {}", managed.domain);
+        let certificate = &certificate;
+        let notes = &notes;
+        let term = self.term;
+        let what = format!("write the record of {}", managed.domain);
         self.write(&what, move |client| async move { client.put_acme_record(term, certificate, notes).await }).await
     }
 
     async fn remove(&self, domain: &Domain) -> Result<(), StoreError> {
-        let (domain, term) = (domain.as_str(), self.term);
-        self.ask("forget a domain", move |client| async move { client.delete_acme_record(term, domain).await }).await
+        let domain = domain.as_str();
+        let term = self.term;
+        self.request("forget a domain", move |client| async move { client.delete_acme_record(term, domain).await })
+            .await
     }
 
     async fn put_challenge(&self, challenge: &Challenge) -> Result<(), StoreError> {
-        let (domain, term, challenge) = (challenge.domain.as_str(), self.term, &json!(challenge));
+        let domain = challenge.domain.as_str();
+        let term = self.term;
+        let challenge = &json!(challenge);
         let write = move |client: Client| async move { client.put_acme_challenge(term, domain, Some(challenge)).await };
         self.write("write a challenge", write).await
     }
 
     async fn remove_challenge(&self, domain: &Domain) -> Result<(), StoreError> {
-        let (domain, term) = (domain.as_str(), self.term);
+        let domain = domain.as_str();
+        let term = self.term;
         let write = move |client: Client| async move { client.put_acme_challenge(term, domain, None).await };
         self.write("end a challenge", write).await
     }

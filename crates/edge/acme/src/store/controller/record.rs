@@ -11,7 +11,7 @@ use tracing::error;
 use crate::chain;
 use crate::challenge::{Challenge, ChallengeKind};
 use crate::domain::Domain;
-use crate::managed::{Failure, Issued, KeyPem, Managed, OpenOrder, RenewalWindow};
+use crate::record::{CertificateRecord, Failure, Issued, KeyPem, OpenOrder, RenewalWindow};
 
 /// Fields that the API's object lacks.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ struct Notes {
 }
 
 /// The two parts of a record.
-pub(super) fn write(managed: &Managed) -> (ManagedCertificate, Value) {
+pub(super) fn write(managed: &CertificateRecord) -> (ManagedCertificate, Value) {
     let notes = Notes {
         directory: managed.issued.as_ref().map(|issued| issued.directory.clone()),
         proven_by: managed.issued.as_ref().map(|issued| issued.challenge),
@@ -44,9 +44,13 @@ pub(super) fn write(managed: &Managed) -> (ManagedCertificate, Value) {
 
 /// Returns the record and its pending challenge. A certificate without notes comes from another program and is assumed
 /// to be issued by `directory`.
-pub(super) fn read(record: &AcmeRecord, domain: &Domain, directory: &str) -> (Managed, Option<Arc<Challenge>>) {
+pub(super) fn read(
+    record: &AcmeRecord,
+    domain: &Domain,
+    directory: &str,
+) -> (CertificateRecord, Option<Arc<Challenge>>) {
     let certificate = &record.certificate;
-    let notes: Notes = noted(record.notes.as_ref(), domain).unwrap_or_default();
+    let notes: Notes = parse_notes(record.notes.as_ref(), domain).unwrap_or_default();
     let time = |time: flynn_types::time::GoTime| time.0.unwrap_or(DateTime::UNIX_EPOCH);
     let issued = (!certificate.cert.is_empty() && !certificate.key.is_empty()).then(|| {
         // An unparsable certificate counts as expired and is renewed immediately. The router does not serve it.
@@ -62,7 +66,7 @@ pub(super) fn read(record: &AcmeRecord, domain: &Domain, directory: &str) -> (Ma
             challenge: notes.proven_by.unwrap_or(ChallengeKind::Http01),
         }
     });
-    let managed = Managed {
+    let managed = CertificateRecord {
         id: certificate.id.clone(),
         domain: domain.clone(),
         issued,
@@ -72,11 +76,11 @@ pub(super) fn read(record: &AcmeRecord, domain: &Domain, directory: &str) -> (Ma
         created_at: time(certificate.created_at),
         updated_at: time(certificate.updated_at),
     };
-    (managed, noted(record.challenge.as_ref(), domain).map(Arc::new))
+    (managed, parse_notes(record.challenge.as_ref(), domain).map(Arc::new))
 }
 
 /// Parses stored JSON. Invalid JSON is logged and treated as missing, which leads to a new order.
-fn noted<T: for<'de> Deserialize<'de>>(value: Option<&Value>, domain: &Domain) -> Option<T> {
+fn parse_notes<T: for<'de> Deserialize<'de>>(value: Option<&Value>, domain: &Domain) -> Option<T> {
     let read = T::deserialize(value.filter(|value| !value.is_null())?);
     read.inspect_err(|err| error!(%domain, %err, "notes about an automatic certificate cannot be read")).ok()
 }
@@ -92,9 +96,10 @@ mod tests {
     }
 
     /// A record with everything in it.
-    fn full() -> Managed {
-        let made = rcgen::generate_simple_self_signed(["a.example.com".to_owned()]).unwrap();
-        let (chain, key) = (made.cert.pem(), KeyPem::new(made.signing_key.serialize_pem()));
+    fn full() -> CertificateRecord {
+        let generated = rcgen::generate_simple_self_signed(["a.example.com".to_owned()]).unwrap();
+        let chain = generated.cert.pem();
+        let key = KeyPem::new(generated.signing_key.serialize_pem());
         let validity = chain::validity(&chain).unwrap();
         let directory = "https://ca/dir".to_owned();
         let challenge = ChallengeKind::TlsAlpn01;
@@ -111,18 +116,22 @@ mod tests {
         let issued = Issued { chain, key, not_before, not_after, directory, challenge };
         let domain = "a.example.com".parse().unwrap();
         let renewal = Some(RenewalWindow { start: now(), end: now(), explanation: Some("https://ca/why".into()) });
-        Managed {
+        CertificateRecord {
             issued: Some(issued),
             renewal,
             order: Some(order),
             failure: Some(failure),
-            ..Managed::new(domain, "i".into(), now())
+            ..CertificateRecord::new(domain, "i".into(), now())
         }
     }
 
     #[test]
     fn a_record_comes_back_as_it_went() {
-        for managed in [full(), Managed { issued: None, ..full() }, Managed { order: None, failure: None, ..full() }] {
+        for managed in [
+            full(),
+            CertificateRecord { issued: None, ..full() },
+            CertificateRecord { order: None, failure: None, ..full() },
+        ] {
             let (certificate, notes) = write(&managed);
             let record = AcmeRecord { certificate, notes: Some(notes), ..AcmeRecord::default() };
             assert_eq!(read(&record, &managed.domain, "https://other/dir").0, managed);
@@ -130,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_program_has_ordered_is_known_by_its_chain() {
+    fn a_record_without_notes_is_read_from_its_chain() {
         let managed = full();
         for notes in [None, Some(Value::Null), Some(json!({ "order": 5 }))] {
             let record = AcmeRecord { certificate: (&managed).into(), notes, ..AcmeRecord::default() };

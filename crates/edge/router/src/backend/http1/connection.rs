@@ -19,15 +19,15 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tracing::debug;
 
-use super::download::{Download, Source};
-use super::head::{Answer, Reader};
-use super::sending::Sending;
+use super::head_codec::{HeadParser, ResponseHead};
+use super::request_writer::RequestWriter;
+use super::response_body::{Http1Body, Source};
 use crate::backend::Pool;
-use crate::backend::{NoAnswer, UploadBody, dial};
-use crate::service::Backend;
+use crate::backend::health::Backend;
+use crate::backend::{SendError, UploadBody, dial};
 
 /// Initial read size in bytes: enough for a head and a small body.
-pub(super) const SPACE: usize = 16 * 1024;
+pub(super) const INITIAL_READ_SIZE: usize = 16 * 1024;
 
 /// An idle connection.
 pub(crate) struct Connection(pub(super) TcpStream);
@@ -38,16 +38,26 @@ pub(crate) struct PoolReturn {
     pub(crate) backend: Arc<Backend>,
 }
 
+/// How thoroughly a pooled connection is checked before it is reused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StaleCheck {
+    /// Trusts the runtime's last readiness event. Free, but misses a close that has only just arrived.
+    Cached,
+    /// Always asks the kernel, which is worth a system call for a request that may not be retried.
+    Syscall,
+}
+
 impl Connection {
     pub(crate) async fn open(address: SocketAddr, limit: Duration) -> io::Result<Self> {
         dial(address, limit).await.map(Self)
     }
 
     /// Whether the backend has closed the connection or sent unexpected bytes.
-    pub(crate) fn is_stale(&self, force_peek: bool) -> bool {
-        let is_told = self.0.poll_read_ready(&mut Context::from_waker(Waker::noop())).is_ready();
+    pub(crate) fn is_stale(&self, check: StaleCheck) -> bool {
+        let is_readable = self.0.poll_read_ready(&mut Context::from_waker(Waker::noop())).is_ready();
         let peek = || SockRef::from(&self.0).peek(&mut [MaybeUninit::uninit()]);
-        (is_told || force_peek) && !peek().is_err_and(|err| err.kind() == io::ErrorKind::WouldBlock)
+        (is_readable || check == StaleCheck::Syscall)
+            && !peek().is_err_and(|err| err.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// Sends a request and waits for the response head. The request body is sent concurrently, also after the head
@@ -56,47 +66,50 @@ impl Connection {
         self,
         head: &Parts,
         body: UploadBody,
-        home: Option<PoolReturn>,
-    ) -> Result<Response<Download>, NoAnswer> {
-        let (mut stream, mut sending, mut reader) = (self.0, Sending::new(head, body), Reader::default());
-        let answer = poll_fn(|cx| poll_answer(cx, &mut stream, &mut sending, &mut reader, &head.method)).await;
-        let answer = answer.map_err(|err| match sending.is_unsent() {
-            true => NoAnswer::Unsent(err),
-            false => NoAnswer::Broken(err),
+        pool_return: Option<PoolReturn>,
+    ) -> Result<Response<Http1Body>, SendError> {
+        let mut stream = self.0;
+        let mut writer = RequestWriter::new(head, body);
+        let mut parser = HeadParser::default();
+        let response_head =
+            poll_fn(|cx| poll_response_head(cx, &mut stream, &mut writer, &mut parser, &head.method)).await;
+        let response_head = response_head.map_err(|err| match writer.is_unsent() {
+            true => SendError::Unsent(err),
+            false => SendError::Broken(err),
         })?;
-        let Answer { response, body, goes_on, rest } = answer;
+        let ResponseHead { response, body, keep_alive, rest } = response_head;
         let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-        let source = if sending.is_over() {
-            Source::Whole(stream)
+        let source = if writer.is_done() {
+            Source::Stream(stream)
         } else if is_tunnel {
-            let reason = "the backend changes the protocol within the request";
-            return Err(NoAnswer::Broken(io::Error::new(io::ErrorKind::InvalidData, reason)));
+            let reason = "the backend switched protocols before the request was complete";
+            return Err(SendError::Broken(io::Error::new(io::ErrorKind::InvalidData, reason)));
         } else {
             let (reads, writes) = stream.into_split();
-            tokio::task::spawn_local(send_rest(writes, sending));
-            Source::Half(reads)
+            tokio::task::spawn_local(send_rest(writes, writer));
+            Source::ReadHalf(reads)
         };
-        let home = home.filter(|_| goes_on && !is_tunnel);
-        Ok(response.map(|()| Download::new(source, body, rest, home, is_tunnel)))
+        let pool_return = pool_return.filter(|_| keep_alive && !is_tunnel);
+        Ok(response.map(|()| Http1Body::new(source, body, rest, pool_return, is_tunnel)))
     }
 }
 
 /// Writes the request and reads the response until the response head is complete.
-fn poll_answer(
+fn poll_response_head(
     cx: &mut Context<'_>,
     stream: &mut TcpStream,
-    sending: &mut Sending,
-    reader: &mut Reader,
+    writer: &mut RequestWriter,
+    parser: &mut HeadParser,
     method: &Method,
-) -> Poll<io::Result<Answer>> {
+) -> Poll<io::Result<ResponseHead>> {
     // A backend may reject a request without reading all of it, so read its response even after a write error.
-    let failed = match sending.poll(cx, stream) {
-        Poll::Ready(Err(err)) if sending.is_unsent() => return Poll::Ready(Err(err)),
+    let failed = match writer.poll(cx, stream) {
+        Poll::Ready(Err(err)) if writer.is_unsent() => return Poll::Ready(Err(err)),
         Poll::Ready(sent) => sent.err(),
         Poll::Pending => None,
     };
     loop {
-        let piece = match poll_piece(cx, stream, |stream| stream, SPACE) {
+        let piece = match poll_read_bytes(cx, stream, |stream| stream, INITIAL_READ_SIZE) {
             Poll::Ready(Ok(piece)) => piece,
             Poll::Ready(Err(err)) => return Poll::Ready(Err(failed.unwrap_or(err))),
             Poll::Pending => return failed.map_or(Poll::Pending, |err| Poll::Ready(Err(err))),
@@ -105,29 +118,29 @@ fn poll_answer(
             let closed = || io::Error::new(io::ErrorKind::UnexpectedEof, "the backend closed the connection");
             return Poll::Ready(Err(failed.unwrap_or_else(closed)));
         }
-        if let Some(answer) = reader.feed(piece, method)? {
-            return Poll::Ready(Ok(answer));
+        if let Some(response_head) = parser.feed(piece, method)? {
+            return Poll::Ready(Ok(response_head));
         }
     }
 }
 
 /// Reads up to `read_size` bytes; an empty result means EOF. Allocates only when the socket is readable.
-pub(super) fn poll_piece<S: AsyncRead + Unpin>(
+pub(super) fn poll_read_bytes<S: AsyncRead + Unpin>(
     cx: &mut Context<'_>,
     stream: &mut S,
     socket: fn(&S) -> &TcpStream,
-    space: usize,
+    read_size: usize,
 ) -> Poll<io::Result<Bytes>> {
     ready!(socket(stream).poll_read_ready(cx))?;
-    let mut piece = BytesMut::with_capacity(space);
+    let mut piece = BytesMut::with_capacity(read_size);
     ready!(tokio_util::io::poll_read_buf(Pin::new(stream), cx, &mut piece))?;
     Poll::Ready(Ok(piece.freeze()))
 }
 
 /// Sends the rest of a request whose response has started. The client may be slow or disconnect; the backend sees a
 /// disconnect as an early EOF.
-async fn send_rest(mut stream: OwnedWriteHalf, mut sending: Sending) {
-    match poll_fn(|cx| sending.poll(cx, &mut stream)).await {
+async fn send_rest(mut stream: OwnedWriteHalf, mut writer: RequestWriter) {
+    match poll_fn(|cx| writer.poll(cx, &mut stream)).await {
         // Some backends treat a half-close as a cancelled request.
         Ok(()) => stream.forget(),
         Err(err) => debug!(%err, "the rest of a request was not sent"),

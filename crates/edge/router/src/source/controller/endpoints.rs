@@ -3,6 +3,7 @@
 use flynn_controller_client::Endpoint;
 use flynn_discoverd_client::{Client, View};
 use flynn_types::discoverd::EventKind;
+use flynn_types::secret::Secret;
 use tokio::sync::watch;
 
 /// The service of controllers in discoverd.
@@ -11,7 +12,7 @@ const SERVICE: &str = "controller";
 const AUTH_KEY: &str = "AUTH_KEY";
 
 /// Publishes the controllers in discoverd until all receivers are dropped. `key` overrides the keys in their metadata.
-pub async fn locate(client: Client, key: Option<String>, endpoints: watch::Sender<Vec<Endpoint>>) {
+pub async fn locate(client: Client, key: Option<Secret>, endpoints: watch::Sender<Vec<Endpoint>>) {
     let mut watch = client.watch(SERVICE);
     let mut complete = false;
     loop {
@@ -22,11 +23,11 @@ pub async fn locate(client: Client, key: Option<String>, endpoints: watch::Sende
         // The view is incomplete until the first replay has finished.
         complete |= event.kind == EventKind::Current;
         if complete {
-            let now = endpoints_of(watch.view(), key.as_deref());
-            endpoints.send_if_modified(|known| {
-                let differ = *known != now;
-                *known = now;
-                differ
+            let now = endpoints_of(watch.view(), key.as_ref().map(|key| key.expose().as_str()));
+            endpoints.send_if_modified(|current| {
+                let is_changed = *current != now;
+                *current = now;
+                is_changed
             });
         }
     }

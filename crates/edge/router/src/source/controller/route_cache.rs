@@ -26,10 +26,10 @@ const MAX_WRITE_DELAY: Duration = Duration::from_secs(10);
 
 /// Why the cache cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum KeptError {
-    #[error("read the kept routes in {}", path.display())]
+pub enum RouteCacheError {
+    #[error("read the route cache {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("{} holds no kept routes", path.display())]
+    #[error("{} holds no valid route cache", path.display())]
     Syntax { path: PathBuf, source: serde_json::Error },
     #[error("{} is of version {version}, this router knows only {VERSION}", path.display())]
     Version { path: PathBuf, version: u32 },
@@ -49,7 +49,7 @@ struct Document {
 }
 
 #[derive(Serialize)]
-struct Written<'a> {
+struct DocumentRef<'a> {
     version: u32,
     routes: Vec<&'a Route>,
 }
@@ -70,46 +70,46 @@ impl RouteCache {
     ///
     /// # Errors
     /// Fails if the file is unreadable, malformed or of an unknown version.
-    pub async fn read(&self) -> Result<Option<Vec<Route>>, KeptError> {
+    pub async fn read(&self) -> Result<Option<Vec<Route>>, RouteCacheError> {
         let path = || self.path.clone();
         let bytes = match tokio::fs::read(&self.path).await {
             Ok(bytes) => bytes,
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(KeptError::Read { path: path(), source }),
+            Err(source) => return Err(RouteCacheError::Read { path: path(), source }),
         };
         let document: Document =
-            serde_json::from_slice(&bytes).map_err(|source| KeptError::Syntax { path: path(), source })?;
+            serde_json::from_slice(&bytes).map_err(|source| RouteCacheError::Syntax { path: path(), source })?;
         if document.version != VERSION {
-            return Err(KeptError::Version { path: path(), version: document.version });
+            return Err(RouteCacheError::Version { path: path(), version: document.version });
         }
         let route = |text: &RawValue| {
             let route = serde_json::from_str::<Route>(text.get());
-            route.inspect_err(|err| error!(%err, path = %self.path.display(), "kept route is left out")).ok()
+            route.inspect_err(|err| error!(%err, path = %self.path.display(), "skipping an invalid cached route")).ok()
         };
         Ok(Some(document.routes.iter().filter_map(|text| route(text)).collect()))
     }
 
     /// Starts the background task that writes the cache.
-    pub(super) fn keeper(self) -> Keeper {
-        let (told, routes) = watch::channel(None);
-        Keeper { told, _writer: AbortOnDropHandle::new(tokio::spawn(write_all(self.path, routes))) }
+    pub(super) fn start_writer(self) -> CacheWriter {
+        let (updates, routes) = watch::channel(None);
+        CacheWriter { updates, _writer: AbortOnDropHandle::new(tokio::spawn(write_all(self.path, routes))) }
     }
 }
 
 /// Holds all routes and passes them to the background task.
-pub(super) struct Keeper {
+pub(super) struct CacheWriter {
     /// `None` until the first full list.
-    told: watch::Sender<Option<Routes>>,
+    updates: watch::Sender<Option<Routes>>,
     _writer: AbortOnDropHandle<()>,
 }
 
-impl Keeper {
-    pub(super) fn all(&self, routes: &[Route]) {
+impl CacheWriter {
+    pub(super) fn replace_all(&self, routes: &[Route]) {
         let routes: Routes = routes.iter().map(|route| (route.id.clone(), Arc::new(route.clone()))).collect();
-        self.told.send_if_modified(|known| {
-            let differ = known.as_ref() != Some(&routes);
-            *known = Some(routes);
-            differ
+        self.updates.send_if_modified(|current| {
+            let is_changed = current.as_ref() != Some(&routes);
+            *current = Some(routes);
+            is_changed
         });
     }
 
@@ -122,32 +122,33 @@ impl Keeper {
     }
 
     fn change(&self, change: impl FnOnce(&mut Routes)) {
-        self.told.send_if_modified(|known| known.as_mut().map(change).is_some());
+        self.updates.send_if_modified(|current| current.as_mut().map(change).is_some());
     }
 }
 
 /// Writes updates until the sender is dropped.
-async fn write_all(path: PathBuf, mut told: watch::Receiver<Option<Routes>>) {
+async fn write_all(path: PathBuf, mut updates: watch::Receiver<Option<Routes>>) {
     let mut failed = false;
-    while told.changed().await.is_ok() {
-        let Some(routes) = told.borrow_and_update().clone() else { continue };
-        let (to, begin) = (path.clone(), Instant::now());
-        let written = tokio::task::spawn_blocking(move || write(&to, &routes)).await;
-        match written.unwrap_or_else(|err| Err(io::Error::other(err))) {
+    while updates.changed().await.is_ok() {
+        let Some(routes) = updates.borrow_and_update().clone() else { continue };
+        let to = path.clone();
+        let start = Instant::now();
+        let written = flynn_tasks::blocking(move || write(&to, &routes)).await;
+        match written.flatten() {
             Ok(()) => failed = false,
             // Log only once: every write fails while the disk is full.
             Err(err) if !std::mem::replace(&mut failed, true) => {
-                error!(%err, path = %path.display(), "routes cannot be kept: a restart while no controller answers would be without");
+                error!(%err, path = %path.display(), "cannot write the route cache: a restart will need the controller");
             }
             Err(_) => {}
         }
-        tokio::time::sleep((begin.elapsed() * WRITE_DELAY_FACTOR).min(MAX_WRITE_DELAY)).await;
+        tokio::time::sleep((start.elapsed() * WRITE_DELAY_FACTOR).min(MAX_WRITE_DELAY)).await;
     }
 }
 
 fn write(path: &Path, routes: &Routes) -> io::Result<()> {
     let text =
-        serde_json::to_vec(&Written { version: VERSION, routes: routes.values().map(|route| &**route).collect() })?;
+        serde_json::to_vec(&DocumentRef { version: VERSION, routes: routes.values().map(|route| &**route).collect() })?;
     AtomicFile::new(path).private().concurrent().write(text)
 }
 
@@ -161,10 +162,10 @@ mod tests {
         Route { id: id.into(), domain: format!("{id}.example.com"), service: "s".into(), ..Route::default() }
     }
 
-    async fn until_kept(kept: &RouteCache, ids: &[&str]) {
+    async fn wait_until_cached(cache: &RouteCache, ids: &[&str]) {
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(20);
         loop {
-            let read = kept.read().await.unwrap().unwrap_or_default();
+            let read = cache.read().await.unwrap().unwrap_or_default();
             if read.iter().map(|route| &*route.id).eq(ids.iter().copied()) {
                 return;
             }
@@ -174,34 +175,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_told_is_kept_for_its_owner_only() {
+    async fn routes_are_cached_in_a_private_file() {
         let folder = tempfile::tempdir().unwrap();
-        let kept = RouteCache::new(folder.path().join("routes.json"));
-        assert_eq!(kept.read().await.unwrap(), None);
-        let keeper = kept.clone().keeper();
-        keeper.set(&route("before-any-list"));
-        keeper.all(&[route("a"), route("b")]);
-        until_kept(&kept, &["a", "b"]).await;
-        keeper.set(&route("c"));
-        keeper.remove("a");
-        until_kept(&kept, &["b", "c"]).await;
-        assert_eq!(std::fs::metadata(&kept.path).unwrap().permissions().mode() & 0o777, 0o600);
+        let cache = RouteCache::new(folder.path().join("routes.json"));
+        assert_eq!(cache.read().await.unwrap(), None);
+        let cache_writer = cache.clone().start_writer();
+        cache_writer.set(&route("before-any-list"));
+        cache_writer.replace_all(&[route("a"), route("b")]);
+        wait_until_cached(&cache, &["a", "b"]).await;
+        cache_writer.set(&route("c"));
+        cache_writer.remove("a");
+        wait_until_cached(&cache, &["b", "c"]).await;
+        assert_eq!(std::fs::metadata(&cache.path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing unfinished is left");
     }
 
     #[tokio::test]
-    async fn a_route_that_means_nothing_harms_no_other_and_a_file_that_does_says_so() {
+    async fn an_invalid_route_is_skipped_and_an_invalid_file_fails() {
         let folder = tempfile::tempdir().unwrap();
-        let kept = RouteCache::new(folder.path().join("routes.json"));
+        let cache = RouteCache::new(folder.path().join("routes.json"));
         // As version 1 writes it.
         let golden = r#"{"version":1,"routes":[{"type":"quic","id":"a"},{"type":"http","id":"b","service":"s","leader":false,"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z","domain":"b.example.com"}]}"#;
-        std::fs::write(&kept.path, golden).unwrap();
-        assert_eq!(kept.read().await.unwrap(), Some(vec![route("b")]));
-        write(&kept.path, &[("b".to_owned(), Arc::new(route("b")))].into()).unwrap();
-        assert_eq!(std::fs::read_to_string(&kept.path).unwrap(), golden.replace(r#"{"type":"quic","id":"a"},"#, ""));
+        std::fs::write(&cache.path, golden).unwrap();
+        assert_eq!(cache.read().await.unwrap(), Some(vec![route("b")]));
+        write(&cache.path, &[("b".to_owned(), Arc::new(route("b")))].into()).unwrap();
+        assert_eq!(std::fs::read_to_string(&cache.path).unwrap(), golden.replace(r#"{"type":"quic","id":"a"},"#, ""));
         for (text, reason) in [("", "holds no"), (r#"{"version":2}"#, "version 2")] {
-            std::fs::write(&kept.path, text).unwrap();
-            let err = kept.read().await.unwrap_err().to_string();
+            std::fs::write(&cache.path, text).unwrap();
+            let err = cache.read().await.unwrap_err().to_string();
             assert!(err.contains(reason), "{err}");
         }
     }

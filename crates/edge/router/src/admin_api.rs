@@ -1,0 +1,84 @@
+//! The router's own API: status, events, metrics. Plain HTTP, for the cluster only.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use flynn_telemetry::{METRICS_CONTENT_TYPE, Metrics};
+use futures_util::StreamExt as _;
+use serde::Deserialize;
+
+use crate::shared_state::Shared;
+
+#[derive(Clone)]
+struct Api {
+    shared: Arc<Shared>,
+    metrics: Metrics,
+    version: Arc<str>,
+}
+
+pub(crate) fn api(shared: Arc<Shared>, metrics: Metrics, version: &str) -> Router {
+    Router::new()
+        .route("/.well-known/status", get(status))
+        .route("/metrics", get(serve_metrics))
+        .route("/events", get(events))
+        // Bootstrap treats a 404 as the sign that the router is up.
+        .fallback(not_found)
+        .method_not_allowed_fallback(not_found)
+        .with_state(Api { shared, metrics, version: version.into() })
+}
+
+async fn status(State(api): State<Api>) -> Response {
+    let reason = unhealthy_reason(&api.shared);
+    let mut data = serde_json::json!({
+        "status": if reason.is_none() { "healthy" } else { "unhealthy" },
+        "version": &*api.version,
+    });
+    let status = if reason.is_none() { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
+    if let Some(reason) = reason {
+        data["detail"] = serde_json::json!({ "reason": reason });
+    }
+    let text = serde_json::to_string_pretty(&serde_json::json!({ "data": data })).unwrap_or_default() + "\n";
+    (status, [(header::CONTENT_TYPE, "application/json")], text).into_response()
+}
+
+/// Returns why the router is unhealthy, or `None` if it is healthy.
+fn unhealthy_reason(shared: &Shared) -> Option<String> {
+    if !shared.snapshot.load().synced {
+        return Some("the routes are not known yet".into());
+    }
+    if shared.is_draining() {
+        return Some("the router is shutting down".into());
+    }
+    let outage =
+        shared.controller_status.disconnected_for().filter(|lost| *lost >= shared.settings.limits.controller_outage)?;
+    Some(format!("no controller has answered for {} s: routes may be old", outage.as_secs()))
+}
+
+async fn serve_metrics(State(api): State<Api>) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], api.metrics.encode())
+}
+
+#[derive(Deserialize)]
+struct EventParams {
+    /// Comma-separated event names.
+    #[serde(default)]
+    types: String,
+}
+
+/// Streams events of the requested types. Without any type, it sends only keep-alives.
+async fn events(State(api): State<Api>, Query(params): Query<EventParams>) -> Response {
+    let types: Vec<String> = params.types.split(',').map(|name| name.trim().to_owned()).collect();
+    let events = api.shared.events.subscribe();
+    let matching =
+        events.filter(move |event| std::future::ready(types.iter().any(|name| name == event.event.as_str())));
+    flynn_http::sse_every(matching.map(Ok::<_, Infallible>), api.shared.settings.limits.event_keep_alive)
+}
+
+async fn not_found() -> impl IntoResponse {
+    (StatusCode::NOT_FOUND, [(header::CONTENT_TYPE, "text/plain; charset=utf-8")], "404 page not found\n")
+}

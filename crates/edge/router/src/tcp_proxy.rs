@@ -1,0 +1,174 @@
+//! TCP routes: one listener each, bound while the route exists.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{debug, info, warn};
+
+use crate::accept_loop::{Accepted, accept_all};
+use crate::backend::dial;
+use crate::backend::health::{BackendFailure, InFlight};
+use crate::http::{Traffic, copy_both_ways};
+use crate::proxy_protocol::header;
+use crate::shared_state::Shared;
+use crate::validated_route::TcpRoute;
+use crate::watchdog::Activity;
+use crate::worker_context::Worker;
+
+/// Pause before a port that could not be bound is tried again.
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Opens and closes listeners to match this worker's TCP routes, until the router drains.
+pub(crate) async fn serve_routes(
+    worker: Rc<Worker>,
+    mut changed: watch::Receiver<()>,
+    index: usize,
+    worker_count: usize,
+) {
+    let mut listeners: BTreeMap<u16, DropGuard> = BTreeMap::new();
+    let mut running = JoinSet::new();
+    let draining = worker.shared.draining.clone();
+    loop {
+        let ports: Vec<u16> = worker.shared.snapshot.load().tcp.keys().copied().collect();
+        listeners.retain(|port, _| {
+            let has_route = ports.contains(port);
+            if !has_route {
+                worker.sockets.close(worker.shared.settings.listen_tcp, *port);
+            }
+            has_route
+        });
+        for port in ports.into_iter().filter(|port| usize::from(*port) % worker_count == index) {
+            listeners.entry(port).or_insert_with(|| {
+                let stop = CancellationToken::new();
+                let listening = listen(Rc::clone(&worker), port);
+                let stopped = stop.clone();
+                running.spawn_local(async move { stopped.run_until_cancelled(listening).await });
+                stop.drop_guard()
+            });
+        }
+        tokio::select! {
+            change = changed.changed() => if change.is_err() { return },
+            () = draining.cancelled() => break,
+            Some(_ended) = running.join_next() => {}
+        }
+    }
+    // Connections in the accept queues are still served.
+    while running.join_next().await.is_some() {}
+}
+
+/// Accepts connections on one port. Each looks up the route, so a change applies to the next connection.
+async fn listen(worker: Rc<Worker>, port: u16) {
+    let bound = worker.shared.draining.run_until_cancelled(bind(&worker, port)).await;
+    let Some(listeners) = bound else { return };
+    info!(port, "listening for a TCP route");
+    let accepting = listeners
+        .into_iter()
+        .map(|listener| accept_all(&worker, listener, port, |accepted| connection(Rc::clone(&worker), accepted, port)));
+    futures_util::future::join_all(accepting).await;
+}
+
+/// Binds a port, however long it takes until it is free.
+async fn bind(worker: &Worker, port: u16) -> Vec<TcpListener> {
+    loop {
+        match worker.sockets.open(worker.shared.settings.listen_tcp, port, 1) {
+            Ok((_, shares)) => return shares.into_iter().flatten().collect(),
+            Err(err) => warn!(port, %err, "error binding to port (check if another service is listening on it)"),
+        }
+        tokio::time::sleep(BIND_RETRY_DELAY).await;
+    }
+}
+
+/// Proxies a client to the first backend that accepts. Closes the client's connection if none does.
+async fn connection(worker: Rc<Worker>, accepted: Accepted, port: u16) {
+    let Accepted { stream: mut client, peer, .. } = accepted;
+    let shared = &worker.shared;
+    worker.heartbeat.set_activity(Activity::Tcp);
+    let Some(route) = shared.snapshot.load().tcp.get(&port).cloned() else { return };
+    let mut record = ConnectionRecord::new(shared, &route, peer);
+    let Some((in_flight, mut backend)) = connect(shared, &route).await else { return };
+    record.backend = Some(in_flight);
+    let joined = async {
+        if let Some(version) = route.proxy_header {
+            backend.write_all(&header(version, peer, client.local_addr()?)).await?;
+        }
+        copy_both_ways(&mut client, &mut backend, &record.traffic).await
+    };
+    let result: Option<io::Result<()>> = shared.force_close.run_until_cancelled(joined).await;
+    if let Some(Err(err)) = result {
+        let host_addr = record.backend.as_ref().map(|backend| backend.0.address.to_string());
+        debug!(client_addr = %peer, host_addr, %err, proxy = "tcp", "connection failed");
+    }
+}
+
+/// Tries each backend once and returns the first that accepts.
+async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, TcpStream)> {
+    let mut tried = Vec::new();
+    loop {
+        let in_flight = route.service.choose(route.leader, None, &tried)?;
+        let backend = Arc::clone(&in_flight.0);
+        match dial(backend.address, shared.settings.limits.dial).await {
+            Ok(stream) => {
+                backend.record_success();
+                return Some((in_flight, stream));
+            }
+            Err(err) => {
+                backend.record_failure(BackendFailure::Connect);
+                shared.metrics.dials_failed.inc();
+                let service = &*route.service.name;
+                warn!(service, addr = %backend.address, %err, attempt = tried.len(), proxy = "tcp", "dial failed");
+                tried.push(backend.id);
+            }
+        }
+    }
+}
+
+/// Counts a connection in the metrics, and writes it to the access log on drop.
+struct ConnectionRecord<'a> {
+    shared: &'a Shared,
+    route: &'a TcpRoute,
+    peer: SocketAddr,
+    start: Instant,
+    backend: Option<InFlight>,
+    traffic: Traffic,
+}
+
+impl<'a> ConnectionRecord<'a> {
+    fn new(shared: &'a Shared, route: &'a TcpRoute, peer: SocketAddr) -> Self {
+        shared.metrics.tcp_connections.inc();
+        route.metrics.start();
+        Self { shared, route, peer, start: Instant::now(), backend: None, traffic: Traffic::default() }
+    }
+}
+
+impl Drop for ConnectionRecord<'_> {
+    fn drop(&mut self) {
+        let (received, sent) = (self.traffic.to_backend.get(), self.traffic.to_client.get());
+        self.shared.metrics.tcp_connections.dec();
+        self.route.metrics.finish_tcp(received, sent);
+        if !self.shared.settings.access_log {
+            return;
+        }
+        info!(
+            target: "flynn_router::access",
+            service = &*self.route.service.name,
+            route = &*self.route.id,
+            client_addr = %self.peer,
+            job.id = self.backend.as_ref().map(|backend| &*backend.0.instance.job_id),
+            addr = self.backend.as_ref().map(|backend| backend.0.address.to_string()),
+            received_bytes = received,
+            sent_bytes = sent,
+            duration = ?self.start.elapsed(),
+            proxy = "tcp",
+            "connection complete"
+        );
+    }
+}
