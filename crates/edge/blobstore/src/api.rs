@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::keys::Keys;
 use crate::path;
 use crate::respond::plan;
-use crate::store::{ContentSource, Store};
+use crate::store::{BlobSource, Store};
 
 const OFFSET: &str = "blobstore-offset";
 const COPY_FROM: &str = "blobstore-copy-from";
@@ -30,23 +30,23 @@ struct Shared {
 }
 
 pub(crate) fn router(store: Store, keys: Keys, version: String) -> Router {
-    let peers = volumes::answer::router(store.volumes());
+    let peers = volumes::peer_api::router(store.volumes());
     let shared = Shared { store: Arc::new(store), keys, version };
-    Router::new().route("/.well-known/status", routing::get(status)).fallback(answer).with_state(shared).merge(peers)
+    Router::new().route("/.well-known/status", routing::get(status)).fallback(handle).with_state(shared).merge(peers)
 }
 
 async fn status(State(shared): State<Shared>) -> Response {
     let health = match shared.store.check().await {
         Ok(()) => Health::Healthy,
         Err(err) => {
-            warn!(err = &err as &dyn std::error::Error, "the database does not answer");
+            warn!(err = &err as &dyn std::error::Error, "the database does not respond");
             Health::Unhealthy
         }
     };
     flynn_http::status(&Status::new(health, &shared.version))
 }
 
-async fn answer(State(shared): State<Shared>, request: Request) -> Result<Response, Error> {
+async fn handle(State(shared): State<Shared>, request: Request) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
     let name = path::name_of(parts.uri.path())?;
     if !shared.keys.allow(&parts.method, &name, &parts.headers) {
@@ -88,9 +88,9 @@ async fn root(store: &Store, parts: &Parts) -> Result<Response, Error> {
 
 async fn get(store: &Store, name: &str, headers: &HeaderMap, send_file: &SendFile) -> Result<Response, Error> {
     let opened = match store.open(name).await? {
-        ContentSource::Here(opened) => opened,
-        // The store evaluates conditions and ranges: clients send them there, too.
-        ContentSource::Elsewhere(url) => {
+        BlobSource::Direct(opened) => opened,
+        // The object store evaluates conditions and ranges: clients repeat these headers after the redirect.
+        BlobSource::Redirect(url) => {
             return Ok((StatusCode::FOUND, [(header::LOCATION, url.as_str())]).into_response());
         }
     };

@@ -1,4 +1,4 @@
-//! What can go wrong, and how it is answered.
+//! Errors and their HTTP responses.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use http::{StatusCode, header};
 use uuid::Uuid;
 
 use crate::backend::BackendError;
-use crate::backend::volumes::NoPlace;
+use crate::backend::volumes::PlacementError;
 use crate::path::InvalidPath;
 
 #[derive(Debug, thiserror::Error)]
@@ -22,7 +22,7 @@ pub(crate) enum Error {
     Exists,
     #[error("the file has {size} bytes, so nothing can be appended at {offset}")]
     Offset { size: i64, offset: i64 },
-    #[error("Blobstore-Offset is no offset: {0:?}")]
+    #[error("Blobstore-Offset is not a valid offset: {0:?}")]
     InvalidOffset(String),
     #[error(transparent)]
     Path(#[from] InvalidPath),
@@ -39,12 +39,12 @@ pub(crate) enum Error {
     },
     #[error("the bucket {bucket} of the backend {backend} is unavailable: {reason}")]
     Unavailable { backend: String, bucket: String, reason: String },
-    #[error("the client broke off")]
+    #[error("the client aborted the upload")]
     Body(#[source] axum::Error),
     #[error("the client sent nothing for {0} s")]
-    Silent(u64),
-    #[error("measure what the client sent")]
-    Measure(#[source] tokio::task::JoinError),
+    ClientTimeout(u64),
+    #[error("hash or forward the data")]
+    Task(#[source] io::Error),
     #[error("ask the database")]
     Database(#[from] sqlx::Error),
     #[error("use the content {object}")]
@@ -60,9 +60,9 @@ pub(crate) enum Error {
         err: object_store::Error,
     },
     #[error("the object {object} has {stored} bytes at the store, and {size} were sent")]
-    Shortened { object: Uuid, size: u64, stored: u64 },
+    ObjectSizeMismatch { object: Uuid, size: u64, stored: u64 },
     #[error(transparent)]
-    NoPlace(#[from] NoPlace),
+    Placement(#[from] PlacementError),
     #[error("use a volume of the host {host}")]
     Peer {
         host: String,
@@ -70,19 +70,19 @@ pub(crate) enum Error {
         source: ClientError,
     },
     #[error("the host {host} has {stored} bytes of a content, and {size} were sent")]
-    Cut { host: String, size: u64, stored: u64 },
+    Truncated { host: String, size: u64, stored: u64 },
     #[error("no host that is up has the content {object}")]
     Unreachable { object: Uuid },
     #[error("the content of {name} is not what was recorded")]
     Damaged { name: String },
-    #[error("what was written of {name} reads differently")]
-    Differs { name: String },
+    #[error("the new copy of {name} does not match what was written")]
+    VerificationFailed { name: String },
     #[error("the file has changed meanwhile")]
     Changed,
-    #[error("the file is not what the request says that it replaces")]
+    #[error("the file does not meet the request's precondition")]
     Precondition,
     #[error("the upload has taken longer than two days")]
-    Late,
+    UploadExpired,
 }
 
 impl Error {
@@ -92,55 +92,57 @@ impl Error {
             Self::Path(_) => StatusCode::BAD_REQUEST,
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
             Self::Precondition => StatusCode::PRECONDITION_FAILED,
-            Self::NoPlace(NoPlace::Full { .. }) => StatusCode::INSUFFICIENT_STORAGE,
-            Self::NoPlace(NoPlace::Away { .. }) | Self::Peer { .. } | Self::Cut { .. } | Self::Unreachable { .. } => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
-            Self::Database(_) | Self::Content { .. } | Self::Object { .. } if self.passes() => {
+            Self::Placement(PlacementError::Full { .. }) => StatusCode::INSUFFICIENT_STORAGE,
+            Self::Placement(PlacementError::TooFewHosts { .. })
+            | Self::Peer { .. }
+            | Self::Truncated { .. }
+            | Self::Unreachable { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Database(_) | Self::Content { .. } | Self::Object { .. } if self.is_transient() => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Self::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            // Offsets and names too: existing clients know nothing else.
+            // Includes wrong offsets and name conflicts, because existing clients expect 500 for them.
             Self::Exists
             | Self::Offset { .. }
             | Self::InvalidOffset(_)
             | Self::UnknownBackend(_)
             | Self::Unusable { .. }
             | Self::Body(_)
-            | Self::Silent(_)
-            | Self::Measure(_)
+            | Self::ClientTimeout(_)
+            | Self::Task(_)
             | Self::Database(_)
             | Self::Content { .. }
             | Self::Object { .. }
-            | Self::Shortened { .. }
+            | Self::ObjectSizeMismatch { .. }
             | Self::Damaged { .. }
-            | Self::Differs { .. }
+            | Self::VerificationFailed { .. }
             | Self::Changed
-            | Self::Late => StatusCode::INTERNAL_SERVER_ERROR,
+            | Self::UploadExpired => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 
-    /// Whether the same request may succeed later without anybody's help.
-    pub(crate) fn passes(&self) -> bool {
+    /// Whether the same request may succeed later without intervention.
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Self::Database(err) => database_passes(err),
-            Self::Object { err, .. } => store_passes(err),
+            Self::Database(err) => is_transient_database_error(err),
+            Self::Object { err, .. } => is_transient_store_error(err),
             Self::Unavailable { .. } => true,
-            // Uploads tell what the store said in the words of files.
+            // Uploads wrap the store's error in an `io::Error`.
             Self::Content { err, .. } => {
                 let inner = err.get_ref().and_then(|err| err.downcast_ref::<object_store::Error>());
-                inner.is_some_and(store_passes)
+                inner.is_some_and(is_transient_store_error)
             }
             _ => false,
         }
     }
 }
 
-/// A server that is away, ends, changes its role, or is short of something.
-fn database_passes(err: &sqlx::Error) -> bool {
+/// Whether the server is unreachable, shutting down, failing over, or short of a resource other than disk space.
+fn is_transient_database_error(err: &sqlx::Error) -> bool {
     match err {
         sqlx::Error::Io(_) | sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed | sqlx::Error::Protocol(_) => true,
-        // PostgreSQL's manual, appendix A: connections, rollbacks, resources, intervention, locks, read-only transactions.
+        // PostgreSQL's manual, appendix A: connections, rollbacks, resources, intervention, locks, read-only
+        // transactions.
         sqlx::Error::Database(err) => err.code().is_some_and(|code| {
             let classes = ["08", "40", "53", "57"];
             let full = code == "53100";
@@ -150,9 +152,9 @@ fn database_passes(err: &sqlx::Error) -> bool {
     }
 }
 
-/// The store's client has tried for a minute whatever might pass: what is left is a store that does not answer, or one
-/// that refuses.
-fn store_passes(err: &object_store::Error) -> bool {
+/// The client library has already retried for a minute. `Generic` means that the store did not respond; other errors
+/// are refusals.
+fn is_transient_store_error(err: &object_store::Error) -> bool {
     matches!(err, object_store::Error::Generic { .. })
 }
 
@@ -179,7 +181,7 @@ impl IntoResponse for Error {
                 });
                 ([(header::RETRY_AFTER, "1")], Failure(error)).into_response()
             }
-            // Nobody else can help.
+            // Only the operator can fix these, so the response includes the cause.
             _ if matches!(self, Self::UnknownBackend(_) | Self::Unusable { .. }) => {
                 Failure(ApiError::internal(flynn_types::error::with_causes(&self))).into_response()
             }

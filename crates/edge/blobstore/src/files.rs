@@ -1,8 +1,8 @@
 //! The table `files`.
 //!
-//! `deleted_at` says since when a content is of no use: it is null for files. A content outside of the database has its row
-//! before it exists, with a time far ahead, and until it is gone: whatever ends in between, a row says what is left. What
-//! was moved and is kept until somebody cleans up has `infinity`.
+//! `deleted_at` is the time from which a blob may be removed; it is null for live files. A blob outside of the database
+//! gets its row, with a time far ahead, before it is written, and keeps it until it is removed. So a crash never leaves
+//! a blob without a row. Migrated blobs that are kept until the next `cleanup` have `infinity`.
 
 use std::time::Duration;
 
@@ -13,17 +13,16 @@ use sqlx::{FromRow, PgConnection, Row as _};
 use uuid::Uuid;
 
 use crate::backend::POSTGRES;
-use crate::digest::{Digest, Hash};
+use crate::digest::{Digest, HashAlgorithm};
 
-/// A content that has no name after this many hours does not get one, and is removed.
-const HOURS: i32 = 48;
+/// An upload that has no name after this many hours expires and is removed.
+const UPLOAD_EXPIRY_HOURS: i32 = 48;
 
-/// A file that is there.
+/// A live file.
 #[derive(Clone, Debug)]
 pub(crate) struct File {
     pub(crate) file_id: Uuid,
     pub(crate) name: String,
-    /// Of its content.
     pub(crate) content_type: String,
     pub(crate) size: i64,
     pub(crate) digest: Option<Digest>,
@@ -33,27 +32,27 @@ pub(crate) struct File {
     external_id: Option<Uuid>,
 }
 
-/// Where a content is.
+/// Where a blob is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ContentLocation {
+pub(crate) enum BlobLocation {
     LargeObject(Oid),
     /// In the backend that the row names.
     Object(Uuid),
 }
 
-/// Size and digest of a content.
+/// Size and digest of a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Measured {
+pub(crate) struct Checksum {
     pub(crate) size: i64,
     /// `None` only when the Go implementation has recorded none.
     pub(crate) digest: Option<Digest>,
 }
 
-/// Where a content is that is to get a name.
+/// The location of an uploaded blob that has no name yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Arrived<'a> {
+pub(crate) enum UploadedBlob<'a> {
     LargeObject(Oid),
-    /// [`reserve`] has made the row.
+    /// [`reserve`] has created the row.
     Object {
         row: Uuid,
         backend: &'a str,
@@ -61,18 +60,18 @@ pub(crate) enum Arrived<'a> {
     },
 }
 
-/// What becomes of a content that was moved.
+/// Decides whether a migration keeps the source blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Old {
-    /// It stays until somebody cleans up.
+    /// It stays until the next `cleanup`.
     Kept,
-    /// It goes.
+    /// It is removed.
     Removed,
 }
 
-/// A content outside of the database that no name leads to.
+/// A blob outside of the database that no file refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unnamed {
+pub(crate) struct Orphan {
     pub(crate) row: Uuid,
     pub(crate) backend: String,
     pub(crate) object: Uuid,
@@ -91,7 +90,7 @@ impl FromRow<'_, PgRow> for File {
             name: row.try_get("name")?,
             content_type: row.try_get("type")?,
             size: row.try_get("size")?,
-            digest: digest("sha512", Hash::Sha512)?.or(digest("sha256", Hash::Sha256)?),
+            digest: digest("sha512", HashAlgorithm::Sha512)?.or(digest("sha256", HashAlgorithm::Sha256)?),
             updated_at: row.try_get("updated_at")?,
             backend: row.try_get("backend")?,
             file_oid: row.try_get("file_oid")?,
@@ -100,42 +99,42 @@ impl FromRow<'_, PgRow> for File {
     }
 }
 
-impl Measured {
-    /// As the columns have it: one of the two is null.
+impl Checksum {
+    /// Returns the values of the columns `sha512` and `sha256`. At most one is set.
     fn digests(&self) -> (Option<&[u8]>, Option<&[u8]>) {
         let digest = |hash| Digest::of(self.digest.as_ref(), hash);
-        (digest(Hash::Sha512), digest(Hash::Sha256))
+        (digest(HashAlgorithm::Sha512), digest(HashAlgorithm::Sha256))
     }
 }
 
 impl File {
-    /// `None` when the row tells none, as after a write that a Go process never ended.
-    pub(crate) fn place(&self) -> Option<ContentLocation> {
+    /// Returns `None` if the row has no location, as after a write that a Go process never finished.
+    pub(crate) fn location(&self) -> Option<BlobLocation> {
         if self.backend == POSTGRES {
-            self.file_oid.map(ContentLocation::LargeObject)
+            self.file_oid.map(BlobLocation::LargeObject)
         } else {
-            self.external_id.map(ContentLocation::Object)
+            self.external_id.map(BlobLocation::Object)
         }
     }
 
-    pub(crate) fn measured(&self) -> Measured {
-        Measured { size: self.size, digest: self.digest.clone() }
+    pub(crate) fn checksum(&self) -> Checksum {
+        Checksum { size: self.size, digest: self.digest.clone() }
     }
 
-    /// Whether this is the same file with the same content. Contents only ever grow in their place.
-    pub(crate) fn is_still(&self, earlier: &Self) -> bool {
+    /// Whether this is the same file with the same data. Appending is the only in-place change, so the size suffices.
+    pub(crate) fn is_unchanged_since(&self, earlier: &Self) -> bool {
         self.file_id == earlier.file_id && self.size == earlier.size
     }
 }
 
-/// The file of a name.
+/// Returns the live file with this name.
 pub(crate) async fn find(connection: &mut PgConnection, name: &str) -> Result<Option<File>, sqlx::Error> {
     let query = format!("SELECT {COLUMNS} FROM files WHERE name = $1 AND deleted_at IS NULL");
     sqlx::query_as(sqlx::AssertSqlSafe(query)).bind(name).fetch_optional(connection).await
 }
 
-/// The next files behind a name, in the order of names, that begin with `prefix` and are not in `backend`.
-pub(crate) async fn elsewhere(
+/// Returns the next files after `after`, ordered by name, that start with `prefix` and are not in `backend`.
+pub(crate) async fn unmigrated(
     connection: &mut PgConnection,
     backend: &str,
     prefix: &str,
@@ -150,8 +149,8 @@ pub(crate) async fn elsewhere(
     query.bind(after).bind(limit).fetch_all(connection).await
 }
 
-/// How many files [`elsewhere`] gives in all.
-pub(crate) async fn count_elsewhere(
+/// Counts the files that [`unmigrated`] returns over all pages.
+pub(crate) async fn count_unmigrated(
     connection: &mut PgConnection,
     backend: &str,
     prefix: &str,
@@ -160,13 +159,13 @@ pub(crate) async fn count_elsewhere(
     sqlx::query_scalar(count).bind(backend).bind(prefix).fetch_one(connection).await
 }
 
-/// Makes all who change this name wait for each other until the transaction ends.
+/// Locks a name against other writers until the transaction ends.
 pub(crate) async fn lock_name(connection: &mut PgConnection, name: &str) -> Result<(), sqlx::Error> {
     let lock = sqlx::query("SELECT pg_advisory_xact_lock(hashtextextended($1, 0))");
     lock.bind(name).execute(connection).await.map(drop)
 }
 
-/// Makes the row of a content outside of the database that is about to be written. Returns its id.
+/// Creates the row of a blob outside of the database that is about to be written. Returns its id.
 pub(crate) async fn reserve(
     connection: &mut PgConnection,
     name: &str,
@@ -178,74 +177,81 @@ pub(crate) async fn reserve(
         "INSERT INTO files (name, type, backend, external_id, deleted_at)
          VALUES ($1, $2, $3, $4, now() + make_interval(hours => $5)) RETURNING file_id",
     );
-    insert.bind(name).bind(content_type).bind(backend).bind(object).bind(HOURS).fetch_one(connection).await
+    insert
+        .bind(name)
+        .bind(content_type)
+        .bind(backend)
+        .bind(object)
+        .bind(UPLOAD_EXPIRY_HOURS)
+        .fetch_one(connection)
+        .await
 }
 
-/// Gives a name to a content; the caller has locked the name. Returns what has lost its name; `None` when the content has
-/// taken too long.
+/// Assigns a name, which the caller has locked, to a blob. Returns the blobs it replaces, or `None` if the upload has
+/// expired.
 pub(crate) async fn assign_name(
     connection: &mut PgConnection,
     name: &str,
     content_type: &str,
-    measured: &Measured,
-    arrived: Arrived<'_>,
-) -> Result<Option<Vec<Unnamed>>, sqlx::Error> {
-    let unnamed = sqlx::query_as(
+    checksum: &Checksum,
+    uploaded: UploadedBlob<'_>,
+) -> Result<Option<Vec<Orphan>>, sqlx::Error> {
+    let orphaned = sqlx::query_as(
         "UPDATE files SET deleted_at = now() WHERE name = $1 AND deleted_at IS NULL
          RETURNING file_id, backend, external_id",
     );
-    let unnamed: Vec<Row> = unnamed.bind(name).fetch_all(&mut *connection).await?;
-    let (sha512, sha256) = measured.digests();
-    let named = match arrived {
-        Arrived::LargeObject(oid) => {
+    let orphaned: Vec<Row> = orphaned.bind(name).fetch_all(&mut *connection).await?;
+    let (sha512, sha256) = checksum.digests();
+    let named = match uploaded {
+        UploadedBlob::LargeObject(oid) => {
             let insert = sqlx::query(
                 "INSERT INTO files (name, type, size, sha512, sha256, backend, file_oid)
                  VALUES ($1, $2, $3, $4, $5, $6, $7)",
             );
-            let insert = insert.bind(name).bind(content_type).bind(measured.size).bind(sha512).bind(sha256);
+            let insert = insert.bind(name).bind(content_type).bind(checksum.size).bind(sha512).bind(sha256);
             insert.bind(POSTGRES).bind(oid).execute(connection).await?
         }
-        Arrived::Object { row, .. } => {
-            // An hour is more than this transaction takes: whoever cleans up now leaves the row alone.
+        UploadedBlob::Object { row, .. } => {
+            // This transaction takes less than an hour, so a concurrent cleanup cannot select the row.
             let update = sqlx::query(
                 "UPDATE files
                  SET deleted_at = NULL, size = $2, sha512 = $3, sha256 = $4, created_at = now(), updated_at = now()
                  WHERE file_id = $1 AND deleted_at > clock_timestamp() + interval '1 hour'",
             );
-            update.bind(row).bind(measured.size).bind(sha512).bind(sha256).execute(connection).await?
+            update.bind(row).bind(checksum.size).bind(sha512).bind(sha256).execute(connection).await?
         }
     };
-    Ok((named.rows_affected() == 1).then(|| outside(unnamed)))
+    Ok((named.rows_affected() == 1).then(|| external_orphans(orphaned)))
 }
 
-/// Records that a content has grown in its place.
+/// Records an in-place append.
 pub(crate) async fn record_append(
     connection: &mut PgConnection,
     file: Uuid,
-    measured: &Measured,
+    checksum: &Checksum,
 ) -> Result<(), sqlx::Error> {
-    // What the Go implementation recorded of its hash is of the shorter content.
+    // The hash state that the Go implementation recorded no longer matches the blob.
     let update = sqlx::query(
         "UPDATE files SET size = $2, sha512 = $3, sha256 = $4, sha512_state = NULL, updated_at = now()
          WHERE file_id = $1",
     );
-    let (sha512, sha256) = measured.digests();
-    update.bind(file).bind(measured.size).bind(sha512).bind(sha256).execute(connection).await.map(drop)
+    let (sha512, sha256) = checksum.digests();
+    update.bind(file).bind(checksum.size).bind(sha512).bind(sha256).execute(connection).await.map(drop)
 }
 
-/// Records that the content of a file has moved, with all else as it was. The old content is of no use after `grace`.
-/// Returns what is of no use at once; `None` when there is no such file any more.
+/// Points a file at its migrated blob. The old blob may be removed after `grace`. Returns the blobs to remove now, or
+/// `None` if the file was deleted.
 pub(crate) async fn record_move(
     connection: &mut PgConnection,
     file: &File,
-    measured: &Measured,
-    to: Arrived<'_>,
+    checksum: &Checksum,
+    to: UploadedBlob<'_>,
     old: Old,
     grace: Duration,
-) -> Result<Option<Vec<Unnamed>>, sqlx::Error> {
+) -> Result<Option<Vec<Orphan>>, sqlx::Error> {
     let (backend, oid, object) = match to {
-        Arrived::LargeObject(oid) => (POSTGRES, Some(oid), None),
-        Arrived::Object { row, backend, object } => {
+        UploadedBlob::LargeObject(oid) => (POSTGRES, Some(oid), None),
+        UploadedBlob::Object { row, backend, object } => {
             sqlx::query("DELETE FROM files WHERE file_id = $1").bind(row).execute(&mut *connection).await?;
             (backend, None, Some(object))
         }
@@ -254,12 +260,12 @@ pub(crate) async fn record_move(
         "UPDATE files SET backend = $2, file_oid = $3, external_id = $4, sha512 = $5, sha256 = $6
          WHERE file_id = $1 AND deleted_at IS NULL",
     );
-    let (sha512, sha256) = measured.digests();
+    let (sha512, sha256) = checksum.digests();
     let update = update.bind(file.file_id).bind(backend).bind(oid).bind(object).bind(sha512).bind(sha256);
     if update.execute(&mut *connection).await?.rows_affected() == 0 {
         return Ok(None);
     }
-    if let (Some(ContentLocation::LargeObject(oid)), Old::Removed) = (file.place(), old) {
+    if let (Some(BlobLocation::LargeObject(oid)), Old::Removed) = (file.location(), old) {
         sqlx::query("SELECT lo_unlink($1)").bind(oid).execute(connection).await?;
         return Ok(Some(Vec::new()));
     }
@@ -271,20 +277,20 @@ pub(crate) async fn record_move(
     let insert = insert.bind(&file.name).bind(&file.content_type).bind(file.size).bind(&file.backend);
     let insert = insert.bind(file.file_oid).bind(file.external_id).bind(old == Old::Kept).bind(grace.as_secs_f64());
     let left: Row = insert.fetch_one(connection).await?;
-    Ok(Some(if old == Old::Removed && grace.is_zero() { outside(vec![left]) } else { Vec::new() }))
+    Ok(Some(if old == Old::Removed && grace.is_zero() { external_orphans(vec![left]) } else { Vec::new() }))
 }
 
-/// Takes the name from a file and from all below it. Returns what has lost its name.
-pub(crate) async fn remove_name(connection: &mut PgConnection, name: &str) -> Result<Vec<Unnamed>, sqlx::Error> {
+/// Deletes a file and all files below it. Returns the orphaned blobs.
+pub(crate) async fn remove_name(connection: &mut PgConnection, name: &str) -> Result<Vec<Orphan>, sqlx::Error> {
     let update = sqlx::query_as(
         "UPDATE files SET deleted_at = now()
          WHERE deleted_at IS NULL AND (name = $1 OR starts_with(name, $1 || '/'))
          RETURNING file_id, backend, external_id",
     );
-    Ok(outside(update.bind(name).fetch_all(connection).await?))
+    Ok(external_orphans(update.bind(name).fetch_all(connection).await?))
 }
 
-/// What a directory holds: files, and directories with `/` at the end.
+/// Lists a directory. Subdirectories end in `/`.
 pub(crate) async fn list(connection: &mut PgConnection, directory: &str) -> Result<Vec<String>, sqlx::Error> {
     let prefix = if directory == "/" { "/".to_owned() } else { format!("{directory}/") };
     let query = sqlx::query_scalar(
@@ -297,15 +303,15 @@ pub(crate) async fn list(connection: &mut PgConnection, directory: &str) -> Resu
     query.bind(prefix).fetch_all(connection).await
 }
 
-/// The next contents outside of the database that are of no use any more, behind a row; with those that are kept when
-/// `old` says that they go.
+/// Returns the next removable blobs outside of the database, after the row `after`. Includes those that a migration
+/// kept if `old` is [`Old::Removed`].
 pub(crate) async fn orphans(
     connection: &mut PgConnection,
     old: Old,
     after: Uuid,
     limit: i64,
-) -> Result<Vec<Unnamed>, sqlx::Error> {
-    // Nothing of ours makes two rows with one content; a file must not suffer if others did.
+) -> Result<Vec<Orphan>, sqlx::Error> {
+    // We never create two rows for one blob, but a live file must survive if another program did.
     let query = sqlx::query_as(
         "SELECT file_id, backend, external_id FROM files
          WHERE file_id > $1 AND backend <> $2 AND external_id IS NOT NULL
@@ -314,7 +320,7 @@ pub(crate) async fn orphans(
          ORDER BY file_id LIMIT $4",
     );
     let query = query.bind(after).bind(POSTGRES).bind(old == Old::Removed).bind(limit);
-    Ok(outside(query.fetch_all(connection).await?))
+    Ok(external_orphans(query.fetch_all(connection).await?))
 }
 
 /// Removes up to `limit` large objects that were kept when their files moved. Returns how many.
@@ -326,20 +332,20 @@ pub(crate) async fn unlink_kept(connection: &mut PgConnection, limit: i64) -> Re
     Ok(update.bind(limit).execute(connection).await?.rows_affected())
 }
 
-/// Makes a content that gets no name useless now instead of later.
-pub(crate) async fn give_up(connection: &mut PgConnection, row: Uuid) -> Result<(), sqlx::Error> {
+/// Expires a failed upload now, so that the next cleanup removes it.
+pub(crate) async fn expire_upload(connection: &mut PgConnection, row: Uuid) -> Result<(), sqlx::Error> {
     let update = sqlx::query("UPDATE files SET deleted_at = now() WHERE file_id = $1 AND deleted_at > now()");
     update.bind(row).execute(connection).await.map(drop)
 }
 
-/// Forgets a content that is gone.
+/// Deletes the row of a removed blob.
 pub(crate) async fn forget(connection: &mut PgConnection, row: Uuid) -> Result<(), sqlx::Error> {
     let delete = sqlx::query("DELETE FROM files WHERE file_id = $1 AND deleted_at IS NOT NULL");
     delete.bind(row).execute(connection).await.map(drop)
 }
 
-/// Forgets deleted files whose contents were in the database, and went at once.
-pub(crate) async fn forget_all(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+/// Deletes the rows of deleted files whose large objects are already unlinked.
+pub(crate) async fn forget_unlinked(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     let delete = sqlx::query(
         "DELETE FROM files WHERE deleted_at <= now() AND file_oid IS NULL AND (external_id IS NULL OR backend = $1)",
     );
@@ -348,8 +354,8 @@ pub(crate) async fn forget_all(connection: &mut PgConnection) -> Result<(), sqlx
 
 type Row = (Uuid, String, Option<Uuid>);
 
-/// Large objects are gone with their names (trigger `delete_file`).
-fn outside(rows: Vec<Row>) -> Vec<Unnamed> {
+/// Keeps the blobs outside of the database. The trigger `delete_file` has already unlinked large objects.
+fn external_orphans(rows: Vec<Row>) -> Vec<Orphan> {
     let rows = rows.into_iter().filter(|(_, backend, _)| backend != POSTGRES);
-    rows.filter_map(|(row, backend, object)| Some(Unnamed { row, backend, object: object? })).collect()
+    rows.filter_map(|(row, backend, object)| Some(Orphan { row, backend, object: object? })).collect()
 }

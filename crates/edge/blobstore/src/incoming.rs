@@ -1,5 +1,6 @@
-//! The body of a request, in pieces.
+//! Reads request bodies in chunks and computes their checksums.
 
+use std::io;
 use std::time::Duration;
 
 use aws_lc_rs::digest::Context;
@@ -10,126 +11,125 @@ use http_body::Body as _;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::backend::PIECE;
-use crate::digest::{Digest, Hash};
+use crate::backend::CHUNK_SIZE;
+use crate::digest::{Digest, HashAlgorithm};
 use crate::error::Error;
-use crate::files::Measured;
+use crate::files::Checksum;
 
-/// Longest silence of a client.
+/// How long an uploading client may stall.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pieces that may wait to be measured: about two MiB.
-const WAITING: usize = 8;
+/// Chunks that may wait to be hashed: about two MiB.
+const HASH_QUEUE_CAPACITY: usize = 8;
 
-/// Gathers what comes to pieces of about [`PIECE`] bytes.
-pub(crate) struct Incoming {
+/// Regroups a request body into chunks of about [`CHUNK_SIZE`] bytes.
+pub(crate) struct ChunkedBody {
     body: BodyDataStream,
     length: u64,
-    gathered: BytesMut,
-    /// Came behind what is gathered, and is passed on without a copy.
+    buffer: BytesMut,
+    /// A large frame that follows `buffer`. It is returned without copying.
     large: Bytes,
-    ended: bool,
+    is_eof: bool,
 }
 
-impl Incoming {
+impl ChunkedBody {
     pub(crate) fn new(body: Body) -> Self {
         let length = body.size_hint().lower();
-        Self { body: body.into_data_stream(), length, gathered: BytesMut::new(), large: Bytes::new(), ended: false }
+        Self { body: body.into_data_stream(), length, buffer: BytesMut::new(), large: Bytes::new(), is_eof: false }
     }
 
-    /// Bytes that the client has announced; 0 when it has not.
+    /// Returns the length that the client announced, or 0.
     pub(crate) fn length(&self) -> u64 {
         self.length
     }
 
-    /// The next piece, or nothing at the end.
+    /// Returns the next chunk, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        while !self.ended && self.large.is_empty() && self.gathered.len() < PIECE {
+        while !self.is_eof && self.large.is_empty() && self.buffer.len() < CHUNK_SIZE {
             let next = tokio::time::timeout(IDLE_TIMEOUT, self.body.next()).await;
-            match next.map_err(|_| Error::Silent(IDLE_TIMEOUT.as_secs()))? {
-                Some(Ok(bytes)) if bytes.len() >= PIECE / 2 => self.large = bytes,
-                Some(Ok(bytes)) => self.gathered.extend_from_slice(&bytes),
+            match next.map_err(|_| Error::ClientTimeout(IDLE_TIMEOUT.as_secs()))? {
+                Some(Ok(bytes)) if bytes.len() >= CHUNK_SIZE / 2 => self.large = bytes,
+                Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
                 Some(Err(err)) => return Err(Error::Body(err)),
-                None => self.ended = true,
+                None => self.is_eof = true,
             }
         }
-        let piece =
-            if self.gathered.is_empty() { std::mem::take(&mut self.large) } else { self.gathered.split().freeze() };
-        Ok(Some(piece).filter(|piece| !piece.is_empty()))
+        let chunk = if self.buffer.is_empty() { std::mem::take(&mut self.large) } else { self.buffer.split().freeze() };
+        Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
     }
 }
 
-/// Size and digest of what has passed by.
+/// Computes the size and digest of a stream.
 #[derive(Clone)]
-pub(crate) struct Measure {
-    hash: Hash,
+pub(crate) struct Hasher {
+    hash: HashAlgorithm,
     digest: Context,
     size: u64,
 }
 
-impl Measure {
-    pub(crate) fn new(hash: Hash) -> Self {
+impl Hasher {
+    pub(crate) fn new(hash: HashAlgorithm) -> Self {
         Self { hash, digest: Context::new(hash.algorithm()), size: 0 }
     }
 
-    pub(crate) fn add(&mut self, piece: &[u8]) {
-        self.digest.update(piece);
-        self.size += piece.len() as u64;
+    pub(crate) fn add(&mut self, chunk: &[u8]) {
+        self.digest.update(chunk);
+        self.size += chunk.len() as u64;
     }
 
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    pub(crate) fn end(self) -> Measured {
+    pub(crate) fn finish(self) -> Checksum {
         let digest = Digest { hash: self.hash, bytes: self.digest.finish().as_ref().to_vec() };
-        Measured { size: position(self.size), digest: Some(digest) }
+        Checksum { size: position(self.size), digest: Some(digest) }
     }
 }
 
-/// A [`Measure`] taken by another thread: hashing takes longer than anything else that is done with a piece. The thread is held
-/// only while there are pieces, since clients may be slow.
-pub(crate) struct Measuring {
+/// Runs a [`Hasher`] on the blocking pool, because hashing is the slowest step of an upload. It holds a thread only
+/// while chunks are queued, since clients may be slow.
+pub(crate) struct BackgroundHasher {
     size: u64,
-    pieces: mpsc::Sender<Bytes>,
-    turn: JoinHandle<HashState>,
+    chunks: mpsc::Sender<Bytes>,
+    task: JoinHandle<HashState>,
 }
 
-/// What goes from thread to thread.
+/// The state that each hashing task passes to the next.
 struct HashState {
-    measure: Measure,
-    pieces: mpsc::Receiver<Bytes>,
+    hasher: Hasher,
+    chunks: mpsc::Receiver<Bytes>,
 }
 
 impl HashState {
-    fn begin(mut self) -> JoinHandle<Self> {
+    fn spawn(mut self) -> JoinHandle<Self> {
         tokio::task::spawn_blocking(move || {
-            while let Ok(piece) = self.pieces.try_recv() {
-                self.measure.add(&piece);
+            while let Ok(chunk) = self.chunks.try_recv() {
+                self.hasher.add(&chunk);
             }
             self
         })
     }
 }
 
-impl Measuring {
-    pub(crate) fn new(hash: Hash) -> Self {
-        let (sender, pieces) = mpsc::channel(WAITING);
-        Self { size: 0, pieces: sender, turn: HashState { measure: Measure::new(hash), pieces }.begin() }
+impl BackgroundHasher {
+    pub(crate) fn new(hash: HashAlgorithm) -> Self {
+        let (sender, chunks) = mpsc::channel(HASH_QUEUE_CAPACITY);
+        Self { size: 0, chunks: sender, task: HashState { hasher: Hasher::new(hash), chunks }.spawn() }
     }
 
-    /// Waits only when there is much that was not measured yet.
-    pub(crate) async fn add(&mut self, piece: Bytes) -> Result<(), Error> {
-        self.size += piece.len() as u64;
+    /// Queues a chunk. Waits only if the queue is full.
+    pub(crate) async fn add(&mut self, chunk: Bytes) -> Result<(), Error> {
+        self.size += chunk.len() as u64;
         loop {
             tokio::select! {
                 biased;
-                // `self` has the other end, or a thread that gives it back.
-                Ok(room) = self.pieces.reserve() => break room.send(piece),
-                turn = &mut self.turn => self.turn = turn.map_err(Error::Measure)?.begin(),
+                // Cannot fail: the receiver is in `self.task`, running or finished.
+                Ok(permit) = self.chunks.reserve() => break permit.send(chunk),
+                task = &mut self.task => self.task = task.map_err(|err| Error::Task(io::Error::other(err)))?.spawn(),
             }
         }
-        if self.turn.is_finished() {
-            self.next_turn().await?;
+        if self.task.is_finished() {
+            self.restart_task().await?;
         }
         Ok(())
     }
@@ -138,23 +138,23 @@ impl Measuring {
         self.size
     }
 
-    /// Size and digest of all so far.
-    pub(crate) async fn measured(&mut self) -> Result<Measured, Error> {
-        // The turn that has begun may have ended just before the last piece came.
-        self.next_turn().await?;
-        Ok(self.next_turn().await?.end())
+    /// Returns the size and digest of all chunks so far.
+    pub(crate) async fn checksum(&mut self) -> Result<Checksum, Error> {
+        // The current task may have finished just before the last chunk was queued.
+        self.restart_task().await?;
+        Ok(self.restart_task().await?.finish())
     }
 
-    /// Waits for the turn that has begun, and begins another. Returns what the first one found.
-    async fn next_turn(&mut self) -> Result<Measure, Error> {
-        let turn = (&mut self.turn).await.map_err(Error::Measure)?;
-        let found = turn.measure.clone();
-        self.turn = turn.begin();
-        Ok(found)
+    /// Waits for the current task and starts another. Returns the state between them.
+    async fn restart_task(&mut self) -> Result<Hasher, Error> {
+        let task = (&mut self.task).await.map_err(|err| Error::Task(io::Error::other(err)))?;
+        let snapshot = task.hasher.clone();
+        self.task = task.spawn();
+        Ok(snapshot)
     }
 }
 
-/// A size as the database counts.
+/// Converts a size to PostgreSQL's `bigint`.
 pub(crate) fn position(size: u64) -> i64 {
     i64::try_from(size).unwrap_or(i64::MAX)
 }

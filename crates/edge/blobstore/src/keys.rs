@@ -1,15 +1,16 @@
-//! Who may write, and who may read what. Hosts fetch layers by their addresses alone, which nobody guesses.
+//! Access control. Hosts fetch layers without a key, by URLs that cannot be guessed.
 
 use std::fmt;
 
 use base64::Engine as _;
+use flynn_types::secret::Secret;
 use http::{HeaderMap, Method, header};
 
-/// Keys that may do everything; without any, everybody may.
+/// Keys with full access. An empty list allows every request.
 #[derive(Clone, Default)]
-pub struct Keys(Vec<String>);
+pub struct Keys(Vec<Secret>);
 
-/// Without the keys.
+/// Prints only the number of keys.
 impl fmt::Debug for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} keys", self.0.len())
@@ -17,34 +18,36 @@ impl fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// From a list separated by commas: while keys are changed, there are two.
+    /// Parses a comma-separated list. It has two keys during a rotation.
     pub fn new(list: &str) -> Self {
-        Self(list.split(',').map(str::trim).filter(|key| !key.is_empty()).map(str::to_owned).collect())
+        Self(list.split(',').map(str::trim).filter(|key| !key.is_empty()).map(Secret::from).collect())
     }
 
-    /// Whether a request for a file may be answered: the key is the password of HTTP Basic, or a bearer's token.
+    /// Whether a request is authorized. The key is the HTTP Basic password or a bearer token.
     pub(crate) fn allow(&self, method: &Method, name: &str, headers: &HeaderMap) -> bool {
         let reads = !matches!(*method, Method::PUT | Method::DELETE);
         if self.0.is_empty() || reads && !is_private(method, name) {
             return true;
         }
-        let Some(given) = given(headers) else { return false };
-        // Takes equally long wherever keys differ.
+        let Some(presented) = request_key(headers) else { return false };
+        // Compares in constant time.
         self.0.iter().fold(false, |allowed, key| {
-            allowed | aws_lc_rs::constant_time::verify_slices_are_equal(key.as_bytes(), given.as_bytes()).is_ok()
+            allowed
+                | aws_lc_rs::constant_time::verify_slices_are_equal(key.expose().as_bytes(), presented.as_bytes())
+                    .is_ok()
         })
     }
 }
 
-/// The code of apps, what builds keep and say, and lists of names, by which all else would be found.
+/// Source code, build caches and build logs are private. So are listings, which would reveal all other names.
 fn is_private(method: &Method, name: &str) -> bool {
-    let folders = ["/repos/", "/builds/"];
+    let directories = ["/repos/", "/builds/"];
     name == "/" && method == Method::GET
-        || folders.iter().any(|folder| name.starts_with(folder))
+        || directories.iter().any(|directory| name.starts_with(directory))
         || name.ends_with("-cache.tgz")
 }
 
-fn given(headers: &HeaderMap) -> Option<String> {
+fn request_key(headers: &HeaderMap) -> Option<String> {
     let (kind, credentials) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     if kind.eq_ignore_ascii_case("bearer") {
         return Some(credentials.trim().to_owned());

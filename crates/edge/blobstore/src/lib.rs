@@ -1,13 +1,13 @@
-//! The blob store: files by name over HTTP. Names and digests are in PostgreSQL,
-//! content is there too, as large objects, or in another backend.
+//! The blob store: files by name over HTTP. Names and digests are in PostgreSQL. A file's data, its blob, is a large
+//! object there or lies in another backend.
 //!
-//! [`serve`] runs it. `api` answers requests, `files` is the table, `backend` has the contents, `store` does what a
-//! request asks for, so that names and contents agree. [`migrate`] moves contents between backends while they are served,
-//! [`clean_up`] removes what it and others have left.
+//! [`serve`] runs it. `api` handles requests, `files` queries the table, `backend` stores blobs, and `store` keeps
+//! names and blobs consistent. [`migrate`] moves blobs between backends while they are served, and [`clean_up`] removes
+//! orphaned blobs.
 //!
-//! **Invariant:** a name leads to one whole content, the old or the new one, however a change ends.
-//! **Invariant:** a content outside of the database has a row before it exists, and until it is gone.
-//! **Invariant:** no content is ever in memory, only pieces of it.
+//! **Invariant:** a name refers to one complete blob, the old or the new one, even if a change fails.
+//! **Invariant:** a blob outside of the database has a row before it exists, and until it is gone.
+//! **Invariant:** no blob is ever in memory, only chunks of it.
 
 #![forbid(unsafe_code)]
 

@@ -1,11 +1,11 @@
 //! Moving files to the default backend, and cleaning up: by the blob store itself, or when an operator orders it.
 //!
-//! Both may be broken off at any moment, and run again, also by several at once, while the blob store serves.
+//! Both are safe to interrupt, to repeat and to run concurrently while the blob store serves requests.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -17,27 +17,27 @@ use crate::serve::{Config, ServeError, open};
 use crate::store::Store;
 
 /// Files that are looked up at once.
-const FILES: i64 = 500;
-/// Files that the blob store itself moves at a time. Requests come first.
-const IN_BACKGROUND: usize = 2;
-/// After failures, the time until the next try grows up to this many times the usual one.
-const MAX_BACKOFF: u32 = 60;
+const PAGE_SIZE: i64 = 500;
+/// Low, so that background migration does not slow requests down.
+const BACKGROUND_CONCURRENCY: usize = 2;
+/// After failures, the retry delay grows up to this multiple of the interval.
+const MAX_BACKOFF_FACTOR: u32 = 60;
 
-/// What is to be moved.
+/// The options of a migration.
 #[derive(Clone, Debug)]
 pub struct Migration {
     /// Files at a time.
     pub concurrency: usize,
-    /// Beginning of their names.
+    /// Only files whose names start with this are moved.
     pub prefix: String,
-    /// What becomes of the contents in the old backends.
+    /// Whether the source blobs are kept.
     pub old: Old,
 }
 
-/// Where progress is told, a line at a time.
+/// Receives progress, one line at a time.
 pub type Report<'a> = &'a (dyn Fn(&str) + Sync);
 
-/// Moves all files that are not where new contents go. Returns how many could not be moved; `None` when it was broken off.
+/// Moves files to the default backend. Returns how many could not be moved, or `None` if it was interrupted.
 pub async fn migrate(
     config: &Config,
     migration: &Migration,
@@ -51,33 +51,34 @@ pub async fn migrate(
     Ok(moved.map(|pass| pass.errors))
 }
 
-/// What became of a pass over all files.
+/// The result of one pass over all files.
 #[derive(Default)]
-struct Pass {
+struct PassSummary {
     moved: usize,
     errors: usize,
     first_error: Option<String>,
 }
 
-/// What is done with files behind one whose backend does not answer.
+/// Whether a pass continues after a transient backend failure.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WhenUnavailable {
     Continue,
     Stop,
 }
 
-/// Moves files to the default backend whenever some are elsewhere, until it is dropped. Of all instances, one does.
-pub(crate) async fn keep_moving(store: &Store, interval: Duration) {
-    let backoff = || Backoff::new(interval, interval * MAX_BACKOFF);
-    let (mut after_errors, mut pause) = (backoff(), interval);
+/// Periodically moves files to the default backend, until the future is dropped. Only one instance migrates at a time.
+pub(crate) async fn migrate_periodically(store: &Store, interval: Duration) {
+    let backoff = || Backoff::new(interval, interval * MAX_BACKOFF_FACTOR);
+    let mut after_errors = backoff();
+    let mut pause = interval;
     loop {
         tokio::time::sleep(pause).await;
         pause = match move_in_background(store).await {
-            Ok(Pass { errors: 0, .. }) => {
+            Ok(PassSummary { errors: 0, .. }) => {
                 after_errors = backoff();
                 interval
             }
-            Ok(Pass { errors, first_error, .. }) => {
+            Ok(PassSummary { errors, first_error, .. }) => {
                 warn!(errors, reason = first_error, "some files could not be moved to the default backend yet");
                 after_errors.pause()
             }
@@ -90,15 +91,16 @@ pub(crate) async fn keep_moving(store: &Store, interval: Duration) {
     }
 }
 
-async fn move_in_background(store: &Store) -> Result<Pass, Error> {
-    let (count, to) = (store.count_elsewhere("").await?, store.default_backend());
+async fn move_in_background(store: &Store) -> Result<PassSummary, Error> {
+    let count = store.count_unmigrated("").await?;
+    let to = store.default_backend();
     if count == 0 {
-        return Ok(Pass::default());
+        return Ok(PassSummary::default());
     }
     // Held to the end of this pass.
-    let Some(_lock) = store.lock_moves().await? else { return Ok(Pass::default()) };
+    let Some(_lock) = store.lock_moves().await? else { return Ok(PassSummary::default()) };
     info!(count, to, "moving files to the default backend");
-    let migration = Migration { concurrency: IN_BACKGROUND, prefix: String::new(), old: Old::Removed };
+    let migration = Migration { concurrency: BACKGROUND_CONCURRENCY, prefix: String::new(), old: Old::Removed };
     let pass = move_all(store, &migration, WhenUnavailable::Stop, &|line| debug!("{line}")).await?;
     info!(moved = pass.moved, to, "moved files to the default backend");
     Ok(pass)
@@ -109,12 +111,15 @@ async fn move_all(
     migration: &Migration,
     when_unavailable: WhenUnavailable,
     report: Report<'_>,
-) -> Result<Pass, Error> {
-    let (mut after, number, pass) = (String::new(), AtomicUsize::new(0), Mutex::new(Pass::default()));
-    let (count, to) = (store.count_elsewhere(&migration.prefix).await?, store.default_backend());
+) -> Result<PassSummary, Error> {
+    let mut after = String::new();
+    let number = AtomicUsize::new(0);
+    let pass = Mutex::new(PassSummary::default());
+    let count = store.count_unmigrated(&migration.prefix).await?;
+    let to = store.default_backend();
     let stop = CancellationToken::new();
     while !stop.is_cancelled() {
-        let files = store.elsewhere(&migration.prefix, &after, FILES).await?;
+        let files = store.unmigrated(&migration.prefix, &after, PAGE_SIZE).await?;
         let Some(last) = files.last() else { break };
         after.clone_from(&last.name);
         let moves = stream::iter(files).for_each_concurrent(migration.concurrency.max(1), |file| {
@@ -123,7 +128,10 @@ async fn move_all(
                 if stop.is_cancelled() {
                     return;
                 }
-                let (name, id, size, from) = (&file.name, file.file_id, file.size, &file.backend);
+                let name = &file.name;
+                let id = file.file_id;
+                let size = file.size;
+                let from = &file.backend;
                 let number = number.fetch_add(1, Ordering::Relaxed) + 1;
                 report(&format!("[{number}/{count}] Moving {name} ({id}, {size} bytes) from {from} to {to}"));
                 let moved = store.relocate(name, migration.old).await;
@@ -132,7 +140,7 @@ async fn move_all(
                     pass.moved += 1;
                     return;
                 };
-                if err.passes() && when_unavailable == WhenUnavailable::Stop {
+                if err.is_transient() && when_unavailable == WhenUnavailable::Stop {
                     stop.cancel();
                 }
                 let error = format!("Error moving {name}: {}", flynn_types::error::with_causes(&err));
@@ -146,8 +154,8 @@ async fn move_all(
     Ok(pass.into_inner())
 }
 
-/// Removes what deleted and moved files have left, `concurrency` contents at a time. Returns how many could not be removed;
-/// `None` when it was broken off.
+/// Removes what deleted and moved files have left, `concurrency` blobs at a time. Returns how many could not be
+/// removed; `None` if it was interrupted.
 pub async fn clean_up(
     config: &Config,
     concurrency: usize,
@@ -157,9 +165,10 @@ pub async fn clean_up(
     let Some(store) = open(config, shutdown).await? else { return Ok(None) };
     let cleaned = shutdown.run_until_cancelled(store.clean_up(Old::Removed, concurrency)).await;
     store.close().await;
-    let Some((gone, left)) = cleaned.transpose().map_err(|err| ServeError::Contents(Box::new(err)))? else {
+    let Some((removed_count, failed_count)) = cleaned.transpose().map_err(|err| ServeError::Contents(Box::new(err)))?
+    else {
         return Ok(None);
     };
-    report(&format!("Removed {gone} contents, {left} could not be removed."));
-    Ok(Some(left))
+    report(&format!("Removed {removed_count} contents, {failed_count} could not be removed."));
+    Ok(Some(failed_count))
 }

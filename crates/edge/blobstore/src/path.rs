@@ -1,18 +1,18 @@
-//! Names of files, out of paths of requests.
+//! Converts request paths to file names.
 
-/// Longest name in bytes: an index holds them, which takes a little more than this.
-const LONGEST: usize = 2000;
+/// In bytes. The database's index accepts only slightly longer names.
+const MAX_NAME_LEN: usize = 2000;
 
-/// Why a path is no name.
+/// Why a path is not a valid name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidPath {
     #[error("the path is not UTF-8 without NUL")]
     Text,
-    #[error("the path is longer than {LONGEST} bytes")]
+    #[error("the path is longer than {MAX_NAME_LEN} bytes")]
     TooLong,
 }
 
-/// The name that a path stands for, decoded, with `//`, `.`, `..` and a `/` at the end removed: `/a/b`, or `/`.
+/// Returns the name that a path stands for, decoded, with `//`, `.`, `..` and a `/` at the end removed: `/a/b`, or `/`.
 pub(crate) fn name_of(path: &str) -> Result<String, InvalidPath> {
     let decoded = decode(path.as_bytes());
     let text = String::from_utf8(decoded).map_err(|_| InvalidPath::Text)?;
@@ -20,10 +20,10 @@ pub(crate) fn name_of(path: &str) -> Result<String, InvalidPath> {
         return Err(InvalidPath::Text);
     }
     let name = clean(&text);
-    if name.len() > LONGEST { Err(InvalidPath::TooLong) } else { Ok(name) }
+    if name.len() > MAX_NAME_LEN { Err(InvalidPath::TooLong) } else { Ok(name) }
 }
 
-/// An absolute path without detours.
+/// Normalizes a path and makes it absolute.
 pub(crate) fn clean(path: &str) -> String {
     let mut segments: Vec<&str> = Vec::new();
     for segment in path.split('/') {
@@ -36,20 +36,20 @@ pub(crate) fn clean(path: &str) -> String {
     format!("/{}", segments.join("/"))
 }
 
-/// Percent encoding; what is none stays as it is.
+/// Percent-decodes a path. Invalid escapes stay as they are.
 fn decode(path: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(path.len());
     let mut rest = path;
-    while let [first, behind @ ..] = rest {
-        let hex = behind.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
+    while let [first, tail @ ..] = rest {
+        let hex = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
         match hex.filter(|hex| *first == b'%' && hex.bytes().all(|digit| digit.is_ascii_hexdigit())) {
             Some(hex) => {
                 out.push(u8::from_str_radix(hex, 16).unwrap_or_default());
-                rest = &behind[2..];
+                rest = &tail[2..];
             }
             None => {
                 out.push(*first);
-                rest = behind;
+                rest = tail;
             }
         }
     }

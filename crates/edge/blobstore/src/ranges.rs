@@ -2,23 +2,24 @@
 
 use std::ops::Range;
 
-/// Most ranges that are answered one by one; with more, all is sent.
-const MOST: usize = 64;
+/// A request with more ranges gets the whole file.
+const MAX_RANGES: usize = 64;
 
-/// What is to be sent of a content.
+/// The parts of a file to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequestedRanges {
     All,
-    /// One or more ranges that lie within the content.
+    /// One or more ranges that lie within the blob.
     Parts(Vec<Range<u64>>),
-    /// Nothing that is there, or nothing that is understood.
+    /// The header is malformed, or all ranges lie beyond the end.
     Unsatisfiable,
 }
 
-/// Reads the header's value, for a content of `size` bytes.
-pub(crate) fn wanted(value: &str, size: u64) -> RequestedRanges {
+/// Reads the header's value, for a blob of `size` bytes.
+pub(crate) fn parse_ranges(value: &str, size: u64) -> RequestedRanges {
     let Some(list) = value.strip_prefix("bytes=") else { return RequestedRanges::Unsatisfiable };
-    let (mut parts, mut beyond) = (Vec::new(), false);
+    let mut parts = Vec::new();
+    let mut beyond = false;
     for text in list.split(',').map(str::trim).filter(|text| !text.is_empty()) {
         match range(text, size) {
             Some(range) if range.is_empty() => beyond = true,
@@ -29,19 +30,19 @@ pub(crate) fn wanted(value: &str, size: u64) -> RequestedRanges {
     let sum: u64 = parts.iter().map(|part| part.end - part.start).sum();
     match parts.len() {
         0 if beyond && size > 0 => RequestedRanges::Unsatisfiable,
-        // Who asks for more than there is, piece by piece, is better off with all of it.
+        // Send the whole file if there are no ranges, too many, or they add up to more than its size.
         0 => RequestedRanges::All,
-        count if count > MOST || sum > size => RequestedRanges::All,
+        count if count > MAX_RANGES || sum > size => RequestedRanges::All,
         _ => RequestedRanges::Parts(parts),
     }
 }
 
-/// `None` when it is no range; an empty one when it lies beyond the end.
+/// Returns `None` for a malformed range, and an empty range for one beyond the end.
 fn range(text: &str, size: u64) -> Option<Range<u64>> {
     let (first, last) = text.split_once('-')?;
     let number = |text: &str| {
         let digits = !text.is_empty() && text.bytes().all(|digit| digit.is_ascii_digit());
-        // More digits than fit are beyond every end.
+        // A number that overflows lies beyond the end of any file.
         digits.then(|| text.parse().unwrap_or(u64::MAX))
     };
     let (first, last) = (first.trim(), last.trim());
@@ -83,9 +84,9 @@ mod tests {
             ("bytes=-5", 0, RequestedRanges::All),
             ("bytes=-0", 10, RequestedRanges::Unsatisfiable),
         ] {
-            assert_eq!(wanted(value, size), expected, "{value} of {size}");
+            assert_eq!(parse_ranges(value, size), expected, "{value} of {size}");
         }
         let many = format!("bytes={}", vec!["0-0"; 65].join(","));
-        assert_eq!(wanted(&many, 1000), RequestedRanges::All);
+        assert_eq!(parse_ranges(&many, 1000), RequestedRanges::All);
     }
 }

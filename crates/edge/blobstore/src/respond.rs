@@ -1,4 +1,4 @@
-//! What is answered to a GET or HEAD of a file. Decides; sends nothing.
+//! Plans the response to a GET or HEAD of a file, without I/O.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -7,18 +7,18 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use uuid::Uuid;
 
-use crate::conditions::{Validators, Verdict, http_date, judge};
+use crate::conditions::{Validators, Verdict, evaluate, http_date};
 use crate::files::File;
-use crate::ranges::{RequestedRanges, wanted};
+use crate::ranges::{RequestedRanges, parse_ranges};
 
-/// A part of an answer's body.
+/// A part of a response body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Text(Bytes),
     Content(Range<u64>),
 }
 
-/// An answer.
+/// A planned response.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) status: StatusCode,
@@ -31,14 +31,14 @@ impl Plan {
         Self { status, headers: HeaderMap::new(), parts: VecDeque::new() }
     }
 
-    /// Names and numbers of ours are always valid; a content type may come from anywhere.
+    /// Skips invalid values. Only the content type can be one, because a client supplied it.
     fn set(&mut self, name: HeaderName, value: &str) {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.insert(name, value);
         }
     }
 
-    /// Of the body.
+    /// Returns the length of the body.
     pub(crate) fn length(&self) -> u64 {
         let lengths = self.parts.iter().map(|part| match part {
             Part::Text(text) => text.len() as u64,
@@ -48,16 +48,16 @@ impl Plan {
     }
 }
 
-/// The answer to a request with these headers.
+/// Plans the response to a request with these headers.
 pub(crate) fn plan(file: &File, headers: &HeaderMap) -> Plan {
     let validators = Validators::of(file);
     let size = u64::try_from(file.size).unwrap_or(0);
-    let mut plan = match judge(headers, &validators) {
+    let mut plan = match evaluate(headers, &validators) {
         Verdict::PreconditionFailed => Plan::new(StatusCode::PRECONDITION_FAILED),
         Verdict::NotModified => Plan::new(StatusCode::NOT_MODIFIED),
-        Verdict::Answer { ranges } => {
+        Verdict::Serve { ranges } => {
             let range = headers.get(header::RANGE).filter(|_| ranges).and_then(|value| value.to_str().ok());
-            content(&file.content_type, size, range.map_or(RequestedRanges::All, |value| wanted(value, size)))
+            content(&file.content_type, size, range.map_or(RequestedRanges::All, |value| parse_ranges(value, size)))
         }
     };
     plan.set(header::LAST_MODIFIED, &http_date(validators.modified));
@@ -67,8 +67,8 @@ pub(crate) fn plan(file: &File, headers: &HeaderMap) -> Plan {
     plan
 }
 
-fn content(content_type: &str, size: u64, wanted: RequestedRanges) -> Plan {
-    let mut plan = match wanted {
+fn content(content_type: &str, size: u64, requested: RequestedRanges) -> Plan {
+    let mut plan = match requested {
         RequestedRanges::Unsatisfiable => {
             let mut plan = Plan::new(StatusCode::RANGE_NOT_SATISFIABLE);
             plan.set(header::CONTENT_RANGE, &format!("bytes */{size}"));
@@ -101,10 +101,10 @@ fn multipart(content_type: &str, size: u64, ranges: &[Range<u64>]) -> Plan {
     let mut plan = Plan::new(StatusCode::PARTIAL_CONTENT);
     plan.set(header::CONTENT_TYPE, &format!("multipart/byteranges; boundary={boundary}"));
     for (at, range) in ranges.iter().enumerate() {
-        let begin = if at == 0 { "" } else { "\r\n" };
+        let separator = if at == 0 { "" } else { "\r\n" };
         let range_line = content_range(range, size);
         let head =
-            format!("{begin}--{boundary}\r\nContent-Range: {range_line}\r\nContent-Type: {content_type}\r\n\r\n");
+            format!("{separator}--{boundary}\r\nContent-Range: {range_line}\r\nContent-Type: {content_type}\r\n\r\n");
         plan.parts.push_back(Part::Text(head.into()));
         plan.parts.push_back(Part::Content(range.clone()));
     }

@@ -24,7 +24,7 @@ pub enum SchemaError {
 }
 
 /// Applies what is missing, each migration in a transaction of its own. The connection is not used for anything else.
-pub(crate) async fn bring_up_to_date(connection: &mut PgConnection) -> Result<(), SchemaError> {
+pub(crate) async fn migrate_schema(connection: &mut PgConnection) -> Result<(), SchemaError> {
     flynn_database::migrate_alone(connection, async |connection| {
         for (id, sql) in MIGRATIONS {
             let applied = flynn_database::apply_migration(&mut *connection, id..=id, sql).await;

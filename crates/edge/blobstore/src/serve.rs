@@ -18,24 +18,24 @@ use crate::backend::volumes::{Member, Volumes};
 use crate::backend::{BackendError, Backends};
 use crate::files::Old;
 use crate::keys::Keys;
-use crate::migrate::keep_moving;
-use crate::schema::{SchemaError, bring_up_to_date};
+use crate::migrate::migrate_periodically;
+use crate::schema::{SchemaError, migrate_schema};
 use crate::store::Store;
 use crate::{api, backup};
 
-/// How long uploads and downloads may go on at the end.
+/// How long uploads and downloads may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// Time between two looks for contents without names: a bucket that was away when something was to be removed may be back.
+/// How often to retry removing orphaned blobs, for example after a bucket was unreachable.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const SERVICE: &str = "blobstore";
 
-/// What a blob store is told.
+/// The configuration of a blob store.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub database: PgConnectOptions,
-    /// Where contents are.
+    /// Where blobs are.
     pub backends: Settings,
-    /// Who may write.
+    /// The keys that authorize writes and private reads.
     pub keys: Keys,
     /// Shown in the status.
     pub version: String,
@@ -48,7 +48,7 @@ pub struct Discovery {
     pub instance: Instance,
 }
 
-/// Why it does not run.
+/// Why the blob store failed to start or run.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     #[error("the database is not ready")]
@@ -57,7 +57,7 @@ pub enum ServeError {
     Schema(#[from] SchemaError),
     #[error(transparent)]
     Backend(#[from] BackendError),
-    #[error("tell backups where the names of files are")]
+    #[error("publish the database name for backups")]
     Announce(#[from] DiscoverdError),
     #[error("look for contents")]
     Contents(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -65,13 +65,14 @@ pub enum ServeError {
     Serve(#[from] io::Error),
 }
 
-/// Opens backends and database, which it waits for and brings up to date; `None` when `shutdown` is cancelled first.
+/// Waits for the database, migrates its schema, and opens the backends. Returns `None` if `shutdown` is cancelled
+/// first.
 pub(crate) async fn open(config: &Config, shutdown: &CancellationToken) -> Result<Option<Store>, ServeError> {
     let opening = async {
         let pool = flynn_database::pool(config.database.clone(), SERVICE);
         let connection = flynn_database::wait_writable(&pool).await.map_err(ServeError::Database)?;
-        // Not given back: it has other limits than those of requests.
-        bring_up_to_date(&mut connection.detach()).await?;
+        // Detached from the pool, because migrations use other timeouts than requests.
+        migrate_schema(&mut connection.detach()).await?;
         let backends = Backends::open(&config.backends, &pool).await?;
         Ok(Store::new(pool, backends))
     };
@@ -109,17 +110,17 @@ pub async fn serve(
     };
     let moving = async {
         if let Some(interval) = config.backends.move_interval {
-            keep_moving(&store, interval).await;
+            migrate_periodically(&store, interval).await;
         }
     };
-    let upkeep = join_all(volumes.iter().map(Volumes::keep));
-    let background = async { tokio::join!(clean_up(&store), moving, upkeep) };
+    let maintenance = join_all(volumes.iter().map(Volumes::maintain));
+    let background = async { tokio::join!(clean_up(&store), moving, maintenance) };
     let (served, (), _) = tokio::join!(serving, leaving, shutdown.run_until_cancelled(background));
     store.close().await;
     Ok(served?)
 }
 
-/// Where this instance is, for those like it.
+/// Returns the host and address by which peers know this instance.
 fn member(listener: &TcpListener, discovery: Option<&Discovery>) -> io::Result<Member> {
     let job = discovery.and_then(|discovery| discovery.instance.meta.get("FLYNN_JOB_ID"));
     let host = job.and_then(|job| Some(job.split_once('-')?.0.to_owned()));
@@ -136,7 +137,7 @@ fn member(listener: &TcpListener, discovery: Option<&Discovery>) -> io::Result<M
     Ok(Member { host, address })
 }
 
-/// Removes from time to time what could not be removed at once.
+/// Periodically refreshes the backend records and removes orphaned blobs.
 async fn clean_up(store: &Store) {
     let mut interval = tokio::time::interval(CLEANUP_INTERVAL);
     loop {
@@ -147,10 +148,10 @@ async fn clean_up(store: &Store) {
         }
         match store.clean_up(Old::Kept, 1).await {
             Ok((0, _)) => {}
-            Ok((contents, _)) => info!(contents, "removed contents without names"),
+            Ok((contents, _)) => info!(contents, "removed orphaned blobs"),
             Err(err) => {
                 let reason = flynn_types::error::with_causes(&err);
-                warn!(reason, "contents without names cannot be removed now");
+                warn!(reason, "cannot remove orphaned blobs: retrying");
             }
         }
     }

@@ -1,34 +1,34 @@
-//! What requests ask for, with names and contents in agreement.
+//! File operations that keep names and blobs consistent.
 //!
-//! A content is whole before it gets its name, and goes after it has lost it. What is left without a name when a process ends
-//! in between is never seen, and [`Store::clean_up`] removes it.
+//! A blob is complete before it gets its name, and is removed only after it has lost it. A crash in between leaves an
+//! orphan that clients never see and [`Store::clean_up`] removes.
 
-mod appending;
-mod cleaning;
+mod append;
+mod cleanup;
 mod draft;
-mod moving;
-mod reading;
+mod read;
+mod relocate;
 
-pub(crate) use self::reading::ContentSource;
+pub(crate) use self::read::BlobSource;
 
 use axum::body::Body;
 use http::HeaderMap;
 use sqlx::{PgPool, Postgres, Transaction};
 use tokio_util::task::TaskTracker;
 
-use self::draft::Purpose;
+use self::draft::Operation;
 use crate::backend::volumes::{Member, Volumes};
 use crate::backend::{BackendError, Backends};
 use crate::error::Error;
 use crate::files::{self, File};
-use crate::incoming::Incoming;
+use crate::incoming::ChunkedBody;
 
 /// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Store {
     pool: PgPool,
     backends: Backends,
-    /// Removing what got no name.
+    /// Tasks that remove failed uploads.
     tasks: TaskTracker,
 }
 
@@ -37,24 +37,24 @@ impl Store {
         Self { pool, backends, tasks: TaskTracker::new() }
     }
 
-    /// Takes part in backends whose contents are on volumes of instances.
+    /// Adds this instance's volume to each backend of type `volumes`.
     pub(crate) async fn join(&self, member: &Member) -> Result<(), BackendError> {
         self.backends.join(member).await
     }
 
-    /// Those backends.
+    /// Returns the backends of type `volumes`.
     pub(crate) fn volumes(&self) -> Vec<Volumes> {
         self.backends.volumes()
     }
 
-    /// Waits until what got no name is removed.
+    /// Waits until failed uploads are removed, then closes the pool.
     pub(crate) async fn close(&self) {
         self.tasks.close();
         self.tasks.wait().await;
         self.pool.close().await;
     }
 
-    /// Whether the database answers.
+    /// Fails unless the database responds.
     pub(crate) async fn check(&self) -> Result<(), sqlx::Error> {
         sqlx::query("SELECT 1").execute(&self.pool).await.map(drop)
     }
@@ -75,41 +75,41 @@ impl Store {
         headers: &HeaderMap,
         body: Body,
     ) -> Result<(), Error> {
-        let mut incoming = Incoming::new(body);
-        // Nothing is begun for a client that sends nothing.
+        let mut incoming = ChunkedBody::new(body);
+        // Reserve nothing until the client sends data.
         let first = incoming.next().await?;
         let mut draft = self.draft(name, content_type, self.backends.default(), None, incoming.length()).await?;
-        draft.take(first, incoming).await?;
-        self.settle(draft.finish().await?, Purpose::Replace(headers)).await
+        draft.write_body(first, incoming).await?;
+        self.commit(draft.finish().await?, Operation::Replace(headers)).await
     }
 
-    /// Gives a copy of a file a name that is free.
+    /// Copies a file. Fails if `to` exists.
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<(), Error> {
         let file = self.find(from).await?;
         if files::find(&mut *flynn_database::acquire(&self.pool).await?, to).await?.is_some() {
             return Err(Error::Exists);
         }
-        self.settle(self.duplicate(&file, to).await?, Purpose::Add).await
+        self.commit(self.duplicate(&file, to).await?, Operation::Add).await
     }
 
     /// Removes a file and everything below it.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
         let mut transaction = begin(&self.pool).await?;
-        let unnamed = files::remove_name(&mut transaction, name).await?;
+        let orphaned = files::remove_name(&mut transaction, name).await?;
         transaction.commit().await?;
-        self.remove(unnamed).await;
+        self.remove(orphaned).await;
         Ok(())
     }
 }
 
 async fn begin(pool: &PgPool) -> Result<Transaction<'static, Postgres>, Error> {
     let mut transaction = flynn_database::begin(pool).await?;
-    patient(&mut transaction).await?;
+    extend_idle_timeout(&mut transaction).await?;
     Ok(transaction)
 }
 
-/// Clients may be slow; how slow, is limited elsewhere.
-async fn patient(transaction: &mut Transaction<'static, Postgres>) -> Result<(), sqlx::Error> {
+/// Lets a transaction wait for a slow client. Clients have their own timeouts.
+async fn extend_idle_timeout(transaction: &mut Transaction<'static, Postgres>) -> Result<(), sqlx::Error> {
     let set = sqlx::query("SET LOCAL idle_in_transaction_session_timeout = '5min'");
     set.execute(&mut **transaction).await.map(drop)
 }

@@ -1,7 +1,8 @@
-//! All backends of a blob store: those of its settings, and those that contents are still in.
+//! All backends of a blob store: the configured ones, and earlier ones that still hold blobs.
 //!
-//! **Invariant:** settings of a backend are recorded before its first content, and until its last one is gone.
-//! **Invariant:** what was used before is used again, whether it answers or not; only a changed backend has to answer at the start.
+//! **Invariant:** a backend's settings are recorded before its first blob is written, and until its last is removed.
+//! **Invariant:** only a changed backend must respond at startup. An unchanged one is used even while it is
+//! unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,34 +12,34 @@ use parking_lot::RwLock;
 use sqlx::PgPool;
 use tracing::{info, warn};
 
-use super::records::{self, Naming, Record, StoredBackends};
+use super::records::{self, Record, RecordedName, StoredBackends};
 use super::settings::{Definition, Kind, Settings};
 use super::volumes::{Member, Volumes};
 use super::{Backend, BackendError, POSTGRES, bucket};
 use crate::error::Error;
 
-/// How long a changed backend may take to answer at the start.
+/// How long a changed backend may take to respond at startup.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// All backends besides [`POSTGRES`]. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Backends {
-    /// Name and backend of new contents; `None` is the database.
+    /// The backend for new blobs, with its name; `None` is the database.
     default: Option<(String, Backend)>,
     opened: Arc<RwLock<BTreeMap<String, Backend>>>,
-    /// Settings that this process was given, of those that are in use.
-    own: Arc<BTreeMap<String, Definition>>,
+    /// The active backends that this process's environment defines.
+    configured: Arc<BTreeMap<String, Definition>>,
     pool: PgPool,
 }
 
-/// Backends that are in use, by the names under which their contents are recorded.
+/// Backends that are in use, by the names under which their blobs are recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Used {
+struct ActiveBackends {
     default: String,
     backends: BTreeMap<String, Definition>,
-    /// Those that the settings name.
+    /// The backends that the settings name.
     configured: BTreeSet<String>,
-    /// Those that must answer, as they were not used like this before.
+    /// The backends that must respond at startup, because they are new, reconfigured or have become the default.
     changed: BTreeSet<String>,
 }
 
@@ -50,18 +51,18 @@ impl Backends {
             info!(name, "Configured additional backend: {name} ({kind})");
         }
         let used = loop {
-            let known = StoredBackends::read(&mut *flynn_database::acquire(pool).await?).await?;
-            let used = used(settings, &known, &same_stores(settings, &known, pool).await?);
+            let stored = StoredBackends::read(&mut *flynn_database::acquire(pool).await?).await?;
+            let used = active_backends(settings, &stored, &same_stores(settings, &stored, pool).await?);
             for name in &used.changed {
                 if let Some(definition) = used.backends.get(name) {
                     check(name, &definition.kind).await?;
                 }
             }
-            check_folder(&used, &known, pool).await?;
+            check_directory(&used, &stored, pool).await?;
             let mut transaction = flynn_database::begin(pool).await?;
             sqlx::query("LOCK TABLE backends IN EXCLUSIVE MODE").execute(&mut *transaction).await?;
-            // Others may have started meanwhile, and used the same names.
-            if StoredBackends::read(&mut transaction).await?.records == known.records {
+            // Another instance may have started meanwhile and recorded the same names.
+            if StoredBackends::read(&mut transaction).await?.records == stored.records {
                 records::save(&mut transaction, &used.backends, &used.default).await?;
                 transaction.commit().await?;
                 break used;
@@ -76,11 +77,16 @@ impl Backends {
             }
         }
         let default = opened.get(&used.default).map(|backend| (used.default, backend.clone()));
-        let own = used.backends.into_iter().filter(|(name, _)| used.configured.contains(name)).collect();
-        Ok(Self { default, opened: Arc::new(RwLock::new(opened)), own: Arc::new(own), pool: pool.clone() })
+        let configured = used.backends.into_iter().filter(|(name, _)| used.configured.contains(name)).collect();
+        Ok(Self {
+            default,
+            opened: Arc::new(RwLock::new(opened)),
+            configured: Arc::new(configured),
+            pool: pool.clone(),
+        })
     }
 
-    /// Backends whose contents are on volumes of instances like this one.
+    /// Returns the backends of type `volumes`.
     pub(crate) fn volumes(&self) -> Vec<Volumes> {
         let opened = self.opened.read();
         let volumes = opened.values().filter_map(|backend| match backend {
@@ -90,14 +96,14 @@ impl Backends {
         volumes.collect()
     }
 
-    /// Takes part in them with the volume of this instance.
+    /// Adds this instance's volume to each backend of type `volumes`.
     pub(crate) async fn join(&self, member: &Member) -> Result<(), BackendError> {
         for volumes in self.volumes() {
             let name = volumes.name().to_owned();
             match volumes.join(member).await {
                 Ok(()) => {}
                 Err(err) if name == self.default_name() => return Err(BackendError::Volume { name, err }),
-                // Files are moving away from it. Those that other instances have can still be read.
+                // Files are migrating out of this backend. Replicas on other instances stay readable.
                 Err(err) => {
                     warn!(name, err = &err as &dyn std::error::Error, "this instance has no volume for a backend")
                 }
@@ -106,7 +112,7 @@ impl Backends {
         Ok(())
     }
 
-    /// Where new contents go.
+    /// Returns the name of the backend for new blobs.
     pub(crate) fn default_name(&self) -> &str {
         self.default.as_ref().map_or(POSTGRES, |(name, _)| name)
     }
@@ -116,7 +122,7 @@ impl Backends {
         self.default.as_ref().map(|(name, backend)| (name.as_str(), backend))
     }
 
-    /// For this long do clients come for a content that was moved away: with addresses that they were given.
+    /// Returns how long a migrated blob must stay in this backend, because clients may hold signed URLs for it.
     pub(crate) fn grace(&self, name: &str) -> Duration {
         match self.opened.read().get(name) {
             Some(Backend::Bucket(_)) => bucket::SIGNED_URL_TTL + bucket::SIGNED_URL_TTL / 10,
@@ -124,9 +130,9 @@ impl Backends {
         }
     }
 
-    /// A backend besides the database, by the name that rows of contents have. Those of other processes' settings are opened
-    /// when they are first needed.
-    pub(crate) async fn of(&self, name: &str) -> Result<Backend, Error> {
+    /// Returns a backend other than the database by its recorded name. Opens backends that only other processes
+    /// configure on first use.
+    pub(crate) async fn get(&self, name: &str) -> Result<Backend, Error> {
         if let Some(backend) = self.opened.read().get(name) {
             return Ok(backend.clone());
         }
@@ -139,46 +145,45 @@ impl Backends {
         Ok(opened.entry(name.to_owned()).or_insert(backend).clone())
     }
 
-    /// Like [`Backends::of`]; `None` is the database.
+    /// Like [`Backends::get`]; `None` is the database.
     pub(crate) async fn find(&self, name: &str) -> Result<Option<Backend>, Error> {
-        if name == POSTGRES { Ok(None) } else { self.of(name).await.map(Some) }
+        if name == POSTGRES { Ok(None) } else { self.get(name).await.map(Some) }
     }
 
-    /// Records again what this process was given, and forgets the settings that nobody needs. A process of an earlier release
-    /// that starts again during a deployment records its own, but soon it is gone.
+    /// Records this process's settings again, and deletes unused ones. A process of an earlier release that restarts
+    /// during a deployment overwrites them with its own, but exits soon.
     pub(crate) async fn refresh_records(&self) -> Result<(), sqlx::Error> {
         let mut connection = flynn_database::acquire(&self.pool).await?;
-        records::save(&mut connection, &self.own, self.default_name()).await?;
+        records::save(&mut connection, &self.configured, self.default_name()).await?;
         records::forget_unused(&mut connection).await
     }
 }
 
-/// Decides which backends are in use, and under which names: the default, and those that have contents, be they configured or
-/// only recorded. Pure. `same_stores` are configured backends
-/// that are known under another address.
-fn used(settings: &Settings, known: &StoredBackends, same_stores: &BTreeSet<String>) -> Used {
-    let mut used = Used {
+/// Decides which backends are in use, and under which names: the default, and those that have blobs, be they configured
+/// or only recorded. Pure. `same_stores` are configured backends that are known under another address.
+fn active_backends(settings: &Settings, stored: &StoredBackends, same_stores: &BTreeSet<String>) -> ActiveBackends {
+    let mut used = ActiveBackends {
         default: POSTGRES.to_owned(),
         backends: BTreeMap::new(),
         configured: BTreeSet::new(),
         changed: BTreeSet::new(),
     };
     for (configured, definition) in &settings.backends {
-        let name = match known.name_of(configured, &definition.kind) {
-            Naming::Known(name) => name,
-            Naming::Moved { old, .. } if same_stores.contains(configured) => old,
-            Naming::Moved { new, .. } => new,
+        let name = match stored.name_of(configured, &definition.kind) {
+            RecordedName::Resolved(name) => name,
+            RecordedName::Moved { old, .. } if same_stores.contains(configured) => old,
+            RecordedName::Moved { new, .. } => new,
         };
         let is_default = *configured == settings.default;
-        if !is_default && !known.used.contains(&name) {
+        if !is_default && !stored.used.contains(&name) {
             continue; // it is opened when another process writes to it
         }
-        let as_before = match known.record(&name) {
+        let is_unchanged = match stored.record(&name) {
             Some(record) => record.definition.as_ref() == Some(definition) && (record.is_default || !is_default),
             // Versions that kept no records have used it.
-            None => known.used.contains(&name),
+            None => stored.used.contains(&name),
         };
-        if !as_before {
+        if !is_unchanged {
             used.changed.insert(name.clone());
         }
         if is_default {
@@ -190,7 +195,7 @@ fn used(settings: &Settings, known: &StoredBackends, same_stores: &BTreeSet<Stri
             used.backends.insert(name, definition.clone());
         }
     }
-    for record in known.records.iter().filter(|record| known.used.contains(&record.name)) {
+    for record in stored.records.iter().filter(|record| stored.used.contains(&record.name)) {
         if let Some(definition) = &record.definition {
             used.backends.entry(record.name.clone()).or_insert_with(|| definition.clone());
         }
@@ -198,16 +203,16 @@ fn used(settings: &Settings, known: &StoredBackends, same_stores: &BTreeSet<Stri
     used
 }
 
-/// Finds configured backends that have the contents of recorded ones with another address.
+/// Finds configured backends that hold the blobs of a recorded backend with a different endpoint.
 async fn same_stores(
     settings: &Settings,
-    known: &StoredBackends,
+    stored: &StoredBackends,
     pool: &PgPool,
 ) -> Result<BTreeSet<String>, BackendError> {
     let mut same = BTreeSet::new();
     for (configured, definition) in &settings.backends {
-        if let (Naming::Moved { old, .. }, Kind::Bucket(provider)) =
-            (known.name_of(configured, &definition.kind), &definition.kind)
+        if let (RecordedName::Moved { old, .. }, Kind::Bucket(provider)) =
+            (stored.name_of(configured, &definition.kind), &definition.kind)
         {
             let sample = records::sample(&mut *flynn_database::acquire(pool).await?, &old).await?;
             if sample.is_empty() {
@@ -220,18 +225,19 @@ async fn same_stores(
                 }
                 Ok(false) => {}
                 Err(err) if *configured == settings.default => return Err(err),
-                Err(err) => warn!(configured, err = &err as &dyn std::error::Error, "a backend does not answer"),
+                Err(err) => warn!(configured, err = &err as &dyn std::error::Error, "the backend does not respond"),
             }
         }
     }
     Ok(same)
 }
 
-/// Fails when the folder was for new contents until now, and is not here.
-async fn check_folder(used: &Used, known: &StoredBackends, pool: &PgPool) -> Result<(), BackendError> {
-    let is_left = |record: &&Record| record.is_default && record.name != used.default;
-    let Some(record) = known.records.iter().find(is_left) else { return Ok(()) };
-    let (name, definition) = (&record.name, record.definition.as_ref());
+/// Fails if the previous default backend is a directory whose blobs this process cannot read.
+async fn check_directory(used: &ActiveBackends, stored: &StoredBackends, pool: &PgPool) -> Result<(), BackendError> {
+    let was_default = |record: &&Record| record.is_default && record.name != used.default;
+    let Some(record) = stored.records.iter().find(was_default) else { return Ok(()) };
+    let name = &record.name;
+    let definition = record.definition.as_ref();
     let Some(Definition { kind: kind @ Kind::Local { path }, .. }) = definition else { return Ok(()) };
     let Backend::Local(local) = Backend::open(name, kind, pool)? else { return Ok(()) };
     let sample = records::sample(&mut *flynn_database::acquire(pool).await?, name).await?;
@@ -240,12 +246,16 @@ async fn check_folder(used: &Used, known: &StoredBackends, pool: &PgPool) -> Res
             return Ok(());
         }
     }
-    if sample.is_empty() { Ok(()) } else { Err(BackendError::LeftBehind { name: name.clone(), path: path.clone() }) }
+    if sample.is_empty() {
+        Ok(())
+    } else {
+        Err(BackendError::MissingDirectory { name: name.clone(), path: path.clone() })
+    }
 }
 
 async fn check(name: &str, kind: &Kind) -> Result<(), BackendError> {
     match kind {
-        Kind::Local { .. } | Kind::Volumes(_) => Ok(()), // opening it tells
+        Kind::Local { .. } | Kind::Volumes(_) => Ok(()), // opening it is the check
         Kind::Bucket(provider) => provider.check(name, START_TIMEOUT).await,
     }
 }

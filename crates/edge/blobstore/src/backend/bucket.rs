@@ -1,11 +1,11 @@
-//! Contents as objects of a bucket at an object store, each under its id. `s3`, `gcs` and `azure` say where a bucket is and
-//! who we are there; all else is the same for the three.
+//! Stores blobs as objects in a bucket, named by their ids. `s3`, `gcs` and `azure` configure the endpoint and the
+//! credentials; the rest is shared.
 //!
-//! What is written is sent in parts while it comes; the object is there when its last part is confirmed, and not before.
-//! Short failures of the store are its client's to try again ([`RETRY_TIMEOUT`]).
+//! Uploads are streamed in parts. The object exists only once the last part is confirmed. The client library retries
+//! transient failures ([`RETRY_TIMEOUT`]).
 //!
-//! Parts of a process that ended in the middle stay at the store, unseen: Azure removes them after a week, elsewhere a rule of
-//! the bucket's life cycle does.
+//! A process that exits mid-upload leaves invisible parts behind. Azure removes them after a week; other stores need a
+//! lifecycle rule on the bucket.
 
 mod availability;
 mod azure;
@@ -34,26 +34,25 @@ use self::availability::{Availability, retry_briefly};
 pub(crate) use self::azure::Azure;
 pub(crate) use self::gcs::Gcs;
 #[cfg(test)]
-pub(crate) use self::s3::Keys;
-pub(crate) use self::s3::{S3, add_platform};
+pub(crate) use self::s3::Credentials;
+pub(crate) use self::s3::{S3, add_role_parameters};
 use super::BackendError;
 use crate::error::Error;
 
-/// Size of a part of an upload. Ten thousand are allowed, so that a content can have 78 GiB.
-const PART: usize = 8 * 1024 * 1024;
-/// Parts of an upload that are on their way at once: three parts are in memory at most.
-const PARTS_AT_ONCE: usize = 2;
-/// For this long can a content be fetched with an address that was given away.
+/// Size of a part of an upload. Ten thousand are allowed, so that a blob can have 78 GiB.
+const PART_SIZE: usize = 8 * 1024 * 1024;
+/// Parts in flight per upload. At most three parts are in memory.
+const MAX_CONCURRENT_PARTS: usize = 2;
 pub(crate) const SIGNED_URL_TTL: Duration = Duration::from_secs(600);
-/// Longest silence of the store, also while a part is sent: 8 MiB need 2.2 Mbit/s.
+/// The read timeout. It also runs while a part is sent, so 8 MiB need 2.2 Mbit/s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// No request is tried again after this long. Clients of ours wait for a minute or more.
+/// Requests are not retried after this long. Our clients wait for a minute or more.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Characters of what a store says that are shown.
-const MAX_REASON: usize = 300;
-/// Nothing has names like this.
-const NOTHING: &str = "flynn-blobstore-check";
+/// A store's error message is truncated to this many characters.
+const MAX_REASON_CHARS: usize = 300;
+/// A prefix that matches no object.
+const CHECK_PREFIX: &str = "flynn-blobstore-check";
 
 /// Where a bucket is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,17 +66,17 @@ pub(crate) enum Provider {
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket {
     store: Arc<dyn ObjectStore>,
-    /// `None` when contents pass through the blob store.
+    /// `None` when blobs pass through the blob store.
     signer: Option<Arc<dyn Signer>>,
-    /// Up to this many bytes, the store copies a content itself.
-    copied: u64,
-    /// `None` for one that is only looked at.
+    /// The store copies blobs of up to this many bytes server-side.
+    max_copy_size: u64,
+    /// `None` for a client that only runs checks.
     availability: Option<Arc<Availability>>,
 }
 
-/// A content that is being written; without [`Writing::finish`], nothing of it stays.
+/// A blob that is being written. Dropping it before [`Writer::finish`] discards the data.
 #[derive(Debug)]
-pub(crate) struct Writing {
+pub(crate) struct Writer {
     bucket: Bucket,
     object: Uuid,
     size: u64,
@@ -87,27 +86,27 @@ pub(crate) struct Writing {
 #[derive(Debug)]
 enum State {
     Open(Box<BufWriter>),
-    /// The store has been told that this is all.
-    Ending,
-    Whole,
+    /// The request to complete the upload has been sent.
+    Completing,
+    Complete,
 }
 
-/// A content that is being read.
-pub(crate) struct Reading {
+/// A blob that is being read.
+pub(crate) struct Reader {
     bucket: Box<Bucket>,
     object: Uuid,
-    /// What comes from `position` on.
-    coming: BoxStream<'static, object_store::Result<Bytes>>,
+    /// The object's bytes that follow `buffered`.
+    stream: BoxStream<'static, object_store::Result<Bytes>>,
     position: u64,
-    /// What has come and was not asked for yet.
-    here: Bytes,
+    /// Received but unread bytes, starting at `position`.
+    buffered: Bytes,
 }
 
 impl Provider {
-    /// What the backend's type is called.
+    /// Returns the name of the backend's type.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
-            Self::S3(S3 { make: true, .. }) => "minio",
+            Self::S3(S3 { create_missing: true, .. }) => "minio",
             Self::S3(_) => "s3",
             Self::Gcs(_) => "gcs",
             Self::Azure(_) => "azure",
@@ -122,7 +121,7 @@ impl Provider {
         }
     }
 
-    /// Where the store is; `None` is its usual address.
+    /// Returns the endpoint; `None` is the provider's default.
     pub(crate) fn endpoint(&self) -> Option<&Url> {
         match self {
             Self::S3(S3 { endpoint, .. }) | Self::Gcs(Gcs { endpoint, .. }) | Self::Azure(Azure { endpoint, .. }) => {
@@ -151,44 +150,45 @@ impl Provider {
         }
     }
 
-    /// The bucket, whether the store answers or not; `name` is that of the backend.
+    /// Opens the bucket without waiting for the store. `name` is the backend's name.
     pub(crate) fn open(&self, name: &str) -> Result<Bucket, BackendError> {
-        let connected = self.connect(retry()).map_err(|err| self.failed(name, err))?;
+        let connected = self.connect(retry()).map_err(|err| self.store_error(name, err))?;
         Ok(Bucket { availability: Some(Arc::new(Availability::watch(name, self.clone()))), ..connected })
     }
 
-    /// Fails unless the store knows the bucket and us.
+    /// Fails unless the bucket exists and the store accepts our credentials.
     pub(crate) async fn check(&self, name: &str, limit: Duration) -> Result<(), BackendError> {
-        let connected = self.connect(retry_briefly(limit)).map_err(|err| self.failed(name, err))?;
-        let checked = in_time(limit, connected.check()).await;
+        let connected = self.connect(retry_briefly(limit)).map_err(|err| self.store_error(name, err))?;
+        let checked = with_timeout(limit, connected.check()).await;
         match (checked, self) {
-            // The client does not tell a missing bucket from other failures: those end the making, too.
-            (Err(_), Self::S3(s3)) if s3.make => {
-                let failed = |reason| BackendError::Make { name: name.to_owned(), bucket: s3.bucket.clone(), reason };
-                s3.make().await.map_err(failed)?;
-                in_time(limit, connected.check()).await
+            // The client cannot distinguish a missing bucket from other failures, but those fail the creation too.
+            (Err(_), Self::S3(s3)) if s3.create_missing => {
+                let store_error =
+                    |reason| BackendError::CreateBucket { name: name.to_owned(), bucket: s3.bucket.clone(), reason };
+                s3.create_bucket().await.map_err(store_error)?;
+                with_timeout(limit, connected.check()).await
             }
             (checked, _) => checked,
         }
-        .map_err(|err| self.failed(name, err))
+        .map_err(|err| self.store_error(name, err))
     }
 
     /// Whether the bucket has all these objects.
     pub(crate) async fn has(&self, name: &str, objects: &[Uuid], limit: Duration) -> Result<bool, BackendError> {
-        let connected = self.connect(retry_briefly(limit)).map_err(|err| self.failed(name, err))?;
+        let connected = self.connect(retry_briefly(limit)).map_err(|err| self.store_error(name, err))?;
         for object in objects {
-            match in_time(limit, connected.store.head(&path(*object))).await {
+            match with_timeout(limit, connected.store.head(&path(*object))).await {
                 Ok(_) => {}
                 Err(object_store::Error::NotFound { .. }) => return Ok(false),
-                Err(err) => return Err(self.failed(name, err)),
+                Err(err) => return Err(self.store_error(name, err)),
             }
         }
         Ok(true)
     }
 
-    fn failed(&self, name: &str, err: object_store::Error) -> BackendError {
+    fn store_error(&self, name: &str, err: object_store::Error) -> BackendError {
         let hint = match self {
-            Self::S3(S3 { keys, .. }) if keys.are_of_machine() => {
+            Self::S3(S3 { keys, .. }) if keys.use_instance_metadata() => {
                 "is it there, and may the machine's role list what is in it? Containers get keys from the metadata of EC2 only \
                  after `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2 --instance-id ...`"
             }
@@ -202,9 +202,9 @@ impl Provider {
 }
 
 impl Bucket {
-    fn new(store: impl ObjectStore + Signer, copied: u64) -> Self {
+    fn new(store: impl ObjectStore + Signer, max_copy_size: u64) -> Self {
         let store = Arc::new(store);
-        Self { store: Arc::clone(&store) as _, signer: Some(store), copied, availability: None }
+        Self { store: Arc::clone(&store) as _, signer: Some(store), max_copy_size, availability: None }
     }
 
     /// Fails within seconds when the bucket cannot be used.
@@ -215,149 +215,156 @@ impl Bucket {
         }
     }
 
-    /// Whether the store knows the bucket and us.
+    /// Fails unless the bucket exists and the store accepts our credentials.
     async fn check(&self) -> object_store::Result<()> {
-        match self.store.list(Some(&Path::from(NOTHING))).next().await {
+        match self.store.list(Some(&Path::from(CHECK_PREFIX))).next().await {
             None | Some(Ok(_)) => Ok(()),
             Some(Err(err)) => Err(err),
         }
     }
 
-    /// An address that everybody can fetch the content from for a while, if there are such.
-    pub(crate) async fn address(&self, object: Uuid) -> Result<Option<Url>, Error> {
+    /// Returns a temporary URL that needs no credentials, or `None` if this bucket cannot sign URLs.
+    pub(crate) async fn signed_url(&self, object: Uuid) -> Result<Option<Url>, Error> {
         let Some(signer) = &self.signer else { return Ok(None) };
         self.ensure_available().await?;
         let signed = signer.signed_url(Method::GET, &path(object), SIGNED_URL_TTL).await;
-        signed.map(Some).map_err(|err| failed(object, err))
+        signed.map(Some).map_err(|err| store_error(object, err))
     }
 
-    /// Begins a content. Who fetches it from the store is told its type there.
-    pub(crate) async fn create(&self, object: Uuid, content_type: &str) -> Result<Writing, Error> {
+    /// Starts an upload. The object gets the content type, because clients download it directly from the store.
+    pub(crate) async fn create(&self, object: Uuid, content_type: &str) -> Result<Writer, Error> {
         self.ensure_available().await?;
-        let writer = BufWriter::with_capacity(Arc::clone(&self.store), path(object), PART);
-        let mut writer = writer.with_max_concurrency(PARTS_AT_ONCE);
+        let writer = BufWriter::with_capacity(Arc::clone(&self.store), path(object), PART_SIZE);
+        let mut writer = writer.with_max_concurrency(MAX_CONCURRENT_PARTS);
         if !content_type.is_empty() && content_type.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
-            let told = (Attribute::ContentType, AttributeValue::from(content_type.to_owned()));
-            writer = writer.with_attributes([told].into_iter().collect());
+            let attribute = (Attribute::ContentType, AttributeValue::from(content_type.to_owned()));
+            writer = writer.with_attributes([attribute].into_iter().collect());
         }
-        Ok(Writing { bucket: self.clone(), object, size: 0, state: State::Open(Box::new(writer)) })
+        Ok(Writer { bucket: self.clone(), object, size: 0, state: State::Open(Box::new(writer)) })
     }
 
-    pub(crate) async fn read(&self, object: Uuid) -> Result<Reading, Error> {
+    pub(crate) async fn read(&self, object: Uuid) -> Result<Reader, Error> {
         self.ensure_available().await?;
-        let coming = self.from(object, 0).await?;
-        Ok(Reading { bucket: Box::new(self.clone()), object, coming, position: 0, here: Bytes::new() })
+        let stream = self.download_from(object, 0).await?;
+        Ok(Reader { bucket: Box::new(self.clone()), object, stream, position: 0, buffered: Bytes::new() })
     }
 
-    async fn from(&self, object: Uuid, offset: u64) -> Result<BoxStream<'static, object_store::Result<Bytes>>, Error> {
-        // A range from the beginning of nothing is refused.
+    async fn download_from(
+        &self,
+        object: Uuid,
+        offset: u64,
+    ) -> Result<BoxStream<'static, object_store::Result<Bytes>>, Error> {
+        // Stores reject the range `0-` for an empty object.
         let range = (offset > 0).then_some(GetRange::Offset(offset));
-        let got = self.store.get_opts(&path(object), GetOptions { range, ..GetOptions::default() }).await;
-        Ok(got.map_err(|err| failed(object, err))?.into_stream())
+        let response = self.store.get_opts(&path(object), GetOptions { range, ..GetOptions::default() }).await;
+        Ok(response.map_err(|err| store_error(object, err))?.into_stream())
     }
 
-    /// The `size` bytes of `object` as a second content.
+    /// Copies `object`, which has `size` bytes, to the new id `copy`.
     pub(crate) async fn copy(&self, object: Uuid, copy: Uuid, size: u64, content_type: &str) -> Result<(), Error> {
         self.ensure_available().await?;
-        if size <= self.copied {
-            return self.store.copy(&path(object), &path(copy)).await.map_err(|err| failed(object, err));
+        if size <= self.max_copy_size {
+            return self.store.copy(&path(object), &path(copy)).await.map_err(|err| store_error(object, err));
         }
-        let (mut reading, mut writing) = (self.read(object).await?, self.create(copy, content_type).await?);
-        while let Some(bytes) = reading.next().await? {
-            writing.write(bytes).await?;
+        let mut reader = self.read(object).await?;
+        let mut writer = self.create(copy, content_type).await?;
+        while let Some(bytes) = reader.next().await? {
+            writer.write(bytes).await?;
         }
-        writing.finish().await
+        writer.finish().await
     }
 
-    /// Removes a content; one that is not there is no error.
+    /// Removes a blob. Succeeds if it does not exist.
     pub(crate) async fn remove(&self, object: Uuid) -> Result<(), Error> {
         self.ensure_available().await?;
         match self.store.delete(&path(object)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
-            removed => removed.map_err(|err| failed(object, err)),
+            removed => removed.map_err(|err| store_error(object, err)),
         }
     }
 }
 
-impl Writing {
-    pub(crate) async fn write(&mut self, piece: Bytes) -> Result<(), Error> {
-        self.size += piece.len() as u64;
+impl Writer {
+    pub(crate) async fn write(&mut self, chunk: Bytes) -> Result<(), Error> {
+        self.size += chunk.len() as u64;
         let State::Open(writer) = &mut self.state else { return Ok(()) };
-        writer.put(piece).await.map_err(|err| failed(self.object, err))
+        writer.put(chunk).await.map_err(|err| store_error(self.object, err))
     }
 
-    /// Makes the content last.
+    /// Completes the upload and verifies the stored size.
     pub(crate) async fn finish(mut self) -> Result<(), Error> {
-        let (object, size) = (self.object, self.size);
-        let ended = match std::mem::replace(&mut self.state, State::Ending) {
-            // A failure here ends the upload at the store, too.
+        let object = self.object;
+        let size = self.size;
+        let completion = match std::mem::replace(&mut self.state, State::Completing) {
+            // A failure here also aborts the upload at the store.
             State::Open(mut writer) => writer.shutdown().await,
-            State::Ending | State::Whole => Ok(()),
+            State::Completing | State::Complete => Ok(()),
         };
-        // What was sent is signed, part by part; whether the store has put all of it together, is asked.
+        // Each part is signed. The size shows whether the store has assembled all of them.
         let path = path(object);
-        let there = self.bucket.store.head(&path);
-        if let Err(err) = ended {
-            // It may have, and only its answer was lost. A store that does not answer has had its minute.
-            let there = tokio::time::timeout(CONNECT_TIMEOUT, there).await;
-            if !matches!(there, Ok(Ok(there)) if there.size == size) {
+        let head = self.bucket.store.head(&path);
+        if let Err(err) = completion {
+            // Only the response may have been lost. Wait briefly: the client has already retried for a minute.
+            let head = tokio::time::timeout(CONNECT_TIMEOUT, head).await;
+            if !matches!(head, Ok(Ok(head)) if head.size == size) {
                 return Err(Error::Content { object: object.to_string(), err });
             }
         } else {
-            let stored = there.await.map_err(|err| failed(object, err))?.size;
+            let stored = head.await.map_err(|err| store_error(object, err))?.size;
             if stored != size {
-                return Err(Error::Shortened { object, size, stored });
+                return Err(Error::ObjectSizeMismatch { object, size, stored });
             }
         }
-        self.state = State::Whole;
+        self.state = State::Complete;
         Ok(())
     }
 }
 
-impl Drop for Writing {
+impl Drop for Writer {
     fn drop(&mut self) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (bucket, object) = (self.bucket.clone(), self.object);
-        // Nobody could wait for these here: who wrote has gone. What fails takes room and is never seen.
-        match std::mem::replace(&mut self.state, State::Whole) {
-            State::Whole => {}
+        let bucket = self.bucket.clone();
+        let object = self.object;
+        // `drop` cannot wait, so cleanup runs detached. If it fails, the leftovers take space but stay invisible.
+        match std::mem::replace(&mut self.state, State::Complete) {
+            State::Complete => {}
             State::Open(mut writer) => drop(runtime.spawn(async move {
                 if let Err(err) = writer.abort().await {
                     let err = &err as &dyn std::error::Error;
-                    tracing::warn!(%object, err, "parts of a broken upload stay at the store");
+                    tracing::warn!(%object, err, "cannot abort a failed upload: its parts stay in the bucket");
                 }
             })),
-            State::Ending => drop(runtime.spawn(async move {
+            State::Completing => drop(runtime.spawn(async move {
                 if let Err(err) = bucket.remove(object).await {
                     let err = &err as &dyn std::error::Error;
-                    tracing::warn!(%object, err, "a content without a name cannot be removed");
+                    tracing::warn!(%object, err, "cannot remove an orphaned blob");
                 }
             })),
         }
     }
 }
 
-impl Reading {
-    /// Up to `length` bytes; none only at the end. Quick when offsets follow each other.
+impl Reader {
+    /// Reads up to `length` bytes; empty only at the end. Sequential reads are fast.
     pub(crate) async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, Error> {
         if offset != self.position {
-            self.coming = self.bucket.from(self.object, offset).await?;
-            (self.position, self.here) = (offset, Bytes::new());
+            self.stream = self.bucket.download_from(self.object, offset).await?;
+            (self.position, self.buffered) = (offset, Bytes::new());
         }
-        while self.here.is_empty() {
-            match self.coming.next().await {
-                Some(bytes) => self.here = bytes.map_err(|err| failed(self.object, err))?,
+        while self.buffered.is_empty() {
+            match self.stream.next().await {
+                Some(bytes) => self.buffered = bytes.map_err(|err| store_error(self.object, err))?,
                 None => return Ok(Bytes::new()),
             }
         }
-        let piece = self.here.split_to(length.min(self.here.len()));
-        self.position += piece.len() as u64;
-        Ok(piece)
+        let chunk = self.buffered.split_to(length.min(self.buffered.len()));
+        self.position += chunk.len() as u64;
+        Ok(chunk)
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let piece = self.read(self.position, usize::MAX).await?;
-        Ok((!piece.is_empty()).then_some(piece))
+        let chunk = self.read(self.position, usize::MAX).await?;
+        Ok((!chunk.is_empty()).then_some(chunk))
     }
 }
 
@@ -365,11 +372,11 @@ fn path(object: Uuid) -> Path {
     Path::from(object.to_string())
 }
 
-fn failed(object: Uuid, err: object_store::Error) -> Error {
+fn store_error(object: Uuid, err: object_store::Error) -> Error {
     Error::Object { object, err }
 }
 
-/// What went wrong at a store, in one line: people see it among the last lines of a deployment that failed.
+/// Formats a store's error as one line, because users see it among the last lines of a failed deployment.
 fn reason(err: &object_store::Error) -> String {
     let mut innermost: &dyn std::error::Error = err;
     while let Some(source) = innermost.source() {
@@ -381,19 +388,22 @@ fn reason(err: &object_store::Error) -> String {
         let (value, _) = rest.split_once(&format!("</{name}>"))?;
         Some(value.trim_start_matches("<![CDATA[").trim_end_matches("]]>"))
     };
-    let told = match (element("Code"), element("Message")) {
+    let message = match (element("Code"), element("Message")) {
         (Some(code), Some(message)) => format!("{code}: {message}"),
         _ => text.clone(),
     };
-    told.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_REASON).collect()
+    message.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_REASON_CHARS).collect()
 }
 
-async fn in_time<T>(limit: Duration, asking: impl Future<Output = object_store::Result<T>>) -> object_store::Result<T> {
-    let late = |_| object_store::Error::Generic {
+async fn with_timeout<T>(
+    limit: Duration,
+    request: impl Future<Output = object_store::Result<T>>,
+) -> object_store::Result<T> {
+    let timed_out = |_| object_store::Error::Generic {
         store: "bucket",
         source: format!("no answer within {} s", limit.as_secs()).into(),
     };
-    tokio::time::timeout(limit, asking).await.unwrap_or_else(|err| Err(late(err)))
+    tokio::time::timeout(limit, request).await.unwrap_or_else(|err| Err(timed_out(err)))
 }
 
 fn retry() -> RetryConfig {
@@ -402,7 +412,7 @@ fn retry() -> RetryConfig {
 
 fn client(endpoint: Option<&Url>) -> ClientOptions {
     let insecure = endpoint.is_some_and(|endpoint| endpoint.scheme() == "http");
-    // Contents may be large: what is limited is silence.
+    // Blobs may be large, so only idle time is limited.
     let options = ClientOptions::new().with_timeout_disabled().with_read_timeout(IDLE_TIMEOUT);
     options.with_connect_timeout(CONNECT_TIMEOUT).with_allow_http(insecure)
 }

@@ -1,12 +1,12 @@
-//! Contents in the database itself. All changes are the transaction's.
+//! Stores blobs as PostgreSQL large objects. All changes belong to the caller's transaction.
 
 use bytes::Bytes;
 use sqlx::PgConnection;
 use sqlx::postgres::types::Oid;
 
-use super::PIECE;
+use super::CHUNK_SIZE;
 
-/// A new, empty one.
+/// Creates an empty large object.
 pub(crate) async fn create(connection: &mut PgConnection) -> Result<Oid, sqlx::Error> {
     sqlx::query_scalar("SELECT lo_create(0)").fetch_one(connection).await
 }
@@ -15,20 +15,20 @@ pub(crate) async fn write(
     connection: &mut PgConnection,
     object: Oid,
     offset: i64,
-    piece: &[u8],
+    chunk: &[u8],
 ) -> Result<(), sqlx::Error> {
     let put = sqlx::query("SELECT lo_put($1, $2, $3)");
-    put.bind(object).bind(offset).bind(piece).execute(connection).await.map(drop)
+    put.bind(object).bind(offset).bind(chunk).execute(connection).await.map(drop)
 }
 
-/// Up to `length` bytes, at most a piece.
+/// Reads up to `length` bytes, at most a chunk.
 pub(crate) async fn read(
     connection: &mut PgConnection,
     object: Oid,
     offset: i64,
     length: usize,
 ) -> Result<Bytes, sqlx::Error> {
-    let length = i32::try_from(length.min(PIECE)).unwrap_or(i32::MAX);
+    let length = i32::try_from(length.min(CHUNK_SIZE)).unwrap_or(i32::MAX);
     let get = sqlx::query_scalar::<_, Vec<u8>>("SELECT lo_get($1, $2, $3)");
     get.bind(object).bind(offset).bind(length).fetch_one(connection).await.map(Bytes::from)
 }
@@ -39,8 +39,8 @@ pub(crate) async fn copy(connection: &mut PgConnection, from: Oid, size: i64) ->
     let mut offset = 0;
     while offset < size {
         let put = sqlx::query("SELECT lo_put($1, $2, lo_get($3, $2, $4))");
-        put.bind(to).bind(offset).bind(from).bind(PIECE as i32).execute(&mut *connection).await?;
-        offset += PIECE as i64;
+        put.bind(to).bind(offset).bind(from).bind(CHUNK_SIZE as i32).execute(&mut *connection).await?;
+        offset += CHUNK_SIZE as i64;
     }
     Ok(to)
 }

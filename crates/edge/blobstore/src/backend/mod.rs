@@ -1,4 +1,4 @@
-//! Where contents are.
+//! Storage backends for blobs.
 
 mod backends;
 pub(crate) mod bucket;
@@ -23,12 +23,12 @@ use self::settings::Kind;
 use self::volumes::Volumes;
 use crate::error::Error;
 
-/// The backend that is always there: large objects in the database of the names.
+/// The built-in backend: large objects in the metadata database.
 pub(crate) const POSTGRES: &str = "postgres";
-/// Contents are read and written in pieces of this many bytes; large objects have pages of 2 KiB.
-pub(crate) const PIECE: usize = 256 * 1024;
+/// Blobs are read and written in chunks of this many bytes; large objects have pages of 2 KiB.
+pub(crate) const CHUNK_SIZE: usize = 256 * 1024;
 
-/// A place for contents outside of the database. Cheap to clone.
+/// A backend outside of the database. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) enum Backend {
     Local(Local),
@@ -36,27 +36,27 @@ pub(crate) enum Backend {
     Bucket(Bucket),
 }
 
-/// A content that is being written; without [`Writing::finish`], nothing of it stays.
+/// A blob that is being written. Dropping it before [`Writer::finish`] discards the data.
 #[derive(Debug)]
-pub(crate) enum Writing {
-    Local(local::Writing),
-    Volumes(Box<volumes::Writing>),
-    Bucket(bucket::Writing),
+pub(crate) enum Writer {
+    Local(local::Writer),
+    Volumes(Box<volumes::Writer>),
+    Bucket(bucket::Writer),
 }
 
-/// A content that is being read.
-pub(crate) enum Reading {
-    Local(local::Reading),
+/// A blob that is being read.
+pub(crate) enum Reader {
+    Local(local::Reader),
     /// On the volume of another instance.
-    Peer(Box<volumes::peer::Reading>),
-    Bucket(bucket::Reading),
+    Peer(Box<volumes::peer::Reader>),
+    Bucket(bucket::Reader),
 }
 
 /// A backend that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackendError {
     #[error("use the folder of the backend {name}")]
-    Folder {
+    Directory {
         name: String,
         #[source]
         err: io::Error,
@@ -79,43 +79,43 @@ pub enum BackendError {
         "files are in the folder {} of the backend {name}, which this process does not have: give it the volume with that \
          folder until they have moved", path.display()
     )]
-    LeftBehind { name: String, path: PathBuf },
-    #[error("make the bucket {bucket} of the backend {name}: {reason}")]
-    Make { name: String, bucket: String, reason: String },
+    MissingDirectory { name: String, path: PathBuf },
+    #[error("create the bucket {bucket} of the backend {name}: {reason}")]
+    CreateBucket { name: String, bucket: String, reason: String },
     #[error("read and record the settings of backends")]
     Records(#[from] sqlx::Error),
 }
 
 impl Backend {
-    /// Asks no store whether it answers.
+    /// Opens a backend without waiting for its store to respond.
     fn open(name: &str, kind: &Kind, pool: &PgPool) -> Result<Self, BackendError> {
         Ok(match kind {
             Kind::Local { path } => {
-                Self::Local(Local::open(path).map_err(|err| BackendError::Folder { name: name.to_owned(), err })?)
+                Self::Local(Local::open(path).map_err(|err| BackendError::Directory { name: name.to_owned(), err })?)
             }
             Kind::Volumes(options) => Self::Volumes(Volumes::new(name, options, pool)),
             Kind::Bucket(provider) => Self::Bucket(provider.open(name)?),
         })
     }
 
-    /// Begins a content of a type, under an id that nothing has. `size` is 0 when nobody knows it.
-    pub(crate) async fn create(&self, object: Uuid, content_type: &str, size: u64) -> Result<Writing, Error> {
+    /// Starts writing a blob under an unused id. `size` is 0 if unknown.
+    pub(crate) async fn create(&self, object: Uuid, content_type: &str, size: u64) -> Result<Writer, Error> {
         Ok(match self {
-            Self::Local(local) => Writing::Local(local.create(object).await?),
-            Self::Volumes(volumes) => Writing::Volumes(Box::new(volumes.create(object, size).await?)),
-            Self::Bucket(bucket) => Writing::Bucket(bucket.create(object, content_type).await?),
+            Self::Local(local) => Writer::Local(local.create(object).await?),
+            Self::Volumes(volumes) => Writer::Volumes(Box::new(volumes.create(object, size).await?)),
+            Self::Bucket(bucket) => Writer::Bucket(bucket.create(object, content_type).await?),
         })
     }
 
-    pub(crate) async fn read(&self, object: Uuid) -> Result<Reading, Error> {
+    pub(crate) async fn read(&self, object: Uuid) -> Result<Reader, Error> {
         Ok(match self {
-            Self::Local(local) => Reading::Local(local.read(object).await?),
+            Self::Local(local) => Reader::Local(local.read(object).await?),
             Self::Volumes(volumes) => volumes.read(object).await?,
-            Self::Bucket(bucket) => Reading::Bucket(bucket.read(object).await?),
+            Self::Bucket(bucket) => Reader::Bucket(bucket.read(object).await?),
         })
     }
 
-    /// The `size` bytes of `object` as a second content.
+    /// Copies `object`, which has `size` bytes, to the new id `copy`.
     pub(crate) async fn copy(&self, object: Uuid, copy: Uuid, size: u64, content_type: &str) -> Result<(), Error> {
         match self {
             Self::Local(local) => local.copy(object, copy).await,
@@ -124,7 +124,7 @@ impl Backend {
         }
     }
 
-    /// Removes a content; one that is not there is no error.
+    /// Removes a blob. Succeeds if it does not exist.
     pub(crate) async fn remove(&self, object: Uuid) -> Result<(), Error> {
         match self {
             Self::Local(local) => local.remove(object).await,
@@ -134,39 +134,39 @@ impl Backend {
     }
 }
 
-impl Writing {
-    pub(crate) async fn write(&mut self, piece: Bytes) -> Result<(), Error> {
+impl Writer {
+    pub(crate) async fn write(&mut self, chunk: Bytes) -> Result<(), Error> {
         match self {
-            Self::Local(writing) => writing.write(piece).await,
-            Self::Volumes(writing) => writing.write(piece).await,
-            Self::Bucket(writing) => writing.write(piece).await,
+            Self::Local(writer) => writer.write(chunk).await,
+            Self::Volumes(writer) => writer.write(chunk).await,
+            Self::Bucket(writer) => writer.write(chunk).await,
         }
     }
 
-    /// Makes the content last.
+    /// Makes the blob durable.
     pub(crate) async fn finish(self) -> Result<(), Error> {
         match self {
-            Self::Local(writing) => writing.finish().await,
-            Self::Volumes(writing) => writing.finish().await,
-            Self::Bucket(writing) => writing.finish().await,
+            Self::Local(writer) => writer.finish().await,
+            Self::Volumes(writer) => writer.finish().await,
+            Self::Bucket(writer) => writer.finish().await,
         }
     }
 }
 
-impl Reading {
-    /// Up to `length` bytes, at most a piece or what came at once; none only at the end.
+impl Reader {
+    /// Reads up to `length` bytes, at most one chunk or one network read; empty only at the end.
     pub(crate) async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, Error> {
         match self {
-            Self::Local(reading) => reading.read(offset, length).await,
-            Self::Peer(reading) => reading.read(offset, length).await,
-            Self::Bucket(reading) => reading.read(offset, length).await,
+            Self::Local(reader) => reader.read(offset, length).await,
+            Self::Peer(reader) => reader.read(offset, length).await,
+            Self::Bucket(reader) => reader.read(offset, length).await,
         }
     }
 
-    /// Like [`Reading::read`], or where the bytes can be sent from as they are.
-    pub(crate) async fn piece(&mut self, offset: u64, length: usize) -> Result<Piece, Error> {
-        if let Self::Local(reading) = self
-            && let Some(part) = reading.part(offset, length)
+    /// Like [`Reader::read`], but returns a file range where the bytes can be sent without copying.
+    pub(crate) async fn read_zero_copy(&mut self, offset: u64, length: usize) -> Result<Piece, Error> {
+        if let Self::Local(reader) = self
+            && let Some(part) = reader.part(offset, length)
         {
             return Ok(Piece::File(part));
         }

@@ -1,4 +1,4 @@
-//! The table `backends`: settings of the backends that contents are in.
+//! The table `backends`: settings of the backends that blobs are in.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,37 +9,37 @@ use tracing::warn;
 use super::POSTGRES;
 use super::settings::{Definition, Kind};
 
-/// For this long are settings kept that no content needs any more and no process uses.
-const KEPT_HOURS: i32 = 1;
-/// Contents by which a store is recognised under another address.
-const SAMPLE: i64 = 5;
+/// Hours to keep settings that no blob needs and no process uses.
+const RETENTION_HOURS: i32 = 1;
+/// Number of blobs by which a store is recognised at a new endpoint.
+const SAMPLE_SIZE: i64 = 5;
 
 /// Settings that a backend was used with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// As the rows of contents have it.
+    /// The name used in `files.backend`.
     pub(crate) name: String,
     /// `None` when this version does not understand them.
     pub(crate) definition: Option<Definition>,
-    /// Whether new contents went there last.
+    /// Whether it is the most recent default backend.
     pub(crate) is_default: bool,
 }
 
-/// What the database knows of backends.
+/// The backends according to the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredBackends {
     pub(crate) records: Vec<Record>,
-    /// Backends that rows of contents name.
+    /// The names that occur in `files.backend`.
     pub(crate) used: BTreeSet<String>,
 }
 
-/// What the name of a configured backend has come to mean.
+/// Maps a configured backend to its name in the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Naming {
-    /// Its contents are recorded under this name.
-    Known(String),
-    /// `old` has contents at a store of the same kind with the same bucket at another address. When that is the same store,
-    /// its name stays; else the contents of this one are recorded as `new`.
+pub(crate) enum RecordedName {
+    /// Its blobs are recorded under this name.
+    Resolved(String),
+    /// `old` has blobs at a store of the same kind with the same bucket at another address. When that is the same
+    /// store, its name stays; else the blobs of this one are recorded as `new`.
     Moved { old: String, new: String },
 }
 
@@ -56,35 +56,35 @@ impl StoredBackends {
         self.records.iter().find(|record| record.name == name)
     }
 
-    /// Finds the name under which the contents of a configured backend are recorded. Names in the environment may come to
-    /// mean another place, as `s3` does with another bucket; names of contents never do, not even without contents: other
-    /// processes may be about to write some.
-    pub(crate) fn name_of(&self, configured: &str, kind: &Kind) -> Naming {
+    /// Finds the name under which a configured backend's blobs are recorded. A configured name can change its location,
+    /// as `s3` does with a new bucket. A recorded name never does, even while it has no blobs, because another process
+    /// may be about to write some.
+    pub(crate) fn name_of(&self, configured: &str, kind: &Kind) -> RecordedName {
         let Some(record) = self.record(configured) else {
-            // Contents without a record were written by versions that kept none.
-            let same = (!self.used.contains(configured)).then(|| self.same_place(kind)).flatten();
-            return Naming::Known(same.unwrap_or(configured).to_owned());
+            // Blobs without a record were written by versions that kept none.
+            let same = (!self.used.contains(configured)).then(|| self.name_by_location(kind)).flatten();
+            return RecordedName::Resolved(same.unwrap_or(configured).to_owned());
         };
         let recorded = record.definition.as_ref().map(|definition| &definition.kind);
-        if recorded.is_some_and(|recorded| recorded.is_same_place(kind)) {
-            return Naming::Known(configured.to_owned());
+        if recorded.is_some_and(|recorded| recorded.is_same_location(kind)) {
+            return RecordedName::Resolved(configured.to_owned());
         }
-        if let Some(same) = self.same_place(kind) {
-            return Naming::Known(same.to_owned());
+        if let Some(same) = self.name_by_location(kind) {
+            return RecordedName::Resolved(same.to_owned());
         }
         let is_free = |name: &String| self.record(name).is_none() && !self.used.contains(name);
         let new = (2_u32..).map(|number| format!("{configured}-{number}")).find(is_free);
         let (old, new) = (configured.to_owned(), new.unwrap_or_default());
         if recorded.is_some_and(|recorded| recorded.may_be_same_store(kind)) {
-            Naming::Moved { old, new }
+            RecordedName::Moved { old, new }
         } else {
-            Naming::Known(new)
+            RecordedName::Resolved(new)
         }
     }
 
-    fn same_place(&self, kind: &Kind) -> Option<&str> {
+    fn name_by_location(&self, kind: &Kind) -> Option<&str> {
         let same =
-            |record: &&Record| record.definition.as_ref().is_some_and(|recorded| recorded.kind.is_same_place(kind));
+            |record: &&Record| record.definition.as_ref().is_some_and(|recorded| recorded.kind.is_same_location(kind));
         self.records.iter().find(same).map(|record| &*record.name)
     }
 }
@@ -104,7 +104,7 @@ pub(crate) async fn find(connection: &mut PgConnection, name: &str) -> Result<Op
     Ok(query.bind(name).fetch_optional(connection).await?.map(record))
 }
 
-/// Records the settings of backends, and that one of them, or none, is for new contents.
+/// Records the settings of backends, and which of them, if any, is the default.
 pub(crate) async fn save(
     connection: &mut PgConnection,
     used: &BTreeMap<String, Definition>,
@@ -126,22 +126,22 @@ pub(crate) async fn save(
     Ok(())
 }
 
-/// Some of the newest contents of a backend.
+/// Returns some of the newest blobs of a backend.
 pub(crate) async fn sample(connection: &mut PgConnection, name: &str) -> Result<Vec<uuid::Uuid>, sqlx::Error> {
     let query = sqlx::query_scalar(
         "SELECT external_id FROM files WHERE backend = $1 AND deleted_at IS NULL AND external_id IS NOT NULL
          ORDER BY created_at DESC LIMIT $2",
     );
-    query.bind(name).bind(SAMPLE).fetch_all(connection).await
+    query.bind(name).bind(SAMPLE_SIZE).fetch_all(connection).await
 }
 
-/// Forgets the settings of backends that nobody needs.
+/// Deletes the settings of backends that have no blobs and were not refreshed recently.
 pub(crate) async fn forget_unused(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     let delete = sqlx::query_scalar::<_, String>(
         "DELETE FROM backends WHERE updated_at < now() - make_interval(hours => $1)
              AND NOT EXISTS (SELECT FROM files WHERE backend = backends.name) RETURNING name",
     );
-    for name in delete.bind(KEPT_HOURS).fetch_all(connection).await? {
+    for name in delete.bind(RETENTION_HOURS).fetch_all(connection).await? {
         tracing::info!(name, "forgot the settings of a backend that has no contents");
     }
     Ok(())

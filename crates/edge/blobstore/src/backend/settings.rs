@@ -1,4 +1,4 @@
-//! Which backends there are, out of the environment.
+//! Reads the backend settings from environment variables.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,13 +10,13 @@ use url::Url;
 use super::bucket::{self, Azure, Gcs, Provider, S3};
 use super::{POSTGRES, volumes};
 
-/// Where a local backend is when nothing says it: where the volume of a blob store is.
-const LOCAL_PATH: &str = "/data";
-/// How often files are looked for that are not where new ones go. Until the first time, a deployment has normally ended, and no
-/// instance with other settings moves them back.
+/// The default path of a local backend: the mount point of the blob store's volume.
+const DEFAULT_LOCAL_PATH: &str = "/data";
+/// How often to look for files outside of the default backend. A deployment has normally finished before the first
+/// pass, so no instance with the old settings moves them back.
 const MOVE_INTERVAL: Duration = Duration::from_secs(60);
-/// Variables of form B, and the parameters of form A that they stand for, by the backend's type. Endpoints are ours.
-const FORM_B: [(&str, &str, &str); 17] = [
+/// The shorthand `BACKEND=<type>`: type, environment variable, and the parameter it sets. Endpoints are our addition.
+const SHORTHAND_VARS: [(&str, &str, &str); 17] = [
     ("local", "LOCAL_PATH", "path"),
     ("s3", "S3_BUCKET", "bucket"),
     ("s3", "S3_REGION", "region"),
@@ -45,17 +45,17 @@ pub struct Settings {
     pub(crate) move_interval: Option<Duration>,
 }
 
-/// What is said of a backend besides the database, and what it means.
+/// The raw and the parsed settings of a backend other than the database.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Definition {
-    /// With its keys.
+    /// Includes credentials.
     pub(crate) parameters: Parameters,
     pub(crate) kind: Kind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A folder.
+    /// A directory.
     Local {
         path: PathBuf,
     },
@@ -64,31 +64,11 @@ pub(crate) enum Kind {
     Bucket(Provider),
 }
 
-/// What is said of one backend.
+/// Parses the parameters of one backend.
 #[derive(Clone, Copy)]
 pub(crate) struct ParameterReader<'a> {
     name: &'a str,
     parameters: &'a Parameters,
-}
-
-/// What no log may show.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Secret(String);
-
-impl Secret {
-    pub(crate) fn new(text: &str) -> Self {
-        Self(text.to_owned())
-    }
-
-    pub(crate) fn text(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(secret)")
-    }
 }
 
 /// Texts are those of the Go implementation where it has them.
@@ -102,15 +82,15 @@ pub enum SettingsError {
     UnknownKind { kind: String, name: String },
     #[error("blobstore: the backend {name} has no type: it needs backend=<type>")]
     NoKind { name: String },
-    #[error("blobstore: {name} is the name of the backend that is always there")]
+    #[error("blobstore: {name} is reserved for the built-in backend")]
     Reserved { name: String },
     #[error("blobstore: the path {path:?} of the backend {name} does not begin with /")]
     RelativePath { name: String, path: String },
     #[error("blobstore: the backend {name} needs {parameter}")]
     Missing { name: String, parameter: &'static str },
-    #[error("blobstore: {value:?} is no {parameter} for the backend {name}: it is {possible}")]
+    #[error("blobstore: {value:?} is not a valid {parameter} for the backend {name}: use {possible}")]
     Value { name: String, parameter: &'static str, value: String, possible: &'static str },
-    #[error("blobstore: the endpoint {endpoint:?} of the backend {name} is no address of a server")]
+    #[error("blobstore: the endpoint {endpoint:?} of the backend {name} is not a valid HTTP address")]
     Endpoint { name: String, endpoint: String },
     #[error("error: unknown default backend {0:?}")]
     UnknownDefault(String),
@@ -125,29 +105,29 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Reads all variables of the environment.
+    /// Reads the settings from the complete environment.
     pub fn from_vars(vars: impl IntoIterator<Item = (String, String)>) -> Result<Self, SettingsError> {
         let vars: BTreeMap<_, _> = vars.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let mut found = form_a(&vars)?;
-        let form_b = vars.get("BACKEND").filter(|kind| *kind != POSTGRES);
-        if let Some(kind) = form_b {
-            let parameters = found.entry(kind.clone()).or_default();
-            for (_, variable, key) in FORM_B.iter().filter(|(of, ..)| of == kind) {
+        let mut by_name = named_backends(&vars)?;
+        let shorthand = vars.get("BACKEND").filter(|kind| *kind != POSTGRES);
+        if let Some(kind) = shorthand {
+            let parameters = by_name.entry(kind.clone()).or_default();
+            for (_, variable, key) in SHORTHAND_VARS.iter().filter(|(var_kind, ..)| var_kind == kind) {
                 if let Some(value) = vars.get(*variable) {
                     parameters.entry((*key).to_owned()).or_insert_with(|| value.clone());
                 }
             }
             parameters.entry("backend".to_owned()).or_insert_with(|| kind.clone());
         }
-        let backends: BTreeMap<_, _> = found
+        let backends: BTreeMap<_, _> = by_name
             .into_iter()
             .map(|(name, mut parameters)| {
-                bucket::add_platform(&mut parameters, &vars);
+                bucket::add_role_parameters(&mut parameters, &vars);
                 let definition = Definition::read(&name, parameters)?;
                 Ok((name, definition))
             })
             .collect::<Result<_, _>>()?;
-        let default = vars.get("DEFAULT_BACKEND").or(form_b).map_or(POSTGRES, String::as_str);
+        let default = vars.get("DEFAULT_BACKEND").or(shorthand).map_or(POSTGRES, String::as_str);
         if default != POSTGRES && !backends.contains_key(default) {
             return Err(SettingsError::UnknownDefault(default.to_owned()));
         }
@@ -162,12 +142,12 @@ impl Settings {
     }
 }
 
-/// `BACKEND_<NAME>` with a list of parameters, and `BACKEND_<NAME>_<KEY>` with one.
-fn form_a(vars: &BTreeMap<String, String>) -> Result<BTreeMap<String, Parameters>, SettingsError> {
-    let mut found: BTreeMap<String, Parameters> = BTreeMap::new();
-    let ours = || vars.iter().filter_map(|(name, value)| Some((name, name.strip_prefix("BACKEND_")?, value)));
-    for (variable, rest, value) in ours().filter(|(_, rest, _)| is_name(rest)) {
-        let parameters = found.entry(rest.to_lowercase()).or_default();
+/// Parses `BACKEND_<NAME>` with a list of parameters, and `BACKEND_<NAME>_<KEY>` with one.
+fn named_backends(vars: &BTreeMap<String, String>) -> Result<BTreeMap<String, Parameters>, SettingsError> {
+    let mut by_name: BTreeMap<String, Parameters> = BTreeMap::new();
+    let backend_vars = || vars.iter().filter_map(|(name, value)| Some((name, name.strip_prefix("BACKEND_")?, value)));
+    for (variable, rest, value) in backend_vars().filter(|(_, rest, _)| is_name(rest)) {
+        let parameters = by_name.entry(rest.to_lowercase()).or_default();
         for token in value.split_whitespace() {
             let pair = token.split_once('=');
             let (key, value) =
@@ -175,14 +155,14 @@ fn form_a(vars: &BTreeMap<String, String>) -> Result<BTreeMap<String, Parameters
             parameters.insert(key.to_owned(), value.to_owned());
         }
     }
-    for (_, rest, value) in ours() {
+    for (_, rest, value) in backend_vars() {
         if let Some((name, key)) = rest.split_once('_')
-            && let Some(parameters) = found.get_mut(&name.to_lowercase())
+            && let Some(parameters) = by_name.get_mut(&name.to_lowercase())
         {
             parameters.insert(key.to_lowercase(), value.clone());
         }
     }
-    Ok(found)
+    Ok(by_name)
 }
 
 fn is_name(text: &str) -> bool {
@@ -203,7 +183,7 @@ impl fmt::Debug for Definition {
 }
 
 impl Kind {
-    /// What the type is called.
+    /// Returns the name of the backend's type.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Local { .. } => "local",
@@ -212,11 +192,11 @@ impl Kind {
         }
     }
 
-    /// Whether contents of one are those of the other. Keys may differ.
-    pub(crate) fn is_same_place(&self, other: &Self) -> bool {
+    /// Whether both refer to the same blobs. Credentials may differ.
+    pub(crate) fn is_same_location(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Local { path }, Self::Local { path: other }) => path == other,
-            // The database says where each content is.
+            // The database says where each blob is.
             (Self::Volumes(_), Self::Volumes(_)) => true,
             (Self::Bucket(one), Self::Bucket(other)) => one.is_same_bucket(other) && one.endpoint() == other.endpoint(),
             _ => false,
@@ -250,45 +230,45 @@ impl ParameterReader<'_> {
         Ok(Kind::Bucket(provider))
     }
 
-    /// A parameter; empty ones are none.
+    /// Returns a parameter, unless it is missing or empty.
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
         self.parameters.get(key).filter(|value| !value.is_empty()).map(String::as_str)
     }
 
-    /// Of a folder.
+    /// Returns the parameter `path`, which must be absolute.
     pub(crate) fn path(&self) -> Result<PathBuf, SettingsError> {
-        let path = self.text("path").unwrap_or(LOCAL_PATH);
-        let wrong = || SettingsError::RelativePath { name: self.name.to_owned(), path: path.to_owned() };
-        path.starts_with('/').then(|| path.into()).ok_or_else(wrong)
+        let path = self.text("path").unwrap_or(DEFAULT_LOCAL_PATH);
+        let invalid = || SettingsError::RelativePath { name: self.name.to_owned(), path: path.to_owned() };
+        path.starts_with('/').then(|| path.into()).ok_or_else(invalid)
     }
 
-    pub(crate) fn needed(&self, key: &'static str) -> Result<&str, SettingsError> {
-        self.text(key).ok_or_else(|| self.misses(key))
+    pub(crate) fn required(&self, key: &'static str) -> Result<&str, SettingsError> {
+        self.text(key).ok_or_else(|| self.missing(key))
     }
 
-    pub(crate) fn misses(&self, parameter: &'static str) -> SettingsError {
+    pub(crate) fn missing(&self, parameter: &'static str) -> SettingsError {
         SettingsError::Missing { name: self.name.to_owned(), parameter }
     }
 
-    pub(crate) fn refuses(&self, parameter: &'static str, value: &str, possible: &'static str) -> SettingsError {
+    pub(crate) fn invalid_value(&self, parameter: &'static str, value: &str, possible: &'static str) -> SettingsError {
         SettingsError::Value { name: self.name.to_owned(), parameter, value: value.to_owned(), possible }
     }
 
-    /// A time from one second on.
-    pub(crate) fn seconds(&self, parameter: &'static str, usual: u64) -> Result<Duration, SettingsError> {
-        let Some(value) = self.text(parameter) else { return Ok(Duration::from_secs(usual)) };
+    /// Parses a duration of at least one second.
+    pub(crate) fn seconds(&self, parameter: &'static str, default: u64) -> Result<Duration, SettingsError> {
+        let Some(value) = self.text(parameter) else { return Ok(Duration::from_secs(default)) };
         let seconds = value.parse().ok().filter(|seconds| *seconds > 0);
-        seconds.map(Duration::from_secs).ok_or_else(|| self.refuses(parameter, value, "a number of seconds"))
+        seconds.map(Duration::from_secs).ok_or_else(|| self.invalid_value(parameter, value, "a number of seconds"))
     }
 
-    /// The server that is not the usual one, with or without a scheme, as Go's client of Minio has it.
+    /// Parses a custom endpoint. The scheme is optional, as in Go's Minio client.
     pub(crate) fn endpoint(&self) -> Result<Option<Url>, SettingsError> {
-        let Some(told) = self.text("endpoint") else { return Ok(None) };
+        let Some(endpoint) = self.text("endpoint") else { return Ok(None) };
         let scheme = if self.text("insecure") == Some("true") { "http" } else { "https" };
-        let url = if told.contains("://") { told.to_owned() } else { format!("{scheme}://{told}") };
+        let url = if endpoint.contains("://") { endpoint.to_owned() } else { format!("{scheme}://{endpoint}") };
         let parsed = Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
-        let wrong = || SettingsError::Endpoint { name: self.name.to_owned(), endpoint: told.to_owned() };
-        parsed.map(Some).ok_or_else(wrong)
+        let invalid = || SettingsError::Endpoint { name: self.name.to_owned(), endpoint: endpoint.to_owned() };
+        parsed.map(Some).ok_or_else(invalid)
     }
 }
 

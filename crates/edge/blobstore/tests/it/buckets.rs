@@ -1,4 +1,4 @@
-//! Contents in buckets of S3, Google Cloud Storage and Azure.
+//! Blobs in buckets of S3, Google Cloud Storage and Azure.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use crate::faults::upload;
-use crate::rig::{Answer, Blobstore, etag, random, variables};
-use crate::wire::Wire;
+use crate::proxy::Proxy;
+use crate::rig::{Blobstore, Response, etag, random, variables};
 
 /// A bucket of each kind for a test.
 pub(crate) async fn each(test: &'static str) -> Vec<Bucket> {
     let make = move || Language::ALL.map(|language| Bucket::make(language, test)).into();
-    tokio::task::spawn_blocking(make).await.expect("no panic")
+    flynn_tasks::blocking(make).await.expect("no panic")
 }
 
-/// As the production guide has it; `port` is that of the bucket's server, or of a wire to it.
+/// Returns settings as in the production guide. `port` belongs to the bucket's server or a proxy for it.
 pub(crate) fn settings(bucket: &Bucket, port: u16, default: &str) -> Settings {
     let (endpoint, (name, secret)) = (bucket.endpoint(port), bucket.keys());
     let vars = match bucket.language {
@@ -62,40 +62,40 @@ async fn start(bucket: &Bucket) -> Blobstore {
 
 /// Waits until there are this many objects and no upload is unfinished.
 pub(crate) async fn wait_for_objects(bucket: &Bucket, count: usize) {
-    wait_until_there(bucket, count, || (bucket.objects(), bucket.uploads())).await;
+    wait_for_counts(bucket, count, || (bucket.objects(), bucket.uploads())).await;
 }
 
-async fn wait_until_there(bucket: &Bucket, count: usize, there: impl Fn() -> (usize, usize)) {
+async fn wait_for_counts(bucket: &Bucket, count: usize, counts: impl Fn() -> (usize, usize)) {
     let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
-    while there() != (count, 0) {
-        let last = there();
+    while counts() != (count, 0) {
+        let last = counts();
         assert!(tokio::time::Instant::now() < deadline, "{bucket:?}: waited for {count} objects, there are {last:?}");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
 }
 
-fn content_is(answer: &Answer, content: &[u8]) {
-    assert_eq!((answer.status, answer.body.len()), (200, content.len()));
-    assert!(answer.body == content);
+fn assert_content(response: &Response, content: &[u8]) {
+    assert_eq!((response.status, response.body.len()), (200, content.len()));
+    assert!(response.body == content);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_sent_to_the_store_with_an_address_for_that_content() {
+async fn clients_are_redirected_to_a_signed_url() {
     for bucket in each("addresses").await {
         let blobstore = start(&bucket).await;
         blobstore.put("/f", "0123456789", &[("content-type", "text/x")]).await;
-        let answer = blobstore.get("/f").await;
-        assert_eq!((answer.status, answer.text()), (302, ""));
-        let first = answer.header("location").to_owned();
+        let response = blobstore.get("/f").await;
+        assert_eq!((response.status, response.text()), (302, ""));
+        let first = response.header("location").to_owned();
         assert!(first.starts_with(&format!("{}/{}/", bucket.endpoint(bucket.port()), bucket.name)), "{first}");
         let head = blobstore.head("/f").await;
         assert_eq!((head.status, head.header("content-length"), head.header("content-type")), (200, "10", "text/x"));
         assert_eq!(head.header("etag"), etag(b"0123456789"));
-        let answer = blobstore.follow("/f", &[]).await;
-        assert_eq!((answer.text(), answer.header("content-type")), ("0123456789", "text/x"));
-        let answer = blobstore.follow("/f", &[("range", "bytes=2-4")]).await;
-        assert_eq!((answer.status, answer.text(), answer.header("content-range")), (206, "234", "bytes 2-4/10"));
-        // Replaced: the old address leads nowhere.
+        let response = blobstore.follow("/f", &[]).await;
+        assert_eq!((response.text(), response.header("content-type")), ("0123456789", "text/x"));
+        let response = blobstore.follow("/f", &[("range", "bytes=2-4")]).await;
+        assert_eq!((response.status, response.text(), response.header("content-range")), (206, "234", "bytes 2-4/10"));
+        // After a replacement, the old URL returns 404.
         assert_eq!(blobstore.fetch(&first, &[]).await.text(), "0123456789");
         blobstore.put("/f", "new", &[]).await;
         assert_eq!(blobstore.fetch(&first, &[]).await.status, 404);
@@ -107,17 +107,17 @@ async fn clients_are_sent_to_the_store_with_an_address_for_that_content() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_of_all_sizes_come_change_and_go() {
+async fn files_of_all_sizes_are_stored_copied_appended_and_deleted() {
     for bucket in each("files").await {
         let blobstore = Arc::new(start(&bucket).await);
-        // Around the size of a part, and none at all.
+        // Sizes around that of a part, and an empty file.
         let part = 8 * 1024 * 1024;
         let clients = [0, 1, part - 1, part, 2 * part + 1].map(|size| {
             let blobstore = Arc::clone(&blobstore);
             tokio::spawn(async move {
                 let (path, content) = (format!("/size/{size}"), Bytes::from(random(size)));
                 blobstore.put(&path, content.clone(), &[("content-type", "text/plain")]).await;
-                content_is(&blobstore.follow(&path, &[]).await, &content);
+                assert_content(&blobstore.follow(&path, &[]).await, &content);
                 assert_eq!(blobstore.head(&path).await.header("etag"), etag(&content));
                 let copy = format!("/copy/{size}");
                 blobstore.put(&copy, "", &[("blobstore-copy-from", &path)]).await;
@@ -125,19 +125,19 @@ async fn files_of_all_sizes_come_change_and_go() {
                     let more = random(300_000);
                     blobstore.put(&path, more.clone(), &[("blobstore-offset", &size.to_string())]).await;
                     let all = [&content[..], &more].concat();
-                    content_is(&blobstore.follow(&path, &[]).await, &all);
+                    assert_content(&blobstore.follow(&path, &[]).await, &all);
                     assert_eq!(blobstore.head(&path).await.header("etag"), etag(&all));
                 }
-                let answer = blobstore.follow(&copy, &[]).await;
-                content_is(&answer, &content);
-                assert_eq!(answer.header("content-type"), "text/plain");
+                let response = blobstore.follow(&copy, &[]).await;
+                assert_content(&response, &content);
+                assert_eq!(response.header("content-type"), "text/plain");
             })
         });
         for client in join_all(clients).await {
             client.unwrap();
         }
-        let answer = blobstore.send(Method::PUT, "/size/1", &[("blobstore-offset", "7")], Body::from("x")).await;
-        assert_eq!(answer.status, 500);
+        let response = blobstore.send(Method::PUT, "/size/1", &[("blobstore-offset", "7")], Body::from("x")).await;
+        assert_eq!(response.status, 500);
         wait_for_objects(&bucket, 10).await;
         blobstore.delete("/copy").await;
         wait_for_objects(&bucket, 5).await;
@@ -158,7 +158,7 @@ async fn broken_and_concurrent_uploads_leave_one_whole_content() {
             drop(stream);
             assert_eq!(blobstore.follow("/f", &[]).await.text(), "old");
         }
-        wait_for_objects(&bucket, 1).await; // nothing of what was broken off is left
+        wait_for_objects(&bucket, 1).await; // the aborted uploads left nothing
         let contents: Vec<Bytes> = (0..4).map(|_| Bytes::from(random(9_000_000))).collect();
         let puts = contents.iter().map(|content| {
             let (blobstore, content) = (Arc::clone(&blobstore), content.clone());
@@ -167,65 +167,65 @@ async fn broken_and_concurrent_uploads_leave_one_whole_content() {
         for put in join_all(puts).await {
             put.unwrap();
         }
-        let answer = blobstore.follow("/f", &[]).await;
-        assert!(contents.contains(&answer.body));
-        assert_eq!(blobstore.head("/f").await.header("etag"), etag(&answer.body));
+        let response = blobstore.follow("/f", &[]).await;
+        assert!(contents.contains(&response.body));
+        assert_eq!(blobstore.head("/f").await.header("etag"), etag(&response.body));
         wait_for_objects(&bucket, 1).await;
         assert_eq!(blobstore.leftovers().await, 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_fails_for_a_moment_is_asked_again() {
+async fn transient_store_failures_are_retried() {
     for bucket in each("moments").await {
-        let wire = Wire::to(bucket.port()).await;
-        let settings = settings(&bucket, wire.port(), &backend(&bucket));
+        let proxy = Proxy::to(bucket.port()).await;
+        let settings = settings(&bucket, proxy.port(), &backend(&bucket));
         let blobstore = Blobstore::start_with(Database::empty().await, settings).await;
         blobstore.put("/small", "x", &[]).await;
         let content = Bytes::from(random(60_000_000));
         let (sender, body) = upload();
         let upload = blobstore.send(Method::PUT, "/f", &[], body);
         let sending = async {
-            for (number, piece) in content.chunks(1_000_000).enumerate() {
-                sender.send(Ok(Bytes::copy_from_slice(piece))).await.unwrap();
+            for (number, chunk) in content.chunks(1_000_000).enumerate() {
+                sender.send(Ok(Bytes::copy_from_slice(chunk))).await.unwrap();
                 if number % 20 == 19 {
-                    wire.cut_and_refuse(2);
+                    proxy.cut_and_refuse(2);
                 }
             }
             drop(sender);
         };
-        let (answer, ()) = tokio::join!(upload, sending);
-        assert_eq!((answer.status, answer.text()), (200, ""));
-        content_is(&blobstore.follow("/f", &[]).await, &content);
-        wire.cut_and_refuse(2);
+        let (response, ()) = tokio::join!(upload, sending);
+        assert_eq!((response.status, response.text()), (200, ""));
+        assert_content(&blobstore.follow("/f", &[]).await, &content);
+        proxy.cut_and_refuse(2);
         blobstore.put("/f", "!", &[("blobstore-offset", "60000000")]).await;
         assert_eq!(blobstore.head("/f").await.header("etag"), etag(&[&content[..], b"!"].concat()));
-        // An upload whose beginning was confirmed to nobody stays: the store's rules remove it.
-        wait_until_there(&bucket, 2, || (bucket.objects(), 0)).await;
+        // An upload whose first response was lost stays until a lifecycle rule removes it.
+        wait_for_counts(&bucket, 2, || (bucket.objects(), 0)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_is_missing_is_told() {
+async fn a_missing_bucket_is_reported() {
     for bucket in each("lost").await {
         let blobstore = start(&bucket).await;
-        assert_eq!(blobstore.head("/f").await.status, 404); // it has begun to serve
+        assert_eq!(blobstore.head("/f").await.status, 404); // it has started serving
         bucket.remove();
         // In one request, and in parts.
         for size in [1, 8 * 1024 * 1024] {
-            let answer = blobstore.send(Method::PUT, "/f", &[], Body::from(random(size))).await;
-            assert!(answer.status >= 500, "{answer:?}");
+            let response = blobstore.send(Method::PUT, "/f", &[], Body::from(random(size))).await;
+            assert!(response.status >= 500, "{response:?}");
         }
         assert_eq!(blobstore.get("/f").await.status, 404);
-        let ended = start(&bucket).await.ended().await;
-        let told = format!("use the bucket {} of the backend {}: is it there", bucket.name, backend(&bucket));
-        assert!(ended.starts_with(&told), "{ended}");
-        assert!(ended.contains("NoSuchBucket") || ended.contains("ContainerNotFound"), "{ended}");
+        let error = start(&bucket).await.wait_for_failure().await;
+        let expected = format!("use the bucket {} of the backend {}: is it there", bucket.name, backend(&bucket));
+        assert!(error.starts_with(&expected), "{error}");
+        assert!(error.contains("NoSuchBucket") || error.contains("ContainerNotFound"), "{error}");
     }
 }
 
 /// Settings of a bucket of S3 whose keys come from the machine's metadata. Both are on loopback.
-fn of_machine(bucket: &Bucket, metadata: u16) -> Settings {
+fn instance_role_settings(bucket: &Bucket, metadata: u16) -> Settings {
     variables(&[
         ("BACKEND", "s3"),
         ("S3_BUCKET", &bucket.name),
@@ -236,23 +236,25 @@ fn of_machine(bucket: &Bucket, metadata: u16) -> Settings {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_role_of_a_machine_gives_keys() {
-    let bucket = tokio::task::spawn_blocking(|| Bucket::make(Language::S3, "role")).await.unwrap();
-    let blobstore = Blobstore::start_with(Database::empty().await, of_machine(&bucket, Bucket::metadata_port())).await;
+async fn the_instance_role_provides_credentials() {
+    let bucket = flynn_tasks::blocking(|| Bucket::make(Language::S3, "role")).await.unwrap();
+    let blobstore =
+        Blobstore::start_with(Database::empty().await, instance_role_settings(&bucket, Bucket::metadata_port())).await;
     blobstore.put("/f", "x", &[]).await;
     assert!(blobstore.get("/f").await.header("location").contains("machine-id"));
     assert_eq!(blobstore.follow("/f", &[]).await.text(), "x");
-    // As with EC2's default, answers do not come.
-    let silent = Wire::to(Bucket::metadata_port()).await;
+    // The metadata service does not respond, as with EC2's default hop limit.
+    let silent = Proxy::to(Bucket::metadata_port()).await;
     silent.cut_and_refuse(u32::MAX);
-    let blobstore = Blobstore::start_with(Database::empty().await, of_machine(&bucket, silent.port())).await;
-    let ended = blobstore.ended().await;
-    assert!(ended.contains("--http-put-response-hop-limit 2"), "{ended}");
+    let blobstore =
+        Blobstore::start_with(Database::empty().await, instance_role_settings(&bucket, silent.port())).await;
+    let error = blobstore.wait_for_failure().await;
+    assert!(error.contains("--http-put-response-hop-limit 2"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn for_minio_a_missing_bucket_is_made() {
-    let bucket = tokio::task::spawn_blocking(|| Bucket::make(Language::S3, "made")).await.unwrap();
+async fn a_missing_minio_bucket_is_created() {
+    let bucket = flynn_tasks::blocking(|| Bucket::make(Language::S3, "made")).await.unwrap();
     bucket.remove();
     let minio = variables(&[
         (

@@ -11,12 +11,12 @@ use flynn_test_postgres::Database;
 use tokio::time::Instant;
 
 use crate::buckets::{backend, each, settings, wait_for_objects};
-use crate::faults::says_try_again;
+use crate::faults::assert_retryable;
+use crate::proxy::Proxy;
 use crate::rig::{Blobstore, random, variables};
-use crate::wire::Wire;
 
-/// With nothing but the settings of one backend, and files that move soon.
-fn moving(settings: Settings) -> Settings {
+/// Shortens the migration interval.
+fn with_fast_migration(settings: Settings) -> Settings {
     settings.with_move_interval(Duration::from_millis(100))
 }
 
@@ -42,18 +42,18 @@ async fn files_move_to_the_new_backend_by_themselves_and_are_always_readable() {
         .map(|number| (format!("/f/{number}"), Bytes::from(random([1, 300_000, 9_000_000][number % 3]))))
         .collect();
     let files = Arc::new(files);
-    let mut old = Blobstore::start_with(database.clone(), moving(variables(&[]))).await;
+    let mut old = Blobstore::start_with(database.clone(), with_fast_migration(variables(&[]))).await;
     for (path, content) in files.iter() {
         old.put(path, content.clone(), &[]).await;
     }
     let order = [Some(0), Some(1), Some(2), None].map(|index| index.map(|index: usize| &buckets[index]));
     for bucket in order {
         let name = bucket.map_or("postgres".to_owned(), backend);
-        // Nothing tells of the backend before.
-        let told = bucket.map_or_else(|| variables(&[]), |bucket| settings(bucket, bucket.port(), &name));
-        let new = Blobstore::start_with(database.clone(), moving(told)).await;
+        // The settings do not mention the previous backend.
+        let backends = bucket.map_or_else(|| variables(&[]), |bucket| settings(bucket, bucket.port(), &name));
+        let new = Blobstore::start_with(database.clone(), with_fast_migration(backends)).await;
         new.put(&format!("/new/{name}"), name.clone(), &[]).await;
-        // The instance of the release before goes on until the new ones serve.
+        // The previous release's instance runs until the new ones serve.
         assert_eq!(old.read(&format!("/new/{name}")).await.text(), name);
         drop(old);
         let (reader, files) = (&new, &files);
@@ -81,7 +81,7 @@ async fn files_move_to_the_new_backend_by_themselves_and_are_always_readable() {
     for bucket in &buckets {
         wait_for_objects(bucket, 0).await;
     }
-    // An hour later, nobody needs the keys any more.
+    // An hour later, the credentials are no longer needed.
     assert_eq!(records(&database).await, ["azure", "gcs", "s3"]);
     sqlx::query("UPDATE backends SET updated_at = now() - interval '2 hours'").execute(&mut connection).await.unwrap();
     let _forgetting = Blobstore::start_with(database.clone(), variables(&[])).await;
@@ -101,10 +101,10 @@ async fn records(database: &Database) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_bucket_of_the_same_store_takes_over() {
     let database = Database::empty().await;
-    let make = |test| tokio::task::spawn_blocking(move || Bucket::make(Language::S3, test));
+    let make = |test| flynn_tasks::blocking(move || Bucket::make(Language::S3, test));
     let (first, second) = (make("first").await.unwrap(), make("second").await.unwrap());
     let start = async |bucket: &Bucket| {
-        Blobstore::start_with(database.clone(), moving(settings(bucket, bucket.port(), "s3"))).await
+        Blobstore::start_with(database.clone(), with_fast_migration(settings(bucket, bucket.port(), "s3"))).await
     };
     let old = start(&first).await;
     old.put("/f", "x", &[]).await;
@@ -116,26 +116,29 @@ async fn another_bucket_of_the_same_store_takes_over() {
     wait_for_objects(&second, 2).await;
     assert_eq!((new.read("/f").await.text(), new.read("/g").await.text()), ("x", "y"));
     drop(new);
-    // And back, while the first bucket still has objects that nobody needs.
+    // And back, while the first bucket still has orphaned objects.
     let back = start(&first).await;
     wait_until_moved(&database, "s3").await;
     assert_eq!((back.read("/f").await.text(), back.read("/g").await.text()), ("x", "y"));
 }
 
 #[tokio::test]
-async fn a_change_that_would_leave_files_in_a_lost_folder_is_refused() {
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().unwrap());
-    let told = |path: &Path| variables(&[("BACKEND", "local"), ("LOCAL_PATH", path.to_str().unwrap())]);
-    let (here, away) = (folder.path().join("here"), folder.path().join("away"));
-    Blobstore::start_with(database.clone(), told(&here)).await.put("/f", "x", &[]).await;
-    std::fs::rename(&here, &away).unwrap();
-    let ended = Blobstore::start_on(database.clone()).await.ended().await;
-    assert!(ended.starts_with(&format!("files are in the folder {} of the backend local", here.display())), "{ended}");
-    // A restart is no change: what can be served, is.
-    let restarted = Blobstore::start_with(database.clone(), told(&here)).await;
+async fn a_change_that_would_leave_files_in_a_lost_directory_is_refused() {
+    let (database, directory) = (Database::empty().await, tempfile::tempdir().unwrap());
+    let backends = |path: &Path| variables(&[("BACKEND", "local"), ("LOCAL_PATH", path.to_str().unwrap())]);
+    let (original, renamed) = (directory.path().join("here"), directory.path().join("away"));
+    Blobstore::start_with(database.clone(), backends(&original)).await.put("/f", "x", &[]).await;
+    std::fs::rename(&original, &renamed).unwrap();
+    let error = Blobstore::start_on(database.clone()).await.wait_for_failure().await;
+    assert!(
+        error.starts_with(&format!("files are in the folder {} of the backend local", original.display())),
+        "{error}"
+    );
+    // A restart with unchanged settings succeeds and serves what it can.
+    let restarted = Blobstore::start_with(database.clone(), backends(&original)).await;
     assert_eq!((restarted.head("/f").await.status, restarted.get("/f").await.status), (200, 500));
-    std::fs::remove_dir_all(&here).unwrap();
-    std::fs::rename(&away, &here).unwrap();
+    std::fs::remove_dir_all(&original).unwrap();
+    std::fs::rename(&renamed, &original).unwrap();
     assert_eq!(Blobstore::start_on(database).await.get("/f").await.text(), "x");
 }
 
@@ -143,50 +146,51 @@ async fn a_change_that_would_leave_files_in_a_lost_folder_is_refused() {
 async fn a_store_with_another_address_has_the_same_files() {
     for bucket in each("address").await {
         let (database, name) = (Database::empty().await, backend(&bucket));
-        let wire = Wire::to(bucket.port()).await;
-        let before = Blobstore::start_with(database.clone(), settings(&bucket, wire.port(), &name)).await;
+        let proxy = Proxy::to(bucket.port()).await;
+        let before = Blobstore::start_with(database.clone(), settings(&bucket, proxy.port(), &name)).await;
         before.put("/f", "x", &[]).await;
-        drop((before, wire));
-        let after = Blobstore::start_with(database.clone(), moving(settings(&bucket, bucket.port(), &name))).await;
+        drop((before, proxy));
+        let after =
+            Blobstore::start_with(database.clone(), with_fast_migration(settings(&bucket, bucket.port(), &name))).await;
         assert_eq!(after.follow("/f", &[]).await.text(), "x");
         assert_eq!(records(&database).await, [name]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_is_away_at_the_start_makes_only_its_files_unavailable() {
+async fn a_store_that_is_unreachable_at_startup_affects_only_its_own_files() {
     for bucket in each("outage").await {
-        let (database, name, wire) = (Database::empty().await, backend(&bucket), Wire::to(bucket.port()).await);
-        let told = |default| settings(&bucket, wire.port(), default);
-        let refused = || Blobstore::start_with(database.clone(), told(&name));
-        wire.cut_and_refuse(u32::MAX);
+        let (database, name, proxy) = (Database::empty().await, backend(&bucket), Proxy::to(bucket.port()).await);
+        let backends = |default| settings(&bucket, proxy.port(), default);
+        let refused = || Blobstore::start_with(database.clone(), backends(&name));
+        proxy.cut_and_refuse(u32::MAX);
         // Not needed yet.
-        let blobstore = Blobstore::start_with(database.clone(), told("postgres")).await;
+        let blobstore = Blobstore::start_with(database.clone(), backends("postgres")).await;
         blobstore.put("/database", "x", &[]).await;
-        // A new default has to answer: who has set it is told so.
-        let ended = refused().await.ended().await;
-        assert!(ended.starts_with(&format!("use the bucket {} of the backend {name}: ", bucket.name)), "{ended}");
-        wire.cut_and_refuse(0);
-        Blobstore::start_with(database.clone(), told(&name)).await.put("/bucket", "y", &[]).await;
-        wire.cut_and_refuse(u32::MAX);
+        // A new default backend must respond, or startup fails with the reason.
+        let error = refused().await.wait_for_failure().await;
+        assert!(error.starts_with(&format!("use the bucket {} of the backend {name}: ", bucket.name)), "{error}");
+        proxy.cut_and_refuse(0);
+        Blobstore::start_with(database.clone(), backends(&name)).await.put("/bucket", "y", &[]).await;
+        proxy.cut_and_refuse(u32::MAX);
         for default in [&*name, "postgres"] {
-            let blobstore = Blobstore::start_with(database.clone(), told(default)).await;
+            let blobstore = Blobstore::start_with(database.clone(), backends(default)).await;
             assert_eq!(blobstore.get("/database").await.text(), "x");
             let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
-            let answer = loop {
-                let answer = blobstore.get("/bucket").await;
-                if answer.status != 302 {
-                    break answer;
+            let response = loop {
+                let response = blobstore.get("/bucket").await;
+                if response.status != 302 {
+                    break response;
                 }
                 assert!(Instant::now() < deadline, "the outage is not noticed");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             };
-            says_try_again(&answer);
+            assert_retryable(&response);
             let reason = format!("the bucket {} of the backend {name} is unavailable: ", bucket.name);
-            assert!(answer.text().contains(&reason), "{}", answer.text());
-            wire.cut_and_refuse(0);
+            assert!(response.text().contains(&reason), "{}", response.text());
+            proxy.cut_and_refuse(0);
             assert_eq!(blobstore.follow("/bucket", &[]).await.text(), "y");
-            wire.cut_and_refuse(u32::MAX);
+            proxy.cut_and_refuse(u32::MAX);
         }
     }
 }

@@ -18,8 +18,8 @@ async fn the_client_streams_files_both_ways_and_leaves_the_old_one_when_a_source
     let client = Client::new(&base, Some("key,old"));
     let read = async |name| {
         let file = client.get(name).await.unwrap()?;
-        let pieces: Vec<_> = file.bytes.try_collect().await.unwrap();
-        Some(pieces.concat())
+        let chunks: Vec<_> = file.bytes.try_collect().await.unwrap();
+        Some(chunks.concat())
     };
     assert_eq!((read("/a/b c").await, client.version("/a/b c").await.unwrap()), (None, None));
     let content = random(3 << 20);

@@ -7,19 +7,19 @@ async fn ranges_are_parts_of_the_content() {
     for blobstore in Blobstore::each().await {
         let content = random(600_000);
         blobstore.put("/f", content.clone(), &[("content-type", "text/x")]).await;
-        for (range, expected, told) in [
+        for (range, expected, content_range) in [
             ("bytes=0-99", &content[..100], "bytes 0-99/600000"),
             ("bytes=262100-262200", &content[262_100..262_201], "bytes 262100-262200/600000"),
             ("bytes=100-", &content[100..], "bytes 100-599999/600000"),
             ("bytes=-7", &content[599_993..], "bytes 599993-599999/600000"),
         ] {
-            let answer = blobstore.get_with("/f", &[("range", range)]).await;
-            assert_eq!((answer.status, answer.header("content-range")), (206, told));
-            assert_eq!(answer.header("content-length"), expected.len().to_string());
-            assert!(answer.body == expected && answer.header("content-type") == "text/x", "{range}");
+            let response = blobstore.get_with("/f", &[("range", range)]).await;
+            assert_eq!((response.status, response.header("content-range")), (206, content_range));
+            assert_eq!(response.header("content-length"), expected.len().to_string());
+            assert!(response.body == expected && response.header("content-type") == "text/x", "{range}");
         }
-        let answer = blobstore.get_with("/f", &[("range", "bytes=600000-")]).await;
-        assert_eq!((answer.status, answer.header("content-range")), (416, "bytes */600000"));
+        let response = blobstore.get_with("/f", &[("range", "bytes=600000-")]).await;
+        assert_eq!((response.status, response.header("content-range")), (416, "bytes */600000"));
         let other = [("range", "bytes=0-9"), ("if-range", "\"other\"")];
         assert_eq!(blobstore.get_with("/f", &other).await.body, content);
         let same = blobstore.etag(&content);
@@ -32,14 +32,14 @@ async fn ranges_are_parts_of_the_content() {
 async fn several_ranges_are_a_multipart_body() {
     for blobstore in Blobstore::each().await {
         blobstore.put("/f", "0123456789", &[("content-type", "text/x")]).await;
-        let answer = blobstore.get_with("/f", &[("range", "bytes=0-1,8-")]).await;
+        let response = blobstore.get_with("/f", &[("range", "bytes=0-1,8-")]).await;
         let boundary =
-            answer.header("content-type").strip_prefix("multipart/byteranges; boundary=").expect("multipart");
+            response.header("content-type").strip_prefix("multipart/byteranges; boundary=").expect("multipart");
         let part = |range: &str, text: &str| {
             format!("--{boundary}\r\nContent-Range: bytes {range}/10\r\nContent-Type: text/x\r\n\r\n{text}\r\n")
         };
-        assert_eq!(answer.text(), format!("{}{}--{boundary}--\r\n", part("0-1", "01"), part("8-9", "89")));
-        assert_eq!((answer.status, answer.header("content-length")), (206, &*answer.body.len().to_string()));
+        assert_eq!(response.text(), format!("{}{}--{boundary}--\r\n", part("0-1", "01"), part("8-9", "89")));
+        assert_eq!((response.status, response.header("content-length")), (206, &*response.body.len().to_string()));
     }
 }
 
@@ -56,9 +56,9 @@ async fn conditions_are_answered_without_a_body() {
             ("if-match", "*", 200),
             ("if-none-match", "*", 304),
         ] {
-            let answer = blobstore.get_with("/f", &[(name, value)]).await;
+            let response = blobstore.get_with("/f", &[(name, value)]).await;
             assert_eq!(
-                (answer.status, answer.text()),
+                (response.status, response.text()),
                 (status, if status == 200 { "x" } else { "" }),
                 "{name}: {value}"
             );
@@ -67,7 +67,7 @@ async fn conditions_are_answered_without_a_body() {
 }
 
 #[tokio::test]
-async fn of_two_who_replace_the_same_content_one_is_told() {
+async fn one_of_two_concurrent_conditional_writes_fails() {
     for blobstore in Blobstore::each().await {
         let put = async |content: &'static str, name, value: &str| {
             blobstore.send(http::Method::PUT, "/f", &[(name, value)], content.into()).await.status

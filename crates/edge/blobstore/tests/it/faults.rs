@@ -1,4 +1,4 @@
-//! Databases and buckets that are away, slow or full: who asks is told whether to ask again, and nothing is left.
+//! Unreachable, slow or full databases and buckets. Responses say whether to retry, and nothing is left behind.
 
 use std::io;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use http::Method;
 use tokio::sync::mpsc;
 
 use crate::buckets;
-use crate::rig::{Answer, Blobstore, files_below, random, settings};
-use crate::wire::Wire;
+use crate::proxy::Proxy;
+use crate::rig::{Blobstore, Response, files_below, random, settings};
 
-/// An answer that says: the same request may succeed later.
-pub(crate) fn says_try_again(answer: &Answer) {
-    let error: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    assert_eq!((answer.status, answer.header("retry-after")), (503, "1"), "{answer:?}");
+/// Asserts that the response asks the client to retry.
+pub(crate) fn assert_retryable(response: &Response) {
+    let error: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    assert_eq!((response.status, response.header("retry-after")), (503, "1"), "{response:?}");
     assert_eq!((&error["code"], &error["retry"]), (&"service_unavailable".into(), &true.into()), "{error}");
 }
 
-/// An upload that is fed by hand.
+/// Returns a request body and the sender that feeds it.
 pub(crate) fn upload() -> (mpsc::Sender<io::Result<Bytes>>, Body) {
     let (sender, body) = mpsc::channel::<io::Result<Bytes>>(1);
     let stream = futures_util::stream::unfold(body, |mut body| async { body.recv().await.map(|item| (item, body)) });
@@ -29,11 +29,11 @@ pub(crate) fn upload() -> (mpsc::Sender<io::Result<Bytes>>, Body) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_is_away_is_told_and_used_when_it_is_back() {
-    let (mut server, folder) = (OwnServer::start(Limits::default()).await, tempfile::tempdir().unwrap());
+async fn requests_are_retryable_while_the_database_is_unreachable() {
+    let (mut server, directory) = (OwnServer::start(Limits::default()).await, tempfile::tempdir().unwrap());
     let database = Database::at(server.options());
-    let local = Blobstore::start_with(database.clone(), settings(folder.path(), "local")).await;
-    let postgres = Blobstore::start_with(database.clone(), settings(folder.path(), "postgres")).await;
+    let local = Blobstore::start_with(database.clone(), settings(directory.path(), "local")).await;
+    let postgres = Blobstore::start_with(database.clone(), settings(directory.path(), "postgres")).await;
     let both = [&local, &postgres];
     local.put("/local", "old", &[]).await;
     postgres.put("/postgres", "old", &[]).await;
@@ -49,14 +49,14 @@ async fn a_database_that_is_away_is_told_and_used_when_it_is_back() {
         }
         server.kill().await;
         for sender in &senders {
-            let _ = sender.send(Ok(random(600_000).into())).await; // refused when the answer is there already
+            let _ = sender.send(Ok(random(600_000).into())).await; // refused when the server has already responded
         }
         drop(senders);
     };
-    let (answers, ()) = tokio::join!(puts, killed);
-    answers.iter().for_each(says_try_again);
+    let (responses, ()) = tokio::join!(puts, killed);
+    responses.iter().for_each(assert_retryable);
     let gets = join_all(both.iter().map(|blobstore| blobstore.get("/local")));
-    gets.await.iter().for_each(says_try_again);
+    gets.await.iter().for_each(assert_retryable);
     assert_eq!(local.get("/.well-known/status").await.status, 500);
     server.start_again().await;
     server.ready().await;
@@ -65,10 +65,10 @@ async fn a_database_that_is_away_is_told_and_used_when_it_is_back() {
         postgres.put(path, "new", &[]).await;
         assert_eq!(local.get(path).await.text(), "new");
     }
-    // What the upload has left is removed with the old content.
+    // The failed upload's data is removed as well as the old blob.
     let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
-    while files_below(folder.path()) > 0 {
-        assert!(tokio::time::Instant::now() < deadline, "{} contents stay", files_below(folder.path()));
+    while files_below(directory.path()) > 0 {
+        assert!(tokio::time::Instant::now() < deadline, "{} contents stay", files_below(directory.path()));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(postgres.contents().await, 2);
@@ -80,8 +80,8 @@ async fn a_full_database_refuses_new_contents_and_keeps_the_old_ones() {
     let blobstore = Blobstore::start_on(Database::at(server.options())).await;
     blobstore.put("/f", "old", &[]).await;
     server.fill_disk().await;
-    let answer = blobstore.send(Method::PUT, "/f", &[], Body::from(random(3_000_000))).await;
-    assert!(answer.status >= 500, "{answer:?}");
+    let response = blobstore.send(Method::PUT, "/f", &[], Body::from(random(3_000_000))).await;
+    assert!(response.status >= 500, "{response:?}");
     server.free_disk().await;
     server.start_again().await;
     server.ready().await;
@@ -92,14 +92,14 @@ async fn a_full_database_refuses_new_contents_and_keeps_the_old_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_database_is_waited_for_but_not_for_ever() {
-    let folder = tempfile::tempdir().unwrap();
-    let blobstore = Blobstore::start_in(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let blobstore = Blobstore::start_in(directory.path()).await;
     blobstore.put("/f", "old", &[]).await;
     let mut connection = blobstore.database.connect().await;
     let lock = "BEGIN; LOCK TABLE files IN SHARE MODE";
     sqlx::raw_sql(lock).execute(&mut connection).await.unwrap();
-    let answer = blobstore.send(Method::PUT, "/f", &[], Body::from("late")).await;
-    says_try_again(&answer);
+    let response = blobstore.send(Method::PUT, "/f", &[], Body::from("late")).await;
+    assert_retryable(&response);
     let put = blobstore.send(Method::PUT, "/f", &[], Body::from("new"));
     let release = async {
         let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
@@ -108,15 +108,15 @@ async fn a_slow_database_is_waited_for_but_not_for_ever() {
         }
         sqlx::raw_sql("COMMIT").execute(&mut connection).await.unwrap();
     };
-    let (answer, ()) = tokio::join!(put, release);
-    assert_eq!((answer.status, blobstore.get("/f").await.text(), files_below(folder.path())), (200, "new", 1));
+    let (response, ()) = tokio::join!(put, release);
+    assert_eq!((response.status, blobstore.get("/f").await.text(), files_below(directory.path())), (200, "new", 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_goes_away_in_an_upload_is_told_and_nothing_stays() {
+async fn a_bucket_outage_during_an_upload_is_retryable_and_leaves_nothing() {
     let each = buckets::each("away").await.into_iter().map(|bucket| async move {
-        let wire = Wire::to(bucket.port()).await;
-        let settings = buckets::settings(&bucket, wire.port(), &buckets::backend(&bucket));
+        let proxy = Proxy::to(bucket.port()).await;
+        let settings = buckets::settings(&bucket, proxy.port(), &buckets::backend(&bucket));
         let blobstore = Blobstore::start_with(Database::empty().await, settings).await;
         blobstore.put("/f", "old", &[]).await;
         let (sender, body) = upload();
@@ -126,15 +126,15 @@ async fn a_bucket_that_goes_away_in_an_upload_is_told_and_nothing_stays() {
             for _ in 0..40 {
                 sender.send(Ok(random(1_000_000).into())).await.unwrap();
             }
-            wire.cut_and_refuse(u32::MAX);
-            // Not without end: who sends on and on after a refusal may miss the answer.
+            proxy.cut_and_refuse(u32::MAX);
+            // Send only a few chunks: a client that keeps sending after a refusal may miss the response.
             for _ in 0..3 {
                 let _ = sender.send(Ok(random(1_000_000).into())).await;
             }
         };
-        let (answer, ()) = tokio::join!(put, cut);
-        says_try_again(&answer);
-        wire.cut_and_refuse(0);
+        let (response, ()) = tokio::join!(put, cut);
+        assert_retryable(&response);
+        proxy.cut_and_refuse(0);
         assert_eq!(blobstore.follow("/f", &[]).await.text(), "old");
         blobstore.put("/f", "new", &[]).await;
         assert_eq!(blobstore.follow("/f", &[]).await.text(), "new");

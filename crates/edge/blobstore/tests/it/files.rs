@@ -1,4 +1,4 @@
-//! Files come, change and go.
+//! Creating, changing and deleting files.
 
 use std::sync::Arc;
 
@@ -51,29 +51,29 @@ async fn deleting_is_precise() {
 }
 
 #[tokio::test]
-async fn appending_goes_on_where_the_file_ends() {
+async fn appending_continues_at_the_end_of_the_file() {
     for blobstore in Blobstore::each().await {
         blobstore.put("/f", "foo", &[("content-type", "text/plain")]).await;
         blobstore.put("/f", "bar", &[("blobstore-offset", "3")]).await;
         assert_eq!(blobstore.get("/f").await.text(), "foobar");
         assert_eq!(blobstore.head("/f").await.header("etag"), blobstore.etag(b"foobar"));
         blobstore.put("/f", "baz", &[("blobstore-offset", "6")]).await;
-        let answer = blobstore.get("/f").await;
-        assert_eq!((answer.text(), answer.header("etag")), ("foobarbaz", &*blobstore.etag(b"foobarbaz")));
-        assert_eq!(answer.header("content-type"), "text/plain");
+        let response = blobstore.get("/f").await;
+        assert_eq!((response.text(), response.header("etag")), ("foobarbaz", &*blobstore.etag(b"foobarbaz")));
+        assert_eq!(response.header("content-type"), "text/plain");
         for offset in ["3", "10", "-", "x"] {
             let headers = [("blobstore-offset", offset)];
-            let answer = blobstore.send(Method::PUT, "/f", &headers, Body::from("!")).await;
-            assert_eq!((answer.status, answer.text()), (500, "Internal Server Error"), "{offset}");
+            let response = blobstore.send(Method::PUT, "/f", &headers, Body::from("!")).await;
+            assert_eq!((response.status, response.text()), (500, "Internal Server Error"), "{offset}");
         }
-        let answer = blobstore.send(Method::PUT, "/none", &[("blobstore-offset", "1")], Body::from("!")).await;
-        assert_eq!(answer.status, 404);
-        // Offset 0 begins anew. Across the borders of pieces, too.
+        let response = blobstore.send(Method::PUT, "/none", &[("blobstore-offset", "1")], Body::from("!")).await;
+        assert_eq!(response.status, 404);
+        // Offset 0 replaces the file. Appending also works across chunk boundaries.
         let content = random(700_000);
         blobstore.put("/f", content[..300_001].to_vec(), &[("blobstore-offset", "0")]).await;
         blobstore.put("/f", content[300_001..].to_vec(), &[("blobstore-offset", "300001")]).await;
-        let answer = blobstore.get("/f").await;
-        assert!(answer.body == content && answer.header("etag") == blobstore.etag(&content));
+        let response = blobstore.get("/f").await;
+        assert!(response.body == content && response.header("etag") == blobstore.etag(&content));
     }
 }
 
@@ -87,24 +87,26 @@ async fn life_of_a_file(blobstore: &Blobstore, number: usize) {
     let content = Bytes::from(random(10_500_000));
     blobstore.put(&path, content.clone(), &[("content-type", "text/plain")]).await;
     let tag = blobstore.etag(&content);
-    let answer = blobstore.get(&path).await;
-    assert!(answer.status == 200 && answer.body == content);
+    let response = blobstore.get(&path).await;
+    assert!(response.status == 200 && response.body == content);
     let head = blobstore.head(&path).await;
-    let told = (head.header("content-length"), head.header("content-type"), head.header("etag"));
-    assert_eq!(told, ("10500000", "text/plain", &*tag));
+    let headers = (head.header("content-length"), head.header("content-type"), head.header("etag"));
+    assert_eq!(headers, ("10500000", "text/plain", &*tag));
     assert_eq!(head.header("accept-ranges"), "bytes");
     assert!(head.header("last-modified").ends_with(" GMT"), "{head:?}");
-    let answer = blobstore.get_with(&path, &[("if-none-match", &tag)]).await;
-    assert!(answer.status == 304 && answer.body.is_empty());
+    let response = blobstore.get_with(&path, &[("if-none-match", &tag)]).await;
+    assert!(response.status == 304 && response.body.is_empty());
     blobstore.put(&copy, "ignored", &[("blobstore-copy-from", &path)]).await;
-    let answer = blobstore.get(&copy).await;
-    assert!(answer.body == content && answer.header("etag") == tag && answer.header("content-type") == "text/plain");
+    let response = blobstore.get(&copy).await;
+    assert!(
+        response.body == content && response.header("etag") == tag && response.header("content-type") == "text/plain"
+    );
     let small = Bytes::from(random(64));
     blobstore.put(&path, small.clone(), &[("content-type", "application/x")]).await;
     let readers = futures_util::future::join_all((0..5).map(|_| blobstore.get(&path)));
-    for answer in readers.await {
-        assert!(answer.body == small && answer.header("content-length") == "64");
-        assert_eq!(answer.header("content-type"), "application/x");
+    for response in readers.await {
+        assert!(response.body == small && response.header("content-length") == "64");
+        assert_eq!(response.header("content-type"), "application/x");
     }
     assert_eq!(blobstore.delete(&path).await.status, 200);
     assert_eq!((blobstore.get(&path).await.status, blobstore.head(&path).await.status), (404, 404));
@@ -150,14 +152,17 @@ async fn other_requests_are_answered_as_the_table_says() {
             (Method::POST, "/x", 405),
             (Method::GET, "/%ff", 400),
         ] {
-            let answer = blobstore.send(method.clone(), path, &[], Body::empty()).await;
-            assert_eq!(answer.status, status, "{method} {path}");
-            assert!(answer.body.is_empty() || status == 400);
+            let response = blobstore.send(method.clone(), path, &[], Body::empty()).await;
+            assert_eq!(response.status, status, "{method} {path}");
+            assert!(response.body.is_empty() || status == 400);
         }
         blobstore.put("/untyped", "", &[]).await;
-        let answer = blobstore.get("/untyped?query=is&ignored").await;
-        assert_eq!((answer.status, answer.header("content-type"), answer.header("content-length")), (200, "", "0"));
-        assert_eq!(answer.header("etag"), blobstore.etag(b""));
+        let response = blobstore.get("/untyped?query=is&ignored").await;
+        assert_eq!(
+            (response.status, response.header("content-type"), response.header("content-length")),
+            (200, "", "0")
+        );
+        assert_eq!(response.header("etag"), blobstore.etag(b""));
         blobstore.put("/a//b/../c/", "x", &[]).await;
         assert_eq!(blobstore.get("/a/c").await.text(), "x");
         let status = blobstore.get("/.well-known/status").await;

@@ -1,4 +1,4 @@
-//! Who may do what.
+//! Access control.
 
 use axum::body::Body;
 use flynn_blobstore::{Config, Keys, Settings};
@@ -8,7 +8,7 @@ use http::Method;
 use crate::rig::{Blobstore, config};
 
 #[tokio::test]
-async fn with_a_key_only_who_has_it_writes_and_everybody_reads_what_they_know_of() {
+async fn writing_and_listing_need_the_key_but_reading_does_not() {
     let database = Database::empty().await;
     let config = Config { keys: Keys::new("old,key"), ..config(&database, Settings::default()) };
     let blobstore = Blobstore::start(config, database).await;
@@ -17,9 +17,9 @@ async fn with_a_key_only_who_has_it_writes_and_everybody_reads_what_they_know_of
     assert_eq!(blobstore.get("/f").await.text(), "x");
     for method in [Method::PUT, Method::DELETE] {
         for wrong in [&[][..], &[("authorization", "Basic Om90")]] {
-            let answer = blobstore.send(method.clone(), "/f", wrong, Body::from("y")).await;
-            assert_eq!((answer.status, answer.text()), (401, "this needs the key of the blob store"));
-            assert_eq!(answer.header("www-authenticate"), "Basic realm=\"blobstore\"");
+            let response = blobstore.send(method.clone(), "/f", wrong, Body::from("y")).await;
+            assert_eq!((response.status, response.text()), (401, "this needs the key of the blob store"));
+            assert_eq!(response.header("www-authenticate"), "Basic realm=\"blobstore\"");
         }
     }
     assert_eq!((blobstore.get("/?dir=/").await.status, blobstore.get("/f").await.text()), (401, "x"));

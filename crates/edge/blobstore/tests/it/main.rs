@@ -11,6 +11,6 @@ mod files;
 mod keys;
 mod migrations;
 mod moves;
+mod proxy;
 mod rig;
 mod volumes;
-mod wire;

@@ -21,11 +21,11 @@ async fn files_of_the_first_schema_are_served() {
     raw_sql(include_str!("../../migrations/0001_files.sql")).execute(&mut connection).await.unwrap();
     raw_sql(OLD).execute(&mut connection).await.unwrap();
     let blobstore = Blobstore::start_on(database).await;
-    let answer = blobstore.get("/old").await;
-    assert_eq!((answer.status, answer.text(), answer.header("content-type")), (200, "old content", "text/old"));
-    assert_eq!(answer.header("etag"), etag(b"old content"));
-    let answer = blobstore.get("/untyped").await;
-    assert_eq!((answer.text(), answer.header("content-type"), answer.header("etag")), ("x", "", "(none)"));
+    let response = blobstore.get("/old").await;
+    assert_eq!((response.status, response.text(), response.header("content-type")), (200, "old content", "text/old"));
+    assert_eq!(response.header("etag"), etag(b"old content"));
+    let response = blobstore.get("/untyped").await;
+    assert_eq!((response.text(), response.header("content-type"), response.header("etag")), ("x", "", "(none)"));
     blobstore.put("/old", "!", &[("blobstore-offset", "11")]).await;
     assert_eq!(blobstore.get("/old").await.text(), "old content!");
     let ids = sqlx::query_scalar::<_, i64>("SELECT id FROM schema_migrations ORDER BY id");

@@ -1,7 +1,7 @@
 //! Files move between backends while they are used.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -10,20 +10,21 @@ use flynn_test_buckets::Bucket;
 use flynn_test_postgres::Database;
 use futures_util::future::join_all;
 use http::Method;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::buckets;
 use crate::rig::{Blobstore, config, etag, files_below, random, settings, variables};
 
-/// A folder and buckets, as existing clusters name them.
-fn everywhere(folder: &Path, buckets: &[Bucket], default: &str) -> Settings {
+/// A directory and buckets, as existing clusters name them.
+fn all_backends(directory: &Path, buckets: &[Bucket], default: &str) -> Settings {
     let [s3, gcs, azure] = buckets else { panic!("one of each") };
     let at = |bucket: &Bucket| format!("endpoint={}", bucket.endpoint(bucket.port()));
     let (name, secret) = azure.keys();
     variables(&[
         ("DEFAULT_BACKEND", default),
         ("BACKEND_LOCAL", "backend=local"),
-        ("BACKEND_LOCAL_PATH", folder.to_str().expect("a path of ours")),
+        ("BACKEND_LOCAL_PATH", directory.to_str().expect("a path of ours")),
         ("BACKEND_S3", &format!("backend=s3 {} bucket={} access_key_id=id secret_access_key=x", at(s3), s3.name)),
         ("BACKEND_GCS", &format!("backend=gcs {} bucket={}", at(gcs), gcs.name)),
         ("BACKEND_GCS_KEY", gcs.keys().1),
@@ -32,20 +33,21 @@ fn everywhere(folder: &Path, buckets: &[Bucket], default: &str) -> Settings {
     ])
 }
 
-/// Moves everything to the default backend; returns the errors and what was told.
-pub(crate) async fn moved(config: &Config, old: Old, prefix: &str) -> (usize, Vec<String>) {
-    let (told, migration) = (Mutex::new(Vec::new()), Migration { concurrency: 3, prefix: prefix.to_owned(), old });
-    let report = |line: &str| told.lock().expect("no panic").push(line.to_owned());
+/// Moves files to the default backend. Returns the number of errors and the progress lines.
+pub(crate) async fn run_migration(config: &Config, old: Old, prefix: &str) -> (usize, Vec<String>) {
+    let (lines, migration) = (Mutex::new(Vec::new()), Migration { concurrency: 3, prefix: prefix.to_owned(), old });
+    let report = |line: &str| lines.lock().push(line.to_owned());
     let errors = migrate(config, &migration, &report, &CancellationToken::new()).await.expect("it runs");
-    (errors.expect("nobody breaks it off"), told.into_inner().expect("no panic"))
+    (errors.expect("it is not interrupted"), lines.into_inner())
 }
 
-async fn cleaned(config: &Config) {
+async fn run_cleanup(config: &Config) {
     let left = clean_up(config, 3, &|_: &str| {}, &CancellationToken::new()).await.expect("it runs");
     assert_eq!(left, Some(0));
 }
 
-/// Stores, reads, lengthens, copies, replaces and deletes files of its own until it is told to end. Returns how often.
+/// Stores, reads, appends to, copies, replaces and deletes its own files until `stop` is cancelled. Returns the number
+/// of rounds.
 async fn use_files(blobstore: Arc<Blobstore>, client: usize, stop: CancellationToken) -> usize {
     let mut rounds = 0;
     while !stop.is_cancelled() || rounds == 0 {
@@ -79,7 +81,7 @@ async fn read_files(blobstore: Arc<Blobstore>, files: Arc<Vec<(String, Bytes)>>,
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_move_from_backend_to_backend_while_all_is_used() {
-    let (database, folder, buckets) =
+    let (database, directory, buckets) =
         (Database::empty().await, tempfile::tempdir().unwrap(), buckets::each("moves").await);
     let files: Vec<_> = (0..20)
         .map(|number| (format!("/kept/{number}"), Bytes::from(random([0, 1, 300_000, 9_000_000][number % 4]))))
@@ -92,37 +94,37 @@ async fn files_move_from_backend_to_backend_while_all_is_used() {
     }
     let head = first.head("/kept/3").await;
     for to in ["local", "s3", "azure", "gcs", "postgres"] {
-        let settings = everywhere(folder.path(), &buckets, to);
+        let settings = all_backends(directory.path(), &buckets, to);
         let config = config(&database, settings.clone());
         let (blobstore, stop) =
             (Arc::new(Blobstore::start_with(database.clone(), settings).await), CancellationToken::new());
         let users = (0..2).map(|client| tokio::spawn(use_files(Arc::clone(&blobstore), client, stop.clone())));
         let users: Vec<_> = users.collect();
         let reader = tokio::spawn(read_files(Arc::clone(&blobstore), Arc::clone(&files), stop.clone()));
-        let (errors, told) = moved(&config, Old::Removed, "").await;
+        let (errors, lines) = run_migration(&config, Old::Removed, "").await;
         stop.cancel();
         assert!(join_all(users).await.into_iter().all(|rounds| rounds.unwrap() > 0));
         reader.await.unwrap();
-        assert_eq!(errors, 0, "{told:#?}");
-        let line = told.iter().find(|line| line.contains("Moving /kept/3 (")).expect("every file is told of");
+        assert_eq!(errors, 0, "{lines:#?}");
+        let line = lines.iter().find(|line| line.contains("Moving /kept/3 (")).expect("every file is reported");
         assert!(line.ends_with(&format!(", 9000000 bytes) from {from} to {to}")), "{line}");
         for (path, content) in files.iter() {
-            let answer = blobstore.read(path).await;
-            assert!(answer.body == content && answer.header("content-type") == "text/x", "{path}");
+            let response = blobstore.read(path).await;
+            assert!(response.body == content && response.header("content-type") == "text/x", "{path}");
         }
         let again = blobstore.head("/kept/3").await;
         assert_eq!(
             (again.header("etag"), again.header("last-modified")),
             (head.header("etag"), head.header("last-modified"))
         );
-        assert_eq!(moved(&config, Old::Removed, "").await, (0, vec![]), "nothing is elsewhere");
+        assert_eq!(run_migration(&config, Old::Removed, "").await, (0, vec![]), "nothing is elsewhere");
         from = to;
     }
-    // Ten minutes later, no address leads to the old contents any more.
+    // Ten minutes later, all signed URLs of the old blobs have expired.
     let mut connection = database.connect().await;
     sqlx::query("UPDATE files SET deleted_at = now() WHERE deleted_at > now()").execute(&mut connection).await.unwrap();
-    cleaned(&config(&database, everywhere(folder.path(), &buckets, "postgres"))).await;
-    assert_eq!(files_below(folder.path()), 0);
+    run_cleanup(&config(&database, all_backends(directory.path(), &buckets, "postgres"))).await;
+    assert_eq!(files_below(directory.path()), 0);
     for bucket in &buckets {
         buckets::wait_for_objects(bucket, 0).await;
     }
@@ -133,82 +135,83 @@ async fn files_move_from_backend_to_backend_while_all_is_used() {
 }
 
 #[tokio::test]
-async fn without_delete_old_contents_stay_until_somebody_cleans_up() {
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().unwrap());
-    let (local, postgres) = (settings(folder.path(), "local"), settings(folder.path(), "postgres"));
+async fn without_delete_old_blobs_stay_until_cleanup() {
+    let (database, directory) = (Database::empty().await, tempfile::tempdir().unwrap());
+    let (local, postgres) = (settings(directory.path(), "local"), settings(directory.path(), "postgres"));
     let blobstore = Blobstore::start_with(database.clone(), postgres.clone()).await;
     for path in ["/a/1", "/a/2", "/b"] {
         blobstore.put(path, path.to_owned(), &[]).await;
     }
-    let there = async || (blobstore.contents().await, files_below(folder.path()));
-    assert_eq!(moved(&config(&database, local.clone()), Old::Kept, "/a/").await.0, 0);
-    assert_eq!(there().await, (3, 2), "only what begins so has moved");
-    assert_eq!(moved(&config(&database, local.clone()), Old::Kept, "").await.0, 0);
-    assert_eq!(there().await, (3, 3));
-    assert_eq!(moved(&config(&database, postgres.clone()), Old::Kept, "/b").await.0, 0);
-    assert_eq!(there().await, (4, 3));
-    // Replaced and deleted: what a file has goes, what it had is kept.
+    let counts = async || (blobstore.contents().await, files_below(directory.path()));
+    assert_eq!(run_migration(&config(&database, local.clone()), Old::Kept, "/a/").await.0, 0);
+    assert_eq!(counts().await, (3, 2), "only what begins so has moved");
+    assert_eq!(run_migration(&config(&database, local.clone()), Old::Kept, "").await.0, 0);
+    assert_eq!(counts().await, (3, 3));
+    assert_eq!(run_migration(&config(&database, postgres.clone()), Old::Kept, "/b").await.0, 0);
+    assert_eq!(counts().await, (4, 3));
+    // Replacing or deleting a file removes its current blob, but not those that migrations kept.
     blobstore.put("/a/1", "new", &[]).await;
     blobstore.delete("/b").await;
-    assert_eq!(there().await, (4, 2));
-    cleaned(&config(&database, local)).await;
-    assert_eq!(there().await, (1, 1));
+    assert_eq!(counts().await, (4, 2));
+    run_cleanup(&config(&database, local)).await;
+    assert_eq!(counts().await, (1, 1));
     assert_eq!((blobstore.get("/a/1").await.text(), blobstore.get("/a/2").await.text()), ("new", "/a/2"));
 }
 
 #[tokio::test]
-async fn a_content_keeps_its_tag_where_it_moves_to() {
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().unwrap());
-    let blobstore = Blobstore::start_with(database.clone(), settings(folder.path(), "local")).await;
+async fn a_file_keeps_its_etag_when_it_is_migrated() {
+    let (database, directory) = (Database::empty().await, tempfile::tempdir().unwrap());
+    let blobstore = Blobstore::start_with(database.clone(), settings(directory.path(), "local")).await;
     blobstore.put("/f", "0123456789", &[]).await;
     let tag = blobstore.head("/f").await.header("etag").to_owned();
     for to in ["postgres", "local", "postgres"] {
-        assert_eq!(moved(&config(&database, settings(folder.path(), to)), Old::Removed, "").await.0, 0);
-        let answer = blobstore.get_with("/f", &[("if-match", &tag)]).await;
-        assert_eq!((answer.text(), answer.header("etag")), ("0123456789", &*tag), "{to}");
+        assert_eq!(run_migration(&config(&database, settings(directory.path(), to)), Old::Removed, "").await.0, 0);
+        let response = blobstore.get_with("/f", &[("if-match", &tag)]).await;
+        assert_eq!((response.text(), response.header("etag")), ("0123456789", &*tag), "{to}");
     }
     blobstore.put("/f", "!", &[("blobstore-offset", "10")]).await;
     assert_eq!(blobstore.head("/f").await.header("etag"), etag(b"0123456789!"), "a new content in the database");
 }
 
 #[tokio::test]
-async fn a_damaged_content_stays_where_it_is_and_is_told() {
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().unwrap());
-    let blobstore = Blobstore::start_with(database.clone(), settings(folder.path(), "local")).await;
+async fn a_damaged_blob_is_reported_and_not_migrated() {
+    let (database, directory) = (Database::empty().await, tempfile::tempdir().unwrap());
+    let blobstore = Blobstore::start_with(database.clone(), settings(directory.path(), "local")).await;
     blobstore.put("/damaged", "0123456789", &[]).await;
-    let shelf = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap().path();
-    let content = std::fs::read_dir(shelf).unwrap().next().unwrap().unwrap().path();
+    let shard = std::fs::read_dir(directory.path()).unwrap().next().unwrap().unwrap().path();
+    let content = std::fs::read_dir(shard).unwrap().next().unwrap().unwrap().path();
     std::fs::write(&content, "01234x6789").unwrap();
     blobstore.put("/sound", "sound", &[]).await;
-    let (errors, told) = moved(&config(&database, settings(folder.path(), "postgres")), Old::Removed, "").await;
+    let (errors, lines) =
+        run_migration(&config(&database, settings(directory.path(), "postgres")), Old::Removed, "").await;
     assert_eq!(errors, 1);
     let error = "Error moving /damaged: the content of /damaged is not what was recorded";
-    assert!(told.iter().any(|line| line == error), "{told:?}");
-    assert_eq!((blobstore.get("/sound").await.text(), files_below(folder.path())), ("sound", 1));
+    assert!(lines.iter().any(|line| line == error), "{lines:?}");
+    assert_eq!((blobstore.get("/sound").await.text(), files_below(directory.path())), ("sound", 1));
     assert_eq!((blobstore.get("/damaged").await.text(), blobstore.contents().await), ("01234x6789", 1));
 }
 
 #[tokio::test]
 async fn contents_that_could_not_be_removed_are_removed_later() {
-    let (database, folder) = (Database::empty().await, tempfile::tempdir().unwrap());
-    let blobstore = Blobstore::start_with(database.clone(), settings(folder.path(), "local")).await;
+    let (database, directory) = (Database::empty().await, tempfile::tempdir().unwrap());
+    let blobstore = Blobstore::start_with(database.clone(), settings(directory.path(), "local")).await;
     blobstore.put("/replaced", "old", &[]).await;
     blobstore.put("/deleted", "old", &[]).await;
-    // One that does not know the folder.
+    // An instance without the directory's settings.
     sqlx::query("DELETE FROM backends").execute(&mut database.connect().await).await.unwrap();
     let without = Blobstore::start_on(database.clone()).await;
     without.put("/replaced", "new", &[]).await;
     assert_eq!(without.delete("/deleted").await.status, 200);
-    assert_eq!(files_below(folder.path()), 2);
-    // Serving begins with a look for such contents.
-    let again = Blobstore::start_with(database, settings(folder.path(), "local")).await;
-    let gone = || (files_below(folder.path()) == 0).then_some(());
+    assert_eq!(files_below(directory.path()), 2);
+    // An instance removes orphans at startup.
+    let again = Blobstore::start_with(database, settings(directory.path(), "local")).await;
+    let all_removed = || (files_below(directory.path()) == 0).then_some(());
     let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(30);
-    while gone().is_none() {
+    while all_removed().is_none() {
         assert!(tokio::time::Instant::now() < deadline, "they are not removed");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     assert_eq!(again.get("/replaced").await.text(), "new");
-    let answer = again.send(Method::PUT, "/replaced", &[("blobstore-offset", "3")], Body::from("!")).await;
-    assert_eq!((answer.status, again.get("/replaced").await.text()), (200, "new!"));
+    let response = again.send(Method::PUT, "/replaced", &[("blobstore-offset", "3")], Body::from("!")).await;
+    assert_eq!((response.status, again.get("/replaced").await.text()), (200, "new!"));
 }

@@ -17,26 +17,26 @@ use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
-/// A running blob store. It ends with the test.
+/// A running blob store. It stops with the test.
 pub(crate) struct Blobstore {
     pub(crate) database: Database,
     pub(crate) address: std::net::SocketAddr,
     http: legacy::Client<HttpConnector, Body>,
     shutdown: DropGuard,
     serving: AbortOnDropHandle<Result<(), flynn_blobstore::ServeError>>,
-    /// Where contents are, when they are not in the database, and the type of the backend that has them there.
-    folder: Option<(Arc<TempDir>, &'static str)>,
+    /// Where blobs are, when they are not in the database, and the type of the backend that has them there.
+    directory: Option<(Arc<TempDir>, &'static str)>,
 }
 
-/// An answer, read whole.
+/// A response with its complete body.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("(none)", |value| value.to_str().expect("ASCII"))
     }
@@ -47,12 +47,12 @@ impl Answer {
 }
 
 impl Blobstore {
-    /// One of each kind, by where contents are.
+    /// Starts one blob store each for the backends `postgres`, `local` and `volumes`.
     pub(crate) async fn each() -> [Self; 3] {
         let [local, volumes] = ["local", "volumes"].map(async |kind| {
-            let folder = Arc::new(tempfile::tempdir().expect("a folder"));
-            let blobstore = Self::start_with(Database::empty().await, in_folder(kind, folder.path())).await;
-            Self { folder: Some((folder, kind)), ..blobstore }
+            let directory = Arc::new(tempfile::tempdir().expect("a directory"));
+            let blobstore = Self::start_with(Database::empty().await, in_directory(kind, directory.path())).await;
+            Self { directory: Some((directory, kind)), ..blobstore }
         });
         [Self::start_on(Database::empty().await).await, local.await, volumes.await]
     }
@@ -61,9 +61,9 @@ impl Blobstore {
         Self::start_with(database, variables(&[])).await
     }
 
-    /// New contents go to a folder.
-    pub(crate) async fn start_in(folder: &Path) -> Self {
-        Self::start_with(Database::empty().await, settings(folder, "local")).await
+    /// New blobs go to a directory.
+    pub(crate) async fn start_in(directory: &Path) -> Self {
+        Self::start_with(Database::empty().await, settings(directory, "local")).await
     }
 
     pub(crate) async fn start_with(database: Database, backends: Settings) -> Self {
@@ -76,38 +76,38 @@ impl Blobstore {
         let shutdown = CancellationToken::new();
         let serving = AbortOnDropHandle::new(tokio::spawn(serve(config, listener, None, shutdown.clone())));
         let http = legacy::Client::builder(TokioExecutor::new()).build_http();
-        Self { database, address, http, shutdown: shutdown.drop_guard(), serving, folder: None }
+        Self { database, address, http, shutdown: shutdown.drop_guard(), serving, directory: None }
     }
 
-    /// Ends it as SIGTERM does.
+    /// Shuts it down as SIGTERM does.
     pub(crate) async fn stop(self) {
         drop(self.shutdown);
-        self.serving.await.expect("no panic").expect("a good end");
+        self.serving.await.expect("no panic").expect("a clean shutdown");
     }
 
-    /// Like [`Blobstore::stop`], and starts another one with the same contents.
+    /// Like [`Blobstore::stop`], and starts another one with the same blobs.
     pub(crate) async fn restart(self) -> Self {
         drop(self.shutdown);
-        self.serving.await.expect("no panic").expect("a good end");
-        let settings = self.folder.as_ref().map(|(folder, kind)| in_folder(kind, folder.path()));
+        self.serving.await.expect("no panic").expect("a clean shutdown");
+        let settings = self.directory.as_ref().map(|(directory, kind)| in_directory(kind, directory.path()));
         let settings = settings.unwrap_or_else(|| variables(&[]));
         let next = Self::start_with(self.database, settings).await;
-        Self { folder: self.folder, ..next }
+        Self { directory: self.directory, ..next }
     }
 
-    /// How many contents there are, whole or not, with a name or without.
+    /// Counts the blobs, including partial and orphaned ones.
     pub(crate) async fn contents(&self) -> i64 {
-        match &self.folder {
+        match &self.directory {
             None => {
                 let count = sqlx::query_scalar("SELECT count(*) FROM pg_largeobject_metadata");
                 count.fetch_one(&mut self.database.connect().await).await.expect("a number")
             }
-            Some((folder, "volumes")) => files_below(&folder.path().join("contents")),
-            Some((folder, _)) => files_below(folder.path()),
+            Some((directory, "volumes")) => files_below(&directory.path().join("contents")),
+            Some((directory, _)) => files_below(directory.path()),
         }
     }
 
-    /// Waits until there are this many.
+    /// Waits until there are `count` blobs.
     pub(crate) async fn wait_for_contents(&self, count: i64) {
         let waiting = async {
             while self.contents().await != count {
@@ -115,40 +115,40 @@ impl Blobstore {
             }
         };
         let waited = tokio::time::timeout(flynn_test_support::timeout::seconds(30), waiting).await;
-        waited.unwrap_or_else(|_| panic!("waited in vain for {count} contents"));
+        waited.unwrap_or_else(|_| panic!("timed out waiting for {count} contents"));
     }
 
-    /// Why it does not run.
-    pub(crate) async fn ended(self) -> String {
-        let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), self.serving)
+    /// Waits until the server fails, and returns the error.
+    pub(crate) async fn wait_for_failure(self) -> String {
+        let error = tokio::time::timeout(flynn_test_support::timeout::seconds(60), self.serving)
             .await
             .expect("it ends in time");
-        flynn_types::error::with_causes(&ended.expect("no panic").expect_err("an error"))
+        flynn_types::error::with_causes(&error.expect("no panic").expect_err("an error"))
     }
 
-    pub(crate) async fn send(&self, method: Method, path: &str, headers: &[(&str, &str)], body: Body) -> Answer {
+    pub(crate) async fn send(&self, method: Method, path: &str, headers: &[(&str, &str)], body: Body) -> Response {
         self.request(method, &format!("http://{}{path}", self.address), headers, body).await
     }
 
     /// Gets something from another server.
-    pub(crate) async fn fetch(&self, url: &str, headers: &[(&str, &str)]) -> Answer {
+    pub(crate) async fn fetch(&self, url: &str, headers: &[(&str, &str)]) -> Response {
         self.request(Method::GET, url, headers, Body::empty()).await
     }
 
-    /// Gets a file from where the answer says that it is.
-    pub(crate) async fn follow(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
-        let answer = self.get_with(path, headers).await;
-        assert_eq!(answer.status, 302, "GET {path}");
-        self.fetch(answer.header("location"), headers).await
+    /// Gets a file by following the expected redirect.
+    pub(crate) async fn follow(&self, path: &str, headers: &[(&str, &str)]) -> Response {
+        let response = self.get_with(path, headers).await;
+        assert_eq!(response.status, 302, "GET {path}");
+        self.fetch(response.header("location"), headers).await
     }
 
     /// Gets a file from wherever it is.
-    pub(crate) async fn read(&self, path: &str) -> Answer {
-        let answer = self.get(path).await;
-        if answer.status == 302 { self.fetch(answer.header("location"), &[]).await } else { answer }
+    pub(crate) async fn read(&self, path: &str) -> Response {
+        let response = self.get(path).await;
+        if response.status == 302 { self.fetch(response.header("location"), &[]).await } else { response }
     }
 
-    /// What the table holds besides files.
+    /// Counts the rows of pending uploads and orphaned blobs.
     pub(crate) async fn leftovers(&self) -> i64 {
         let count = sqlx::query_scalar(
             "SELECT count(*) FROM files WHERE deleted_at > now() OR external_id IS NOT NULL AND deleted_at IS NOT NULL",
@@ -156,84 +156,85 @@ impl Blobstore {
         count.fetch_one(&mut self.database.connect().await).await.expect("a number")
     }
 
-    async fn request(&self, method: Method, url: &str, headers: &[(&str, &str)], body: Body) -> Answer {
+    async fn request(&self, method: Method, url: &str, headers: &[(&str, &str)], body: Body) -> Response {
         let mut request = Request::builder().method(method).uri(url);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let answered = async {
-            let response = self.http.request(request.body(body).expect("a request")).await.expect("an answer");
+        let exchange = async {
+            let response = self.http.request(request.body(body).expect("a request")).await.expect("a response");
             let (parts, body) = response.into_parts();
             let body = body.collect().await.expect("a body").to_bytes();
-            Answer { status: parts.status.as_u16(), headers: parts.headers, body }
+            Response { status: parts.status.as_u16(), headers: parts.headers, body }
         };
-        // A store that does not answer is tried for a minute.
-        tokio::time::timeout(flynn_test_support::timeout::seconds(150), answered).await.expect("an answer in time")
+        // Requests to an unreachable store are retried for a minute.
+        tokio::time::timeout(flynn_test_support::timeout::seconds(150), exchange).await.expect("a response in time")
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> Response {
         self.get_with(path, &[]).await
     }
 
-    pub(crate) async fn get_with(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
+    pub(crate) async fn get_with(&self, path: &str, headers: &[(&str, &str)]) -> Response {
         self.send(Method::GET, path, headers, Body::empty()).await
     }
 
-    pub(crate) async fn head(&self, path: &str) -> Answer {
+    pub(crate) async fn head(&self, path: &str) -> Response {
         self.send(Method::HEAD, path, &[], Body::empty()).await
     }
 
-    pub(crate) async fn delete(&self, path: &str) -> Answer {
+    pub(crate) async fn delete(&self, path: &str) -> Response {
         self.send(Method::DELETE, path, &[], Body::empty()).await
     }
 
     /// Stores a file, which must succeed.
     pub(crate) async fn put(&self, path: &str, content: impl Into<Bytes>, headers: &[(&str, &str)]) {
-        let answer = self.send(Method::PUT, path, headers, Body::from(content.into())).await;
-        assert_eq!((answer.status, answer.text()), (200, ""), "PUT {path}");
+        let response = self.send(Method::PUT, path, headers, Body::from(content.into())).await;
+        assert_eq!((response.status, response.text()), (200, ""), "PUT {path}");
     }
 
-    /// The tag of a new content. Folders are only ours, and have another digest.
+    /// Returns the ETag of a new blob. Directories and volumes use SHA-256.
     pub(crate) fn etag(&self, content: &[u8]) -> String {
-        if self.folder.is_some() { tag(&aws_lc_rs::digest::SHA256, content) } else { etag(content) }
+        if self.directory.is_some() { tag(&aws_lc_rs::digest::SHA256, content) } else { etag(content) }
     }
 
-    /// What `GET /?dir=` gives.
+    /// Lists a directory with `GET /?dir=`.
     pub(crate) async fn list(&self, directory: &str) -> Vec<String> {
-        let answer = self.get(&format!("/?dir={directory}")).await;
-        assert_eq!((answer.status, answer.header("content-type")), (200, "text/plain; charset=utf-8"));
-        assert!(answer.text().ends_with("]\n"), "{}", answer.text());
-        serde_json::from_slice(&answer.body).expect("a list")
+        let response = self.get(&format!("/?dir={directory}")).await;
+        assert_eq!((response.status, response.header("content-type")), (200, "text/plain; charset=utf-8"));
+        assert!(response.text().ends_with("]\n"), "{}", response.text());
+        serde_json::from_slice(&response.body).expect("a list")
     }
 }
 
-/// What a blob store is told that lets everybody write.
+/// Returns a configuration without keys.
 pub(crate) fn config(database: &Database, backends: Settings) -> Config {
     Config { database: database.options(), backends, keys: Keys::default(), version: "v1".to_owned() }
 }
 
-/// Files in the folders of a folder.
-pub(crate) fn files_below(folder: &Path) -> i64 {
-    let entries = |path: &Path| std::fs::read_dir(path).expect("a folder").map(|entry| entry.expect("an entry").path());
-    entries(folder).map(|path| entries(&path).count() as i64).sum()
+/// Counts the files in the subdirectories.
+pub(crate) fn files_below(directory: &Path) -> i64 {
+    let entries =
+        |path: &Path| std::fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").path());
+    entries(directory).map(|path| entries(&path).count() as i64).sum()
 }
 
-/// A folder besides the database, and which of them is for new contents.
-pub(crate) fn settings(folder: &Path, default: &str) -> Settings {
-    let path = folder.to_str().expect("a path of ours");
+/// Returns settings with a local backend and the given default.
+pub(crate) fn settings(directory: &Path, default: &str) -> Settings {
+    let path = directory.to_str().expect("a path of ours");
     variables(&[("BACKEND", "local"), ("LOCAL_PATH", path), ("DEFAULT_BACKEND", default)])
 }
 
-/// A backend of a type that is named so, with its contents in a folder, and the only one.
-pub(crate) fn in_folder(kind: &str, folder: &Path) -> Settings {
+/// Returns settings with one backend in a directory, named after its type.
+pub(crate) fn in_directory(kind: &str, directory: &Path) -> Settings {
     let name = format!("BACKEND_{}", kind.to_uppercase());
-    let path = folder.to_str().expect("a path of ours");
-    // Hosts that are away are given up soon.
+    let path = directory.to_str().expect("a path of ours");
+    // Unreachable hosts are marked as lost quickly.
     let parameters = format!("backend={kind} path={path} lost_after=2");
     variables(&[(&name, &parameters), ("DEFAULT_BACKEND", kind)])
 }
 
-/// What these variables say.
+/// Parses settings from environment variables.
 pub(crate) fn variables(vars: &[(&str, &str)]) -> Settings {
     // Files stay where they are, unless a test wants them to move.
     let vars = [&[("AUTO_MIGRATE", "false")], vars].concat();
@@ -241,7 +242,7 @@ pub(crate) fn variables(vars: &[(&str, &str)]) -> Settings {
     Settings::from_vars(vars).expect("settings")
 }
 
-/// The tag that the Go implementation has for a content.
+/// The tag that the Go implementation has for a blob.
 pub(crate) fn etag(content: &[u8]) -> String {
     tag(&aws_lc_rs::digest::SHA512, content)
 }
@@ -250,7 +251,7 @@ fn tag(algorithm: &'static aws_lc_rs::digest::Algorithm, content: &[u8]) -> Stri
     format!("\"{}\"", base64::prelude::BASE64_STANDARD.encode(aws_lc_rs::digest::digest(algorithm, content)))
 }
 
-/// Bytes that are different everywhere.
+/// Returns random bytes.
 pub(crate) fn random(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     rand::Rng::fill(&mut rand::rng(), &mut bytes[..]);

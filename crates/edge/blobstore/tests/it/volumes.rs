@@ -1,4 +1,4 @@
-//! Contents on the volumes of several hosts, of which any may fail.
+//! Blobs on the volumes of several hosts, of which any may fail.
 
 use std::path::Path;
 
@@ -8,9 +8,9 @@ use http::Method;
 use tempfile::TempDir;
 
 use crate::faults::upload;
-use crate::rig::{Blobstore, files_below, in_folder, random};
+use crate::rig::{Blobstore, files_below, in_directory, random};
 
-/// An instance of the blob store and its volume. Without a platform, each volume counts as a host.
+/// An instance of the blob store and its volume. Outside of a cluster, each volume counts as a host.
 struct Host {
     volume: TempDir,
     blobstore: Blobstore,
@@ -24,8 +24,8 @@ impl Host {
     }
 
     async fn start(database: &Database, volume: &Path) -> Blobstore {
-        let blobstore = Blobstore::start_with(database.clone(), in_folder("volumes", volume)).await;
-        // It is known to the others when it answers.
+        let blobstore = Blobstore::start_with(database.clone(), in_directory("volumes", volume)).await;
+        // The volume is registered once the instance responds.
         assert_eq!(blobstore.get("/.well-known/status").await.status, 200);
         blobstore
     }
@@ -44,12 +44,12 @@ async fn cluster<const N: usize>() -> (Database, [Host; N]) {
     (database, hosts.try_into().unwrap_or_else(|_| unreachable!()))
 }
 
-/// Waits until all of these hosts have this many contents.
+/// Waits until all of these hosts have this many blobs.
 async fn wait_for_contents(hosts: &[&Host], count: i64) {
     let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     while hosts.iter().any(|host| host.contents() != count) {
-        let there: Vec<_> = hosts.iter().map(|host| host.contents()).collect();
-        assert!(tokio::time::Instant::now() < deadline, "waited in vain for {count} contents: {there:?}");
+        let counts: Vec<_> = hosts.iter().map(|host| host.contents()).collect();
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for {count} contents: {counts:?}");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
 }
@@ -62,10 +62,10 @@ async fn an_acknowledged_file_is_on_two_hosts_and_served_by_all() {
     let with_it = hosts.iter().filter(|host| host.contents() == 1).count();
     assert_eq!(with_it, 2, "on two disks when it is acknowledged");
     for Host { blobstore, .. } in &hosts {
-        let answer = blobstore.get("/f").await;
-        assert!(answer.body == content && answer.header("content-type") == "a/b");
+        let response = blobstore.get("/f").await;
+        assert!(response.body == content && response.header("content-type") == "a/b");
         let part = blobstore.get_with("/f", &[("range", "bytes=1000000-1000009,5-7")]).await;
-        let has = |piece: &[u8]| part.body.windows(piece.len()).any(|window| window == piece);
+        let has = |chunk: &[u8]| part.body.windows(chunk.len()).any(|window| window == chunk);
         assert!(part.status == 206 && has(&content[1_000_000..1_000_010]) && has(&content[5..8]));
     }
     hosts[2].blobstore.put("/copy", "", &[("blobstore-copy-from", "/f")]).await;
@@ -89,7 +89,7 @@ async fn a_file_of_one_host_is_copied_when_a_second_one_joins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copies_of_a_host_that_stays_away_are_made_elsewhere_and_removed_when_it_returns() {
+async fn replicas_of_a_lost_host_are_restored_elsewhere_and_removed_when_it_returns() {
     let (database, [first, second, third]) = cluster::<3>().await;
     let contents: Vec<_> = (0..20).map(|_| random(20_000)).collect();
     for (number, content) in contents.iter().enumerate() {
@@ -112,15 +112,15 @@ async fn copies_of_a_host_that_stays_away_are_made_elsewhere_and_removed_when_it
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_is_away_for_a_moment_is_waited_for() {
+async fn uploads_are_refused_while_the_second_host_is_briefly_unreachable() {
     let (database, [first, second]) = cluster::<2>().await;
     first.blobstore.put("/f", "old", &[]).await;
     let Host { volume, blobstore } = second;
     let blobstore = {
         blobstore.stop().await;
         // One copy would be lost with its host.
-        let answer = first.blobstore.send(Method::PUT, "/f", &[], Body::from("new")).await;
-        assert_eq!((answer.status, answer.header("retry-after")), (503, "1"));
+        let response = first.blobstore.send(Method::PUT, "/f", &[], Body::from("new")).await;
+        assert_eq!((response.status, response.header("retry-after")), (503, "1"));
         assert_eq!(first.blobstore.get("/f").await.text(), "old");
         Host::start(&database, volume.path()).await
     };
@@ -136,22 +136,22 @@ async fn an_upload_outlasts_the_host_of_its_second_copy() {
     let put = first.blobstore.send(Method::PUT, "/f", &[], body);
     let content = random(8_000_000);
     let feed = async {
-        for piece in content[..4_000_000].chunks(500_000) {
-            sender.send(Ok(piece.to_vec().into())).await.unwrap();
+        for chunk in content[..4_000_000].chunks(500_000) {
+            sender.send(Ok(chunk.to_vec().into())).await.unwrap();
         }
-        // Whichever has the second copy.
+        // Stop the host that has the second copy.
         let mut left = None;
         for host in [second, third] {
             if host.contents() == 1 { drop(host) } else { left = Some(host) }
         }
-        for piece in content[4_000_000..].chunks(500_000) {
-            sender.send(Ok(piece.to_vec().into())).await.unwrap();
+        for chunk in content[4_000_000..].chunks(500_000) {
+            sender.send(Ok(chunk.to_vec().into())).await.unwrap();
         }
         drop(sender);
         left.expect("one of them has no copy")
     };
-    let (answer, other) = tokio::join!(put, feed);
-    assert_eq!(answer.status, 200, "{answer:?}");
+    let (response, other) = tokio::join!(put, feed);
+    assert_eq!(response.status, 200, "{response:?}");
     assert_eq!((first.contents(), other.contents()), (1, 1));
     assert!(other.blobstore.get("/f").await.body == content);
 }

@@ -3,7 +3,7 @@ use crate::backend::records::Record;
 
 const LOCAL: &str = "http://127.0.0.1:1";
 
-/// The settings of a guide's reader, whose bucket is at an address of this machine.
+/// Returns settings as in the production guide, for a bucket on this machine.
 fn settings(bucket: &str, endpoint: &str, secret: &str) -> Settings {
     read(&[
         ("BACKEND", "s3"),
@@ -23,67 +23,67 @@ fn record(name: &str, settings: &Settings, is_default: bool) -> Record {
     Record { name: name.to_owned(), definition, is_default }
 }
 
-fn known(records: &[Record], used: &[&str]) -> StoredBackends {
+fn stored(records: &[Record], used: &[&str]) -> StoredBackends {
     StoredBackends { records: records.to_vec(), used: used.iter().map(|name| (*name).to_owned()).collect() }
 }
 
 #[test]
-fn names_of_contents_never_come_to_mean_another_place() {
+fn recorded_backend_names_never_change_their_location() {
     let (a, b, moved) = (settings("a", LOCAL, "x"), settings("b", LOCAL, "x"), settings("a", "http://[::1]:2", "x"));
     let rotated = settings("a", LOCAL, "y");
-    for (case, known, settings, same_store, name, must_answer) in [
-        ("the first one", known(&[], &[]), &a, false, "s3", true),
-        ("a restart", known(&[record("s3", &a, true)], &["s3"]), &a, false, "s3", false),
-        ("a restart without files", known(&[record("s3", &a, true)], &[]), &a, false, "s3", false),
-        ("an update from a version without records", known(&[], &["s3"]), &a, false, "s3", false),
-        ("other keys", known(&[record("s3", &a, true)], &["s3"]), &rotated, false, "s3", true),
-        ("the default again", known(&[record("s3", &a, false)], &["s3"]), &a, false, "s3", true),
-        ("another bucket", known(&[record("s3", &a, true)], &["s3"]), &b, false, "s3-2", true),
-        ("another bucket instead of an empty one", known(&[record("s3", &a, true)], &[]), &b, false, "s3-2", true),
+    for (case, stored, settings, same_store, name, must_respond) in [
+        ("the first one", stored(&[], &[]), &a, false, "s3", true),
+        ("a restart", stored(&[record("s3", &a, true)], &["s3"]), &a, false, "s3", false),
+        ("a restart without files", stored(&[record("s3", &a, true)], &[]), &a, false, "s3", false),
+        ("an update from a version without records", stored(&[], &["s3"]), &a, false, "s3", false),
+        ("other keys", stored(&[record("s3", &a, true)], &["s3"]), &rotated, false, "s3", true),
+        ("the default again", stored(&[record("s3", &a, false)], &["s3"]), &a, false, "s3", true),
+        ("another bucket", stored(&[record("s3", &a, true)], &["s3"]), &b, false, "s3-2", true),
+        ("another bucket instead of an empty one", stored(&[record("s3", &a, true)], &[]), &b, false, "s3-2", true),
         (
             "a restart with the other bucket",
-            known(&[record("s3", &a, false), record("s3-2", &b, true)], &["s3", "s3-2"]),
+            stored(&[record("s3", &a, false), record("s3-2", &b, true)], &["s3", "s3-2"]),
             &b,
             false,
             "s3-2",
             false,
         ),
-        ("a restart when all has moved", known(&[record("s3-2", &b, true)], &["s3-2"]), &b, false, "s3-2", false),
+        ("a restart when all has moved", stored(&[record("s3-2", &b, true)], &["s3-2"]), &b, false, "s3-2", false),
         (
             "back to the first bucket",
-            known(&[record("s3", &a, false), record("s3-2", &b, true)], &["s3", "s3-2"]),
+            stored(&[record("s3", &a, false), record("s3-2", &b, true)], &["s3", "s3-2"]),
             &a,
             false,
             "s3",
             true,
         ),
-        ("the same store at another address", known(&[record("s3", &a, true)], &["s3"]), &moved, true, "s3", true),
-        ("another store", known(&[record("s3", &a, true)], &["s3"]), &moved, false, "s3-2", true),
+        ("the same store at another address", stored(&[record("s3", &a, true)], &["s3"]), &moved, true, "s3", true),
+        ("another store", stored(&[record("s3", &a, true)], &["s3"]), &moved, false, "s3-2", true),
     ] {
         let same_stores = if same_store { ["s3".to_owned()].into() } else { BTreeSet::new() };
-        let used = used(settings, &known, &same_stores);
-        let answers: Vec<_> = used.changed.iter().map(String::as_str).collect();
-        let expected = if must_answer { vec![name] } else { vec![] };
-        assert_eq!((&*used.default, answers), (name, expected), "{case}");
-        let recorded = known.used.into_iter().chain([name.to_owned()]).collect::<BTreeSet<_>>();
+        let used = active_backends(settings, &stored, &same_stores);
+        let changed: Vec<_> = used.changed.iter().map(String::as_str).collect();
+        let expected = if must_respond { vec![name] } else { vec![] };
+        assert_eq!((&*used.default, changed), (name, expected), "{case}");
+        let recorded = stored.used.into_iter().chain([name.to_owned()]).collect::<BTreeSet<_>>();
         assert!(used.backends.keys().eq(&recorded), "{case}: those with contents are used, too");
     }
 }
 
 #[test]
-fn a_backend_that_nobody_needs_is_not_used() {
+fn only_the_default_and_backends_with_blobs_are_active() {
     let both = [
         ("BACKEND_A", "backend=s3 bucket=a endpoint=http://127.0.0.1:1 access_key_id=i secret_access_key=s"),
         ("BACKEND_B", "backend=local path=/b"),
     ];
-    let of = |default: &str| read(&[&both[..], &[("DEFAULT_BACKEND", default)]].concat());
+    let with_default = |default: &str| read(&[&both[..], &[("DEFAULT_BACKEND", default)]].concat());
     for (default, with_contents, expected) in [
         ("postgres", &[][..], &[][..]),
         ("postgres", &["a"], &["a"]),
         ("b", &[], &["b"]),
         ("b", &["a", "gone"], &["a", "b"]),
     ] {
-        let used = used(&of(default), &known(&[], with_contents), &BTreeSet::new());
+        let used = active_backends(&with_default(default), &stored(&[], with_contents), &BTreeSet::new());
         let names: Vec<_> = used.backends.keys().map(String::as_str).collect();
         assert_eq!((&*used.default, &names[..]), (default, expected));
     }

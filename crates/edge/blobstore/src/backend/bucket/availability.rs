@@ -1,5 +1,5 @@
-//! Whether a bucket can be used. Who wants a content of one that cannot is told so within seconds, and why: requests of the
-//! store's client would go on for a minute, and an address at the store would lead to nobody.
+//! Health checks of a bucket. Requests for an unavailable bucket fail within seconds, with the reason. Otherwise the
+//! client library would retry for a minute, and redirects would lead to a store that does not respond.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,8 @@ use tracing::{info, warn};
 use super::Provider;
 use crate::error::Error;
 
-/// Time between two checks of a bucket that nobody misses.
-const INTERVAL: Duration = Duration::from_secs(30);
-/// Longest check.
+/// Time between checks, unless a request triggers one earlier.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Checks a bucket until it is dropped.
@@ -22,19 +21,20 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) struct Availability {
     backend: String,
     bucket: String,
-    /// Why it cannot be used; changes with each check.
+    /// Why the bucket is unavailable. Every check publishes a value.
     reason: watch::Receiver<Option<String>>,
-    missed: Arc<Notify>,
-    _checking: AbortOnDropHandle<()>,
+    recheck: Arc<Notify>,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl Availability {
     pub(super) fn watch(backend: &str, provider: Provider) -> Self {
-        let (backend, bucket) = (backend.to_owned(), provider.bucket().to_owned());
+        let backend = backend.to_owned();
+        let bucket = provider.bucket().to_owned();
         let (reasons, reason) = watch::channel(None);
-        let missed = Arc::new(Notify::new());
-        let checking = check(backend.clone(), provider, reasons, Arc::clone(&missed));
-        Self { backend, bucket, reason, missed, _checking: AbortOnDropHandle::new(tokio::spawn(checking)) }
+        let recheck = Arc::new(Notify::new());
+        let task = check(backend.clone(), provider, reasons, Arc::clone(&recheck));
+        Self { backend, bucket, reason, recheck, _task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
     /// Returns at once if the last check succeeded. Else waits for another one, and fails if that does.
@@ -43,8 +43,8 @@ impl Availability {
         if reason.borrow_and_update().is_none() {
             return Ok(());
         }
-        self.missed.notify_one();
-        // Without news, the last reason is the best one.
+        self.recheck.notify_one();
+        // On timeout, report the previous reason.
         let _ = tokio::time::timeout(CHECK_TIMEOUT, reason.changed()).await;
         let reason = reason.borrow().clone();
         reason.map_or(Ok(()), |reason| {
@@ -53,7 +53,7 @@ impl Availability {
     }
 }
 
-async fn check(backend: String, provider: Provider, reasons: watch::Sender<Option<String>>, missed: Arc<Notify>) {
+async fn check(backend: String, provider: Provider, reasons: watch::Sender<Option<String>>, recheck: Arc<Notify>) {
     loop {
         let checked = provider.check(&backend, CHECK_TIMEOUT).await;
         let reason = checked.err().map(|err| {
@@ -66,11 +66,11 @@ async fn check(backend: String, provider: Provider, reasons: watch::Sender<Optio
             _ => {}
         }
         reasons.send_replace(reason);
-        let _ = tokio::time::timeout(INTERVAL, missed.notified()).await;
+        let _ = tokio::time::timeout(CHECK_INTERVAL, recheck.notified()).await;
     }
 }
 
-/// Tries again for a moment.
+/// Returns a policy that retries for half of `limit`.
 pub(super) fn retry_briefly(limit: Duration) -> RetryConfig {
     let backoff = BackoffConfig {
         init_backoff: Duration::from_millis(100),

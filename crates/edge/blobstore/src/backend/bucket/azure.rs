@@ -1,12 +1,13 @@
 //! Containers of Azure's blob storage.
 
+use flynn_types::secret::Secret;
 use object_store::RetryConfig;
 use object_store::azure::MicrosoftAzureBuilder;
 use url::Url;
 
 use super::connection::Connector;
 use super::{Bucket, client};
-use crate::backend::settings::{ParameterReader, Secret, SettingsError};
+use crate::backend::settings::{ParameterReader, SettingsError};
 
 /// A container and how to use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,17 +15,17 @@ pub(crate) struct Azure {
     pub(crate) container: String,
     pub(crate) account: String,
     pub(crate) key: Secret,
-    /// Of the account; `None` is `https://<account>.blob.core.windows.net`.
+    /// The account's endpoint; `None` is `https://<account>.blob.core.windows.net`.
     pub(crate) endpoint: Option<Url>,
 }
 
 impl Azure {
-    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
+    pub(crate) fn read(parameters: &ParameterReader<'_>) -> Result<Self, SettingsError> {
         Ok(Self {
-            container: said.needed("container")?.to_owned(),
-            account: said.needed("account_name")?.to_owned(),
-            key: Secret::new(said.needed("account_key")?),
-            endpoint: said.endpoint()?,
+            container: parameters.required("container")?.to_owned(),
+            account: parameters.required("account_name")?.to_owned(),
+            key: Secret::from(parameters.required("account_key")?),
+            endpoint: parameters.endpoint()?,
         })
     }
 
@@ -32,14 +33,14 @@ impl Azure {
         let mut builder = MicrosoftAzureBuilder::new()
             .with_container_name(&self.container)
             .with_account(&self.account)
-            .with_access_key(self.key.text())
+            .with_access_key(self.key.expose())
             .with_retry(retry)
             .with_http_connector(Connector)
             .with_client_options(client(self.endpoint.as_ref()));
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_endpoint(endpoint.as_str().trim_end_matches('/').to_owned());
         }
-        // The store copies when it likes, and its client does not tell when that has ended: contents pass through here.
+        // Azure copies asynchronously and the client does not report completion, so we stream all copies ourselves.
         Ok(Bucket::new(builder.build()?, 0))
     }
 }

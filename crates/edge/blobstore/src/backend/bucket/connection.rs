@@ -1,5 +1,5 @@
-//! Connections to object stores that break. The stores' client library repeats what may be repeated, but takes some broken
-//! requests for others: here they get the kind that it repeats.
+//! Makes broken connections to object stores retryable. The client library retries by error kind, but misclassifies
+//! some connection failures. This module corrects their kind.
 
 use async_trait::async_trait;
 use http::Method;
@@ -8,38 +8,38 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 
-/// Makes clients whose requests are repeated wherever their connection breaks.
+/// Creates clients that retry a request no matter where its connection breaks.
 #[derive(Debug)]
 pub(super) struct Connector;
 
 #[derive(Debug)]
-struct Connected(HttpClient);
+struct RetryableClient(HttpClient);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Connected(ReqwestConnector::default().connect(options)?)))
+        Ok(HttpClient::new(RetryableClient(ReqwestConnector::default().connect(options)?)))
     }
 }
 
 #[async_trait]
-impl HttpService for Connected {
+impl HttpService for RetryableClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_read = request.method() == Method::GET;
-        let begins_upload =
+        let starts_upload =
             request.method() == Method::POST && request.uri().query().is_some_and(|query| query.starts_with("uploads"));
-        let answered = async {
-            let answer = self.0.execute(request).await?;
+        let exchange = async {
+            let response = self.0.execute(request).await?;
             if is_read {
-                return Ok(answer);
+                return Ok(response);
             }
-            // Short, and no answer before all of it is here.
-            let (head, body) = answer.into_parts();
+            // The body is short. Reading it here makes a truncated response retryable.
+            let (head, body) = response.into_parts();
             Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
         };
-        answered.await.map_err(|err: HttpError| match err.kind() {
-            // Repeated in any case. What was begun twice is one more unfinished upload.
-            _ if begins_upload => HttpError::new(HttpErrorKind::Request, err),
-            // Repeated if twice is the same as once.
+        exchange.await.map_err(|err: HttpError| match err.kind() {
+            // Always retried. A duplicate only leaves one more unfinished upload.
+            _ if starts_upload => HttpError::new(HttpErrorKind::Request, err),
+            // Retried if the request is idempotent.
             HttpErrorKind::Unknown | HttpErrorKind::Decode => HttpError::new(HttpErrorKind::Interrupted, err),
             _ => err,
         })

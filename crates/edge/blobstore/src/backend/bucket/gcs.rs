@@ -1,33 +1,34 @@
 //! Buckets of Google Cloud Storage.
 
+use flynn_types::secret::Secret;
 use object_store::RetryConfig;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use url::Url;
 
 use super::connection::Connector;
 use super::{Bucket, client};
-use crate::backend::settings::{ParameterReader, Secret, SettingsError};
+use crate::backend::settings::{ParameterReader, SettingsError};
 
 /// A bucket and how to use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Gcs {
     pub(crate) bucket: String,
-    /// The key file of a service account, as Google gives it out. It signs requests itself: nobody is asked for tokens. `None`
-    /// is the account that is attached to the machine, whose metadata gives tokens.
+    /// A service account's JSON key file. It signs requests locally, without a token server. `None` uses the machine's
+    /// attached account, with tokens from the metadata service.
     pub(crate) key: Option<Secret>,
     /// `None` is Google.
     pub(crate) endpoint: Option<Url>,
 }
 
 impl Gcs {
-    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
-        // Somebody must have said that there is one: else the machine's metadata would be waited for in vain.
-        let key = match said.text("key") {
-            None if said.text("attached_service_account") == Some("true") => None,
-            None => return Err(said.misses("key, or attached_service_account=true")),
-            Some(key) => Some(Secret::new(key)),
+    pub(crate) fn read(parameters: &ParameterReader<'_>) -> Result<Self, SettingsError> {
+        // The attached account is opt-in. Otherwise a forgotten key would make us wait for a missing metadata service.
+        let key = match parameters.text("key") {
+            None if parameters.text("attached_service_account") == Some("true") => None,
+            None => return Err(parameters.missing("key, or attached_service_account=true")),
+            Some(key) => Some(Secret::from(key)),
         };
-        Ok(Self { bucket: said.needed("bucket")?.to_owned(), key, endpoint: said.endpoint()? })
+        Ok(Self { bucket: parameters.required("bucket")?.to_owned(), key, endpoint: parameters.endpoint()? })
     }
 
     pub(super) fn connect(&self, retry: RetryConfig) -> object_store::Result<Bucket> {
@@ -40,11 +41,11 @@ impl Gcs {
             builder = builder.with_base_url(endpoint.as_str().trim_end_matches('/'));
         }
         if let Some(key) = &self.key {
-            builder = builder.with_service_account_key(key.text());
+            builder = builder.with_service_account_key(key.expose());
         }
-        // Within a bucket, a copy of any size is a second entry.
+        // Within a bucket, a copy of any size only adds a reference.
         let bucket = Bucket::new(builder.build()?, u64::MAX);
-        // Addresses would have to be signed by Google, for which the account needs one more role.
+        // Without a key, Google would have to sign the URLs, for which the account needs one more role.
         Ok(if self.key.is_some() { bucket } else { Bucket { signer: None, ..bucket } })
     }
 }

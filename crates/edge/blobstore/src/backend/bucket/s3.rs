@@ -1,10 +1,11 @@
-//! Buckets of S3, and of stores that speak its language.
+//! Buckets of S3 and S3-compatible stores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use flynn_http::Client;
+use flynn_types::secret::Secret;
 use http::{Method, Request, header};
 use object_store::RetryConfig;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
@@ -14,26 +15,26 @@ use url::Url;
 
 use super::connection::Connector;
 use super::{Bucket, SIGNED_URL_TTL, client, retry};
-use crate::backend::settings::{ParameterReader, Parameters, Secret, SettingsError};
+use crate::backend::settings::{ParameterReader, Parameters, SettingsError};
 
-/// Region of stores that have none, and the one that Go's client of Minio takes.
-const REGION: &str = "us-east-1";
-/// What a store copies itself; it refuses more, and the content passes through here.
-const COPIED: u64 = 5 * 1024 * 1024 * 1024;
-/// Longest answer that is read where a bucket is made.
-const MAX_ANSWER: usize = 64 * 1024;
-/// What platforms of Amazon tell a program of the role that it has. The parameters of a backend have them in small letters.
-const ROLE: [(&str, AmazonS3ConfigKey); 7] = [
+/// The region for stores without regions; also the default of Go's Minio client.
+const DEFAULT_REGION: &str = "us-east-1";
+/// The largest server-side copy that S3 accepts. We stream larger blobs ourselves.
+const MAX_COPY_SIZE: u64 = 5 * 1024 * 1024 * 1024;
+/// Limits the response to the request that creates a bucket.
+const MAX_RESPONSE_BYTES: usize = 64 * 1024;
+/// Environment variables by which AWS passes a role to a program. Backend parameters have the same names in lowercase.
+const ROLE_VARS: [(&str, AmazonS3ConfigKey); 7] = [
     ("AWS_ROLE_ARN", AmazonS3ConfigKey::RoleArn),
     ("AWS_ROLE_SESSION_NAME", AmazonS3ConfigKey::RoleSessionName),
     ("AWS_WEB_IDENTITY_TOKEN_FILE", AmazonS3ConfigKey::WebIdentityTokenFile),
     ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", AmazonS3ConfigKey::ContainerCredentialsRelativeUri),
     ("AWS_CONTAINER_CREDENTIALS_FULL_URI", AmazonS3ConfigKey::ContainerCredentialsFullUri),
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
-    (METADATA, AmazonS3ConfigKey::MetadataEndpoint),
+    (METADATA_VAR, AmazonS3ConfigKey::MetadataEndpoint),
 ];
-/// Says where the machine's metadata is, not that it has a role.
-const METADATA: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+/// Only locates the metadata service; it does not imply a role.
+const METADATA_VAR: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
 
 /// A bucket and how to use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,37 +43,35 @@ pub(crate) struct S3 {
     pub(crate) region: String,
     /// `None` is Amazon.
     pub(crate) endpoint: Option<Url>,
-    /// Whether the bucket's name is put before the endpoint's, and not into the path. At Amazon, it always is.
+    /// Whether the bucket's name goes into the host name of a custom endpoint instead of the path.
     pub(crate) virtual_hosted: bool,
-    pub(crate) keys: Keys,
-    /// Whether a bucket that is missing is made.
-    pub(crate) make: bool,
+    pub(crate) keys: Credentials,
+    /// Whether to create the bucket if it is missing.
+    pub(crate) create_missing: bool,
 }
 
-/// Who we are to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Keys {
-    Given {
+pub(crate) enum Credentials {
+    Static {
         id: String,
         secret: Secret,
         token: Option<Secret>,
     },
-    /// The platform says it: these settings of it, or else the machine's metadata.
+    /// An IAM role, from these settings or else from the instance metadata.
     Role(Vec<(AmazonS3ConfigKey, String)>),
 }
 
-impl Keys {
-    /// Whether they come from the metadata of the machine.
-    pub(super) fn are_of_machine(&self) -> bool {
-        matches!(self, Self::Role(told) if told.iter().all(|(key, _)| *key == AmazonS3ConfigKey::MetadataEndpoint))
+impl Credentials {
+    pub(super) fn use_instance_metadata(&self) -> bool {
+        matches!(self, Self::Role(role) if role.iter().all(|(key, _)| *key == AmazonS3ConfigKey::MetadataEndpoint))
     }
 }
 
-/// Adds to a backend without keys what the platform tells of our role.
-pub(crate) fn add_platform(parameters: &mut Parameters, vars: &BTreeMap<String, String>) {
+/// Adds the role's environment variables to the parameters of an S3 backend that has no keys.
+pub(crate) fn add_role_parameters(parameters: &mut Parameters, vars: &BTreeMap<String, String>) {
     let is_s3 = matches!(parameters.get("backend").map(String::as_str), Some("s3" | "minio"));
     if is_s3 && !parameters.contains_key("access_key_id") && !parameters.contains_key("secret_access_key") {
-        for (variable, _) in ROLE {
+        for (variable, _) in ROLE_VARS {
             if let Some(value) = vars.get(variable) {
                 parameters.entry(variable.to_lowercase()).or_insert_with(|| value.clone());
             }
@@ -81,39 +80,42 @@ pub(crate) fn add_platform(parameters: &mut Parameters, vars: &BTreeMap<String, 
 }
 
 impl S3 {
-    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
-        let endpoint = said.endpoint()?;
-        let region = said.text("region").or(said.text("location")).or(endpoint.as_ref().map(|_| REGION));
-        let virtual_hosted = match said.text("addressing_style") {
+    pub(crate) fn read(parameters: &ParameterReader<'_>) -> Result<Self, SettingsError> {
+        let endpoint = parameters.endpoint()?;
+        let region =
+            parameters.text("region").or(parameters.text("location")).or(endpoint.as_ref().map(|_| DEFAULT_REGION));
+        let virtual_hosted = match parameters.text("addressing_style") {
             None | Some("auto" | "path") => false,
             Some("virtual") if endpoint.as_ref().is_none_or(|url| url.domain().is_some()) => true,
-            Some(style) => return Err(said.refuses("addressing_style", style, "path, or virtual with a host's name")),
+            Some(style) => {
+                return Err(parameters.invalid_value("addressing_style", style, "path, or virtual with a host's name"));
+            }
         };
         Ok(Self {
-            bucket: said.needed("bucket")?.to_owned(),
+            bucket: parameters.required("bucket")?.to_owned(),
             virtual_hosted,
-            region: region.ok_or_else(|| said.misses("region"))?.to_owned(),
+            region: region.ok_or_else(|| parameters.missing("region"))?.to_owned(),
             endpoint,
-            keys: Keys::read(said)?,
-            make: false,
+            keys: Credentials::read(parameters)?,
+            create_missing: false,
         })
     }
 
-    /// Like [`S3::read`] for `backend=minio`, which has an endpoint and makes its bucket.
-    pub(crate) fn read_minio(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
-        said.needed("endpoint")?;
-        Ok(Self { make: true, ..Self::read(said)? })
+    /// Like [`S3::read`] for `backend=minio`, which has an endpoint and creates its bucket.
+    pub(crate) fn read_minio(parameters: &ParameterReader<'_>) -> Result<Self, SettingsError> {
+        parameters.required("endpoint")?;
+        Ok(Self { create_missing: true, ..Self::read(parameters)? })
     }
 
     pub(super) fn connect(&self, retry: RetryConfig) -> object_store::Result<Bucket> {
-        Ok(Bucket::new(self.client(retry)?, COPIED))
+        Ok(Bucket::new(self.client(retry)?, MAX_COPY_SIZE))
     }
 
     fn client(&self, retry: RetryConfig) -> object_store::Result<AmazonS3> {
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&self.bucket)
             .with_region(&self.region)
-            // One by one: not all that speak S3 can remove several at once.
+            // Not all S3-compatible stores support bulk deletes.
             .with_disable_bulk_delete(true)
             .with_retry(retry)
             .with_http_connector(Connector)
@@ -130,67 +132,70 @@ impl S3 {
                 builder.with_virtual_hosted_style_request(true)
             }
             Some(endpoint) => builder.with_endpoint(endpoint.as_str().trim_end_matches('/')),
-            // As Amazon wants it since 2020; a name with dots would not fit the certificate.
+            // Amazon prefers virtual-hosted style since 2020, but a name with dots would not match the certificate.
             None if self.bucket.contains('.') => builder,
             None => {
-                let endpoint = format!("https://{}.{}", self.bucket, amazon(&self.region));
+                let endpoint = format!("https://{}.{}", self.bucket, aws_host(&self.region));
                 builder.with_endpoint(endpoint).with_virtual_hosted_style_request(true)
             }
         };
         builder = match &self.keys {
-            Keys::Given { id, secret, token } => {
-                let builder = builder.with_access_key_id(id).with_secret_access_key(secret.text());
-                token.iter().fold(builder, |builder, token| builder.with_token(token.text()))
+            Credentials::Static { id, secret, token } => {
+                let builder = builder.with_access_key_id(id).with_secret_access_key(secret.expose());
+                token.iter().fold(builder, |builder, token| builder.with_token(token.expose()))
             }
-            Keys::Role(told) => told.iter().fold(builder, |builder, (key, value)| builder.with_config(*key, value)),
+            Credentials::Role(role) => {
+                role.iter().fold(builder, |builder, (key, value)| builder.with_config(*key, value))
+            }
         };
         builder.build()
     }
 
-    /// Makes the bucket. The client knows no request for that: an address is signed for one.
-    pub(super) async fn make(&self) -> Result<(), String> {
+    /// Creates the bucket. The client library has no such request, so this uses a signed URL.
+    pub(super) async fn create_bucket(&self) -> Result<(), String> {
         let causes = |err: &dyn std::error::Error| flynn_types::error::with_causes(err);
         let client = Arc::new(self.client(retry()).map_err(|err| causes(&err))?);
         let url = client.signed_url(Method::PUT, &Path::default(), SIGNED_URL_TTL).await.map_err(|err| causes(&err))?;
         let request = Request::put(url.as_str()).header(header::CONTENT_LENGTH, 0).body(Bytes::new());
         let request = request.map_err(|err| causes(&err))?;
-        let answer = Client::new("").send_as_is(request, MAX_ANSWER).await.map_err(|err| causes(&err))?;
-        match answer.status() {
+        let response = Client::new("").send_as_is(request, MAX_RESPONSE_BYTES).await.map_err(|err| causes(&err))?;
+        match response.status() {
             status if status.is_success() => Ok(()),
-            status => Err(format!("{status}: {}", String::from_utf8_lossy(answer.body()).escape_debug())),
+            status => Err(format!("{status}: {}", String::from_utf8_lossy(response.body()).escape_debug())),
         }
     }
 }
 
-impl Keys {
-    fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
-        if said.text("access_key_id").is_none() && said.text("secret_access_key").is_none() {
-            return Self::role(said);
+impl Credentials {
+    fn read(parameters: &ParameterReader<'_>) -> Result<Self, SettingsError> {
+        if parameters.text("access_key_id").is_none() && parameters.text("secret_access_key").is_none() {
+            return Self::role(parameters);
         }
-        Ok(Self::Given {
-            id: said.needed("access_key_id")?.to_owned(),
-            secret: Secret::new(said.needed("secret_access_key")?),
-            token: said.text("session_token").map(Secret::new),
+        Ok(Self::Static {
+            id: parameters.required("access_key_id")?.to_owned(),
+            secret: Secret::from(parameters.required("secret_access_key")?),
+            token: parameters.text("session_token").map(Secret::from),
         })
     }
 
-    /// Without keys somebody must have said that there is a role: else the machine's metadata would be waited for in vain.
-    fn role(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
-        let told =
-            ROLE.iter().filter_map(|(variable, key)| Some((*key, said.text(&variable.to_lowercase())?.to_owned())));
-        match told.collect::<Vec<_>>() {
-            told if told.iter().all(|(key, _)| *key == AmazonS3ConfigKey::MetadataEndpoint)
-                && said.text("ec2_role") != Some("true") =>
+    /// A role is opt-in. Otherwise forgotten keys would make us wait for a missing metadata service.
+    fn role(parameters: &ParameterReader<'_>) -> Result<Self, SettingsError> {
+        let role = ROLE_VARS
+            .iter()
+            .filter_map(|(variable, key)| Some((*key, parameters.text(&variable.to_lowercase())?.to_owned())));
+        match role.collect::<Vec<_>>() {
+            role if role.iter().all(|(key, _)| *key == AmazonS3ConfigKey::MetadataEndpoint)
+                && parameters.text("ec2_role") != Some("true") =>
             {
-                Err(said.misses("access_key_id and secret_access_key, or ec2_role=true"))
+                Err(parameters.missing("access_key_id and secret_access_key, or ec2_role=true"))
             }
-            told => Ok(Self::Role(told)),
+            role => Ok(Self::Role(role)),
         }
     }
 }
 
-/// The host that a bucket's name is put before.
-fn amazon(region: &str) -> String {
+/// Returns the S3 host name of a region.
+fn aws_host(region: &str) -> String {
     match region {
         "us-east-1" => "s3.amazonaws.com".to_owned(),
         region if region.starts_with("cn-") => format!("s3.{region}.amazonaws.com.cn"),

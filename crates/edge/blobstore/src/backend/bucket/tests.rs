@@ -3,7 +3,7 @@ use base64::Engine as _;
 use super::*;
 use crate::backend::settings::{Kind, Settings};
 
-/// The only backend of these variables.
+/// Returns the only backend that these environment variables define.
 fn bucket(vars: &[(&str, &str)]) -> Bucket {
     let vars = vars.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let settings = Settings::from_vars(vars).unwrap();
@@ -20,7 +20,7 @@ async fn addresses_are_those_of_the_store_or_of_the_endpoint() {
     let gcs = &[("BACKEND", "gcs"), ("GCS_BUCKET", "blobs"), ("GCS_CREDENTIALS", &*key)][..];
     let azure = &[("BACKEND", "azure"), ("AZURE_STORAGE_ACCOUNT", "acme"), ("AZURE_STORAGE_KEY", "c2VjcmV0")][..];
     let (amazon, google) = ("X-Amz-Expires=600", "X-Goog-Expires=600");
-    for (of, more, begin, told) in [
+    for (base, more, prefix, expected) in [
         (s3, &[("S3_BUCKET", "blobs"), ("S3_REGION", "us-east-1")][..], "https://blobs.s3.amazonaws.com/", amazon),
         (s3, &[("S3_BUCKET", "blobs"), ("S3_REGION", "x-1")], "https://blobs.s3.x-1.amazonaws.com/", amazon),
         (s3, &[("S3_BUCKET", "my.blobs"), ("S3_REGION", "x-1")], "https://s3.x-1.amazonaws.com/my.blobs/", amazon),
@@ -42,17 +42,17 @@ async fn addresses_are_those_of_the_store_or_of_the_endpoint() {
         (azure, &[("AZURE_CONTAINER", "blobs")], "https://acme.blob.core.windows.net/blobs/", "sp=r&"),
     ] {
         let object = Uuid::new_v4();
-        let address = bucket(&[of, more].concat()).address(object).await.unwrap().unwrap();
-        assert!(address.as_str().starts_with(&format!("{begin}{object}?")), "{address}");
+        let address = bucket(&[base, more].concat()).signed_url(object).await.unwrap().unwrap();
+        assert!(address.as_str().starts_with(&format!("{prefix}{object}?")), "{address}");
         let query = address.query().unwrap();
-        assert!(query.contains(told) && !query.contains("secret") && !query.contains("c2VjcmV0"), "{query}");
+        assert!(query.contains(expected) && !query.contains("secret") && !query.contains("c2VjcmV0"), "{query}");
     }
 }
 
 #[test]
-fn what_a_store_says_is_one_line() {
+fn store_errors_are_one_line() {
     let failed = |text: &str| object_store::Error::Generic { store: "S3", source: text.to_owned().into() };
-    for (text, told) in [
+    for (text, expected) in [
         (
             "404: <?xml?>\n<Error>\n <Code>NoSuchBucket</Code>\n <Message><![CDATA[It is\nnot there]]></Message></Error>",
             "NoSuchBucket: It is not there",
@@ -60,7 +60,7 @@ fn what_a_store_says_is_one_line() {
         ("Connection refused (os error 111)", "Connection refused (os error 111)"),
         ("<Code>x", "<Code>x"),
     ] {
-        assert_eq!(reason(&failed(text)), told);
+        assert_eq!(reason(&failed(text)), expected);
     }
 }
 

@@ -1,16 +1,17 @@
+use flynn_types::secret::Secret;
 use object_store::aws::AmazonS3ConfigKey;
 
 use super::*;
-use crate::backend::bucket::Keys;
+use crate::backend::bucket::Credentials;
 
 type Read = (String, BTreeMap<String, Kind>);
 
-/// The default backend, and all.
+/// Returns the name of the default backend, and all backends.
 fn read(vars: &[(&str, &str)]) -> Result<Read, String> {
     let vars = vars.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let read = Settings::from_vars(vars).map_err(|err| err.to_string())?;
     let backends = read.backends.into_iter().map(|(name, definition)| {
-        // As the database keeps them.
+        // The parameters that the database stores must parse to the same definition.
         assert_eq!(Definition::read(&name, definition.parameters.clone()), Ok(definition.clone()));
         (name, definition.kind)
     });
@@ -47,7 +48,7 @@ fn both_forms_name_backends() {
             "local",
             vec![("local", local("/a"))],
         ),
-        // Parameters of a backend that there is not.
+        // Parameters of an undefined backend.
         (&[("BACKEND_UNKNOWN_KEY", "x")], "postgres", vec![]),
     ] {
         let backends = backends.into_iter().map(|(name, kind)| (name.to_owned(), kind)).collect();
@@ -57,10 +58,10 @@ fn both_forms_name_backends() {
 
 #[test]
 fn both_forms_name_buckets_of_s3() {
-    let given = |token: Option<&str>| Keys::Given {
+    let static_keys = |token: Option<&str>| Credentials::Static {
         id: "i".to_owned(),
-        secret: Secret::new("s"),
-        token: token.map(Secret::new),
+        secret: Secret::from("s"),
+        token: token.map(Secret::from),
     };
     let s3 = |region: &str, endpoint: Option<&str>, keys| S3 {
         bucket: "b".to_owned(),
@@ -68,7 +69,7 @@ fn both_forms_name_buckets_of_s3() {
         endpoint: endpoint.map(|url| url.parse().unwrap()),
         virtual_hosted: false,
         keys,
-        make: false,
+        create_missing: false,
     };
     let guide = [
         ("BACKEND", "s3"),
@@ -80,11 +81,15 @@ fn both_forms_name_buckets_of_s3() {
     let go = "backend=s3 region=r bucket=b access_key_id=i secret_access_key=s";
     let role = vec![(AmazonS3ConfigKey::RoleArn, "arn".to_owned())];
     for (vars, name, expected) in [
-        (guide.to_vec(), "s3", s3("r", None, given(None))),
-        ([&guide[..], &[("AWS_SESSION_TOKEN", "t")]].concat(), "s3", s3("r", None, given(Some("t")))),
-        ([&guide[..], &[("S3_ENDPOINT", "http://h:1")]].concat(), "s3", s3("r", Some("http://h:1/"), given(None))),
-        ([&guide[..], &[("BACKEND_S3", "region=other")]].concat(), "s3", s3("other", None, given(None))),
-        (vec![("BACKEND_MAIN", go), ("DEFAULT_BACKEND", "main")], "main", s3("r", None, given(None))),
+        (guide.to_vec(), "s3", s3("r", None, static_keys(None))),
+        ([&guide[..], &[("AWS_SESSION_TOKEN", "t")]].concat(), "s3", s3("r", None, static_keys(Some("t")))),
+        (
+            [&guide[..], &[("S3_ENDPOINT", "http://h:1")]].concat(),
+            "s3",
+            s3("r", Some("http://h:1/"), static_keys(None)),
+        ),
+        ([&guide[..], &[("BACKEND_S3", "region=other")]].concat(), "s3", s3("other", None, static_keys(None))),
+        (vec![("BACKEND_MAIN", go), ("DEFAULT_BACKEND", "main")], "main", s3("r", None, static_keys(None))),
         (
             vec![
                 ("BACKEND_M", "backend=minio endpoint=h:1 insecure=true bucket=b access_key_id=i"),
@@ -92,19 +97,19 @@ fn both_forms_name_buckets_of_s3() {
                 ("DEFAULT_BACKEND", "m"),
             ],
             "m",
-            S3 { make: true, ..s3("us-east-1", Some("http://h:1/"), given(None)) },
+            S3 { create_missing: true, ..s3("us-east-1", Some("http://h:1/"), static_keys(None)) },
         ),
         (
             vec![("BACKEND_A", "backend=s3 region=r bucket=b ec2_role=true"), ("DEFAULT_BACKEND", "a")],
             "a",
-            s3("r", None, Keys::Role(vec![])),
+            s3("r", None, Credentials::Role(vec![])),
         ),
-        ([&guide[..3], &[("AWS_ROLE_ARN", "arn")]].concat(), "s3", s3("r", None, Keys::Role(role))),
-        ([&guide[..3], &[("S3_EC2_ROLE", "true")]].concat(), "s3", s3("r", None, Keys::Role(vec![]))),
+        ([&guide[..3], &[("AWS_ROLE_ARN", "arn")]].concat(), "s3", s3("r", None, Credentials::Role(role))),
+        ([&guide[..3], &[("S3_EC2_ROLE", "true")]].concat(), "s3", s3("r", None, Credentials::Role(vec![]))),
         (
             [&guide[..], &[("S3_ENDPOINT", "https://h"), ("S3_ADDRESSING_STYLE", "virtual")]].concat(),
             "s3",
-            S3 { virtual_hosted: true, ..s3("r", Some("https://h/"), given(None)) },
+            S3 { virtual_hosted: true, ..s3("r", Some("https://h/"), static_keys(None)) },
         ),
     ] {
         assert_eq!(read(&vars), Ok(one(name, Provider::S3(expected))), "{vars:?}");
@@ -117,13 +122,13 @@ fn both_forms_name_buckets_of_gcs_and_azure() {
     let key = r#"{"type": "service_account"}"#;
     let gcs = |endpoint: Option<&str>| {
         let endpoint = endpoint.map(|url| url.parse().unwrap());
-        Provider::Gcs(Gcs { bucket: "b".to_owned(), key: Some(Secret::new(key)), endpoint })
+        Provider::Gcs(Gcs { bucket: "b".to_owned(), key: Some(Secret::from(key)), endpoint })
     };
     let attached = Provider::Gcs(Gcs { bucket: "b".to_owned(), key: None, endpoint: None });
     let azure = Provider::Azure(Azure {
         container: "b".to_owned(),
         account: "a".to_owned(),
-        key: Secret::new("k=="),
+        key: Secret::from("k=="),
         endpoint: None,
     });
     let guide =
@@ -156,7 +161,7 @@ fn both_forms_name_buckets_of_gcs_and_azure() {
 }
 
 #[test]
-fn mistakes_are_told() {
+fn invalid_settings_are_reported() {
     for (vars, message) in [
         (&[("BACKEND_A", "backend")][..], "BACKEND_A: \"backend\" is not key=value"),
         (&[("BACKEND_A", "path=/x")], "blobstore: the backend a has no type: it needs backend=<type>"),
@@ -182,16 +187,13 @@ fn mistakes_are_told() {
         (&[("BACKEND_A", "backend=minio bucket=b")], "blobstore: the backend a needs endpoint"),
         (
             &[("BACKEND_A", "backend=s3 bucket=b endpoint=ftp://x")],
-            "blobstore: the endpoint \"ftp://x\" of the backend a is no address of a server",
+            "blobstore: the endpoint \"ftp://x\" of the backend a is not a valid HTTP address",
         ),
         (
             &[("BACKEND_A", "backend=s3 bucket=b endpoint=127.0.0.1 addressing_style=virtual")],
-            "blobstore: \"virtual\" is no addressing_style for the backend a: it is path, or virtual with a host's name",
+            "blobstore: \"virtual\" is not a valid addressing_style for the backend a: use path, or virtual with a host's name",
         ),
-        (
-            &[("BACKEND_POSTGRES", "backend=local")],
-            "blobstore: postgres is the name of the backend that is always there",
-        ),
+        (&[("BACKEND_POSTGRES", "backend=local")], "blobstore: postgres is reserved for the built-in backend"),
         (
             &[("BACKEND", "local"), ("LOCAL_PATH", "x")],
             "blobstore: the path \"x\" of the backend local does not begin with /",

@@ -1,19 +1,19 @@
-//! Contents as files on volumes of hosts: each on two hosts, where there are two, before an upload is acknowledged.
+//! Replicates blobs across host volumes. An upload is acknowledged once two hosts have it, if the cluster has two.
 //!
-//! Every instance of the blob store has a volume ([`own`]) and is known by it, whatever its address. The database says which
-//! volumes there are and what each has ([`rows`]). Instances write to each other's volumes and read from them ([`peer`],
-//! [`answer`]); each removes and restores only what is on its own ([`upkeep`]).
+//! Every instance of the blob store has a volume ([`local_volume`]) and is identified by it, not by its address. The
+//! database lists the volumes and their replicas ([`rows`]). Instances read and write each other's volumes ([`peer`],
+//! [`peer_api`]), but each removes and repairs replicas only on its own ([`maintenance`]).
 //!
-//! **Invariant:** a copy has its row before its file is created, and until the file is gone. **Invariant:** a row says `whole`
-//! only when the file is on the disk, and synced.
+//! **Invariant:** a copy has its row before its file is created, and until the file is gone.
+//! **Invariant:** a row says `whole` only when the file is on the disk, and synced.
 
-pub(crate) mod answer;
-mod own;
+mod local_volume;
+mod maintenance;
 pub(crate) mod peer;
-mod place;
+pub(crate) mod peer_api;
+mod placement;
 pub(crate) mod rows;
-mod upkeep;
-mod writing;
+mod writer;
 
 use std::io;
 use std::path::PathBuf;
@@ -24,38 +24,38 @@ use bytes::Bytes;
 use sqlx::PgPool;
 use uuid::Uuid;
 
-use self::own::Own;
+use self::local_volume::LocalVolume;
 use self::peer::Peers;
-pub(crate) use self::place::NoPlace;
-pub(crate) use self::writing::Writing;
+pub(crate) use self::placement::PlacementError;
+pub(crate) use self::writer::Writer;
 use super::settings::{ParameterReader, SettingsError};
-use super::{PIECE, Reading};
-use crate::digest::Hash;
+use super::{CHUNK_SIZE, Reader};
+use crate::digest::HashAlgorithm;
 use crate::error::Error;
-use crate::incoming::Measure;
+use crate::incoming::Hasher;
 
-/// Seconds after which a host that is away is given up, when nothing else is set: longer than a restart or an update takes.
-const LOST_AFTER: u64 = 900;
+/// Seconds until an unreachable host is marked as lost: longer than a restart or an update takes.
+const DEFAULT_LOST_AFTER_SECS: u64 = 900;
 
-/// What an operator sets.
+/// The operator's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Options {
     /// Where the volume of each instance is.
     pub(crate) path: PathBuf,
-    /// A host that has been away for this long does not count any more: its contents are copied to others.
+    /// A host that is unreachable for this long is marked as lost, and its blobs are replicated to other hosts.
     pub(crate) lost_after: Duration,
 }
 
 impl Options {
-    pub(crate) fn read(said: &ParameterReader<'_>) -> Result<Self, SettingsError> {
-        Ok(Self { path: said.path()?, lost_after: said.seconds("lost_after", LOST_AFTER)? })
+    pub(crate) fn read(parameters: &ParameterReader<'_>) -> Result<Self, SettingsError> {
+        Ok(Self { path: parameters.path()?, lost_after: parameters.seconds("lost_after", DEFAULT_LOST_AFTER_SECS)? })
     }
 }
 
 /// Where an instance is.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
-    /// `None` without a platform: then each volume counts as a host of its own.
+    /// `None` outside of a cluster: each volume then counts as a separate host.
     pub(crate) host: Option<String>,
     /// Where its peers reach it.
     pub(crate) address: String,
@@ -69,31 +69,33 @@ pub(crate) struct Volumes {
 
 #[derive(Debug)]
 struct Shared {
-    /// Of the backend.
+    /// The backend's name.
     name: String,
     options: Options,
     pool: PgPool,
     peers: Peers,
     /// The volume of this instance; commands of operators have none.
-    own: OnceLock<Own>,
+    own: OnceLock<LocalVolume>,
 }
 
 impl Volumes {
     pub(crate) fn new(name: &str, options: &Options, pool: &PgPool) -> Self {
-        let (name, options, pool) = (name.to_owned(), options.clone(), pool.clone());
+        let name = name.to_owned();
+        let options = options.clone();
+        let pool = pool.clone();
         Self { shared: Arc::new(Shared { name, options, pool, peers: Peers::new(), own: OnceLock::new() }) }
     }
 
-    /// Takes part with the volume of this instance. The database is up to date.
+    /// Opens and registers this instance's volume. The schema must be up to date.
     pub(crate) async fn join(&self, member: &Member) -> io::Result<()> {
-        let own = Own::open(&self.shared.options.path, member.host.as_deref(), &member.address).await?;
+        let own = LocalVolume::open(&self.shared.options.path, member.host.as_deref(), &member.address).await?;
         self.register(&own).await?;
         tracing::info!(volume = %own.id, host = own.host, address = own.address, "the volume is in use");
         let _ = self.shared.own.set(own); // an instance joins once
         Ok(())
     }
 
-    /// Of the backend.
+    /// Returns the backend's name.
     pub(crate) fn name(&self) -> &str {
         &self.shared.name
     }
@@ -102,18 +104,18 @@ impl Volumes {
         self.shared.own.get().map(|own| own.id)
     }
 
-    /// Opens a content on this instance's volume, or on that of a peer.
-    pub(crate) async fn read(&self, object: Uuid) -> Result<Reading, Error> {
+    /// Opens a blob on this instance's volume, or on that of a peer.
+    pub(crate) async fn read(&self, object: Uuid) -> Result<Reader, Error> {
         if let Some(own) = self.shared.own.get()
-            && let Ok(reading) = own.files.read(object).await
+            && let Ok(reader) = own.files.read(object).await
         {
-            return Ok(Reading::Local(reading));
+            return Ok(Reader::Local(reader));
         }
         let holders = self.holders(object).await?;
-        Ok(Reading::Peer(Box::new(self.shared.peers.read(object, holders).await?)))
+        Ok(Reader::Peer(Box::new(self.shared.peers.read(object, holders).await?)))
     }
 
-    /// Other volumes that have a content.
+    /// Returns the other volumes that have a blob.
     async fn holders(&self, object: Uuid) -> Result<Vec<rows::Volume>, Error> {
         let mut connection = flynn_database::acquire(&self.shared.pool).await?;
         let mut holders = rows::holders(&mut connection, object, &rows::READABLE).await?;
@@ -121,21 +123,22 @@ impl Volumes {
         Ok(holders)
     }
 
-    /// A second content with the bytes of `object`.
+    /// Copies `object` to the new id `copy`.
     pub(crate) async fn copy(&self, object: Uuid, copy: Uuid, size: u64) -> Result<(), Error> {
-        let (mut reading, mut writing) = (self.read(object).await?, self.create(copy, size).await?);
+        let mut reader = self.read(object).await?;
+        let mut writer = self.create(copy, size).await?;
         let mut offset = 0;
         loop {
-            let piece = reading.read(offset, PIECE).await?;
-            if piece.is_empty() {
-                return writing.finish().await;
+            let chunk = reader.read(offset, CHUNK_SIZE).await?;
+            if chunk.is_empty() {
+                return writer.finish().await;
             }
-            offset += piece.len() as u64;
-            writing.write(piece).await?;
+            offset += chunk.len() as u64;
+            writer.write(chunk).await?;
         }
     }
 
-    /// Gives a content up. Other instances remove their files soon.
+    /// Marks a blob as removed and deletes the local replica. Peers delete theirs soon after.
     pub(crate) async fn remove(&self, object: Uuid) -> Result<(), Error> {
         rows::remove(&self.shared.pool, object).await?;
         match self.shared.own.get() {
@@ -144,34 +147,39 @@ impl Volumes {
         }
     }
 
-    /// Gets a content from other volumes onto this instance's own. Returns its size. Fails when it is not what was recorded.
-    async fn restore(&self, own: &Own, object: Uuid, recorded: Option<&rows::Recorded>) -> Result<u64, Error> {
+    /// Copies a blob from peers to this instance's volume and returns its size. Fails if it does not match `recorded`.
+    async fn restore(
+        &self,
+        own: &LocalVolume,
+        object: Uuid,
+        recorded: Option<&rows::RecordedChecksum>,
+    ) -> Result<u64, Error> {
         let holders = self.holders(object).await?;
-        let mut reading = self.shared.peers.read(object, holders).await?;
-        let mut writing = own.files.create(object).await?;
-        let mut measure = Measure::new(recorded.map_or(Hash::Sha256, rows::Recorded::hash));
+        let mut reader = self.shared.peers.read(object, holders).await?;
+        let mut writer = own.files.create(object).await?;
+        let mut hasher = Hasher::new(recorded.map_or(HashAlgorithm::Sha256, rows::RecordedChecksum::hash));
         loop {
-            let piece: Bytes = reading.read(measure.size(), PIECE).await?;
-            if piece.is_empty() {
+            let chunk: Bytes = reader.read(hasher.size(), CHUNK_SIZE).await?;
+            if chunk.is_empty() {
                 break;
             }
-            measure = hashed(measure, piece.clone()).await?;
-            writing.write(piece).await?;
+            hasher = hash_chunk(hasher, chunk.clone()).await?;
+            writer.write(chunk).await?;
         }
-        let size = measure.size();
-        if recorded.is_some_and(|recorded| !recorded.is(&measure.end())) {
+        let size = hasher.size();
+        if recorded.is_some_and(|recorded| !recorded.matches(&hasher.finish())) {
             return Err(Error::Damaged { name: object.to_string() });
         }
-        writing.finish().await?;
+        writer.finish().await?;
         Ok(size)
     }
 }
 
-/// Hashes a piece by another thread: it takes a while.
-pub(crate) async fn hashed(mut measure: Measure, piece: Bytes) -> Result<Measure, Error> {
-    let hashing = tokio::task::spawn_blocking(move || {
-        measure.add(&piece);
-        measure
+/// Hashes a chunk on the blocking pool, because hashing is slow.
+pub(crate) async fn hash_chunk(mut hasher: Hasher, chunk: Bytes) -> Result<Hasher, Error> {
+    let hashing = flynn_tasks::blocking(move || {
+        hasher.add(&chunk);
+        hasher
     });
-    hashing.await.map_err(Error::Measure)
+    hashing.await.map_err(Error::Task)
 }

@@ -1,4 +1,4 @@
-//! Asking other instances of the blob store for what is on their volumes.
+//! The client for the volumes of other blob store instances.
 
 use std::io;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use uuid::Uuid;
 use super::rows::Volume;
 use crate::error::Error;
 
-/// Where an instance answers its peers; behind it come the volume and the content.
+/// The prefix of the peer API. The volume's id and the blob's id follow it.
 pub(crate) const PATH: &str = "/.well-known/volumes";
 /// A peer that takes no more bytes for this long has failed.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Longest wait until what was sent is on the peer's disk.
+/// How long a peer may take to sync an upload to disk.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest wait for the beginning of an answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest silence of a peer that sends a content.
+/// How long a peer may take to send the response headers.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a download from a peer may stall.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
-/// Clients that upload may be silent for a minute.
+/// Uploads to peers must outlast our own clients, which may stall for a minute.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Pieces on their way to a peer.
-const WAITING: usize = 4;
+/// Chunks queued per upload.
+const QUEUE_CAPACITY: usize = 4;
 
 /// A client of all peers. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -38,147 +38,151 @@ pub(crate) struct Peers {
     writes: Client,
 }
 
-/// A content on its way to a peer; without [`Upload::finish`], nothing of it stays there.
+/// An upload to a peer. Dropping it before [`Upload::finish`] makes the peer discard the data.
 #[derive(Debug)]
 pub(super) struct Upload {
     host: String,
     size: u64,
-    pieces: mpsc::Sender<Sent>,
-    answer: AbortOnDropHandle<Result<Bytes, ClientError>>,
+    chunks: mpsc::Sender<UploadMessage>,
+    response: AbortOnDropHandle<Result<Bytes, ClientError>>,
 }
 
 #[derive(Debug)]
-enum Sent {
-    Piece(Bytes),
+enum UploadMessage {
+    Chunk(Bytes),
     End,
 }
 
-/// A content that comes from a peer, and from another one when that fails.
-pub(crate) struct Reading {
+/// A download from a peer. It resumes from the next replica after a failure.
+pub(crate) struct Reader {
     peers: Peers,
     object: Uuid,
     holders: Vec<Volume>,
-    /// The holder that is asked next: all before it have failed.
+    /// Index of the next holder to try.
     next: usize,
-    coming: Option<BoxStream<'static, Result<Bytes, ClientError>>>,
+    source: Option<BoxStream<'static, Result<Bytes, ClientError>>>,
     position: u64,
-    /// What has come and was not asked for yet.
-    here: Bytes,
+    /// Received but unread bytes.
+    buffered: Bytes,
 }
 
 impl Peers {
     pub(crate) fn new() -> Self {
         // Each request names its server.
-        let client = Client::new("http://blobstore.discoverd").with_timeout(ANSWER_TIMEOUT);
+        let client = Client::new("http://blobstore.discoverd").with_timeout(RESPONSE_TIMEOUT);
         Self { reads: client.clone().with_stall_limit(READ_TIMEOUT), writes: client.with_stall_limit(CLIENT_TIMEOUT) }
     }
 
-    /// Begins to send a content.
+    /// Starts an upload.
     pub(super) fn upload(&self, volume: &Volume, object: Uuid) -> Upload {
-        let (pieces, coming) = mpsc::channel(WAITING);
-        let body = stream::unfold(Some(coming), |coming| async {
-            let mut coming: mpsc::Receiver<Sent> = coming?;
-            match coming.recv().await {
-                Some(Sent::Piece(piece)) => Some((Ok(piece), Some(coming))),
-                Some(Sent::End) => None,
-                // Who wrote has gone. Without an error the peer would take this for all of it.
+        let (chunks, source) = mpsc::channel(QUEUE_CAPACITY);
+        let body = stream::unfold(Some(source), |source| async {
+            let mut source: mpsc::Receiver<UploadMessage> = source?;
+            match source.recv().await {
+                Some(UploadMessage::Chunk(chunk)) => Some((Ok(chunk), Some(source))),
+                Some(UploadMessage::End) => None,
+                // The writer was dropped. Without an error, the peer would accept the truncated blob.
                 None => Some((Err(io::Error::from(io::ErrorKind::ConnectionAborted)), None)),
             }
         });
-        let (client, url, headers) = (self.writes.clone(), url(volume, object), headers(volume));
-        let answer = tokio::spawn(async move { client.upload(Method::PUT, &url, &headers, body).await });
-        Upload { host: volume.host.clone(), size: 0, pieces, answer: AbortOnDropHandle::new(answer) }
+        let client = self.writes.clone();
+        let url = url(volume, object);
+        let headers = headers(volume);
+        let response = tokio::spawn(async move { client.upload(Method::PUT, &url, &headers, body).await });
+        Upload { host: volume.host.clone(), size: 0, chunks, response: AbortOnDropHandle::new(response) }
     }
 
-    /// Has a peer get a content from others. Returns its size.
+    /// Asks a peer to copy a blob from the other replicas. Returns its size.
     pub(super) async fn restore(&self, volume: &Volume, object: Uuid) -> Result<u64, Error> {
         let sent = self.writes.upload(Method::POST, &url(volume, object), &headers(volume), stream::empty()).await;
-        size(&volume.host, &sent.map_err(|err| failed(&volume.host, err))?)
+        size(&volume.host, &sent.map_err(|err| peer_error(&volume.host, err))?)
     }
 
-    /// Opens a content that these volumes have.
-    pub(crate) async fn read(&self, object: Uuid, holders: Vec<Volume>) -> Result<Reading, Error> {
-        let mut reading =
-            Reading { peers: self.clone(), object, holders, next: 0, coming: None, position: 0, here: Bytes::new() };
-        reading.open(0).await?;
-        Ok(reading)
+    /// Opens a blob that these volumes have.
+    pub(crate) async fn read(&self, object: Uuid, holders: Vec<Volume>) -> Result<Reader, Error> {
+        let mut reader =
+            Reader { peers: self.clone(), object, holders, next: 0, source: None, position: 0, buffered: Bytes::new() };
+        reader.open(0).await?;
+        Ok(reader)
     }
 }
 
 impl Upload {
-    pub(super) async fn write(&mut self, piece: Bytes) -> Result<(), Error> {
-        let length = piece.len() as u64;
-        match tokio::time::timeout(WRITE_TIMEOUT, self.pieces.send(Sent::Piece(piece))).await {
+    pub(super) async fn write(&mut self, chunk: Bytes) -> Result<(), Error> {
+        let length = chunk.len() as u64;
+        match tokio::time::timeout(WRITE_TIMEOUT, self.chunks.send(UploadMessage::Chunk(chunk))).await {
             Ok(Ok(())) => {
                 self.size += length;
                 Ok(())
             }
-            // It has answered before the end, or broken off.
-            Ok(Err(_)) => Err(self.answered().await.err().unwrap_or_else(|| self.silent(WRITE_TIMEOUT))),
-            Err(_) => Err(self.silent(WRITE_TIMEOUT)),
+            // The peer responded early or closed the connection.
+            Ok(Err(_)) => {
+                Err(self.wait_for_response().await.err().unwrap_or_else(|| self.timeout_error(WRITE_TIMEOUT)))
+            }
+            Err(_) => Err(self.timeout_error(WRITE_TIMEOUT)),
         }
     }
 
-    /// Waits until the content is on the peer's disk.
+    /// Waits until the blob is on the peer's disk.
     pub(super) async fn finish(mut self) -> Result<(), Error> {
-        // One that has answered already is asked below.
-        let _ = self.pieces.send(Sent::End).await;
-        let stored = self.answered().await?;
-        if stored == self.size { Ok(()) } else { Err(Error::Cut { host: self.host, size: self.size, stored }) }
+        // Fails if the request has already finished; the next line gets its result.
+        let _ = self.chunks.send(UploadMessage::End).await;
+        let stored = self.wait_for_response().await?;
+        if stored == self.size { Ok(()) } else { Err(Error::Truncated { host: self.host, size: self.size, stored }) }
     }
 
-    async fn answered(&mut self) -> Result<u64, Error> {
-        match tokio::time::timeout(FINISH_TIMEOUT, &mut self.answer).await {
-            Ok(Ok(answer)) => size(&self.host, &answer.map_err(|err| failed(&self.host, err))?),
-            Ok(Err(err)) => Err(Error::Measure(err)),
-            Err(_) => Err(self.silent(FINISH_TIMEOUT)),
+    async fn wait_for_response(&mut self) -> Result<u64, Error> {
+        match tokio::time::timeout(FINISH_TIMEOUT, &mut self.response).await {
+            Ok(Ok(response)) => size(&self.host, &response.map_err(|err| peer_error(&self.host, err))?),
+            Ok(Err(err)) => Err(Error::Task(io::Error::other(err))),
+            Err(_) => Err(self.timeout_error(FINISH_TIMEOUT)),
         }
     }
 
-    fn silent(&self, after: Duration) -> Error {
-        failed(&self.host, ClientError::Timeout { url: self.host.clone(), after })
+    fn timeout_error(&self, after: Duration) -> Error {
+        peer_error(&self.host, ClientError::Timeout { url: self.host.clone(), after })
     }
 }
 
-impl Reading {
-    /// Up to `length` bytes; none only at the end. Quick when offsets follow each other.
+impl Reader {
+    /// Reads up to `length` bytes; empty only at the end. Sequential reads are fast.
     pub(crate) async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, Error> {
         if offset != self.position {
-            // Nothing has failed: the same holder has this part, too.
+            // A seek is not a failure, so use the same holder again.
             self.next = self.next.saturating_sub(1);
             self.open(offset).await?;
         }
-        while self.here.is_empty() {
-            let Some(coming) = &mut self.coming else { return Ok(Bytes::new()) };
-            match coming.next().await {
-                Some(Ok(bytes)) => self.here = bytes,
+        while self.buffered.is_empty() {
+            let Some(source) = &mut self.source else { return Ok(Bytes::new()) };
+            match source.next().await {
+                Some(Ok(bytes)) => self.buffered = bytes,
                 Some(Err(err)) => {
-                    tracing::info!(object = %self.object, %err, "a content is read on from another host");
+                    tracing::info!(object = %self.object, %err, "download from a peer failed: trying the next replica");
                     self.open(self.position).await?;
                 }
-                None => self.coming = None,
+                None => self.source = None,
             }
         }
-        let piece = self.here.split_to(length.min(self.here.len()));
-        self.position += piece.len() as u64;
-        Ok(piece)
+        let chunk = self.buffered.split_to(length.min(self.buffered.len()));
+        self.position += chunk.len() as u64;
+        Ok(chunk)
     }
 
-    /// Asks the next holder that answers for all from `offset` on.
+    /// Starts a download at `offset` from the next holder that responds.
     async fn open(&mut self, offset: u64) -> Result<(), Error> {
-        let mut last = None;
+        let mut last_error = None;
         while let Some(volume) = self.holders.get(self.next) {
             self.next += 1;
             let url = format!("{}?from={offset}", url(volume, self.object));
             match self.peers.reads.open(&url, &headers(volume)).await {
                 Ok(download) => {
-                    (self.coming, self.position, self.here) = (Some(download.bytes), offset, Bytes::new());
+                    (self.source, self.position, self.buffered) = (Some(download.bytes), offset, Bytes::new());
                     return Ok(());
                 }
-                Err(err) => last = Some(failed(&volume.host, err)),
+                Err(err) => last_error = Some(peer_error(&volume.host, err)),
             }
         }
-        Err(last.unwrap_or(Error::Unreachable { object: self.object }))
+        Err(last_error.unwrap_or(Error::Unreachable { object: self.object }))
     }
 }
 
@@ -187,17 +191,17 @@ fn url(volume: &Volume, object: Uuid) -> String {
 }
 
 fn headers(volume: &Volume) -> HeaderMap {
-    let key = HeaderValue::from_str(&format!("Bearer {}", volume.key));
+    let key = HeaderValue::from_str(&format!("Bearer {}", volume.key.expose()));
     key.into_iter().map(|key| (AUTHORIZATION, key)).collect()
 }
 
-fn failed(host: &str, source: ClientError) -> Error {
+fn peer_error(host: &str, source: ClientError) -> Error {
     Error::Peer { host: host.to_owned(), source }
 }
 
-/// What a peer says that it has written.
-fn size(host: &str, answer: &Bytes) -> Result<u64, Error> {
-    let size = std::str::from_utf8(answer).ok().and_then(|text| text.trim().parse().ok());
-    let wrong = || ClientError::Decode { url: host.to_owned(), reason: "it tells no size".to_owned() };
-    size.ok_or_else(|| failed(host, wrong()))
+/// Parses the number of bytes that a peer reports as written.
+fn size(host: &str, response: &Bytes) -> Result<u64, Error> {
+    let size = std::str::from_utf8(response).ok().and_then(|text| text.trim().parse().ok());
+    let invalid = || ClientError::Decode { url: host.to_owned(), reason: "the response is not a size".to_owned() };
+    size.ok_or_else(|| peer_error(host, invalid()))
 }

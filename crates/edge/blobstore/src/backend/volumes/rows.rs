@@ -1,78 +1,79 @@
-//! The tables `volumes` and `copies`: who has which content.
+//! Queries of the tables `volumes` and `copies`, which record where the replicas of each blob are.
 
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use flynn_types::secret::Secret;
 use sqlx::postgres::PgRow;
 use sqlx::{FromRow, PgConnection, PgPool, Row as _};
 use uuid::Uuid;
 
-use super::place::COPIES;
-use crate::digest::Hash;
-use crate::files::Measured;
+use super::placement::REPLICATION_FACTOR;
+use crate::digest::HashAlgorithm;
+use crate::files::Checksum;
 
-/// A volume counts as up when its blob store said so within this time: three beats.
+/// A volume is up if its last heartbeat is at most this old: three intervals.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
-/// While somebody holds this advisory lock, no content is removed from a disk: a backup reads them all.
+/// A backup holds this advisory lock while it reads the blobs. No blob is removed from disk meanwhile.
 pub(crate) const BACKUP_LOCK: (i32, i32) = (0x666c_796e, 0x6261_636b);
 /// States of copies that can be read now, and of those that can be read while [`BACKUP_LOCK`] is held.
 pub(crate) const READABLE: [&str; 1] = ["whole"];
 pub(crate) const READABLE_FOR_BACKUP: [&str; 2] = ["whole", "removed"];
-/// Held while missing copies are shared out, so that no two volumes take the same content.
+/// Held while a volume claims missing replicas, so that no two volumes claim the same blob.
 const CLAIM_LOCK: (i32, i32) = (0x666c_796e, 0x636f_7079);
 
-/// A volume, as all instances of the blob store know it.
+/// A row of `volumes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Volume {
     pub(crate) id: Uuid,
     pub(crate) host: String,
-    /// Where the blob store that has it is reached.
+    /// The address of the instance that serves it.
     pub(crate) address: String,
-    /// What that one wants to be asked with.
-    pub(crate) key: String,
-    /// Bytes that new contents may take.
+    /// The bearer token for that instance.
+    pub(crate) key: Secret,
+    /// Bytes available for new blobs.
     pub(crate) free: u64,
     pub(crate) up: bool,
-    /// It has been away for so long that its contents are copied anew.
+    /// It was unreachable for longer than `lost_after`, so its blobs are replicated elsewhere.
     pub(crate) lost: bool,
 }
 
-/// What the row of one's own volume says.
+/// The values that an instance registers for its own volume.
 #[derive(Clone, Debug)]
-pub(super) struct Own<'a> {
+pub(super) struct Registration<'a> {
     pub(super) id: Uuid,
     pub(super) backend: &'a str,
     pub(super) host: &'a str,
     pub(super) address: &'a str,
-    pub(super) key: &'a str,
+    pub(super) key: &'a Secret,
 }
 
-/// What a content must be.
+/// The size and digest that `files` records for a blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Recorded {
+pub(crate) struct RecordedChecksum {
     pub(crate) size: u64,
     pub(crate) sha512: Option<Vec<u8>>,
     pub(crate) sha256: Option<Vec<u8>>,
 }
 
-impl FromRow<'_, PgRow> for Recorded {
+impl FromRow<'_, PgRow> for RecordedChecksum {
     fn from_row(row: &PgRow) -> Result<Self> {
         let size: i64 = row.try_get("size")?;
         Ok(Self { size: size.unsigned_abs(), sha512: row.try_get("sha512")?, sha256: row.try_get("sha256")? })
     }
 }
 
-impl Recorded {
-    /// What the digest is made with.
-    pub(crate) fn hash(&self) -> Hash {
-        if self.sha512.is_some() { Hash::Sha512 } else { Hash::Sha256 }
+impl RecordedChecksum {
+    /// Returns the algorithm of the recorded digest.
+    pub(crate) fn hash(&self) -> HashAlgorithm {
+        if self.sha512.is_some() { HashAlgorithm::Sha512 } else { HashAlgorithm::Sha256 }
     }
 
-    /// Whether a content is this one, by what was measured of it with [`Recorded::hash`].
-    pub(crate) fn is(&self, measured: &Measured) -> bool {
+    /// Whether a checksum, computed with [`RecordedChecksum::hash`], matches this one.
+    pub(crate) fn matches(&self, checksum: &Checksum) -> bool {
         let expected = self.sha512.as_ref().or(self.sha256.as_ref());
-        let same = |expected: &Vec<u8>| measured.digest.as_ref().is_some_and(|digest| digest.bytes == *expected);
-        measured.size.unsigned_abs() == self.size && expected.is_none_or(same)
+        let same = |expected: &Vec<u8>| checksum.digest.as_ref().is_some_and(|digest| digest.bytes == *expected);
+        checksum.size.unsigned_abs() == self.size && expected.is_none_or(same)
     }
 }
 
@@ -84,7 +85,7 @@ impl FromRow<'_, PgRow> for Volume {
             id: row.try_get("volume_id")?,
             host: row.try_get("host")?,
             address: row.try_get("address")?,
-            key: row.try_get("key")?,
+            key: Secret::new(row.try_get("key")?),
             free: row.try_get::<i64, _>("free")?.try_into().unwrap_or(0),
             up: row.try_get("up")?,
             lost: row.try_get("lost")?,
@@ -92,28 +93,28 @@ impl FromRow<'_, PgRow> for Volume {
     }
 }
 
-const VOLUME: &str = "v.volume_id, v.host, v.address, v.key, v.free, v.lost,
+const VOLUME_COLUMNS: &str = "v.volume_id, v.host, v.address, v.key, v.free, v.lost,
     v.serves AND v.seen_at > now() - make_interval(secs => $1) AS up";
 
-/// All volumes of a backend.
+/// Returns all volumes of a backend.
 pub(super) async fn volumes(pool: &PgPool, backend: &str) -> Result<Vec<Volume>> {
-    let query = format!("SELECT {VOLUME} FROM volumes v WHERE backend = $2 ORDER BY volume_id");
+    let query = format!("SELECT {VOLUME_COLUMNS} FROM volumes v WHERE backend = $2 ORDER BY volume_id");
     let query = sqlx::query_as(sqlx::AssertSqlSafe(query)).bind(HEARTBEAT_TIMEOUT.as_secs_f64()).bind(backend);
     query.fetch_all(&mut *flynn_database::acquire(pool).await?).await
 }
 
-/// Volumes that have a whole content, those that are up first. `states` are those of copies that do.
+/// Returns the volumes with a replica in one of `states`. Volumes that are up come first.
 pub(crate) async fn holders(connection: &mut PgConnection, content: Uuid, states: &[&str]) -> Result<Vec<Volume>> {
     let query = format!(
-        "SELECT {VOLUME} FROM copies c JOIN volumes v USING (volume_id)
+        "SELECT {VOLUME_COLUMNS} FROM copies c JOIN volumes v USING (volume_id)
          WHERE c.content_id = $2 AND c.state = ANY($3) ORDER BY up DESC, random()"
     );
     let query = sqlx::query_as(sqlx::AssertSqlSafe(query)).bind(HEARTBEAT_TIMEOUT.as_secs_f64()).bind(content);
     query.bind(states).fetch_all(connection).await
 }
 
-/// Notes where a content is about to be written.
-pub(super) async fn expect(pool: &PgPool, content: Uuid, volumes: &[Uuid]) -> Result<()> {
+/// Records where a blob is about to be written.
+pub(super) async fn reserve(pool: &PgPool, content: Uuid, volumes: &[Uuid]) -> Result<()> {
     let insert = sqlx::query(
         "INSERT INTO copies (content_id, volume_id, state) SELECT $1, volume_id, 'arriving' FROM unnest($2) AS volume_id",
     );
@@ -121,28 +122,29 @@ pub(super) async fn expect(pool: &PgPool, content: Uuid, volumes: &[Uuid]) -> Re
     insert.execute(&mut *flynn_database::acquire(pool).await?).await.map(drop)
 }
 
-/// Notes which volumes have a content whole. What others have of it is of no use. Returns how many were still expected to.
-pub(super) async fn arrived(pool: &PgPool, content: Uuid, whole: &[Uuid]) -> Result<usize> {
+/// Marks a blob's pending replicas as complete on the listed volumes, and as failed on all others. Returns how many
+/// became complete.
+pub(super) async fn record_upload(pool: &PgPool, content: Uuid, complete: &[Uuid]) -> Result<usize> {
     let update = sqlx::query_scalar::<_, bool>(
         "UPDATE copies SET state = CASE WHEN volume_id = ANY($2) THEN 'whole' ELSE 'failed' END
          WHERE content_id = $1 AND state = 'arriving' RETURNING state = 'whole'",
     );
-    let update = update.bind(content).bind(whole);
+    let update = update.bind(content).bind(complete);
     let states = update.fetch_all(&mut *flynn_database::acquire(pool).await?).await?;
-    Ok(states.into_iter().filter(|whole| *whole).count())
+    Ok(states.into_iter().filter(|complete| *complete).count())
 }
 
-/// Notes how the restoring of one copy ended.
-pub(super) async fn restored(pool: &PgPool, content: Uuid, volume: Uuid, whole: bool) -> Result<()> {
+/// Records whether restoring a replica succeeded.
+pub(super) async fn record_restore(pool: &PgPool, content: Uuid, volume: Uuid, complete: bool) -> Result<()> {
     let update = sqlx::query(
         "UPDATE copies SET state = CASE WHEN $3 THEN 'whole' ELSE 'failed' END
          WHERE content_id = $1 AND volume_id = $2 AND state = 'arriving'",
     );
-    let update = update.bind(content).bind(volume).bind(whole);
+    let update = update.bind(content).bind(volume).bind(complete);
     update.execute(&mut *flynn_database::acquire(pool).await?).await.map(drop)
 }
 
-/// Gives a content up: each volume removes what it has of it.
+/// Marks all replicas of a blob for removal.
 pub(super) async fn remove(pool: &PgPool, content: Uuid) -> Result<()> {
     let update = sqlx::query(
         "UPDATE copies SET state = CASE state WHEN 'arriving' THEN 'failed' ELSE 'removed' END, removed_at = clock_timestamp()
@@ -151,12 +153,12 @@ pub(super) async fn remove(pool: &PgPool, content: Uuid) -> Result<()> {
     update.bind(content).execute(&mut *flynn_database::acquire(pool).await?).await.map(drop)
 }
 
-/// Contents that a volume is to remove now: none while a backup reads them.
+/// Returns the blobs that a volume should remove now; none while a backup runs.
 pub(super) async fn removable(pool: &PgPool, volume: Uuid, limit: i64) -> Result<Vec<Uuid>> {
     let mut connection = flynn_database::acquire(pool).await?;
     let removed = "SELECT content_id FROM copies WHERE volume_id = $1 AND state IN ('removed', 'failed') LIMIT $2";
     let removed = sqlx::query_scalar(removed).bind(volume).bind(limit).fetch_all(&mut *connection).await?;
-    // In this order: a backup that begins behind this question does not know the contents any more.
+    // The order matters: a backup that starts after this query no longer includes these blobs.
     let backup = sqlx::query_scalar(
         "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND classid = $1::int::oid
              AND objid = $2::int::oid AND granted
@@ -166,34 +168,34 @@ pub(super) async fn removable(pool: &PgPool, volume: Uuid, limit: i64) -> Result
     Ok(if backup { Vec::new() } else { removed })
 }
 
-/// Forgets copies whose files are gone.
+/// Deletes the rows of replicas whose files were removed.
 pub(super) async fn forget(pool: &PgPool, volume: Uuid, contents: &[Uuid]) -> Result<()> {
     let delete = "DELETE FROM copies WHERE volume_id = $1 AND content_id = ANY($2) AND state IN ('removed', 'failed')";
     let delete = sqlx::query(delete).bind(volume).bind(contents);
     delete.execute(&mut *flynn_database::acquire(pool).await?).await.map(drop)
 }
 
-/// Makes a volume known, or tells where it is now. Returns whether it was known.
-pub(super) async fn register(pool: &PgPool, own: &Own<'_>, free: u64) -> Result<bool> {
+/// Registers a volume or updates its address. Returns whether it was registered before.
+pub(super) async fn register(pool: &PgPool, own: &Registration<'_>, free: u64) -> Result<bool> {
     let mut transaction = flynn_database::begin(pool).await?;
-    let known = sqlx::query("SELECT FROM volumes WHERE volume_id = $1 FOR UPDATE").bind(own.id);
-    let known = known.fetch_optional(&mut *transaction).await?.is_some();
+    let was_registered = sqlx::query("SELECT FROM volumes WHERE volume_id = $1 FOR UPDATE").bind(own.id);
+    let was_registered = was_registered.fetch_optional(&mut *transaction).await?.is_some();
     let upsert = sqlx::query(
         "INSERT INTO volumes (volume_id, backend, host, address, key, free, serves) VALUES ($1, $2, $3, $4, $5, $6, true)
          ON CONFLICT (volume_id) DO UPDATE SET backend = $2, host = $3, address = $4, key = $5, free = $6,
              serves = true, lost = false, seen_at = now()",
     );
-    let upsert = upsert.bind(own.id).bind(own.backend).bind(own.host).bind(own.address).bind(own.key);
+    let upsert = upsert.bind(own.id).bind(own.backend).bind(own.host).bind(own.address).bind(own.key.expose());
     upsert.bind(i64::try_from(free).unwrap_or(i64::MAX)).execute(&mut *transaction).await?;
-    // Who wrote them here has seen this blob store end.
+    // Their writers saw the previous process exit, so these uploads never finish.
     let arriving = sqlx::query("UPDATE copies SET state = 'failed' WHERE volume_id = $1 AND state = 'arriving'");
     arriving.bind(own.id).execute(&mut *transaction).await?;
     transaction.commit().await?;
-    Ok(known)
+    Ok(was_registered)
 }
 
-/// Tells that a volume is there. Returns whether it was lost; `None` when it is not known any more.
-pub(super) async fn beat(pool: &PgPool, volume: Uuid, free: u64) -> Result<Option<bool>> {
+/// Records a heartbeat. Returns whether the volume was marked as lost, or `None` if it is no longer registered.
+pub(super) async fn heartbeat(pool: &PgPool, volume: Uuid, free: u64) -> Result<Option<bool>> {
     let update = sqlx::query_scalar(
         "WITH before AS (SELECT lost FROM volumes WHERE volume_id = $1)
          UPDATE volumes SET seen_at = now(), free = $2, lost = false WHERE volume_id = $1
@@ -203,14 +205,14 @@ pub(super) async fn beat(pool: &PgPool, volume: Uuid, free: u64) -> Result<Optio
     update.fetch_optional(&mut *flynn_database::acquire(pool).await?).await
 }
 
-/// Tells that the blob store with this volume ends: nobody shall ask it any more.
+/// Records that the volume's instance is shutting down, so that peers no longer count it as up.
 pub(super) async fn leave(pool: &PgPool, volume: Uuid) -> Result<()> {
     let update = sqlx::query("UPDATE volumes SET serves = false WHERE volume_id = $1").bind(volume);
     update.execute(&mut *flynn_database::acquire(pool).await?).await.map(drop)
 }
 
-/// Gives up volumes that have been away for this long. Returns their hosts.
-pub(super) async fn give_up(pool: &PgPool, backend: &str, after: Duration) -> Result<Vec<String>> {
+/// Marks volumes without a heartbeat for `after` as lost. Returns their hosts.
+pub(super) async fn mark_lost(pool: &PgPool, backend: &str, after: Duration) -> Result<Vec<String>> {
     let update = sqlx::query_scalar(
         "UPDATE volumes SET lost = true
          WHERE backend = $1 AND NOT lost AND seen_at < now() - make_interval(secs => $2) RETURNING host",
@@ -219,7 +221,7 @@ pub(super) async fn give_up(pool: &PgPool, backend: &str, after: Duration) -> Re
     update.fetch_all(&mut *flynn_database::acquire(pool).await?).await
 }
 
-/// Forgets what lost volumes have of contents that are whole on enough other hosts. Should such a volume come back, it
+/// Deletes the rows of lost replicas that are incomplete or that enough other hosts have. If such a volume returns, it
 /// removes the files.
 pub(super) async fn forget_lost(pool: &PgPool, backend: &str) -> Result<()> {
     let delete = sqlx::query(
@@ -228,12 +230,12 @@ pub(super) async fn forget_lost(pool: &PgPool, backend: &str) -> Result<()> {
                   FROM copies o JOIN volumes other USING (volume_id)
                   WHERE o.content_id = c.content_id AND o.state = 'whole' AND NOT other.lost) >= $2)",
     );
-    let delete = delete.bind(backend).bind(COPIES as i64);
+    let delete = delete.bind(backend).bind(REPLICATION_FACTOR as i64);
     delete.execute(&mut *flynn_database::acquire(pool).await?).await.map(drop)
 }
 
-/// Takes on up to `limit` files of which too few hosts have copies, as this volume's host has none and there is room.
-pub(super) async fn claim(pool: &PgPool, own: &Own<'_>, free: u64, limit: i64) -> Result<Vec<Uuid>> {
+/// Claims up to `limit` under-replicated blobs that this host lacks and has room for.
+pub(super) async fn claim(pool: &PgPool, own: &Registration<'_>, free: u64, limit: i64) -> Result<Vec<Uuid>> {
     let mut transaction = flynn_database::begin(pool).await?;
     let lock = sqlx::query("SELECT pg_advisory_xact_lock($1, $2)").bind(CLAIM_LOCK.0).bind(CLAIM_LOCK.1);
     lock.execute(&mut *transaction).await?;
@@ -249,31 +251,35 @@ pub(super) async fn claim(pool: &PgPool, own: &Own<'_>, free: u64, limit: i64) -
          WHERE f.size < $6 LIMIT $7
          ON CONFLICT DO NOTHING RETURNING content_id",
     );
-    let insert =
-        insert.bind(own.id).bind(own.backend).bind(COPIES as i64).bind(own.host).bind(HEARTBEAT_TIMEOUT.as_secs_f64());
+    let insert = insert
+        .bind(own.id)
+        .bind(own.backend)
+        .bind(REPLICATION_FACTOR as i64)
+        .bind(own.host)
+        .bind(HEARTBEAT_TIMEOUT.as_secs_f64());
     let insert = insert.bind(i64::try_from(free).unwrap_or(i64::MAX)).bind(limit);
     let claimed = insert.fetch_all(&mut *transaction).await?;
     transaction.commit().await?;
     Ok(claimed)
 }
 
-/// What a file's content must be; `None` when no file has it any more.
-pub(crate) async fn recorded(connection: &mut PgConnection, content: Uuid) -> Result<Option<Recorded>> {
+/// Returns a blob's recorded size and digest, or `None` if no file refers to it any more.
+pub(crate) async fn recorded(connection: &mut PgConnection, content: Uuid) -> Result<Option<RecordedChecksum>> {
     let query = sqlx::query_as(
         "SELECT coalesce(size, 0) AS size, sha512, sha256 FROM files WHERE external_id = $1 AND deleted_at IS NULL LIMIT 1",
     );
     query.bind(content).fetch_optional(connection).await
 }
 
-/// Next contents that files may have had at some moment since `begin`. All of them can still be read while
-/// [`BACKUP_LOCK`] is held.
+/// Returns the next blobs that a file may have referred to since `started_at`. They stay readable while [`BACKUP_LOCK`]
+/// is held.
 pub(crate) async fn for_backup(
     connection: &mut PgConnection,
-    begin: DateTime<Utc>,
+    started_at: DateTime<Utc>,
     after: Uuid,
     limit: i64,
 ) -> Result<Vec<Uuid>> {
-    // Times in `files` are those of the begin of transactions, which are short.
+    // Times in `files` are the start times of transactions, which are short.
     let query = sqlx::query_scalar(
         "SELECT DISTINCT content_id FROM copies c WHERE content_id > $2 AND (
              c.state = 'removed' AND c.removed_at > $1
@@ -281,13 +287,13 @@ pub(crate) async fn for_backup(
                 AND (f.deleted_at IS NULL OR f.deleted_at BETWEEN $1 - interval '5 min' AND now())))
          ORDER BY content_id LIMIT $3",
     );
-    query.bind(begin).bind(after).bind(limit).fetch_all(connection).await
+    query.bind(started_at).bind(after).bind(limit).fetch_all(connection).await
 }
 
-/// Takes away what this volume has of contents that are whole on enough other hosts that are up.
-pub(super) async fn shed(pool: &PgPool, own: &Own<'_>) -> Result<u64> {
+/// Marks this volume's replicas as removed where enough other hosts that are up have the complete blob.
+pub(super) async fn remove_surplus(pool: &PgPool, own: &Registration<'_>) -> Result<u64> {
     let mut transaction = flynn_database::begin(pool).await?;
-    // No two volumes do so at the same time: both might mean the other one's copy.
+    // One volume at a time: otherwise two could each rely on the other's replica.
     let lock = sqlx::query("SELECT pg_advisory_xact_lock($1, $2)").bind(CLAIM_LOCK.0).bind(CLAIM_LOCK.1);
     lock.execute(&mut *transaction).await?;
     let update = sqlx::query(
@@ -298,28 +304,32 @@ pub(super) async fn shed(pool: &PgPool, own: &Own<'_>) -> Result<u64> {
                AND v.seen_at > now() - make_interval(secs => $4)
              GROUP BY c.content_id HAVING count(DISTINCT v.host) >= $5)",
     );
-    let update =
-        update.bind(own.id).bind(own.backend).bind(own.host).bind(HEARTBEAT_TIMEOUT.as_secs_f64()).bind(COPIES as i64);
-    let shed = update.execute(&mut *transaction).await?.rows_affected();
+    let update = update
+        .bind(own.id)
+        .bind(own.backend)
+        .bind(own.host)
+        .bind(HEARTBEAT_TIMEOUT.as_secs_f64())
+        .bind(REPLICATION_FACTOR as i64);
+    let remove_surplus = update.execute(&mut *transaction).await?.rows_affected();
     transaction.commit().await?;
-    Ok(shed)
+    Ok(remove_surplus)
 }
 
-/// Contents that a volume has or may have, and whether they are whole.
+/// Returns the blobs recorded for a volume, and whether each is complete.
 pub(super) async fn on_volume(pool: &PgPool, volume: Uuid) -> Result<Vec<(Uuid, bool)>> {
     let query = sqlx::query_as("SELECT content_id, state = 'whole' FROM copies WHERE volume_id = $1").bind(volume);
     query.fetch_all(&mut *flynn_database::acquire(pool).await?).await
 }
 
-/// Forgets whole copies whose files are missing, so that they are restored.
-pub(super) async fn missing(pool: &PgPool, volume: Uuid, contents: &[Uuid]) -> Result<u64> {
+/// Deletes the rows of complete replicas whose files are missing, so that they are restored.
+pub(super) async fn forget_missing(pool: &PgPool, volume: Uuid, contents: &[Uuid]) -> Result<u64> {
     let delete = "DELETE FROM copies WHERE volume_id = $1 AND content_id = ANY($2) AND state = 'whole'";
     let delete = sqlx::query(delete).bind(volume).bind(contents);
     Ok(delete.execute(&mut *flynn_database::acquire(pool).await?).await?.rows_affected())
 }
 
-/// Takes on those of these contents that files have. Returns how many.
-pub(super) async fn adopt(pool: &PgPool, own: &Own<'_>, contents: &[Uuid]) -> Result<u64> {
+/// Records replicas for those of these blobs that a file refers to. Returns how many.
+pub(super) async fn adopt(pool: &PgPool, own: &Registration<'_>, contents: &[Uuid]) -> Result<u64> {
     let insert = sqlx::query(
         "INSERT INTO copies (content_id, volume_id, state)
          SELECT DISTINCT external_id, $1::uuid, 'whole' FROM files

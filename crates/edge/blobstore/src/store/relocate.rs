@@ -1,17 +1,17 @@
-//! Moving contents to the backend for new ones, while all are served.
+//! Moves blobs to the default backend while they are served.
 
 use sqlx::{Connection as _, PgConnection};
 
 use super::Store;
-use super::draft::Purpose;
+use super::draft::Operation;
 use crate::error::Error;
 use crate::files::{self, File, Old};
 
-/// How often a file is moved again that changed meanwhile.
-const TRIES: u32 = 5;
+/// Attempts to move a file that keeps changing.
+const MAX_ATTEMPTS: u32 = 5;
 
 impl Store {
-    /// Name of the backend where new contents go.
+    /// Name of the backend where new blobs go.
     pub(crate) fn default_backend(&self) -> &str {
         self.backends.default_name()
     }
@@ -21,20 +21,20 @@ impl Store {
         Ok(self.backends.refresh_records().await?)
     }
 
-    /// How many files below a prefix are not where new ones go.
-    pub(crate) async fn count_elsewhere(&self, prefix: &str) -> Result<i64, Error> {
-        Ok(files::count_elsewhere(&mut *flynn_database::acquire(&self.pool).await?, self.default_backend(), prefix)
+    /// Counts the files with this prefix that are not in the default backend.
+    pub(crate) async fn count_unmigrated(&self, prefix: &str) -> Result<i64, Error> {
+        Ok(files::count_unmigrated(&mut *flynn_database::acquire(&self.pool).await?, self.default_backend(), prefix)
             .await?)
     }
 
-    /// The next of them behind a name, in the order of names.
-    pub(crate) async fn elsewhere(&self, prefix: &str, after: &str, limit: i64) -> Result<Vec<File>, Error> {
+    /// Returns the next such files after `after`, ordered by name.
+    pub(crate) async fn unmigrated(&self, prefix: &str, after: &str, limit: i64) -> Result<Vec<File>, Error> {
         let mut connection = flynn_database::acquire(&self.pool).await?;
-        Ok(files::elsewhere(&mut connection, self.default_backend(), prefix, after, limit).await?)
+        Ok(files::unmigrated(&mut connection, self.default_backend(), prefix, after, limit).await?)
     }
 
-    /// Makes this process the one that moves files in the background, for as long as it keeps the connection; `None` when
-    /// another one does.
+    /// Makes this process the one that moves files in the background, for as long as it keeps the connection; `None`
+    /// when another one does.
     pub(crate) async fn lock_moves(&self) -> Result<Option<PgConnection>, Error> {
         let mut connection = PgConnection::connect_with(&self.pool.connect_options()).await?;
         let lock = sqlx::query_scalar("SELECT pg_try_advisory_lock(hashtext('flynn'), hashtext('moves'))");
@@ -42,11 +42,10 @@ impl Store {
         Ok(locked.then_some(connection))
     }
 
-    /// Moves the content of a file to where new ones go. Readers get it from here or there; who replaces, lengthens or
-    /// deletes the file meanwhile does so as if nothing were moved. The file leads to the new content once that was read
-    /// again, and was the same.
+    /// Moves a file's blob to the default backend, without affecting concurrent reads, writes and deletes. The file
+    /// switches to the new blob only after that was read back and verified.
     pub(crate) async fn relocate(&self, name: &str, old: Old) -> Result<(), Error> {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             match self.relocate_once(name, old).await {
                 Err(Error::Changed) => {}
                 // Deleted meanwhile.
@@ -58,19 +57,20 @@ impl Store {
     }
 
     async fn relocate_once(&self, name: &str, old: Old) -> Result<(), Error> {
-        let mut opened = self.open_here(name).await?;
+        let mut opened = self.open_direct(name).await?;
         let file = opened.file.clone();
         if file.backend == self.default_backend() {
             return Ok(());
         }
-        let (backend, digest) = (self.backends.default(), file.digest.as_ref());
+        let backend = self.backends.default();
+        let digest = file.digest.as_ref();
         let size = file.size.unsigned_abs();
         let mut draft = self.draft(name, &file.content_type, backend, digest, size).await?;
         opened.copy(&mut draft).await?;
-        // It holds a connection, perhaps.
+        // It may hold a database connection.
         drop(opened);
-        let mut whole = draft.finish().await?;
-        whole.verify().await?;
-        self.settle(whole, Purpose::Move(&file, old)).await
+        let mut finished = draft.finish().await?;
+        finished.verify().await?;
+        self.commit(finished, Operation::Move(&file, old)).await
     }
 }

@@ -1,4 +1,4 @@
-//! A connection to a server that can be cut.
+//! A TCP proxy that can cut and refuse connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,48 +8,48 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Passes connections on to a server.
-pub(crate) struct Wire {
+/// Forwards connections to a server.
+pub(crate) struct Proxy {
     port: u16,
     /// Changes when all connections are to be cut.
     cut: watch::Sender<()>,
-    /// Of the connections to come, this many are closed at once.
+    /// The number of new connections still to refuse.
     refuse: Arc<AtomicU32>,
-    _passing: AbortOnDropHandle<()>,
+    _task: AbortOnDropHandle<()>,
 }
 
-impl Wire {
+impl Proxy {
     pub(crate) async fn to(server: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let port = listener.local_addr().expect("an address").port();
         let (cut, refuse) = (watch::Sender::new(()), Arc::<AtomicU32>::default());
-        let passing = pass(listener, server, cut.subscribe(), Arc::clone(&refuse));
-        Self { port, cut, refuse, _passing: AbortOnDropHandle::new(tokio::spawn(passing)) }
+        let task = forward(listener, server, cut.subscribe(), Arc::clone(&refuse));
+        Self { port, cut, refuse, _task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
     pub(crate) fn port(&self) -> u16 {
         self.port
     }
 
-    /// Cuts all connections, and this many of those to come.
+    /// Cuts all connections and refuses the next `count`.
     pub(crate) fn cut_and_refuse(&self, count: u32) {
         self.refuse.store(count, Ordering::SeqCst);
         self.cut.send_replace(());
     }
 }
 
-async fn pass(listener: TcpListener, server: u16, cut: watch::Receiver<()>, refuse: Arc<AtomicU32>) {
+async fn forward(listener: TcpListener, server: u16, cut: watch::Receiver<()>, refuse: Arc<AtomicU32>) {
     let mut connections = JoinSet::new();
-    while let Ok((mut near, _)) = listener.accept().await {
+    while let Ok((mut client, _)) = listener.accept().await {
         if refuse.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
             continue;
         }
         let mut cut = cut.clone();
         cut.mark_unchanged();
         connections.spawn(async move {
-            let Ok(mut far) = TcpStream::connect(("127.0.0.1", server)).await else { return };
+            let Ok(mut upstream) = TcpStream::connect(("127.0.0.1", server)).await else { return };
             tokio::select! {
-                _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
+                _ = tokio::io::copy_bidirectional(&mut client, &mut upstream) => {}
                 _ = cut.changed() => {}
             }
         });

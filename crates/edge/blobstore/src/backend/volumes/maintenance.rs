@@ -1,5 +1,4 @@
-//! What each instance does for its volume as long as it runs: it says that it is there, removes what is of no use, and gets
-//! copies that are missing.
+//! Background work of each instance for its volume: heartbeats, removing unused blobs, and restoring missing replicas.
 
 use std::time::Duration;
 
@@ -8,101 +7,109 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::own::Own;
+use super::local_volume::LocalVolume;
 use super::{Volumes, rows};
 use crate::error::Error;
 
-/// How often an instance says that its volume is there; sooner when hosts are given up sooner.
+/// Capped at a quarter of `lost_after`.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// An instance that could not say so for longer than this does not judge others: it may be the one that was away.
+/// After a longer gap in its own heartbeats, an instance waits `lost_after` before it marks others as lost: it may have
+/// been the unreachable one.
 const HEARTBEAT_GAP_THRESHOLD: Duration = Duration::from_secs(20);
-/// How often an instance looks for missing copies; sooner when hosts are given up sooner.
+/// How often an instance looks for missing copies. Capped at a quarter of `lost_after`.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(30);
-/// Copies that an instance takes on at once, and gets at the same time.
-const CLAIMED: i64 = 16;
-const AT_ONCE: usize = 2;
-/// Contents that are removed at once.
-const REMOVED: i64 = 500;
+const CLAIM_BATCH_SIZE: i64 = 16;
+const RESTORE_CONCURRENCY: usize = 2;
+const REMOVE_BATCH_SIZE: i64 = 500;
 
 impl Volumes {
-    /// Looks after this instance's volume until it is dropped.
-    pub(crate) async fn keep(&self) {
+    /// Maintains this instance's volume until the future is dropped.
+    pub(crate) async fn maintain(&self) {
         if let Some(own) = self.shared.own.get() {
-            tokio::join!(self.beat(own), self.restore_missing(own));
+            tokio::join!(self.heartbeat(own), self.restore_missing(own));
         }
     }
 
-    /// Tells peers that this instance ends.
+    /// Notifies peers that this instance is shutting down.
     pub(crate) async fn leave(&self) {
         if let Some(own) = self.shared.own.get()
             && let Err(err) = rows::leave(&self.shared.pool, own.id).await
         {
-            info!(%err, "peers are not told that this instance ends");
+            info!(%err, "cannot notify peers of the shutdown");
         }
     }
 
-    async fn beat(&self, own: &Own) {
+    async fn heartbeat(&self, own: &LocalVolume) {
         let mut interval = tokio::time::interval(HEARTBEAT_INTERVAL.min(self.shared.options.lost_after / 4));
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        // Since when there was no pause, and the last beat.
-        let (mut since, mut last) = (Instant::now(), Instant::now());
+        let mut healthy_since = Instant::now();
+        let mut last_heartbeat = Instant::now();
         loop {
             interval.tick().await;
-            if last.elapsed() > HEARTBEAT_GAP_THRESHOLD {
-                since = Instant::now();
+            if last_heartbeat.elapsed() > HEARTBEAT_GAP_THRESHOLD {
+                healthy_since = Instant::now();
             }
-            match self.beat_once(own, since).await {
-                Ok(()) => last = Instant::now(),
+            match self.heartbeat_once(own, healthy_since).await {
+                Ok(()) => last_heartbeat = Instant::now(),
                 Err(err) => {
                     let reason = flynn_types::error::with_causes(&err);
-                    warn!(reason, "the volume cannot be looked after now");
+                    warn!(reason, "volume heartbeat or cleanup failed: retrying");
                 }
             }
         }
     }
 
-    async fn beat_once(&self, own: &Own, since: Instant) -> Result<(), Error> {
-        let (pool, name, after) = (&self.shared.pool, &self.shared.name, self.shared.options.lost_after);
+    async fn heartbeat_once(&self, own: &LocalVolume, healthy_since: Instant) -> Result<(), Error> {
+        let pool = &self.shared.pool;
+        let name = &self.shared.name;
+        let after = self.shared.options.lost_after;
         let free = own.free().map_err(|err| Error::Content { object: own.id.to_string(), err })?;
-        match rows::beat(pool, own.id, free).await? {
+        match rows::heartbeat(pool, own.id, free).await? {
             Some(false) => {}
-            // Others have taken its contents for lost, or somebody has put another database in place.
-            Some(true) => self.compare(own, true).await?,
+            // Peers marked the volume as lost, or (`None`) the database was replaced.
+            Some(true) => self.reconcile(own, true).await?,
             None => self.register(own).await.map_err(|err| Error::Content { object: own.id.to_string(), err })?,
         }
-        if since.elapsed() > after {
-            for host in rows::give_up(pool, name, after).await? {
-                warn!(host, "the host has been away for too long: its files are copied to others");
+        if healthy_since.elapsed() > after {
+            for host in rows::mark_lost(pool, name, after).await? {
+                warn!(host, "host marked as lost: replicating its files to other hosts");
             }
         }
         self.sweep(own).await
     }
 
-    /// Makes the volume known, and compares what is on it with what the database says.
-    pub(super) async fn register(&self, own: &Own) -> std::io::Result<()> {
+    /// Registers the volume and reconciles its files with the database.
+    pub(super) async fn register(&self, own: &LocalVolume) -> std::io::Result<()> {
         let registered = async {
             let free = own.free().map_err(|err| Error::Content { object: own.id.to_string(), err })?;
-            let known = rows::register(&self.shared.pool, &self.row(own), free).await?;
-            self.compare(own, known).await
+            let was_registered = rows::register(&self.shared.pool, &self.row(own), free).await?;
+            self.reconcile(own, was_registered).await
         };
         registered.await.map_err(std::io::Error::other)
     }
 
-    fn row<'a>(&'a self, own: &'a Own) -> rows::Own<'a> {
-        rows::Own { id: own.id, backend: &self.shared.name, host: &own.host, address: &own.address, key: &own.key }
+    fn row<'a>(&'a self, own: &'a LocalVolume) -> rows::Registration<'a> {
+        rows::Registration {
+            id: own.id,
+            backend: &self.shared.name,
+            host: &own.host,
+            address: &own.address,
+            key: &own.key,
+        }
     }
 
-    /// Brings the volume and its rows to agreement.
-    async fn compare(&self, own: &Own, known: bool) -> Result<(), Error> {
+    /// Reconciles the volume's files with its rows.
+    async fn reconcile(&self, own: &LocalVolume, was_registered: bool) -> Result<(), Error> {
         let pool = &self.shared.pool;
         let failed = |err| Error::Content { object: own.id.to_string(), err };
-        let files = own.contents().await.map_err(failed)?;
-        // In this order: a file has its row before.
+        let files = own.list().await.map_err(failed)?;
+        // Read the rows after the files, because a row is created before its file.
         let rows = rows::on_volume(pool, own.id).await?;
         let is_missing = |id| !files.contains(&id) && !own.files.has(id);
-        let missing: Vec<Uuid> = rows.iter().filter(|(id, whole)| *whole && is_missing(*id)).map(|it| it.0).collect();
+        let missing: Vec<Uuid> =
+            rows.iter().filter(|(id, complete)| *complete && is_missing(*id)).map(|it| it.0).collect();
         if !missing.is_empty() {
-            let contents = rows::missing(pool, own.id, &missing).await?;
+            let contents = rows::forget_missing(pool, own.id, &missing).await?;
             warn!(contents, "contents are missing on this volume: they are copied from other hosts");
         }
         let recorded: std::collections::HashSet<Uuid> = rows.into_iter().map(|(id, _)| id).collect();
@@ -110,23 +117,23 @@ impl Volumes {
         if unknown.is_empty() {
             return Ok(());
         }
-        if !known {
-            // The database has never heard of this volume: it may be the wrong one, so nothing is removed.
+        if !was_registered {
+            // The volume was not registered. This may be the wrong database, so nothing is removed.
             let adopted = rows::adopt(pool, &self.row(own), &unknown).await?;
             warn!(adopted, contents = unknown.len(), "the volume has contents that the database did not know of");
             return Ok(());
         }
-        info!(contents = unknown.len(), "removing contents that other hosts have taken over, or that are of no use");
+        info!(contents = unknown.len(), "removing blobs that are unused or were replicated elsewhere");
         for id in unknown {
             own.files.remove(id).await?;
         }
         Ok(())
     }
 
-    /// Removes from the volume what was given up.
-    pub(super) async fn sweep(&self, own: &Own) -> Result<(), Error> {
+    /// Deletes the files of replicas that are marked as removed or failed.
+    pub(super) async fn sweep(&self, own: &LocalVolume) -> Result<(), Error> {
         loop {
-            let removed = rows::removable(&self.shared.pool, own.id, REMOVED).await?;
+            let removed = rows::removable(&self.shared.pool, own.id, REMOVE_BATCH_SIZE).await?;
             if removed.is_empty() {
                 return Ok(());
             }
@@ -137,29 +144,29 @@ impl Volumes {
         }
     }
 
-    async fn restore_missing(&self, own: &Own) {
+    async fn restore_missing(&self, own: &LocalVolume) {
         let mut interval = tokio::time::interval(REPAIR_INTERVAL.min(self.shared.options.lost_after / 4));
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             interval.tick().await;
             if let Err(err) = self.restore_all(own).await {
                 let reason = flynn_types::error::with_causes(&err);
-                warn!(reason, "missing copies are looked for later");
+                warn!(reason, "cannot restore missing replicas: retrying");
             }
         }
     }
 
-    /// Gets copies until none is missing that this volume could have, or one fails.
-    async fn restore_all(&self, own: &Own) -> Result<(), Error> {
+    /// Restores missing replicas until this volume can claim no more, or one fails.
+    async fn restore_all(&self, own: &LocalVolume) -> Result<(), Error> {
         let pool = &self.shared.pool;
         rows::forget_lost(pool, &self.shared.name).await?;
-        let surplus = rows::shed(pool, &self.row(own)).await?;
+        let surplus = rows::remove_surplus(pool, &self.row(own)).await?;
         if surplus > 0 {
             info!(contents = surplus, "removing contents that enough other hosts have");
         }
         loop {
             let free = own.free().map_err(|err| Error::Content { object: own.id.to_string(), err })?;
-            let claimed = rows::claim(pool, &self.row(own), free, CLAIMED).await?;
+            let claimed = rows::claim(pool, &self.row(own), free, CLAIM_BATCH_SIZE).await?;
             if claimed.is_empty() {
                 return Ok(());
             }
@@ -169,10 +176,10 @@ impl Volumes {
                     Some(recorded) => self.restore(own, content, Some(&recorded)).await.map(drop),
                     None => Err(Error::NotFound), // deleted meanwhile
                 };
-                rows::restored(pool, content, own.id, restored.is_ok()).await?;
+                rows::record_restore(pool, content, own.id, restored.is_ok()).await?;
                 restored
             });
-            let copies: Vec<Result<(), Error>> = copies.buffer_unordered(AT_ONCE).collect().await;
+            let copies: Vec<Result<(), Error>> = copies.buffer_unordered(RESTORE_CONCURRENCY).collect().await;
             copies.into_iter().find(|copied| !matches!(copied, Ok(()) | Err(Error::NotFound))).unwrap_or(Ok(()))?;
         }
     }
