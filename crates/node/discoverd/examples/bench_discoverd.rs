@@ -1,5 +1,5 @@
-//! Measures three nodes in this process: the time from a registration at one node to the event on another node's stream,
-//! how long writes pause when the leader goes, and the processor time that keeps 10,000 instances alive.
+//! Measures three nodes in this process: the time from a registration at one node to the event on another node's
+//! stream, how long writes pause when the leader stops, and the processor time that keeps 10,000 instances alive.
 //!
 //! `cargo run --release -p flynn-discoverd --example bench_discoverd [seconds]`
 
@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use flynn_discoverd::{Config, Discoverd, Kinds};
+use flynn_discoverd::{Config, Discoverd, EventKinds};
 use flynn_types::discoverd::{EventKind, Instance, ServiceConfig};
 use tokio::net::TcpListener;
 
@@ -20,7 +20,7 @@ fn instance(number: u16) -> Instance {
     Instance::new("tcp", &format!("100.100.{high}.{low}:8080"), meta.map(|(k, v)| (k.to_owned(), v.to_owned())).into())
 }
 
-fn say(text: &str) {
+fn print_line(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
@@ -41,7 +41,7 @@ fn percentiles(mut times: Vec<Duration>) -> String {
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let seconds: u64 = std::env::args().nth(1).and_then(|s| s.parse().ok()).unwrap_or(20);
-    let folder = tempfile::tempdir_in("/var/tmp")?;
+    let directory = tempfile::tempdir_in("/var/tmp")?;
     let mut listeners = Vec::new();
     for _ in 0..3 {
         listeners.push(TcpListener::bind("127.0.0.1:0").await?);
@@ -49,7 +49,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let addrs: Vec<SocketAddr> = listeners.iter().map(TcpListener::local_addr).collect::<Result<_, _>>()?;
     let mut nodes = Vec::new();
     for (number, listener) in listeners.into_iter().enumerate() {
-        let store = folder.path().join(format!("{number}.redb"));
+        let store = directory.path().join(format!("{number}.redb"));
         let mut config = Config::new(format!("h{number}"), addrs[number], store, addrs.clone());
         // The first of ten thousand must not expire before the last is registered; the work per heartbeat is the same.
         config.timing.ttl = Duration::from_secs(60);
@@ -63,18 +63,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     client(0)?.add_service("bench", &ServiceConfig::default()).await?;
 
     for (from, to) in [(leader, (leader + 1) % 3), ((leader + 1) % 3, (leader + 2) % 3)] {
-        let mut stream = nodes[to].registry().subscribe("bench", Kinds::INSTANCES);
+        let mut stream = nodes[to].registry().subscribe("bench", EventKinds::INSTANCES);
         let client = client(from)?;
         let mut times = Vec::new();
         for round in 0..ROUNDS {
             let instance = instance(u16::try_from(round)?);
-            let begin = Instant::now();
+            let started = Instant::now();
             let (put, seen) = tokio::join!(client.put_instance("bench", &instance), async {
                 loop {
                     let event = stream.next().await?;
                     let found = event.event.instance.as_ref().is_some_and(|i| i.id == instance.id);
                     if found && event.event.kind == EventKind::Up {
-                        return Ok::<_, flynn_discoverd::Ended>(begin.elapsed());
+                        return Ok::<_, flynn_discoverd::SubscriptionError>(started.elapsed());
                     }
                 }
             });
@@ -83,10 +83,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             client.remove_instance("bench", &instance.id).await?;
         }
         let role = |n: usize| if n == leader { "leader" } else { "follower" };
-        say(&format!("registration at the {} to the stream of a {}: {}", role(from), role(to), percentiles(times)));
+        print_line(&format!(
+            "registration at the {} to the stream of a {}: {}",
+            role(from),
+            role(to),
+            percentiles(times)
+        ));
     }
 
-    let begin = Instant::now();
+    let started = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
     for part in 0..64u16 {
         let client = client(usize::from(part) % 3)?;
@@ -100,7 +105,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Some(done) = tasks.join_next().await {
         done??;
     }
-    say(&format!("{INSTANCES} registrations by 64 clients: {:?}", begin.elapsed()));
+    print_line(&format!("{INSTANCES} registrations by 64 clients: {:?}", started.elapsed()));
 
     let idle_before = processor_time();
     let mut tasks = tokio::task::JoinSet::new();
@@ -109,7 +114,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for part in 0..100u16 {
         let client = client(usize::from(part) % 3)?;
         tasks.spawn(async move {
-            let mut beats = 0u64;
+            let mut heartbeats = 0u64;
             let mut tick = tokio::time::interval(Duration::from_secs(4) * 100 / u32::from(INSTANCES));
             'beating: loop {
                 for number in (part..INSTANCES).step_by(100) {
@@ -118,22 +123,22 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                         break 'beating;
                     }
                     if client.put_instance("bench", &instance(number)).await.is_ok() {
-                        beats += 1;
+                        heartbeats += 1;
                     }
                 }
             }
-            beats
+            heartbeats
         });
     }
-    let mut beats = 0;
+    let mut heartbeats = 0;
     while let Some(done) = tasks.join_next().await {
-        beats += done?;
+        heartbeats += done?;
     }
     let used = processor_time() - idle_before;
     let alive = nodes[leader].registry().instances("bench").len();
-    say(&format!(
+    print_line(&format!(
         "{alive} instances kept alive by {} heartbeats/s for {seconds} s: {:.1} % of a core for three nodes and all clients together",
-        beats / seconds,
+        heartbeats / seconds,
         used.as_secs_f64() / seconds as f64 * 100.0
     ));
 
@@ -145,16 +150,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             addrs.iter().enumerate().filter(|(n, _)| *n != leader).map(|(_, a)| a.to_string()).collect();
         let client = flynn_discoverd_client::Client::from_list(&others.join(","))?;
         nodes[leader].shutdown().await;
-        let begin = Instant::now();
+        let started = Instant::now();
         client.add_service(&format!("after-{round}"), &ServiceConfig::default()).await?;
-        pauses.push(begin.elapsed());
-        let store = folder.path().join(format!("{leader}.redb"));
+        pauses.push(started.elapsed());
+        let store = directory.path().join(format!("{leader}.redb"));
         let config = Config::new(format!("h{leader}"), addrs[leader], store, addrs.clone());
         let listener = TcpListener::bind(addrs[leader]).await?;
         nodes[leader] = Discoverd::start(config, vec![listener]).await?;
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
-    say(&format!("leader gone to the next acknowledged write: {}", percentiles(pauses)));
+    print_line(&format!("leader gone to the next acknowledged write: {}", percentiles(pauses)));
     for node in &nodes {
         node.shutdown().await;
     }

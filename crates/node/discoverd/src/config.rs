@@ -1,4 +1,4 @@
-//! What a node is told when it starts.
+//! The configuration of a node.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -13,15 +13,15 @@ pub struct Config {
     pub host_id: String,
     /// Where other nodes reach this one, `ip:1111`.
     pub advertise: SocketAddr,
-    /// File of the replicated log; its directory is made.
+    /// File of the replicated log; its directory is created if needed.
     pub store: PathBuf,
-    /// The other nodes (`--peer-ips`); may hold the own address, may be empty.
+    /// The other nodes (`--peer-ips`); may hold this node's address, may be empty.
     pub peers: Vec<SocketAddr>,
     /// Shown by `GET /.well-known/status`.
     pub version: String,
     /// Whether the node registers itself in the service `discoverd`.
     pub register: bool,
-    /// At first nobody is trusted.
+    /// By default, no container is trusted.
     pub trust: Trust,
     pub timing: Timing,
 }
@@ -46,13 +46,13 @@ impl Config {
     }
 }
 
-/// Knows which clients are believed that come in at an address for containers. Others are shown no secrets, and can change
-/// neither the platform's services nor what other containers have registered.
+/// Decides which clients of a container-facing address are trusted. Other clients see no secrets, and can change
+/// neither the platform's services nor the registrations of other containers.
 #[derive(Clone)]
 pub struct Trust(Arc<dyn Fn(IpAddr) -> bool + Send + Sync>);
 
 impl Trust {
-    /// `includes` is asked with a client's address when it connects.
+    /// `includes` is called with a client's address when it connects.
     pub fn new(includes: impl Fn(IpAddr) -> bool + Send + Sync + 'static) -> Self {
         Self(Arc::new(includes))
     }
@@ -68,7 +68,7 @@ impl fmt::Debug for Trust {
     }
 }
 
-/// Intervals and limits in time.
+/// Intervals and timeouts.
 #[derive(Clone, Debug)]
 pub struct Timing {
     /// Between two heartbeats of the Raft leader. An append that takes longer counts as failed and is sent again.
@@ -76,10 +76,10 @@ pub struct Timing {
     /// Shortest and longest silence of the leader before a follower stands for election, counted from the end of its
     /// lease, which lasts as long as the longest. Together: a dead leader is replaced within 1.35 s.
     pub election: (Duration, Duration),
-    /// An instance is dropped after this long without a heartbeat. Twice as long after a change of
-    /// the Raft leader nothing is dropped.
+    /// An instance expires after this long without a heartbeat. No instance expires for twice this time after a Raft
+    /// election.
     pub ttl: Duration,
-    /// How often the leader looks for instances to drop.
+    /// How often the leader looks for expired instances.
     pub expiry_interval: Duration,
     /// A voter that was silent for this long is replaced by a learner, if there is one.
     pub replace_after: Duration,
@@ -87,14 +87,14 @@ pub struct Timing {
     pub forget_after: Duration,
     /// How often the leader reviews who votes.
     pub review_interval: Duration,
-    /// How often nodes without a leader call all the addresses that they know.
+    /// How often a node without a leader announces itself to all known addresses.
     pub announce_interval: Duration,
-    /// Silence after which an event stream gets a keep-alive.
+    /// Idle time after which an event stream gets a keep-alive.
     pub keep_alive: Duration,
-    /// How long a slow reader's connection may take to swallow the error frame before it is cut.
-    pub cut_after: Duration,
+    /// How long a slow subscriber may take to read the error frame before its connection is closed.
+    pub disconnect_after: Duration,
     /// How long a write waits for a leader before it is refused.
-    pub leader_patience: Duration,
+    pub leader_timeout: Duration,
 }
 
 impl Default for Timing {
@@ -109,8 +109,8 @@ impl Default for Timing {
             review_interval: Duration::from_millis(250),
             announce_interval: Duration::from_millis(250),
             keep_alive: Duration::from_secs(30),
-            cut_after: Duration::from_secs(2),
-            leader_patience: Duration::from_millis(2500),
+            disconnect_after: Duration::from_secs(2),
+            leader_timeout: Duration::from_millis(2500),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One node: its parts, its status, and the way of reads and writes to the leader.
+//! One node: its components, its status, and how it forwards reads and writes to the leader.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,23 +13,25 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{Roster, answer_announce};
+use crate::cluster::{JoinRequests, handle_announce};
 use crate::config::Config;
 use crate::consensus::{Consensus, ConsensusView, Member, WriteError};
 use crate::liveness::{Batcher, Leases};
-use crate::peer::{Beat, BeatOutcome, CallError, Contacts, Envelope, Message, Reply, Request, Transport, WriteReply};
+use crate::peer::{
+    CallError, Contacts, Envelope, Heartbeat, HeartbeatOutcome, Message, Reply, Request, Transport, WriteReply,
+};
 use crate::registry::{Applied, Command, Reply as Outcome};
 use crate::replica::Replica;
 
-/// A write is passed on to the leader with this limit, below the 5 s that clients wait.
+/// The timeout for forwarding to the leader. Below the clients' timeout of 5 s.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(4500);
-/// After a write through the leader, the own replica gets so long to see it.
+/// How long a forwarded write waits until the local replica has applied it.
 const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// What another node said about the leader is believed for this long.
+/// How long another node's report of the leader is used.
 const LEADER_HINT_TTL: Duration = Duration::from_secs(3);
-/// A leader that has not answered for this long is asked through another node.
+/// Requests are relayed through another node if the leader has not responded for this long.
 const RELAY_THRESHOLD: Duration = Duration::from_secs(2);
-/// How often the status is looked at when nothing seems to change.
+/// How often a waiting request retries while the status does not change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Node {
@@ -37,30 +39,30 @@ pub(crate) struct Node {
     pub(crate) replica: Arc<Replica>,
     pub(crate) contacts: Arc<Contacts>,
     pub(crate) transport: Transport,
-    pub(crate) roster: Roster,
+    pub(crate) join_requests: JoinRequests,
     pub(crate) batcher: Batcher,
     pub(crate) status: watch::Sender<Status>,
     /// Whether the replica has caught up with the cluster once since the start: before that, what it shows may be older
     /// than what clients have seen here before.
     pub(crate) ready: watch::Sender<bool>,
-    /// `POST /shutdown` was answered: nothing is served any more.
+    /// Set at shutdown. All further requests are refused.
     pub(crate) closing: AtomicBool,
-    /// Ends the listeners.
+    /// Cancelled to close the listeners.
     pub(crate) accepting: CancellationToken,
     consensus: ArcSwapOption<Consensus>,
     leases: Mutex<Leases>,
 }
 
-/// What the node is at the moment.
+/// The node's current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) view: ConsensusView,
-    /// The leader, as long as it is heard of; none on a leader that has lost its quorum.
+    /// The leader, while its messages arrive. `None` on a leader that has lost its quorum.
     pub(crate) leader: Option<(u64, SocketAddr)>,
     /// Whether this node leads and a quorum follows it.
-    pub(crate) leads: bool,
+    pub(crate) is_leader: bool,
     /// Why the store does not work.
-    pub(crate) trouble: Option<String>,
+    pub(crate) store_error: Option<String>,
 }
 
 impl Node {
@@ -69,7 +71,7 @@ impl Node {
         let transport = Transport::new(config.advertise, contacts.clone());
         Self {
             replica: Replica::new(),
-            roster: Roster::default(),
+            join_requests: JoinRequests::default(),
             batcher,
             status: watch::Sender::default(),
             ready: watch::Sender::new(false),
@@ -108,23 +110,23 @@ impl Node {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Looks at everything anew. `trouble` is what became of the store, if it is known.
-    pub(crate) fn refresh(&self, trouble: Option<Option<String>>) {
+    /// Recomputes the status. The outer `None` of `store_error` keeps the current value.
+    pub(crate) fn refresh(&self, store_error: Option<Option<String>>) {
         let consensus = self.consensus();
         let view = consensus.as_ref().map(|c| c.view());
         self.status.send_if_modified(|status| {
             let new = Status {
-                leads: view.as_ref().is_some_and(|v| self.has_quorum(v)),
+                is_leader: view.as_ref().is_some_and(|v| self.has_quorum(v)),
                 leader: view.as_ref().and_then(|v| self.leader_of(v)),
-                trouble: trouble.unwrap_or_else(|| status.trouble.clone()),
-                // a closed store says nothing new
-                view: view.unwrap_or_else(|| ConsensusView { leads: false, leader: None, ..status.view.clone() }),
+                store_error: store_error.unwrap_or_else(|| status.store_error.clone()),
+                // While the store is closed, keep the last view.
+                view: view.unwrap_or_else(|| ConsensusView { is_leader: false, leader: None, ..status.view.clone() }),
             };
             let changed = *status != new;
             if status.leader != new.leader {
                 match new.leader {
                     Some((_, addr)) => {
-                        tracing::info!(%addr, leads = new.leads, term = new.view.term, "the cluster has a leader")
+                        tracing::info!(%addr, leads = new.is_leader, term = new.view.term, "the cluster has a leader")
                     }
                     None => tracing::warn!("no leader is known"),
                 }
@@ -134,62 +136,63 @@ impl Node {
         });
     }
 
-    /// Time after which a follower may have elected somebody else, and then some: heartbeats that are acknowledged in
-    /// vain do no harm, since a new leader gives everybody a full time anew.
-    fn lease(&self) -> Duration {
+    /// Returns how long leadership is assumed without contact. Followers may elect another leader somewhat earlier.
+    /// Heartbeats that the old leader acknowledges meanwhile do no harm, because the new one restarts all leases.
+    fn leader_lease(&self) -> Duration {
         2 * self.config.timing.election.1
     }
 
     fn has_quorum(&self, view: &ConsensusView) -> bool {
-        let lease = self.lease();
-        let follows =
-            |id: &&u64| **id == view.node || self.contacts.last_answered(**id).is_some_and(|at| at.elapsed() < lease);
-        view.leads && view.voters.iter().filter(follows).count() * 2 > view.voters.len()
+        let leader_lease = self.leader_lease();
+        let follows = |id: &&u64| {
+            **id == view.node || self.contacts.last_response(**id).is_some_and(|at| at.elapsed() < leader_lease)
+        };
+        view.is_leader && view.voters.iter().filter(follows).count() * 2 > view.voters.len()
     }
 
     fn leader_of(&self, view: &ConsensusView) -> Option<(u64, SocketAddr)> {
-        if view.leads {
+        if view.is_leader {
             return self.has_quorum(view).then_some((view.node, self.config.advertise));
         }
         let leader = view.leader?;
-        if self.contacts.led_ago(leader)? > self.lease() {
+        if self.contacts.since_leader_contact(leader)? > self.leader_lease() {
             return None;
         }
         let member = || view.members.get(&leader).and_then(|m| m.addr.parse().ok());
         Some((leader, self.contacts.addr(leader).or_else(member)?))
     }
 
-    /// The leader, perhaps from hearsay.
+    /// Returns the leader, or else the one that another node reported recently.
     pub(crate) fn leader(&self) -> Option<(u64, SocketAddr)> {
-        let (leader, leads) = {
+        let (leader, is_leader) = {
             let status = self.status.borrow();
-            (status.leader, status.view.leads)
+            (status.leader, status.view.is_leader)
         };
-        leader.or_else(|| if leads { None } else { self.contacts.hearsay(LEADER_HINT_TTL) })
+        leader.or_else(|| if is_leader { None } else { self.contacts.leader_hint(LEADER_HINT_TTL) })
     }
 
-    /// Waits until `condition` may hold, or a moment.
-    async fn glance(&self, deadline: Instant) {
+    /// Waits until the status changes, at most for [`POLL_INTERVAL`] or until `deadline`.
+    async fn wait_for_status_change(&self, deadline: Instant) {
         let mut status = self.status.subscribe();
         let _ = tokio::time::timeout_at(deadline.min(Instant::now() + POLL_INTERVAL), status.changed()).await;
     }
 
     fn no_leader(&self) -> ApiError {
-        let trouble = self.status.borrow().trouble.clone();
-        match trouble {
+        let store_error = self.status.borrow().store_error.clone();
+        match store_error {
             Some(reason) => ApiError::unavailable(format!("discoverd: the store of this node failed: {reason}")),
             None => ApiError::unavailable("discoverd: no known leader"),
         }
     }
 
-    /// Has the command written, wherever the leader is; then waits for the own replica to show it.
+    /// Commits a command through the leader, then waits until the local replica has applied it.
     pub(crate) async fn write(&self, command: Command) -> Result<Outcome, ApiError> {
-        let deadline = Instant::now() + self.config.timing.leader_patience;
+        let deadline = Instant::now() + self.config.timing.leader_timeout;
         loop {
             let leader = self.leader();
             let lost = match leader {
                 Some((id, _)) if self.is_self(id) => {
-                    match self.unless_deposed(id, self.write_here(command.clone())).await {
+                    match self.unless_deposed(id, self.write_as_leader(command.clone())).await {
                         WriteReply::Decided { outcome, .. } => return Ok(outcome),
                         WriteReply::NotLeader => None,
                         WriteReply::Lost(reason) => Some(reason),
@@ -198,7 +201,7 @@ impl Node {
                 Some((id, addr)) => {
                     let request = Request::Write(command.clone());
                     let call = async {
-                        match self.ask(id, addr, request, FORWARD_TIMEOUT).await {
+                        match self.call_leader(id, addr, request, FORWARD_TIMEOUT).await {
                             Ok(Reply::Write(reply)) => reply,
                             Ok(_) => WriteReply::NotLeader,
                             Err(err) if err.is_refusal() => WriteReply::NotLeader,
@@ -207,7 +210,7 @@ impl Node {
                     };
                     match self.unless_deposed(id, call).await {
                         WriteReply::Decided { index, outcome } => {
-                            self.await_applied(index, LOCAL_APPLY_TIMEOUT).await;
+                            self.wait_until_applied(index, LOCAL_APPLY_TIMEOUT).await;
                             return Ok(outcome);
                         }
                         WriteReply::NotLeader => None,
@@ -226,16 +229,16 @@ impl Node {
             if Instant::now() >= deadline {
                 return Err(self.no_leader());
             }
-            self.glance(deadline).await;
+            self.wait_for_status_change(deadline).await;
         }
     }
 
-    /// Waits for a write, but not for a leader that is stopped or cut off: as soon as it is not the leader any more for
-    /// this node, the write is lost.
+    /// Waits for a write. Reports it as lost as soon as this node stops following `leader`, which may be stopped or
+    /// partitioned.
     async fn unless_deposed(&self, leader: u64, write: impl Future<Output = WriteReply>) -> WriteReply {
         let mut status = self.status.subscribe();
         if status.borrow_and_update().leader.is_none_or(|(id, _)| id != leader) {
-            return write.await; // known by hearsay only
+            return write.await; // the leader is only a hint
         }
         tokio::select! {
             reply = write => reply,
@@ -246,7 +249,7 @@ impl Node {
     }
 
     /// Writes as the leader.
-    pub(crate) async fn write_here(&self, command: Command) -> WriteReply {
+    pub(crate) async fn write_as_leader(&self, command: Command) -> WriteReply {
         let Some(consensus) = self.consensus() else { return WriteReply::NotLeader };
         let registration = match &command {
             Command::AddInstance { service, instance } => {
@@ -271,53 +274,53 @@ impl Node {
         }
     }
 
-    /// A registration that says nothing new is a heartbeat.
+    /// Treats an unchanged registration as a heartbeat. Returns its epoch if the lease was renewed.
     fn renew_unchanged(&self, service: &str, instance: &Instance) -> Option<u64> {
-        let epoch = self.replica.with(|s| s.registry.unchanged(service, instance))?;
-        let beat = Beat { service: service.to_owned(), id: instance.id.clone(), epoch };
-        (self.renew(&[beat]) == [BeatOutcome::Renewed]).then_some(epoch)
+        let epoch = self.replica.with(|s| s.registry.epoch_if_unchanged(service, instance))?;
+        let heartbeat = Heartbeat { service: service.to_owned(), id: instance.id.clone(), epoch };
+        (self.renew(&[heartbeat]) == [HeartbeatOutcome::Renewed]).then_some(epoch)
     }
 
-    /// Takes heartbeats as the leader.
-    pub(crate) fn renew(&self, beats: &[Beat]) -> Vec<BeatOutcome> {
-        if !self.status.borrow().leads {
-            return vec![BeatOutcome::NotLeader; beats.len()];
+    /// Renews leases as the leader.
+    pub(crate) fn renew(&self, heartbeats: &[Heartbeat]) -> Vec<HeartbeatOutcome> {
+        if !self.status.borrow().is_leader {
+            return vec![HeartbeatOutcome::NotLeader; heartbeats.len()];
         }
         let now = Instant::now();
         self.replica.with(|state| {
             let mut leases = self.leases();
-            let mut renew = |beat: &Beat| {
-                let current = state.registry.epoch(&beat.service, &beat.id) == Some(beat.epoch);
-                if current && leases.renew(&beat.service, &beat.id, beat.epoch, now) {
-                    BeatOutcome::Renewed
+            let mut renew = |heartbeat: &Heartbeat| {
+                let current = state.registry.epoch(&heartbeat.service, &heartbeat.id) == Some(heartbeat.epoch);
+                if current && leases.renew(&heartbeat.service, &heartbeat.id, heartbeat.epoch, now) {
+                    HeartbeatOutcome::Renewed
                 } else {
-                    BeatOutcome::Stale
+                    HeartbeatOutcome::Stale
                 }
             };
-            beats.iter().map(&mut renew).collect()
+            heartbeats.iter().map(&mut renew).collect()
         })
     }
 
-    /// Passes a heartbeat to the leader. True if it was taken.
-    pub(crate) async fn beat(&self, beat: Beat) -> bool {
+    /// Sends a heartbeat to the leader. Returns whether the lease was renewed.
+    pub(crate) async fn heartbeat(&self, heartbeat: Heartbeat) -> bool {
         let outcome = match self.leader() {
-            Some((id, _)) if self.is_self(id) => self.renew(std::slice::from_ref(&beat)).pop(),
-            Some(_) => self.batcher.beat(beat).await,
+            Some((id, _)) if self.is_self(id) => self.renew(std::slice::from_ref(&heartbeat)).pop(),
+            Some(_) => self.batcher.heartbeat(heartbeat).await,
             None => None,
         };
-        outcome == Some(BeatOutcome::Renewed)
+        outcome == Some(HeartbeatOutcome::Renewed)
     }
 
-    /// Waits until a read of the own replica shows every write that was acknowledged before.
+    /// Waits until a read of the local replica shows every write that was acknowledged before.
     pub(crate) async fn linearize(&self) -> Result<(), ApiError> {
-        let deadline = Instant::now() + self.config.timing.leader_patience;
+        let deadline = Instant::now() + self.config.timing.leader_timeout;
         while Instant::now() < deadline {
             if let Some(index) = self.read_index().await
-                && self.await_applied(index, deadline.saturating_duration_since(Instant::now())).await
+                && self.wait_until_applied(index, deadline.saturating_duration_since(Instant::now())).await
             {
                 return Ok(());
             }
-            self.glance(deadline).await;
+            self.wait_for_status_change(deadline).await;
         }
         Err(self.no_leader())
     }
@@ -327,25 +330,25 @@ impl Node {
         if self.is_self(id) {
             return self.consensus()?.read_index().await.ok();
         }
-        match self.ask(id, addr, Request::ReadIndex, FORWARD_TIMEOUT).await {
+        match self.call_leader(id, addr, Request::ReadIndex, FORWARD_TIMEOUT).await {
             Ok(Reply::ReadIndex(index)) => index,
             Ok(_) | Err(_) => None,
         }
     }
 
-    async fn await_applied(&self, index: u64, limit: Duration) -> bool {
+    async fn wait_until_applied(&self, index: u64, limit: Duration) -> bool {
         let mut applied = self.replica.applied();
         tokio::time::timeout(limit, applied.wait_for(|at| *at >= index)).await.is_ok()
     }
 
     /// Waits for the replica to have caught up once.
-    pub(crate) async fn await_ready(&self, limit: Duration) -> bool {
+    pub(crate) async fn wait_until_ready(&self, limit: Duration) -> bool {
         let mut ready = self.ready.subscribe();
         tokio::time::timeout(limit, ready.wait_for(|ready| *ready)).await.is_ok()
     }
 
-    /// Answers another node.
-    pub(crate) async fn answer(&self, envelope: Envelope) -> Reply {
+    /// Handles a message from another node.
+    pub(crate) async fn handle_message(&self, envelope: Envelope) -> Reply {
         let Some(consensus) = self.consensus() else {
             return Reply::Unavailable("its store is not open".to_owned());
         };
@@ -354,59 +357,59 @@ impl Node {
         }
         match envelope.message {
             Message::Raft(rpc) => {
-                self.contacts.learn(envelope.from, envelope.from_addr);
-                let leads = rpc.comes_from_a_leader();
+                self.contacts.set_addr(envelope.from, envelope.from_addr);
+                let is_leader = rpc.is_from_leader();
                 let reply = consensus.serve(*rpc).await;
-                if leads && reply.is_accepted() {
-                    self.contacts.led_by(envelope.from);
+                if is_leader && reply.is_accepted() {
+                    self.contacts.record_leader_contact(envelope.from);
                 }
                 Reply::Raft(Box::new(reply))
             }
-            Message::Announce(announce) => Reply::Hello(answer_announce(self, &announce)),
-            Message::Lead(request) => self.answer_as_leader(&consensus, request).await,
+            Message::Announce(announce) => Reply::Hello(handle_announce(self, &announce)),
+            Message::Lead(request) => self.handle_as_leader(&consensus, request).await,
             Message::Relay { leader, request } => self.relay(&consensus, leader, request).await,
         }
     }
 
-    async fn answer_as_leader(&self, consensus: &Consensus, request: Request) -> Reply {
+    async fn handle_as_leader(&self, consensus: &Consensus, request: Request) -> Reply {
         match request {
-            Request::Beats(beats) => Reply::Beats(self.renew(&beats)),
-            Request::Write(command) => Reply::Write(self.write_here(command).await),
+            Request::Beats(heartbeats) => Reply::Beats(self.renew(&heartbeats)),
+            Request::Write(command) => Reply::Write(self.write_as_leader(command).await),
             Request::ReadIndex => Reply::ReadIndex(consensus.read_index().await.ok()),
         }
     }
 
-    /// Asks the leader something; through the node that named it, when it cannot be reached from here: a network may be
-    /// broken between two nodes only.
-    pub(crate) async fn ask(
+    /// Sends a request to the leader. If the leader is unreachable, relays it through the node that reported that
+    /// leader, because a partition may affect only two nodes.
+    pub(crate) async fn call_leader(
         &self,
         leader: u64,
         addr: SocketAddr,
         request: Request,
         timeout: Duration,
     ) -> Result<Reply, CallError> {
-        let go_between = self.contacts.go_between(leader, LEADER_HINT_TTL);
-        let relayed = |through| {
+        let relay_addr = self.contacts.relay_addr(leader, LEADER_HINT_TTL);
+        let relayed = |relay| {
             let message = Message::Relay { leader, request: request.clone() };
-            self.transport.call(0, through, message, timeout)
+            self.transport.call(0, relay, message, timeout)
         };
-        let silent = self.contacts.last_answered(leader).is_some_and(|at| at.elapsed() >= RELAY_THRESHOLD);
-        match go_between {
-            Some(through) if silent => return relayed(through).await,
+        let silent = self.contacts.last_response(leader).is_some_and(|at| at.elapsed() >= RELAY_THRESHOLD);
+        match relay_addr {
+            Some(relay) if silent => return relayed(relay).await,
             _ => {}
         }
         let direct = self.transport.call(leader, addr, Message::Lead(request.clone()), timeout).await;
-        match (direct, go_between) {
-            (Err(err), Some(through)) if err.is_refusal() || request.is_idempotent() => relayed(through).await,
+        match (direct, relay_addr) {
+            (Err(err), Some(relay)) if err.is_refusal() || request.is_idempotent() => relayed(relay).await,
             (direct, _) => direct,
         }
     }
 
-    /// Passes something on to the leader. Only by one who follows it, so that nothing goes in circles.
+    /// Forwards a request to the leader. Only a node that follows that leader does so, which prevents loops.
     async fn relay(&self, consensus: &Consensus, leader: u64, request: Request) -> Reply {
-        let known = self.status.borrow().leader.filter(|(id, _)| *id == leader);
-        match known {
-            Some((id, _)) if self.is_self(id) => self.answer_as_leader(consensus, request).await,
+        let current = self.status.borrow().leader.filter(|(id, _)| *id == leader);
+        match current {
+            Some((id, _)) if self.is_self(id) => self.handle_as_leader(consensus, request).await,
             Some((id, addr)) => {
                 match self.transport.call(id, addr, Message::Lead(request.clone()), FORWARD_TIMEOUT).await {
                     Ok(reply) => reply,

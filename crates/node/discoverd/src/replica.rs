@@ -1,8 +1,8 @@
-//! This node's copy of the registry, and everybody who watches it.
+//! This node's copy of the registry, and its subscribers.
 //!
 //! One lock guards the registry and the list of subscribers together, so that a subscriber's replay and its live events
-//! join without gap or overlap. Under it only memory is touched: events go into bounded queues with `try_send`, and
-//! whoever lets its queue fill up is dropped and told so.
+//! join without gap or overlap. Under it only memory is touched: events go into bounded queues with `try_send`, and a
+//! subscriber whose queue is full is dropped with an error.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -18,16 +18,16 @@ use tokio::sync::{Notify, mpsc, watch};
 use crate::consensus::Member;
 use crate::registry::{Command, Registry, Reply};
 
-/// Live events that wait for one subscriber; the one that finds the queue full is cut off.
+/// The most live events queued per subscriber. A subscriber whose queue is full is disconnected.
 pub const SUBSCRIBER_QUEUE: usize = 4096;
-/// Bytes (about) that may wait for one subscriber.
-const SUBSCRIBER_BYTES: usize = 16 << 20;
+/// The approximate limit of queued bytes per subscriber.
+const MAX_QUEUED_BYTES: usize = 16 << 20;
 
 /// A set of event kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kinds(u8);
+pub struct EventKinds(u8);
 
-impl Kinds {
+impl EventKinds {
     pub const UP: Self = Self(1);
     pub const UPDATE: Self = Self(2);
     pub const DOWN: Self = Self(4);
@@ -35,7 +35,7 @@ impl Kinds {
     pub const CURRENT: Self = Self(16);
     pub const SERVICE_META: Self = Self(32);
     pub const ALL: Self = Self(63);
-    /// What a stream of a service's instances shows.
+    /// The kinds in the stream of a service's instances.
     pub const INSTANCES: Self = Self(7);
 
     fn of(kind: EventKind) -> Self {
@@ -55,7 +55,7 @@ impl Kinds {
     }
 }
 
-impl std::ops::BitOr for Kinds {
+impl std::ops::BitOr for EventKinds {
     type Output = Self;
     fn bitor(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -64,29 +64,29 @@ impl std::ops::BitOr for Kinds {
 
 /// An event shared by all its subscribers, serialised at most once.
 #[derive(Debug)]
-pub struct Published {
+pub struct SharedEvent {
     pub event: Event,
     frame: OnceLock<Bytes>,
 }
 
-impl Published {
+impl SharedEvent {
     pub(crate) fn new(event: Event) -> Arc<Self> {
         Arc::new(Self { event, frame: OnceLock::new() })
     }
 
-    /// About the length of the frame.
+    /// Estimates the length of the frame.
     fn size(&self) -> usize {
         let meta = self.event.service_meta.as_ref().and_then(|m| m.data.as_ref()).map_or(0, |d| d.get().len());
         let values = |i: &Instance| i.meta.iter().map(|(k, v)| k.len() + v.len()).sum::<usize>();
         256 + meta + self.event.instance.as_ref().map_or(0, values)
     }
 
-    /// The event as a frame of a stream: `data: <compact JSON>\n\n`.
+    /// Returns the event as a frame of a stream: `data: <compact JSON>\n\n`.
     pub fn frame(&self) -> Bytes {
         self.frame.get_or_init(|| frame(&self.event)).clone()
     }
 
-    /// The frame without what is secret in an instance's metadata.
+    /// Returns the frame without the secrets in the instance's metadata.
     pub(crate) fn public_frame(&self) -> Bytes {
         let mut event = self.event.clone();
         event.instance = event.instance.map(|instance| instance.without_secrets());
@@ -104,7 +104,7 @@ fn frame(event: &Event) -> Bytes {
 
 /// The replicated state with its position in the log.
 #[derive(Debug, Default)]
-pub(crate) struct Replicated {
+pub(crate) struct ReplicatedState {
     pub(crate) registry: Registry,
     pub(crate) last_applied: Option<LogId<u64>>,
     pub(crate) membership: StoredMembership<u64, Member>,
@@ -118,29 +118,29 @@ pub(crate) struct Replica {
 
 #[derive(Debug, Default)]
 struct Inner {
-    state: Replicated,
+    state: ReplicatedState,
     subscribers: BTreeMap<String, Vec<Subscriber>>,
     closed: bool,
 }
 
 #[derive(Debug)]
 struct Subscriber {
-    kinds: Kinds,
-    queue: mpsc::Sender<Arc<Published>>,
-    cut: Arc<Cut>,
+    kinds: EventKinds,
+    queue: mpsc::Sender<Arc<SharedEvent>>,
+    backlog: Arc<Backlog>,
 }
 
-/// Tells a subscriber, and whoever writes to its peer, that it was too slow.
+/// Counts a subscriber's queued bytes, and signals an overflow to it and to its connection.
 #[derive(Debug, Default)]
-struct Cut {
-    flag: AtomicBool,
-    waiting_bytes: AtomicUsize,
+struct Backlog {
+    overflowed: AtomicBool,
+    queued_bytes: AtomicUsize,
     notify: Arc<Notify>,
 }
 
 /// Why a subscription ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Ended {
+pub enum SubscriptionError {
     #[error("discoverd: channel send failed due to blocked receiver")]
     TooSlow,
     #[error("discoverd: shutting down")]
@@ -150,38 +150,42 @@ pub enum Ended {
 /// The replay and then the live events of one service.
 #[derive(Debug)]
 pub struct Subscription {
-    replay: VecDeque<Arc<Published>>,
-    live: mpsc::Receiver<Arc<Published>>,
-    cut: Arc<Cut>,
+    replay: VecDeque<Arc<SharedEvent>>,
+    live: mpsc::Receiver<Arc<SharedEvent>>,
+    backlog: Arc<Backlog>,
 }
 
 impl Subscription {
-    /// The next event, in order. Cancel safe.
-    pub async fn next(&mut self) -> Result<Arc<Published>, Ended> {
+    /// Waits for the next event, in order. Cancel safe.
+    pub async fn next(&mut self) -> Result<Arc<SharedEvent>, SubscriptionError> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }
 
     pub(crate) fn poll_next(
         &mut self,
         context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Result<Arc<Published>, Ended>> {
+    ) -> std::task::Poll<Result<Arc<SharedEvent>, SubscriptionError>> {
         if let Some(event) = self.replay.pop_front() {
             return std::task::Poll::Ready(Ok(event));
         }
         let polled = self.live.poll_recv(context);
         if let std::task::Poll::Ready(Some(event)) = &polled {
-            self.cut.waiting_bytes.fetch_sub(event.size(), Ordering::AcqRel);
+            self.backlog.queued_bytes.fetch_sub(event.size(), Ordering::AcqRel);
         }
-        polled.map(|event| event.ok_or_else(|| self.ended()))
+        polled.map(|event| event.ok_or_else(|| self.end_reason()))
     }
 
-    fn ended(&self) -> Ended {
-        if self.cut.flag.load(Ordering::Acquire) { Ended::TooSlow } else { Ended::Stopped }
+    fn end_reason(&self) -> SubscriptionError {
+        if self.backlog.overflowed.load(Ordering::Acquire) {
+            SubscriptionError::TooSlow
+        } else {
+            SubscriptionError::Stopped
+        }
     }
 
-    /// Notified when the subscriber is cut off for being slow, even if nobody polls it.
-    pub(crate) fn cut_off(&self) -> Arc<Notify> {
-        self.cut.notify.clone()
+    /// Returns the signal that fires when the queue overflows, even if the subscription is not polled.
+    pub(crate) fn overflow_signal(&self) -> Arc<Notify> {
+        self.backlog.notify.clone()
     }
 }
 
@@ -199,7 +203,7 @@ impl Replica {
     }
 
     /// Reads the state under the lock: keep it short.
-    pub(crate) fn with<T>(&self, read: impl FnOnce(&Replicated) -> T) -> T {
+    pub(crate) fn with<T>(&self, read: impl FnOnce(&ReplicatedState) -> T) -> T {
         read(&self.read().state)
     }
 
@@ -224,8 +228,8 @@ impl Replica {
         reply
     }
 
-    /// Replaces the state by a later one; subscribers hear the difference.
-    pub(crate) fn restore(&self, state: Replicated) {
+    /// Replaces the state by a later one; subscribers receive the difference.
+    pub(crate) fn restore(&self, state: ReplicatedState) {
         let index = state.last_applied.map_or(0, |l| l.index);
         let mut inner = self.write();
         let events = inner.state.registry.events_to(&state.registry);
@@ -235,7 +239,7 @@ impl Replica {
         self.applied.send_replace(index);
     }
 
-    /// The index of the last applied entry, as it grows.
+    /// Watches the index of the last applied entry.
     pub(crate) fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
@@ -251,34 +255,34 @@ impl Replica {
         inner.subscribers.clear();
     }
 
-    /// Ends the subscriptions that there are.
+    /// Ends the current subscriptions.
     pub(crate) fn end_subscriptions(&self) {
         self.write().subscribers.clear();
     }
 
-    fn subscribe(&self, service: &str, kinds: Kinds) -> Subscription {
+    fn subscribe(&self, service: &str, kinds: EventKinds) -> Subscription {
         let (queue, live) = mpsc::channel(SUBSCRIBER_QUEUE);
-        let cut = Arc::new(Cut::default());
+        let backlog = Arc::new(Backlog::default());
         let mut inner = self.write();
         let replay = inner.state.registry.replay(service);
         if !inner.closed {
             let list = inner.subscribers.entry(service.to_owned()).or_default();
             list.retain(|s| !s.queue.is_closed());
-            list.push(Subscriber { kinds, queue, cut: cut.clone() });
+            list.push(Subscriber { kinds, queue, backlog: backlog.clone() });
         }
         drop(inner);
         let mut replay: VecDeque<_> =
-            replay.into_iter().filter(|e| kinds.contains(e.kind)).map(Published::new).collect();
+            replay.into_iter().filter(|e| kinds.contains(e.kind)).map(SharedEvent::new).collect();
         if kinds.contains(EventKind::Current) {
             let service = service.to_owned();
-            replay.push_back(Published::new(Event {
+            replay.push_back(SharedEvent::new(Event {
                 service,
                 kind: EventKind::Current,
                 instance: None,
                 service_meta: None,
             }));
         }
-        Subscription { replay, live, cut }
+        Subscription { replay, live, backlog }
     }
 }
 
@@ -287,7 +291,7 @@ impl Inner {
         for event in events {
             let Some(list) = self.subscribers.get_mut(&event.service) else { continue };
             let kind = event.kind;
-            let published = Published::new(event);
+            let published = SharedEvent::new(event);
             list.retain(|s| !kind_matches(s, kind) || s.offer(&published));
             if list.is_empty() {
                 self.subscribers.remove(&published.event.service);
@@ -301,32 +305,32 @@ fn kind_matches(subscriber: &Subscriber, kind: EventKind) -> bool {
 }
 
 impl Subscriber {
-    /// Whether the subscriber is still with us.
-    fn offer(&self, event: &Arc<Published>) -> bool {
+    /// Queues an event. Returns false if the subscriber has left or its queue overflows.
+    fn offer(&self, event: &Arc<SharedEvent>) -> bool {
         let size = event.size();
-        // an event alone is never too large
-        let waiting = self.cut.waiting_bytes.fetch_add(size, Ordering::AcqRel);
-        if waiting == 0 || waiting + size <= SUBSCRIBER_BYTES {
+        // An empty queue accepts an event of any size.
+        let waiting = self.backlog.queued_bytes.fetch_add(size, Ordering::AcqRel);
+        if waiting == 0 || waiting + size <= MAX_QUEUED_BYTES {
             match self.queue.try_send(event.clone()) {
                 Ok(()) => return true,
                 Err(mpsc::error::TrySendError::Closed(_)) => return false,
                 Err(mpsc::error::TrySendError::Full(_)) => {}
             }
         }
-        self.cut.flag.store(true, Ordering::Release);
-        self.cut.notify.notify_one();
+        self.backlog.overflowed.store(true, Ordering::Release);
+        self.backlog.notify.notify_one();
         false
     }
 }
 
-/// What one log entry holds.
+/// The payload of one log entry.
 pub(crate) enum Change {
     Nothing,
     Membership(StoredMembership<u64, Member>),
     Command(Command),
 }
 
-/// Reads this node's copy of the registry. Cheap to clone; answers may be as stale as the replica.
+/// Reads this node's copy of the registry. Cheap to clone; results may be as stale as the replica.
 #[derive(Clone, Debug)]
 pub struct RegistryHandle {
     replica: Arc<Replica>,
@@ -337,17 +341,17 @@ impl RegistryHandle {
         Self { replica }
     }
 
-    /// Instances by ascending index; empty also for an unknown service.
+    /// Returns the instances by ascending index; empty also for an unknown service.
     pub fn instances(&self, service: &str) -> Vec<Arc<Instance>> {
         self.replica.with(|s| s.registry.instances(service))
     }
 
-    /// The leader, if it is registered.
+    /// Returns the leader, if it is registered.
     pub fn leader(&self, service: &str) -> Option<Arc<Instance>> {
         self.replica.with(|s| s.registry.leader(service))
     }
 
-    /// Sorted.
+    /// Returns the names in sorted order.
     pub fn service_names(&self) -> Vec<String> {
         self.replica.with(|s| s.registry.service_names())
     }
@@ -360,9 +364,9 @@ impl RegistryHandle {
         self.replica.with(|s| s.registry.leader_type(service))
     }
 
-    /// The replay of what is, then everything that happens. A subscriber that leaves [`SUBSCRIBER_QUEUE`] events or
-    /// 16 MiB unread is cut off.
-    pub fn subscribe(&self, service: &str, kinds: Kinds) -> Subscription {
+    /// Replays the current state, then streams live events. A subscriber that leaves [`SUBSCRIBER_QUEUE`] events or 16
+    /// MiB unread is cut off.
+    pub fn subscribe(&self, service: &str, kinds: EventKinds) -> Subscription {
         self.replica.subscribe(service, kinds)
     }
 

@@ -1,4 +1,4 @@
-//! Starting and stopping: the tasks of a node and who ends them.
+//! Starts and stops the tasks of a node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::cluster::{join, steward};
+use crate::cluster::{join, reconcile_membership};
 use crate::config::Config;
-use crate::consensus::{Consensus, OpenError, Reopening};
+use crate::consensus::{Consensus, OpenError, OpenMode};
 use crate::http::serve;
 use crate::liveness::{Batcher, expire};
 use crate::node::Node;
@@ -21,11 +21,11 @@ use crate::registry::Command;
 use crate::replica::RegistryHandle;
 
 /// The service under which nodes register.
-const SELF: &str = "discoverd";
+const SERVICE_NAME: &str = "discoverd";
 /// Pause between two attempts to open a store that failed.
 const REOPEN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long connections may take to end at shutdown.
+/// How long connections may take to close at shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A running node. Clones are the same node; it runs until [`Discoverd::shutdown`].
@@ -36,7 +36,7 @@ pub struct Discoverd {
     tasks: TaskTracker,
     stop: CancellationToken,
     /// Cancelled once the store is closed after `POST /shutdown`, too.
-    ended: CancellationToken,
+    stopped: CancellationToken,
 }
 
 /// Why a node could not start.
@@ -53,7 +53,7 @@ pub enum StartError {
 
 impl Discoverd {
     /// Starts a node and serves on `listeners` at once. It does not wait for a leader, nor for the store: one that
-    /// cannot be opened now (full disk, still held by the program's previous life) is tried again for ever.
+    /// cannot be opened now (full disk, still held by the previous process) is retried indefinitely.
     pub async fn start(config: Config, listeners: Vec<TcpListener>) -> Result<Self, StartError> {
         if config.host_id.is_empty() {
             return Err(StartError::NoHostId);
@@ -62,12 +62,12 @@ impl Discoverd {
             return Err(StartError::Advertise(config.advertise));
         }
         let register = config.register;
-        let (batcher, beats) = Batcher::new();
+        let (batcher, heartbeats) = Batcher::new();
         let node = Arc::new(Node::new(config, batcher));
-        let first = match open(&node, Reopening::AsItIs).await {
+        let first = match open(&node, OpenMode::InPlace).await {
             Ok(consensus) => Some(consensus),
             Err(err @ OpenError::Newer { .. }) => return Err(StartError::Store(err.to_string())),
-            Err(_) => None, // logged; the keeper goes on
+            Err(_) => None, // logged; `supervise` retries
         };
         let (leader_sender, leader) = watch::channel(None);
         let discoverd = Self {
@@ -75,15 +75,15 @@ impl Discoverd {
             leader,
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
-            ended: CancellationToken::new(),
+            stopped: CancellationToken::new(),
         };
-        discoverd.tasks.spawn(keep(node.clone(), first, discoverd.stop.clone(), discoverd.ended.clone()));
-        discoverd.spawn(announce_leader(node.clone(), leader_sender));
+        discoverd.tasks.spawn(supervise(node.clone(), first, discoverd.stop.clone(), discoverd.stopped.clone()));
+        discoverd.spawn(publish_leader(node.clone(), leader_sender));
         discoverd.spawn(catch_up(node.clone()));
         discoverd.spawn(join(node.clone()));
-        discoverd.spawn(steward(node.clone()));
+        discoverd.spawn(reconcile_membership(node.clone()));
         discoverd.spawn(expire(node.clone()));
-        discoverd.spawn(Batcher::run(node.clone(), beats));
+        discoverd.spawn(Batcher::run(node.clone(), heartbeats));
         if register {
             discoverd.spawn(register_self(node));
         }
@@ -94,31 +94,32 @@ impl Discoverd {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let (stop, ended) = (self.stop.clone(), self.ended.clone());
+        let stop = self.stop.clone();
+        let stopped = self.stopped.clone();
         self.tasks.spawn(async move {
             tokio::select! {
                 () = task => {}
                 () = stop.cancelled() => {}
-                () = ended.cancelled() => {}
+                () = stopped.cancelled() => {}
             }
         });
     }
 
     /// Serves on one more listener, for example on the bridge address once there is one.
     ///
-    /// On the advertised address and on loopback everything is served. Other addresses are where containers come in:
-    /// there, the consensus among nodes cannot be touched, and only some are believed ([`Config::trust`]).
+    /// The advertised address and loopback serve all routes. Other addresses face containers: they lack the routes that
+    /// affect Raft, and trust only some clients ([`Config::trust`]).
     pub fn listen(&self, listener: TcpListener) {
         self.tasks.spawn(serve(self.node.clone(), listener, self.stop.clone(), self.tasks.clone()));
     }
 
-    /// The local copy of the registry.
+    /// Returns the local copy of the registry.
     pub fn registry(&self) -> RegistryHandle {
         RegistryHandle::new(self.node.replica.clone())
     }
 
-    /// Ids of the cluster's hosts, as this node knows them; none before it is one of them. A host that has been silent for a
-    /// day is not ([`crate::Timing::forget_after`]), until it joins again.
+    /// Returns the host ids of the members, or an empty set until this node is one. A learner that has been silent for
+    /// a day ([`crate::Timing::forget_after`]) is missing until it joins again.
     pub fn hosts(&self) -> BTreeSet<String> {
         let status = self.node.status.borrow();
         let members = &status.view.members;
@@ -131,14 +132,14 @@ impl Discoverd {
         self.leader.clone()
     }
 
-    /// Why the store does not work at the moment (for the daemon's own health).
-    pub fn trouble(&self) -> Option<String> {
-        self.node.status.borrow().trouble.clone()
+    /// Returns why the store does not work at the moment (for the daemon's own health).
+    pub fn store_error(&self) -> Option<String> {
+        self.node.status.borrow().store_error.clone()
     }
 
-    /// Resolves when the node has ended, by [`Self::shutdown`] or because a client sent `POST /shutdown`.
+    /// Waits until the node has stopped, by [`Self::shutdown`] or because a client sent `POST /shutdown`.
     pub async fn ended(&self) {
-        self.ended.cancelled().await;
+        self.stopped.cancelled().await;
     }
 
     /// Ends streams and listeners, writes what is queued, and closes the store: when this returns, another process can
@@ -150,16 +151,17 @@ impl Discoverd {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD + Duration::from_secs(20), self.tasks.wait()).await.is_err() {
-            tracing::error!(tasks = self.tasks.len(), "some tasks of discoverd do not end");
+            tracing::error!(tasks = self.tasks.len(), "some discoverd tasks did not stop in time");
         }
     }
 }
 
 /// Opens the store and starts the Raft node on it.
-async fn open(node: &Arc<Node>, reopening: Reopening) -> Result<Arc<Consensus>, OpenError> {
+async fn open(node: &Arc<Node>, mode: OpenMode) -> Result<Arc<Consensus>, OpenError> {
     let config = &node.config;
-    let (replica, transport) = (node.replica.clone(), node.transport.clone());
-    let opened = Consensus::open(&config.store, reopening, &config.timing, replica, transport).await;
+    let replica = node.replica.clone();
+    let transport = node.transport.clone();
+    let opened = Consensus::open(&config.store, mode, &config.timing, replica, transport).await;
     match &opened {
         Ok(consensus) => {
             node.set_consensus(Some(consensus.clone()));
@@ -175,20 +177,25 @@ async fn open(node: &Arc<Node>, reopening: Reopening) -> Result<Arc<Consensus>, 
     opened
 }
 
-/// Keeps a Raft node running on the store, and the status up to date. After an error of the disk the store is closed and
-/// opened anew until it works.
-async fn keep(node: Arc<Node>, mut first: Option<Arc<Consensus>>, stop: CancellationToken, ended: CancellationToken) {
+/// Keeps a Raft node running and the status up to date. After a disk error, it closes the store and reopens it until
+/// that succeeds.
+async fn supervise(
+    node: Arc<Node>,
+    mut first: Option<Arc<Consensus>>,
+    stop: CancellationToken,
+    stopped: CancellationToken,
+) {
     let stopping = || stop.is_cancelled() || node.is_closing();
-    let mut reopening = Reopening::AsItIs;
+    let mut mode = OpenMode::InPlace;
     while !stopping() {
         let opened = match first.take() {
             Some(consensus) => Ok(consensus),
-            None => open(&node, reopening).await,
+            None => open(&node, mode).await,
         };
         if let Ok(consensus) = opened {
-            let failure = watch_over(&node, &consensus, &stop).await;
+            let failure = monitor(&node, &consensus, &stop).await;
             node.set_consensus(None);
-            reopening = consensus.close().await;
+            mode = consensus.close().await;
             if let Some(failure) = failure {
                 tracing::error!(err = failure, "the raft node stopped, its store is opened again");
                 node.refresh(Some(Some(failure)));
@@ -199,11 +206,11 @@ async fn keep(node: Arc<Node>, mut first: Option<Arc<Consensus>>, stop: Cancella
         }
     }
     node.replica.close();
-    ended.cancel();
+    stopped.cancel();
 }
 
-/// Until the Raft node fails (then why) or is to end.
-async fn watch_over(node: &Node, consensus: &Consensus, stop: &CancellationToken) -> Option<String> {
+/// Refreshes the status until the Raft node fails or shuts down. Returns the failure, if any.
+async fn monitor(node: &Node, consensus: &Consensus, stop: &CancellationToken) -> Option<String> {
     let mut changes = consensus.changes();
     loop {
         node.refresh(None);
@@ -226,13 +233,13 @@ async fn watch_over(node: &Node, consensus: &Consensus, stop: &CancellationToken
     }
 }
 
-async fn announce_leader(node: Arc<Node>, sender: watch::Sender<Option<std::net::SocketAddr>>) {
+async fn publish_leader(node: Arc<Node>, sender: watch::Sender<Option<std::net::SocketAddr>>) {
     let mut status = node.status.subscribe();
     loop {
         let leader = status.borrow_and_update().leader.map(|(_, addr)| addr);
-        sender.send_if_modified(|known| {
-            let changed = *known != leader;
-            *known = leader;
+        sender.send_if_modified(|current| {
+            let changed = *current != leader;
+            *current = leader;
             changed
         });
         if status.changed().await.is_err() {
@@ -253,11 +260,11 @@ async fn register_self(node: Arc<Node>) {
     let interval = node.config.timing.ttl / 2;
     loop {
         let register = || {
-            let service = SELF.to_owned();
+            let service = SERVICE_NAME.to_owned();
             node.write(Command::AddInstance { service, instance: instance.clone() })
         };
         if register().await.is_ok_and(|outcome| outcome.is_err()) {
-            let service = SELF.to_owned();
+            let service = SERVICE_NAME.to_owned();
             let _ = node.write(Command::AddService { service, leader_type: LeaderType::Oldest }).await;
             let _ = register().await;
         }
@@ -270,10 +277,10 @@ fn own_instance(node: &Node) -> Instance {
     Instance::new("tcp", &node.config.advertise.to_string(), meta)
 }
 
-/// Ends the node on a client's request and gives the last index of its log.
-pub(crate) async fn end(node: &Node) -> u64 {
+/// Shuts the node down at a client's request and returns the last index of its log.
+pub(crate) async fn shut_down(node: &Node) -> u64 {
     if node.config.register {
-        let removal = Command::RemoveInstance { service: SELF.to_owned(), id: own_instance(node).id };
+        let removal = Command::RemoveInstance { service: SERVICE_NAME.to_owned(), id: own_instance(node).id };
         let _ = node.write(removal).await;
     }
     let last = node.consensus().map_or(0, |c| c.last_log_index());

@@ -1,56 +1,56 @@
-//! Whether a node with an empty store founds a cluster. Pure.
+//! Decides whether a node with an empty store creates a cluster. Pure.
 //!
-//! **Invariant:** one list of peers makes one cluster. A node founds one only if no peer that answers belongs to one,
-//! *and* a majority of the list (itself included) answers and is as empty as it is, *and* it has the lowest address of
-//! the whole list, whether or not the others answer. Two founders would both have to be the lowest; a founder whose disk
-//! was wiped meets members, or finds no majority of empty nodes. The price: the first start of all waits for the node with
-//! the lowest address. A list that holds only the node itself is a cluster of one.
+//! **Invariant:** one peer list creates one cluster. A node creates it only if no responding peer belongs to a cluster,
+//! *and* a majority of the list (itself included) responds and is empty, *and* it has the lowest address of the whole
+//! list, including unreachable peers. Two nodes cannot both be the lowest. If the lowest node's disk is wiped, it meets
+//! members or finds no majority of empty nodes. The cost is that the very first start waits for the node with the
+//! lowest address. A list that holds only the node itself gives a cluster of one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-/// What a peer answered.
+/// A peer's response to an announcement.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    /// Its own idea of its address.
+pub(crate) struct PeerState {
+    /// The address that the peer advertises.
     pub(crate) addr: SocketAddr,
     pub(crate) member: bool,
-    /// The peers of its list, if it is as empty as we are.
+    /// Its configured peer list, if it is not a member.
     pub(crate) listed: BTreeSet<SocketAddr>,
     /// It is this node, under another address.
     pub(crate) is_self: bool,
 }
 
-/// What an empty node does next.
+/// The next action of an empty node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    Found,
-    /// There is a cluster: it adds nodes that call it.
+    CreateCluster,
+    /// A cluster exists. Its leader adds nodes that announce themselves.
     Join,
     Wait(&'static str),
 }
 
-pub(crate) fn step(me: SocketAddr, listed: &BTreeSet<SocketAddr>, answers: &BTreeMap<SocketAddr, Answer>) -> Step {
-    if answers.values().any(|a| a.member && !a.is_self) {
+pub(crate) fn step(me: SocketAddr, listed: &BTreeSet<SocketAddr>, responses: &BTreeMap<SocketAddr, PeerState>) -> Step {
+    if responses.values().any(|a| a.member && !a.is_self) {
         return Step::Join;
     }
-    // Every node under the address that it gives itself.
-    let canonical = |addr: &SocketAddr| match answers.get(addr) {
-        Some(answer) if answer.is_self => me,
-        Some(answer) => answer.addr,
+    // Identify each node by the address that it advertises.
+    let canonical = |addr: &SocketAddr| match responses.get(addr) {
+        Some(response) if response.is_self => me,
+        Some(response) => response.addr,
         None => *addr,
     };
-    let others = answers.values().filter(|a| !a.is_self);
+    let others = responses.values().filter(|a| !a.is_self);
     let mut all: BTreeSet<SocketAddr> = listed.iter().map(canonical).collect();
     all.insert(me);
-    for answer in others.clone() {
-        all.extend(answer.listed.iter().map(canonical));
+    for response in others.clone() {
+        all.extend(response.listed.iter().map(canonical));
     }
     let empty: BTreeSet<SocketAddr> = others.map(|a| a.addr).filter(|a| all.contains(a)).chain([me]).collect();
     if all.first() != Some(&me) {
-        return Step::Wait("the node with the lowest address of the list begins");
+        return Step::Wait("the peer with the lowest address creates the cluster");
     }
-    if empty.len() * 2 <= all.len() { Step::Wait("most nodes of the list do not answer") } else { Step::Found }
+    if empty.len() * 2 <= all.len() { Step::Wait("no majority of the peers responds") } else { Step::CreateCluster }
 }
 
 #[cfg(test)]
@@ -68,19 +68,19 @@ mod tests {
     #[test]
     fn one_list_makes_one_cluster() {
         let empty =
-            |n, listed: &[u8]| (n, Answer { addr: addr(n), member: false, listed: set(listed), is_self: false });
-        let member = |n| (n, Answer { addr: addr(n), member: true, listed: BTreeSet::new(), is_self: false });
-        let alias = |n| (n, Answer { addr: addr(1), member: false, listed: set(&[]), is_self: true });
+            |n, listed: &[u8]| (n, PeerState { addr: addr(n), member: false, listed: set(listed), is_self: false });
+        let member = |n| (n, PeerState { addr: addr(n), member: true, listed: BTreeSet::new(), is_self: false });
+        let alias = |n| (n, PeerState { addr: addr(1), member: false, listed: set(&[]), is_self: true });
         let all = &[1, 2, 3];
-        let lowest = Step::Wait("the node with the lowest address of the list begins");
-        let majority = Step::Wait("most nodes of the list do not answer");
-        for (name, me, listed, answers, expected) in [
-            ("alone, no list", 1, vec![], vec![], Step::Found),
-            ("alone, own address listed", 1, vec![1], vec![], Step::Found),
-            ("alone, listed under another address", 1, vec![1, 9], vec![alias(9)], Step::Found),
-            ("the lowest, all empty", 1, vec![1, 2, 3], vec![empty(2, all), empty(3, all)], Step::Found),
-            ("the lowest, list without itself", 1, vec![2, 3], vec![empty(2, all), empty(3, all)], Step::Found),
-            ("the lowest, one of three silent", 1, vec![1, 2, 3], vec![empty(2, all)], Step::Found),
+        let lowest = Step::Wait("the peer with the lowest address creates the cluster");
+        let majority = Step::Wait("no majority of the peers responds");
+        for (name, me, listed, responses, expected) in [
+            ("alone, no list", 1, vec![], vec![], Step::CreateCluster),
+            ("alone, own address listed", 1, vec![1], vec![], Step::CreateCluster),
+            ("alone, listed under another address", 1, vec![1, 9], vec![alias(9)], Step::CreateCluster),
+            ("the lowest, all empty", 1, vec![1, 2, 3], vec![empty(2, all), empty(3, all)], Step::CreateCluster),
+            ("the lowest, list without itself", 1, vec![2, 3], vec![empty(2, all), empty(3, all)], Step::CreateCluster),
+            ("the lowest, one of three silent", 1, vec![1, 2, 3], vec![empty(2, all)], Step::CreateCluster),
             ("the lowest, half of two silent", 1, vec![1, 2], vec![], majority),
             ("not the lowest", 2, vec![1, 2, 3], vec![empty(1, all), empty(3, all)], lowest),
             (
@@ -88,26 +88,26 @@ mod tests {
                 2,
                 vec![1, 2, 3],
                 vec![empty(3, all)],
-                Step::Wait("the node with the lowest address of the list begins"),
+                Step::Wait("the peer with the lowest address creates the cluster"),
             ),
             ("wiped, meets a member", 1, vec![1, 2, 3], vec![empty(2, all), member(3)], Step::Join),
             (
-                "wiped, the members are away",
+                "wiped, the members are unreachable",
                 1,
                 vec![1, 2, 3],
                 vec![],
-                Step::Wait("most nodes of the list do not answer"),
+                Step::Wait("no majority of the peers responds"),
             ),
             (
                 "a peer knows a lower one",
                 2,
                 vec![2, 3],
                 vec![empty(3, all)],
-                Step::Wait("the node with the lowest address of the list begins"),
+                Step::Wait("the peer with the lowest address creates the cluster"),
             ),
         ] {
-            let answers = answers.into_iter().map(|(n, a)| (addr(n), a)).collect();
-            assert_eq!(step(addr(me), &set(&listed), &answers), expected, "{name}");
+            let responses = responses.into_iter().map(|(n, a)| (addr(n), a)).collect();
+            assert_eq!(step(addr(me), &set(&listed), &responses), expected, "{name}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Calling other nodes: to find a cluster, to be found at a new address, to begin a cluster.
+//! Announces this node to its peers in order to join a cluster, create one, or report a new address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,69 +10,70 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::bootstrap::{Answer, Step, step};
+use super::bootstrap::{PeerState, Step, step};
 use super::membership::addr;
 use crate::consensus::{Consensus, Member};
 use crate::node::Node;
 use crate::peer::{Announce, Hello, Message, Reply};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a node that has all it needs looks whether that is still so.
+/// How often a member with a leader checks whether it must announce itself again.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A call is remembered by the leader for this long.
+/// How long the leader remembers an announcement.
 const JOIN_REQUEST_TTL: Duration = Duration::from_secs(5);
 /// More than any cluster has nodes.
-const MAX_CALLS: usize = 1024;
+const MAX_JOIN_REQUESTS: usize = 1024;
 
-/// Who called lately.
+/// Recent announcements by node id.
 #[derive(Debug, Default)]
-pub(crate) struct Roster {
-    calls: Mutex<BTreeMap<u64, (Member, Instant)>>,
-    news: Notify,
+pub(crate) struct JoinRequests {
+    requests: Mutex<BTreeMap<u64, (Member, Instant)>>,
+    arrival: Notify,
 }
 
-impl Roster {
+impl JoinRequests {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (Member, Instant)>> {
-        self.calls.lock()
+        self.requests.lock()
     }
 
-    fn note(&self, node: u64, member: Member) {
-        let mut calls = self.lock();
-        // Of several nodes at one address only the last one is real.
-        calls.retain(|id, (other, at)| at.elapsed() < JOIN_REQUEST_TTL && (*id == node || other.addr != member.addr));
-        if calls.len() < MAX_CALLS {
-            calls.insert(node, (member, Instant::now()));
+    fn record(&self, node: u64, member: Member) {
+        let mut requests = self.lock();
+        // If several nodes announce one address, only the latest still has it.
+        requests
+            .retain(|id, (other, at)| at.elapsed() < JOIN_REQUEST_TTL && (*id == node || other.addr != member.addr));
+        if requests.len() < MAX_JOIN_REQUESTS {
+            requests.insert(node, (member, Instant::now()));
         }
-        self.news.notify_one();
+        self.arrival.notify_one();
     }
 
-    /// Waits for a call, one that nobody has waited for included.
-    pub(crate) async fn called(&self) {
-        self.news.notified().await;
+    /// Waits for an announcement. Returns at once if one arrived since the last wait.
+    pub(crate) async fn wait_for_request(&self) {
+        self.arrival.notified().await;
     }
 
-    pub(crate) fn calls(&self) -> BTreeMap<u64, Member> {
-        let calls = self.lock();
-        let recent = calls.iter().filter(|(_, (_, at))| at.elapsed() < JOIN_REQUEST_TTL);
+    pub(crate) fn recent(&self) -> BTreeMap<u64, Member> {
+        let requests = self.lock();
+        let recent = requests.iter().filter(|(_, (_, at))| at.elapsed() < JOIN_REQUEST_TTL);
         recent.map(|(id, (member, _))| (*id, member.clone())).collect()
     }
 }
 
-/// Answers a call.
-pub(crate) fn answer_announce(node: &Node, announce: &Announce) -> Hello {
+/// Records a peer's announcement and returns this node's state.
+pub(crate) fn handle_announce(node: &Node, announce: &Announce) -> Hello {
     let cluster = node.replica.with(|s| s.registry.cluster().map(str::to_owned));
-    let stranger = matches!((&cluster, &announce.cluster), (Some(ours), Some(theirs)) if ours != theirs);
-    if stranger {
-        tracing::warn!(addr = %announce.addr, host = announce.host, "a node of another cluster called and is not admitted");
+    let is_foreign = matches!((&cluster, &announce.cluster), (Some(ours), Some(theirs)) if ours != theirs);
+    if is_foreign {
+        tracing::warn!(addr = %announce.addr, host = announce.host, "rejected a node of another cluster");
     } else if announce.node != 0 {
-        node.contacts.learn(announce.node, announce.addr);
-        node.contacts.know([announce.addr]);
+        node.contacts.set_addr(announce.node, announce.addr);
+        node.contacts.add_seed_addrs([announce.addr]);
         let member = Member { addr: announce.addr.to_string(), host: announce.host.clone() };
-        node.roster.note(announce.node, member);
+        node.join_requests.record(announce.node, member);
     }
     let status = node.status.borrow();
     let member = status.view.member;
-    let known = if member {
+    let addrs = if member {
         status.view.members.values().filter_map(addr).collect()
     } else {
         node.config.peers.iter().copied().chain([node.config.advertise]).collect()
@@ -84,52 +85,52 @@ pub(crate) fn answer_announce(node: &Node, announce: &Announce) -> Hello {
         member,
         cluster,
         leader: status.leader,
-        known,
+        addrs,
     }
 }
 
-/// Keeps the node in touch with the others, until it is cancelled.
+/// Announces this node whenever it has no leader or the membership lacks its address. Runs until it is cancelled.
 pub(crate) async fn join(node: Arc<Node>) {
-    node.contacts.know(node.config.peers.iter().copied());
-    let mut remembered = BTreeSet::new();
+    node.contacts.add_seed_addrs(node.config.peers.iter().copied());
+    let mut saved_addrs = BTreeSet::new();
     loop {
         let Some(consensus) = node.consensus() else {
             tokio::time::sleep(node.config.timing.announce_interval).await;
             continue;
         };
-        if remembered.is_empty() {
-            remembered = consensus.remembered_peers();
-            node.contacts.know(remembered.iter().copied());
+        if saved_addrs.is_empty() {
+            saved_addrs = consensus.saved_peers();
+            node.contacts.add_seed_addrs(saved_addrs.iter().copied());
         }
         let settled = {
             let status = node.status.borrow();
-            let here = status.view.members.get(&status.view.node);
-            status.leader.is_some() && here.is_some_and(|m| addr(m) == Some(node.config.advertise))
+            let own_entry = status.view.members.get(&status.view.node);
+            status.leader.is_some() && own_entry.is_some_and(|m| addr(m) == Some(node.config.advertise))
         };
-        remember(&node, &consensus, &mut remembered).await;
+        save_peer_addrs(&node, &consensus, &mut saved_addrs).await;
         if settled {
             let mut status = node.status.subscribe();
             let _ = tokio::time::timeout(IDLE_POLL_INTERVAL, status.wait_for(|s| s.leader.is_none())).await;
             continue;
         }
-        let answers = call_all(&node).await;
+        let responses = announce_to_all(&node).await;
         if !consensus.view().member {
-            begin(&node, &consensus, &answers).await;
+            try_bootstrap(&node, &consensus, &responses).await;
         }
         let pause = node.config.timing.announce_interval;
         tokio::time::sleep(pause.mul_f64(0.75 + rand::random::<f64>() / 2.0)).await;
     }
 }
 
-async fn begin(node: &Node, consensus: &Consensus, answers: &BTreeMap<SocketAddr, Answer>) {
+async fn try_bootstrap(node: &Node, consensus: &Consensus, responses: &BTreeMap<SocketAddr, PeerState>) {
     let listed = node.config.peers.iter().copied().collect();
-    match step(node.config.advertise, &listed, answers) {
-        Step::Found => {
-            tracing::info!(host_id = node.config.host_id, addr = %node.config.advertise, "this node begins a new cluster");
+    match step(node.config.advertise, &listed, responses) {
+        Step::CreateCluster => {
+            tracing::info!(host_id = node.config.host_id, addr = %node.config.advertise, "creating a new cluster");
             let addr = node.config.advertise.to_string();
             let member = Member { addr, host: node.config.host_id.clone() };
             if let Err(err) = consensus.initialize(member).await {
-                tracing::error!(err, "a cluster could not be begun");
+                tracing::error!(err, "cannot create a cluster");
             }
         }
         Step::Join => tracing::debug!("waiting to be added to the cluster"),
@@ -137,49 +138,49 @@ async fn begin(node: &Node, consensus: &Consensus, answers: &BTreeMap<SocketAddr
     }
 }
 
-/// Remembers where the others are, for a start after which they are all gone from memory.
-async fn remember(node: &Node, consensus: &Consensus, remembered: &mut BTreeSet<SocketAddr>) {
+/// Saves the other members' addresses for the next start.
+async fn save_peer_addrs(node: &Node, consensus: &Consensus, saved_addrs: &mut BTreeSet<SocketAddr>) {
     let mut peers: BTreeSet<SocketAddr> = {
         let status = node.status.borrow();
         let members = status.view.members.iter();
         members.filter_map(|(id, member)| node.contacts.addr(*id).or_else(|| addr(member))).collect()
     };
     peers.remove(&node.config.advertise);
-    if peers.is_empty() || peers == *remembered {
+    if peers.is_empty() || peers == *saved_addrs {
         return;
     }
-    match consensus.remember_peers(&peers).await {
-        Ok(()) => *remembered = peers,
+    match consensus.save_peers(&peers).await {
+        Ok(()) => *saved_addrs = peers,
         Err(err) => tracing::warn!(%err, "the other nodes' addresses could not be saved"),
     }
 }
 
-/// Calls everybody at once.
-async fn call_all(node: &Arc<Node>) -> BTreeMap<SocketAddr, Answer> {
-    let mut targets = node.contacts.known();
+/// Announces this node to all known addresses concurrently.
+async fn announce_to_all(node: &Arc<Node>) -> BTreeMap<SocketAddr, PeerState> {
+    let mut targets = node.contacts.announce_targets();
     targets.extend(node.status.borrow().view.members.values().filter_map(addr));
     targets.remove(&node.config.advertise);
-    let mut calls = JoinSet::new();
+    let mut requests = JoinSet::new();
     for target in targets.clone() {
         let node = node.clone();
-        calls.spawn(async move { (target, call(&node, target).await) });
+        requests.spawn(async move { (target, announce_to(&node, target).await) });
     }
-    let mut answers = BTreeMap::new();
-    while let Some(done) = calls.join_next().await {
+    let mut responses = BTreeMap::new();
+    while let Some(done) = requests.join_next().await {
         let Ok((target, Some(hello))) = done else { continue };
-        // The leader may be somewhere else than anybody we knew.
+        // The leader may be at an address that we did not know.
         if let Some((_, leader)) = hello.leader.filter(|(_, l)| !targets.contains(l) && *l != node.config.advertise) {
             targets.insert(leader);
             let node = node.clone();
-            calls.spawn(async move { (leader, call(&node, leader).await) });
+            requests.spawn(async move { (leader, announce_to(&node, leader).await) });
         }
         let is_self = hello.node == node.status.borrow().view.node;
-        answers.insert(target, Answer { addr: hello.addr, member: hello.member, listed: hello.known, is_self });
+        responses.insert(target, PeerState { addr: hello.addr, member: hello.member, listed: hello.addrs, is_self });
     }
-    answers
+    responses
 }
 
-async fn call(node: &Node, target: SocketAddr) -> Option<Hello> {
+async fn announce_to(node: &Node, target: SocketAddr) -> Option<Hello> {
     let (id, member) = {
         let status = node.status.borrow();
         (status.view.node, status.view.member)
@@ -190,14 +191,14 @@ async fn call(node: &Node, target: SocketAddr) -> Option<Hello> {
     let reply = node.transport.call(0, target, Message::Announce(announce.clone()), CALL_TIMEOUT).await;
     let Ok(Reply::Hello(hello)) = reply else { return None };
     if matches!((&announce.cluster, &hello.cluster), (Some(ours), Some(theirs)) if ours != theirs) {
-        tracing::warn!(addr = %target, host = hello.host, "a node of another cluster answers at a known address");
+        tracing::warn!(addr = %target, host = hello.host, "a peer's address belongs to a node of another cluster");
         return None;
     }
     if hello.node != id {
-        node.contacts.learn(hello.node, hello.addr);
-        node.contacts.know(hello.known.iter().copied().filter(|a| *a != node.config.advertise));
+        node.contacts.set_addr(hello.node, hello.addr);
+        node.contacts.add_seed_addrs(hello.addrs.iter().copied().filter(|a| *a != node.config.advertise));
         if let Some((leader, at)) = hello.leader {
-            node.contacts.heard_of_leader(leader, at, hello.addr);
+            node.contacts.set_leader_hint(leader, at, hello.addr);
         }
     }
     Some(hello)

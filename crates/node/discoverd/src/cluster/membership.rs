@@ -1,7 +1,7 @@
-//! Who belongs to the cluster and who votes. Pure: equal worlds give equal changes.
+//! Decides which nodes are members and which of them vote. Pure: equal worlds give equal changes.
 //!
-//! **Invariants:** voters are only added in steps that end at an odd number; a change is only proposed while a majority of
-//! the voters before and after it is alive; absence alone never makes the number of voters smaller.
+//! **Invariants:** voters are only added in steps that end at an odd number; a change is only proposed while a majority
+//! of the voters before and after it is alive; absence alone never makes the number of voters smaller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,24 +10,24 @@ use std::time::Duration;
 use crate::consensus::Member;
 use crate::registry::Pin;
 
-/// A node that answered within this time is alive; heartbeats go every tenth of a second.
+/// A node that responded within this time is alive. Heartbeats are sent every 100 ms.
 pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(2);
-/// An old node of a host that joins anew must have been silent for this long, or have lost its address to the new one.
+/// A host may join under a new node id once its old node has been silent for this long, or at once at the same address.
 const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(5);
 /// More voters only slow writes down.
-const MOST_VOTERS: usize = 5;
+const MAX_VOTERS: usize = 5;
 
 /// The leader's view.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct World {
     pub(crate) me: u64,
-    /// Those of the change under way, if there is one.
+    /// The voters; during a change, the new ones.
     pub(crate) voters: BTreeSet<u64>,
-    /// A change of voters was begun, perhaps by a leader that is gone.
+    /// A change of voters is in progress, perhaps started by a previous leader.
     pub(crate) changing: bool,
     pub(crate) members: BTreeMap<u64, Node>,
-    /// Who called lately: members that moved, and nodes that want to join.
-    pub(crate) calls: BTreeMap<u64, Member>,
+    /// Recent announcements, from members that moved and from nodes that want to join.
+    pub(crate) join_requests: BTreeMap<u64, Member>,
     pub(crate) pins: BTreeMap<String, Pin>,
     pub(crate) replace_after: Duration,
     pub(crate) forget_after: Duration,
@@ -37,7 +37,7 @@ pub(crate) struct World {
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) member: Member,
-    /// Since its last answer, or since the leader leads.
+    /// The time since its last response, at most since this leader was elected.
     pub(crate) silence: Duration,
     pub(crate) caught_up: bool,
 }
@@ -55,66 +55,76 @@ pub(crate) fn reconcile(world: &World) -> Option<Change> {
     if world.changing {
         return Some(Change::Voters(world.voters.clone()));
     }
-    world.moved().or_else(|| world.joining()).or_else(|| world.voting()).or_else(|| world.leaving())
+    world
+        .plan_address_change()
+        .or_else(|| world.plan_join())
+        .or_else(|| world.plan_voters())
+        .or_else(|| world.plan_removal())
 }
 
 impl World {
-    fn moved(&self) -> Option<Change> {
-        let moved = self.calls.iter().find(|(id, call)| self.members.get(id).is_some_and(|n| n.member != **call));
-        moved.map(|(id, call)| Change::Move(*id, call.clone()))
+    fn plan_address_change(&self) -> Option<Change> {
+        let request = self
+            .join_requests
+            .iter()
+            .find(|(id, announced)| self.members.get(id).is_some_and(|n| n.member != **announced));
+        request.map(|(id, announced)| Change::Move(*id, announced.clone()))
     }
 
-    fn joining(&self) -> Option<Change> {
-        let welcome = |call: &Member| {
-            self.same_host(&call.host)
-                .all(|(id, old)| id != self.me && (old.silence >= SUPERSEDE_TIMEOUT || (old.member.addr == call.addr)))
+    fn plan_join(&self) -> Option<Change> {
+        let may_join = |announced: &Member| {
+            self.same_host(&announced.host).all(|(id, old)| {
+                id != self.me && (old.silence >= SUPERSEDE_TIMEOUT || (old.member.addr == announced.addr))
+            })
         };
-        let (id, call) = self.calls.iter().find(|(id, call)| !self.members.contains_key(id) && welcome(call))?;
-        Some(Change::Add(*id, call.clone()))
+        let (id, announced) =
+            self.join_requests.iter().find(|(id, announced)| !self.members.contains_key(id) && may_join(announced))?;
+        Some(Change::Add(*id, announced.clone()))
     }
 
-    fn voting(&self) -> Option<Change> {
-        let mut wanted: BTreeSet<u64> =
+    fn plan_voters(&self) -> Option<Change> {
+        let mut desired: BTreeSet<u64> =
             self.voters.iter().copied().filter(|id| self.pin(*id) != Some(Pin::Learner)).collect();
         let mut candidates: Vec<u64> = self.members.keys().copied().filter(|id| self.is_candidate(*id)).collect();
-        candidates.retain(|id| !wanted.contains(id));
+        candidates.retain(|id| !desired.contains(id));
         candidates.sort_by(|a, b| self.host(*a).cmp(self.host(*b)));
         candidates.reverse(); // taken from the end
 
         candidates.retain(|id| {
             let chosen = self.pin(*id) == Some(Pin::Voter);
             if chosen {
-                wanted.insert(*id);
+                desired.insert(*id);
             }
             !chosen
         });
-        let lost: Vec<u64> = wanted.iter().copied().filter(|id| self.is_lost(*id)).collect();
+        let lost: Vec<u64> = desired.iter().copied().filter(|id| self.is_lost(*id)).collect();
         for old in lost {
-            // first the same host's new node
-            let heir = candidates.iter().position(|new| self.host(*new) == self.host(old));
-            let heir = heir.or_else(|| candidates.len().checked_sub(1));
-            let Some(heir) = heir else { break };
-            wanted.remove(&old);
-            wanted.insert(candidates.remove(heir));
+            // Prefer the same host's new node.
+            let replacement = candidates.iter().position(|new| self.host(*new) == self.host(old));
+            let replacement = replacement.or_else(|| candidates.len().checked_sub(1));
+            let Some(replacement) = replacement else { break };
+            desired.remove(&old);
+            desired.insert(candidates.remove(replacement));
         }
-        let possible = self.members.keys().filter(|id| wanted.contains(id) || self.is_candidate(**id)).count();
-        let target = if possible < 3 { 1 } else { (possible - (1 - possible % 2)).min(MOST_VOTERS) };
-        let mut more = target.saturating_sub(wanted.len()).min(candidates.len());
-        if (wanted.len() + more).is_multiple_of(2) {
+        let possible = self.members.keys().filter(|id| desired.contains(id) || self.is_candidate(**id)).count();
+        let target = if possible < 3 { 1 } else { (possible - (1 - possible % 2)).min(MAX_VOTERS) };
+        let mut more = target.saturating_sub(desired.len()).min(candidates.len());
+        if (desired.len() + more).is_multiple_of(2) {
             more = more.saturating_sub(1);
         }
-        wanted.extend(candidates.into_iter().rev().take(more));
-        if wanted.is_empty() || wanted == self.voters || !self.has_quorum(&wanted) || !self.has_quorum(&self.voters) {
+        desired.extend(candidates.into_iter().rev().take(more));
+        if desired.is_empty() || desired == self.voters || !self.has_quorum(&desired) || !self.has_quorum(&self.voters)
+        {
             return None;
         }
-        Some(Change::Voters(wanted))
+        Some(Change::Voters(desired))
     }
 
-    fn leaving(&self) -> Option<Change> {
-        let gone = |(id, node): &(&u64, &Node)| {
+    fn plan_removal(&self) -> Option<Change> {
+        let is_removable = |(id, node): &(&u64, &Node)| {
             !self.voters.contains(id) && (self.is_superseded(**id) || node.silence >= self.forget_after)
         };
-        let (id, _) = self.members.iter().filter(|(id, _)| **id != self.me).find(gone)?;
+        let (id, _) = self.members.iter().filter(|(id, _)| **id != self.me).find(is_removable)?;
         Some(Change::Remove(*id))
     }
 
@@ -134,17 +144,18 @@ impl World {
         id == self.me || self.members.get(&id).is_some_and(|n| n.silence < LIVENESS_TIMEOUT && !self.is_replaced(id, n))
     }
 
-    /// Its host calls from its address as another node: its disk was wiped, however lately it answered.
+    /// Whether its host announces another node id from the same address. Its disk was then wiped, however recently it
+    /// responded.
     fn is_replaced(&self, id: u64, node: &Node) -> bool {
-        !self.calls.contains_key(&id) && self.calls.values().any(|call| *call == node.member)
+        !self.join_requests.contains_key(&id) && self.join_requests.values().any(|announced| *announced == node.member)
     }
 
     fn is_candidate(&self, id: u64) -> bool {
-        let known = self.members.get(&id);
-        known.is_some_and(|n| n.caught_up) && self.is_alive(id) && self.pin(id) != Some(Pin::Learner)
+        let node = self.members.get(&id);
+        node.is_some_and(|n| n.caught_up) && self.is_alive(id) && self.pin(id) != Some(Pin::Learner)
     }
 
-    /// Its host has come back as another node.
+    /// Whether its host has rejoined under another node id.
     fn is_superseded(&self, id: u64) -> bool {
         !self.is_alive(id) && self.same_host(self.host(id)).any(|(other, _)| other != id && self.is_alive(other))
     }
@@ -159,7 +170,7 @@ impl World {
     }
 }
 
-/// The member's address, if it is one.
+/// Parses the member's address.
 pub(crate) fn addr(member: &Member) -> Option<SocketAddr> {
     member.addr.parse().ok()
 }

@@ -32,8 +32,8 @@ impl World {
         self
     }
 
-    fn called(mut self, id: u64, member: Member) -> Self {
-        self.calls.insert(id, member);
+    fn with_join_request(mut self, id: u64, member: Member) -> Self {
+        self.join_requests.insert(id, member);
         self
     }
 
@@ -81,7 +81,7 @@ fn a_voter_that_is_gone_for_long_is_replaced_if_a_learner_lives() {
     for (name, world, expected) in [
         ("silent for a short while", world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 59), (4, 0)]), None),
         ("gone", world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 60), (4, 0)]), voters(&[1, 2, 4])),
-        ("gone, nobody left", world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 60)]), None),
+        ("gone, no learner", world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 60)]), None),
         ("gone, the learner is dead too", world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 60), (4, 60)]), None),
         ("two of three gone: no quorum to decide", world(&[1, 2, 3], &[(1, 0), (2, 60), (3, 60), (4, 0)]), None),
         (
@@ -97,25 +97,33 @@ fn a_voter_that_is_gone_for_long_is_replaced_if_a_learner_lives() {
 }
 
 #[test]
-fn nodes_join_move_and_take_the_place_of_their_hosts_former_selves() {
+fn nodes_join_move_and_replace_the_old_nodes_of_their_hosts() {
     let three = || world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0)]);
     let wiped = |silence| world(&[1, 2, 3], &[(1, 0), (2, 0), (3, silence)]);
     let elsewhere = Member { addr: "10.9.9.9:1111".to_owned(), host: "h3".to_owned() };
     for (name, world, expected) in [
-        ("a new host", three().called(9, member("h9")), Some(Change::Add(9, member("h9")))),
-        ("a member that did not move", three().called(2, member("h2")), None),
-        ("a member with a new address", three().called(3, elsewhere.clone()), Some(Change::Move(3, elsewhere.clone()))),
-        ("wiped: same host, same address", wiped(1).called(9, member("h3")), Some(Change::Add(9, member("h3")))),
-        ("two living machines with one host id", three().called(9, elsewhere.clone()), None),
-        ("wiped and moved", wiped(5).called(9, elsewhere.clone()), Some(Change::Add(9, elsewhere))),
-        ("the leader's own host id", three().called(9, member("h1")), None),
+        ("a new host", three().with_join_request(9, member("h9")), Some(Change::Add(9, member("h9")))),
+        ("a member that did not move", three().with_join_request(2, member("h2")), None),
         (
-            "the new self takes over the vote",
+            "a member with a new address",
+            three().with_join_request(3, elsewhere.clone()),
+            Some(Change::Move(3, elsewhere.clone())),
+        ),
+        (
+            "wiped: same host, same address",
+            wiped(1).with_join_request(9, member("h3")),
+            Some(Change::Add(9, member("h3"))),
+        ),
+        ("two living machines with one host id", three().with_join_request(9, elsewhere.clone()), None),
+        ("wiped and moved", wiped(5).with_join_request(9, elsewhere.clone()), Some(Change::Add(9, elsewhere))),
+        ("the leader's own host id", three().with_join_request(9, member("h1")), None),
+        (
+            "the new node takes over the vote",
             world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 3), (9, 0)]).on(9, "h3"),
             voters(&[1, 2, 9]),
         ),
         (
-            "the new self is preferred to others",
+            "the new node is preferred to others",
             world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 3), (4, 0), (9, 0)]).on(9, "h3"),
             voters(&[1, 2, 9]),
         ),
@@ -125,12 +133,12 @@ fn nodes_join_move_and_take_the_place_of_their_hosts_former_selves() {
             None,
         ),
         (
-            "the new self takes over the vote at once where it has the address",
-            world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0), (9, 0)]).on(9, "h3").called(9, member("h3")),
+            "the new node takes over the vote at once where it has the address",
+            world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0), (9, 0)]).on(9, "h3").with_join_request(9, member("h3")),
             voters(&[1, 2, 9]),
         ),
         (
-            "the former self goes",
+            "the old node is removed",
             world(&[1, 2, 9], &[(1, 0), (2, 0), (3, 3), (9, 0)]).on(9, "h3"),
             Some(Change::Remove(3)),
         ),
@@ -140,7 +148,7 @@ fn nodes_join_move_and_take_the_place_of_their_hosts_former_selves() {
 }
 
 #[test]
-fn the_operators_word_counts() {
+fn pins_override_the_automatic_choice() {
     let four = || world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0), (4, 0)]);
     for (name, world, expected) in [
         ("promoted", four().pinned("h4", Pin::Voter), voters(&[1, 2, 3, 4])),

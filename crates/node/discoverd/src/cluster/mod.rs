@@ -1,9 +1,9 @@
-//! Which nodes make up the cluster: how one begins, how nodes find and join it, and who votes.
+//! Cluster membership: creating a cluster, joining it, and choosing the voters.
 
 mod bootstrap;
 mod join;
 mod membership;
-mod steward;
+mod reconciler;
 
-pub(crate) use join::{Roster, answer_announce, join};
-pub(crate) use steward::steward;
+pub(crate) use join::{JoinRequests, handle_announce, join};
+pub(crate) use reconciler::reconcile_membership;

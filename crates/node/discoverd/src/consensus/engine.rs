@@ -1,4 +1,4 @@
-//! One life of the Raft node, from opening its store to closing it.
+//! The Raft node, from opening its store to closing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,17 +13,17 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::log_store::{LogStore, encode};
-use super::machine::Machine;
 use super::network::{Network, Rpc, RpcReply};
-use super::open::{OpenError, Reopening, open};
-use super::writer::{Write, fact};
+use super::open::{OpenError, OpenMode, open};
+use super::state_machine::StateMachine;
+use super::writer::{Write, key};
 use super::{Member, Raft};
 use crate::config::Timing;
 use crate::peer::Transport;
 use crate::registry::{Command, Reply};
 use crate::replica::Replica;
 
-/// A write that is not decided by then is reported as lost.
+/// A write that is not committed by then is reported as lost.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,8 +31,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Entries between two snapshots, and those kept after one for followers that are behind.
 const SNAPSHOT_EVERY: u64 = 8192;
 const KEEP_LOGS: u64 = 10240;
-/// A learner so close behind may vote.
-const CAUGHT_UP: u64 = 64;
+/// A learner that lags by at most this many entries may become a voter.
+const MAX_PROMOTION_LAG: u64 = 64;
 
 /// The Raft node.
 pub(crate) struct Consensus {
@@ -40,34 +40,34 @@ pub(crate) struct Consensus {
     node: u64,
     /// Whether the store belonged to a cluster when it was opened: openraft's metrics say so only a moment later.
     was_member: bool,
-    /// Gone once closed.
+    /// `None` once closed.
     store: Mutex<Option<(LogStore, JoinHandle<()>)>>,
 }
 
-/// What the node knows of the cluster.
+/// The node's view of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConsensusView {
     pub(crate) node: u64,
     pub(crate) term: u64,
-    /// Whether the node takes itself for the leader; it may have been cut off.
-    pub(crate) leads: bool,
+    /// Whether the node believes that it leads. It may be partitioned.
+    pub(crate) is_leader: bool,
     pub(crate) leader: Option<u64>,
     pub(crate) members: BTreeMap<u64, Member>,
     pub(crate) voters: BTreeSet<u64>,
-    /// Those that voted before the change under way; the same as `voters` if there is none. Until it is done both sets
-    /// must agree to everything.
-    pub(crate) acting: BTreeSet<u64>,
+    /// The voters before the change in progress, or the same as `voters` if there is not a change. During a change,
+    /// both sets need a quorum (joint consensus).
+    pub(crate) old_voters: BTreeSet<u64>,
     /// A change to `voters` is under way.
     pub(crate) changing: bool,
     /// Whether the node's store belongs to a cluster.
     pub(crate) member: bool,
     /// On the leader: nodes that have (nearly) all of its log.
     pub(crate) caught_up: BTreeSet<u64>,
-    /// Why the node stopped for good.
+    /// The fatal error that stopped the node.
     pub(crate) failure: Option<String>,
 }
 
-/// Why a write was not decided.
+/// Why a write was not confirmed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
     /// Certainly not written.
@@ -84,24 +84,24 @@ pub(crate) enum WriteError {
 pub(crate) struct LinearizeError;
 
 impl ConsensusView {
-    /// Whether the node leads a cluster that has no other: then nothing changes by time alone.
+    /// Whether the node leads a single-node cluster, where no timeout can change its status.
     pub(crate) fn is_alone(&self) -> bool {
-        self.leads && !self.changing && self.members.len() == 1
+        self.is_leader && !self.changing && self.members.len() == 1
     }
 }
 
 impl Consensus {
     pub(crate) async fn open(
         path: &Path,
-        reopening: Reopening,
+        mode: OpenMode,
         timing: &Timing,
         replica: Arc<Replica>,
         transport: Transport,
     ) -> Result<Arc<Self>, OpenError> {
         let owned = path.to_owned();
         let failed = |err| OpenError::Io { path: path.to_owned(), err };
-        let opened = tokio::task::spawn_blocking(move || open(&owned, reopening)).await;
-        let store = opened.map_err(|err| failed(std::io::Error::other(err.to_string())))??;
+        let opened = flynn_tasks::blocking(move || open(&owned, mode)).await;
+        let store = opened.map_err(failed)??;
         transport.set_node(store.node);
         let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let config = openraft::Config {
@@ -119,7 +119,7 @@ impl Consensus {
         let other = |text: String| failed(std::io::Error::other(text));
         let config = Arc::new(config.validate().map_err(|err| other(err.to_string()))?);
         let was_member = store.log.is_used().map_err(failed)?;
-        let machine = Machine::new(replica, store.log.clone()).map_err(failed)?;
+        let machine = StateMachine::new(replica, store.log.clone()).map_err(failed)?;
         let raft = Raft::new(store.node, config, Network { transport }, store.log.clone(), machine).await;
         let raft = raft.map_err(|err| other(err.to_string()))?;
         Ok(Arc::new(Self { raft, node: store.node, was_member, store: Mutex::new(Some((store.log, store.thread))) }))
@@ -129,8 +129,8 @@ impl Consensus {
         self.node
     }
 
-    /// Whatever of the view matters to others than the leader changes whenever this does. It ends with the node. All
-    /// metrics together change at every heartbeat.
+    /// Signals every change of the view that matters to followers, and closes when the node stops. The full metrics
+    /// would signal every heartbeat.
     pub(crate) fn changes(&self) -> watch::Receiver<impl Sized + use<>> {
         self.raft.server_metrics()
     }
@@ -140,16 +140,16 @@ impl Consensus {
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
         let last_log = metrics.last_log_index.unwrap_or(0);
-        let matched = |at: Option<u64>| at.is_some_and(|at| at + CAUGHT_UP >= last_log);
+        let matched = |at: Option<u64>| at.is_some_and(|at| at + MAX_PROMOTION_LAG >= last_log);
         let caught_up = metrics.replication.iter().flatten();
         ConsensusView {
             node: self.node,
             term: metrics.current_term,
-            leads: metrics.state == ServerState::Leader,
+            is_leader: metrics.state == ServerState::Leader,
             leader: metrics.current_leader,
             members: membership.nodes().map(|(id, member)| (*id, member.clone())).collect(),
             voters: membership.get_joint_config().last().cloned().unwrap_or_default(),
-            acting: membership.get_joint_config().first().cloned().unwrap_or_default(),
+            old_voters: membership.get_joint_config().first().cloned().unwrap_or_default(),
             changing: membership.get_joint_config().len() > 1,
             member: self.was_member || metrics.last_log_index.is_some() || metrics.snapshot.is_some(),
             caught_up: caught_up.filter(|(_, at)| matched(at.map(|l| l.index))).map(|(id, _)| *id).collect(),
@@ -170,7 +170,7 @@ impl Consensus {
         }
     }
 
-    /// Writes, and gives the index and the state machine's answer. Only on the leader.
+    /// Commits a command and returns its index and the state machine's reply. Fails on a follower.
     pub(crate) async fn write(&self, command: Command) -> Result<(u64, Reply), WriteError> {
         if self.raft.metrics().borrow().state != ServerState::Leader {
             return Err(WriteError::NotLeader);
@@ -189,7 +189,7 @@ impl Consensus {
         }
     }
 
-    /// The index that a linearizable read must see. Only on the leader.
+    /// Returns the index that a linearizable read must see. Fails on a follower.
     pub(crate) async fn read_index(&self) -> Result<u64, LinearizeError> {
         match tokio::time::timeout(READ_TIMEOUT, self.raft.get_read_log_id()).await {
             Ok(Ok((read, _))) => Ok(read.map_or(0, |l| l.index)),
@@ -197,7 +197,7 @@ impl Consensus {
         }
     }
 
-    /// Answers another node's Raft message.
+    /// Handles another node's Raft message.
     pub(crate) async fn serve(&self, rpc: Rpc) -> RpcReply {
         match rpc {
             Rpc::Append(request) => RpcReply::Append(self.raft.append_entries(request).await),
@@ -232,37 +232,38 @@ impl Consensus {
         }
     }
 
-    /// Addresses of nodes, remembered over restarts.
-    pub(crate) fn remembered_peers(&self) -> BTreeSet<SocketAddr> {
+    /// Returns the peer addresses that are saved in the store.
+    pub(crate) fn saved_peers(&self) -> BTreeSet<SocketAddr> {
         let store = self.store.lock();
-        let found = store.as_ref().and_then(|(log, _)| log.fact(fact::PEERS).ok().flatten());
-        found.unwrap_or_default()
+        let peers = store.as_ref().and_then(|(log, _)| log.metadata(key::PEERS).ok().flatten());
+        peers.unwrap_or_default()
     }
 
-    pub(crate) async fn remember_peers(&self, peers: &BTreeSet<SocketAddr>) -> std::io::Result<()> {
+    pub(crate) async fn save_peers(&self, peers: &BTreeSet<SocketAddr>) -> std::io::Result<()> {
         let bytes = encode(peers)?;
         let writer = {
             let store = self.store.lock();
             store.as_ref().map(|(log, _)| log.writer.clone())
         };
         match writer {
-            Some(writer) => writer.write(vec![Write::Fact(fact::PEERS, bytes)]).await,
+            Some(writer) => writer.write(vec![Write::Metadata(key::PEERS, bytes)]).await,
             None => Ok(()),
         }
     }
 
-    /// Ends the node, writes what is queued, and closes the file. Says what is to be done before it is opened again.
-    pub(crate) async fn close(&self) -> Reopening {
+    /// Stops the node, flushes queued writes, and closes the file. Returns how it must be opened next time.
+    pub(crate) async fn close(&self) -> OpenMode {
         if let Err(err) = self.raft.shutdown().await {
-            tracing::warn!(%err, "the raft core ended badly");
+            tracing::warn!(%err, "the raft core did not shut down cleanly");
         }
         let store = self.store.lock().take();
-        let Some((log, thread)) = store else { return Reopening::AsItIs };
-        let (database, reopening) = (log.database.clone(), Reopening::after(log.writer.failure()));
+        let Some((log, thread)) = store else { return OpenMode::InPlace };
+        let database = log.database.clone();
+        let mode = OpenMode::after(log.writer.failure());
         drop(log);
         let closed = async {
-            // the writer ends when the last task of openraft has let go of it
-            let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+            // The writer thread exits when openraft's last task drops its handle.
+            let _ = flynn_tasks::blocking(move || thread.join()).await;
             while Arc::strong_count(&database) > 1 {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
@@ -271,7 +272,7 @@ impl Consensus {
         if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
             tracing::error!("the store is still in use and stays open");
         }
-        reopening
+        mode
     }
 }
 

@@ -13,7 +13,7 @@ use redb::{Database, ReadableDatabase, ReadableTable};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::writer::{Done, LOG, Write, Writer, fact, read_fact, to_io};
+use super::writer::{Completion, LOG, Write, Writer, key, read_metadata, to_io};
 use super::{Entry, StorageError, TypeConfig};
 
 /// One message of replication carries at most this many bytes of entries (and at least one entry).
@@ -26,7 +26,7 @@ pub(super) struct LogStore {
     unflushed: Unflushed,
 }
 
-/// Appended entries that are on their way to the disk; they must be readable already.
+/// Appended entries that are not on disk yet. openraft requires that they can be read already.
 #[derive(Clone, Default)]
 pub(super) struct Unflushed(Arc<Mutex<BTreeMap<u64, Entry>>>);
 
@@ -48,14 +48,14 @@ impl LogStore {
         Self { database, writer, unflushed }
     }
 
-    pub(super) fn fact<T: DeserializeOwned>(&self, name: &'static str) -> io::Result<Option<T>> {
-        read_fact(&self.database, name)?.map(|bytes| decode(&bytes)).transpose()
+    pub(super) fn metadata<T: DeserializeOwned>(&self, name: &'static str) -> io::Result<Option<T>> {
+        read_metadata(&self.database, name)?.map(|bytes| decode(&bytes)).transpose()
     }
 
     /// Whether the store belongs to a cluster: it has seen an entry, a snapshot or a vote.
     pub(super) fn is_used(&self) -> io::Result<bool> {
-        for name in [fact::VOTE, fact::SNAPSHOT_META, fact::PURGED] {
-            if read_fact(&self.database, name)?.is_some() {
+        for name in [key::VOTE, key::SNAPSHOT_META, key::PURGED] {
+            if read_metadata(&self.database, name)?.is_some() {
                 return Ok(true);
             }
         }
@@ -70,7 +70,7 @@ impl LogStore {
             self.unflushed.lock().range(range).map(|(index, entry)| (*index, entry.clone())).collect();
         let transaction = self.database.begin_read().map_err(to_io)?;
         let log = transaction.open_table(LOG).map_err(to_io)?;
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         let mut bytes = 0;
         for item in log.range(range).map_err(to_io)? {
             let (index, value) = item.map_err(to_io)?;
@@ -78,14 +78,14 @@ impl LogStore {
                 break; // what is queued supersedes what is on disk from here on
             }
             bytes += value.value().len();
-            found.push(decode(value.value())?);
+            entries.push(decode(value.value())?);
             if bytes > limit_bytes {
-                return Ok(found);
+                return Ok(entries);
             }
         }
-        let next = found.last().map(|e: &Entry| e.log_id.index + 1);
-        found.extend(queued.into_values().filter(|e| next.is_none_or(|n| e.log_id.index >= n)));
-        Ok(found)
+        let next = entries.last().map(|e: &Entry| e.log_id.index + 1);
+        entries.extend(queued.into_values().filter(|e| next.is_none_or(|n| e.log_id.index >= n)));
+        Ok(entries)
     }
 }
 
@@ -107,7 +107,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
         let read = || -> io::Result<_> {
-            let last_purged_log_id: Option<LogId<u64>> = self.fact(fact::PURGED)?;
+            let last_purged_log_id: Option<LogId<u64>> = self.metadata(key::PURGED)?;
             let queued = self.unflushed.lock().last_key_value().map(|(_, e)| e.log_id);
             let transaction = self.database.begin_read().map_err(to_io)?;
             let log = transaction.open_table(LOG).map_err(to_io)?;
@@ -126,22 +126,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError> {
         let bytes = encode(vote).map_err(|e| StorageIOError::write_vote(&e))?;
-        self.writer.write(vec![Write::Fact(fact::VOTE, bytes)]).await.map_err(|e| StorageIOError::write_vote(&e).into())
+        self.writer
+            .write(vec![Write::Metadata(key::VOTE, bytes)])
+            .await
+            .map_err(|e| StorageIOError::write_vote(&e).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError> {
-        self.fact(fact::VOTE).map_err(|e| StorageIOError::read_vote(&e).into())
+        self.metadata(key::VOTE).map_err(|e| StorageIOError::read_vote(&e).into())
     }
 
     /// Not synced by itself: after a crash the node knows a slightly older commit, which is true as well.
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError> {
         let bytes = encode(&committed).map_err(write_logs)?;
-        self.writer.submit(vec![Write::Fact(fact::COMMITTED, bytes)], Done::Lazy);
+        self.writer.submit(vec![Write::Metadata(key::COMMITTED, bytes)], Completion::Lazy);
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, StorageError> {
-        Ok(self.fact::<Option<LogId<u64>>>(fact::COMMITTED).map_err(read_logs)?.flatten())
+        Ok(self.metadata::<Option<LogId<u64>>>(key::COMMITTED).map_err(read_logs)?.flatten())
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
@@ -157,7 +160,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 queue.insert(entry.log_id.index, entry);
             }
         }
-        self.writer.submit(vec![Write::Append(encoded)], Done::Flushed(callback));
+        self.writer.submit(vec![Write::Append(encoded)], Completion::Flushed(callback));
         Ok(())
     }
 
@@ -170,7 +173,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<(), StorageError> {
         let bytes = encode(&log_id).map_err(write_logs)?;
-        self.writer.write(vec![Write::Fact(fact::PURGED, bytes), Write::Purge(log_id.index)]).await.map_err(write_logs)
+        self.writer
+            .write(vec![Write::Metadata(key::PURGED, bytes), Write::Purge(log_id.index)])
+            .await
+            .map_err(write_logs)
     }
 }
 

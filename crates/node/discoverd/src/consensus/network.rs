@@ -1,4 +1,4 @@
-//! The Raft messages' way to other nodes, and what openraft wants to know about it.
+//! Implements openraft's network traits on top of the peer transport.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Member, TypeConfig};
 use crate::peer::{CallError, Message, Reply, Transport};
 
-/// A Raft message; what is inside is between the adapters of two nodes.
+/// A Raft message. Only this adapter reads its content.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Rpc {
     Append(AppendEntriesRequest<TypeConfig>),
@@ -23,7 +23,7 @@ pub(crate) enum Rpc {
     Snapshot(InstallSnapshotRequest<TypeConfig>),
 }
 
-/// The answer to a Raft message.
+/// The reply to a Raft message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RpcReply {
     Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
@@ -33,7 +33,7 @@ pub(crate) enum RpcReply {
 
 impl Rpc {
     /// Whether the sender claims to lead.
-    pub(crate) fn comes_from_a_leader(&self) -> bool {
+    pub(crate) fn is_from_leader(&self) -> bool {
         match self {
             Self::Append(_) | Self::Snapshot(_) => true,
             Self::Vote(_) => false,
@@ -52,71 +52,79 @@ impl RpcReply {
     }
 }
 
-/// How long a stream to a node that cannot be reached rests.
+/// How long replication to an unreachable node pauses.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Makes streams to other nodes.
+/// Creates a client for each peer.
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) transport: Transport,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Line;
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, target: u64, node: &Member) -> Line {
-        Line { target, addr: node.addr.parse().ok(), transport: self.transport.clone(), silence: Silence::default() }
+    async fn new_client(&mut self, target: u64, node: &Member) -> RaftClient {
+        RaftClient {
+            target,
+            addr: node.addr.parse().ok(),
+            transport: self.transport.clone(),
+            outage: Outage::default(),
+        }
     }
 }
 
-/// The way to one node.
-pub(super) struct Line {
+/// Sends Raft messages to one peer.
+pub(super) struct RaftClient {
     target: u64,
     /// Its address in the membership.
     addr: Option<SocketAddr>,
     transport: Transport,
-    silence: Silence,
+    outage: Outage,
 }
 
-/// How long a node has not followed, while it does not.
+/// Tracks how long replication to a peer has been failing.
 #[derive(Default)]
-struct Silence {
+struct Outage {
     since: Option<Instant>,
-    /// Whether the log knows.
-    told: bool,
+    is_logged: bool,
 }
 
-/// Longest silence of which the log is not told.
+/// Shorter outages are not logged.
 const OUTAGE_LOG_THRESHOLD: Duration = Duration::from_secs(1);
 
-type Failed<E> = RPCError<u64, Member, RaftError<u64, E>>;
+type RpcFailure<E> = RPCError<u64, Member, RaftError<u64, E>>;
 
-impl Line {
+impl RaftClient {
     fn addr(&self) -> Option<SocketAddr> {
         self.transport.contacts().addr(self.target).or(self.addr)
     }
 
-    /// Tells the log once that the node does not follow, and once that it does again.
-    fn note(&mut self, failure: Option<&dyn Display>) {
-        match (failure, self.silence.since) {
+    /// Logs once when replication starts to fail, and once when it recovers.
+    fn log_outage(&mut self, failure: Option<&dyn Display>) {
+        match (failure, self.outage.since) {
             (None, None) => {}
             (None, Some(since)) => {
-                if self.silence.told {
-                    tracing::info!(node = self.target, addr = ?self.addr(), after = ?since.elapsed(), "a node follows again");
+                if self.outage.is_logged {
+                    tracing::info!(node = self.target, addr = ?self.addr(), after = ?since.elapsed(), "replication to a node has recovered");
                 }
-                self.silence = Silence::default();
+                self.outage = Outage::default();
             }
-            (Some(_), None) => self.silence.since = Some(Instant::now()),
+            (Some(_), None) => self.outage.since = Some(Instant::now()),
             (Some(err), Some(since)) => {
-                if !self.silence.told && since.elapsed() >= OUTAGE_LOG_THRESHOLD {
-                    tracing::warn!(node = self.target, addr = ?self.addr(), %err, "a node does not follow");
-                    self.silence.told = true;
+                if !self.outage.is_logged && since.elapsed() >= OUTAGE_LOG_THRESHOLD {
+                    tracing::warn!(node = self.target, addr = ?self.addr(), %err, "cannot replicate to a node");
+                    self.outage.is_logged = true;
                 }
             }
         }
     }
 
-    async fn send<E: std::error::Error + 'static>(&self, rpc: Rpc, option: &RPCOption) -> Result<RpcReply, Failed<E>> {
+    async fn send<E: std::error::Error + 'static>(
+        &self,
+        rpc: Rpc,
+        option: &RPCOption,
+    ) -> Result<RpcReply, RpcFailure<E>> {
         let Some(addr) = self.addr() else {
             let err = std::io::Error::new(std::io::ErrorKind::AddrNotAvailable, "the node has no address");
             return Err(RPCError::Unreachable(Unreachable::new(&err)));
@@ -124,7 +132,7 @@ impl Line {
         match self.transport.call(self.target, addr, Message::Raft(Box::new(rpc)), option.hard_ttl()).await {
             Ok(Reply::Raft(reply)) => Ok(*reply),
             Ok(_) => Err(RPCError::Network(unexpected())),
-            Err(err @ (CallError::Timeout { .. } | CallError::Answer { .. })) => {
+            Err(err @ (CallError::Timeout { .. } | CallError::BadResponse { .. })) => {
                 Err(RPCError::Network(NetworkError::new(&err)))
             }
             Err(err) => Err(RPCError::Unreachable(Unreachable::new(&err))),
@@ -133,18 +141,18 @@ impl Line {
 }
 
 fn unexpected() -> NetworkError {
-    NetworkError::new(&std::io::Error::new(std::io::ErrorKind::InvalidData, "not the answer to this message"))
+    NetworkError::new(&std::io::Error::new(std::io::ErrorKind::InvalidData, "the reply does not match the message"))
 }
 
-impl RaftNetwork<TypeConfig> for Line {
+impl RaftNetwork<TypeConfig> for RaftClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, Member, RaftError<u64>>> {
-        let answer = self.send(Rpc::Append(rpc), &option).await;
-        self.note(answer.as_ref().err().map(|err: &RPCError<_, _, RaftError<u64>>| err as &dyn Display));
-        match answer? {
+        let result = self.send(Rpc::Append(rpc), &option).await;
+        self.log_outage(result.as_ref().err().map(|err: &RPCError<_, _, RaftError<u64>>| err as &dyn Display));
+        match result? {
             RpcReply::Append(reply) => reply.map_err(|e| RPCError::RemoteError(RemoteError::new(self.target, e))),
             _ => Err(RPCError::Network(unexpected())),
         }
@@ -154,7 +162,7 @@ impl RaftNetwork<TypeConfig> for Line {
         &mut self,
         rpc: InstallSnapshotRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, Failed<InstallSnapshotError>> {
+    ) -> Result<InstallSnapshotResponse<u64>, RpcFailure<InstallSnapshotError>> {
         match self.send(Rpc::Snapshot(rpc), &option).await? {
             RpcReply::Snapshot(reply) => reply.map_err(|e| RPCError::RemoteError(RemoteError::new(self.target, e))),
             _ => Err(RPCError::Network(unexpected())),

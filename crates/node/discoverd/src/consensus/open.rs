@@ -11,12 +11,11 @@ use flynn_durable::AtomicFile;
 use redb::{Database, DatabaseError, Durability};
 
 use super::log_store::{LogStore, Unflushed, decode, encode};
-use super::writer::{FACTS, LOG, Writer, fact, read_fact, to_io};
+use super::writer::{LOG, METADATA, Writer, key, read_metadata, to_io};
 
 /// Version of the tables.
 const FORMAT: u32 = 1;
-/// Of the store that are copied at once.
-const COPIED_BYTES: usize = 1 << 20;
+const COPY_BUFFER_BYTES: usize = 1 << 20;
 /// The store is small; most of redb's default cache of 1 GiB would only be copies of dead pages.
 const CACHE_BYTES: usize = 32 << 20;
 
@@ -36,7 +35,7 @@ pub(crate) enum OpenError {
         #[source]
         err: io::Error,
     },
-    /// Another process has it; it may be about to end.
+    /// Another process holds the lock; it may be about to exit.
     #[error("{} is in use by another process", path.display())]
     InUse { path: PathBuf },
     #[error("{} has format {found}, this program knows {FORMAT}", path.display())]
@@ -45,32 +44,32 @@ pub(crate) enum OpenError {
 
 /// How a store is opened after its last use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reopening {
-    AsItIs,
-    /// Its last write failed: what the kernel shows of it may not be on disk, and a later sync would not tell. It is
-    /// written anew before anything in it counts.
-    Anew,
+pub(crate) enum OpenMode {
+    InPlace,
+    /// The last write failed. The page cache may hold data that is not on disk, and a later sync would not report that.
+    /// So the file is rewritten before it is trusted.
+    Rewrite,
 }
 
-impl Reopening {
-    /// After that error. A full disk lost nothing that was on it, and has no room for a copy.
+impl OpenMode {
+    /// Chooses the mode after a write error. A full disk has lost no data, and has no room for a copy.
     pub(super) fn after(failure: Option<io::ErrorKind>) -> Self {
         match failure {
-            None | Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => Self::AsItIs,
-            Some(_) => Self::Anew,
+            None | Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => Self::InPlace,
+            Some(_) => Self::Rewrite,
         }
     }
 }
 
-/// Opens or makes the store. One that is damaged is moved aside: the node then returns under a new id, because one that
-/// forgot its votes must not vote again as itself. Blocks.
-pub(super) fn open(path: &Path, reopening: Reopening) -> Result<Store, OpenError> {
+/// Opens or creates the store. A damaged one is moved aside, and the node gets a new id, because a node that forgot its
+/// votes must not vote again under the old id. Blocks.
+pub(super) fn open(path: &Path, mode: OpenMode) -> Result<Store, OpenError> {
     let failed = |err| OpenError::Io { path: path.to_owned(), err };
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent).map_err(failed)?;
     }
-    if reopening == Reopening::Anew {
-        write_anew(path).map_err(failed)?;
+    if mode == OpenMode::Rewrite {
+        rewrite(path).map_err(failed)?;
     }
     let database = match open_database(path)? {
         Some(database) => database,
@@ -87,7 +86,7 @@ pub(super) fn open(path: &Path, reopening: Reopening) -> Result<Store, OpenError
     Ok(Store { log: LogStore::new(database, writer, unflushed), node, thread })
 }
 
-/// `None` when the file is damaged.
+/// Returns `None` if the file is damaged.
 fn open_database(path: &Path) -> Result<Option<Database>, OpenError> {
     // redb may panic on files that were torn by a loss of power
     let opened = catch_unwind(AssertUnwindSafe(|| Database::builder().set_cache_size(CACHE_BYTES).create(path)));
@@ -112,14 +111,14 @@ fn open_database(path: &Path) -> Result<Option<Database>, OpenError> {
 }
 
 /// Replaces the file by a copy that is on disk.
-fn write_anew(path: &Path) -> io::Result<()> {
+fn rewrite(path: &Path) -> io::Result<()> {
     AtomicFile::new(path).write_with(|file| copy(path, file))
 }
 
-/// Reads and writes: a clone of a block that was never written would be no better than that.
+/// Copies by reading and writing, because a reflink would share the blocks that were never written.
 fn copy(from: &Path, to: &mut File) -> io::Result<()> {
     let mut from = File::open(from)?;
-    let mut buffer = vec![0; COPIED_BYTES];
+    let mut buffer = vec![0; COPY_BUFFER_BYTES];
     loop {
         match from.read(&mut buffer)? {
             0 => return Ok(()),
@@ -135,30 +134,30 @@ fn move_aside(path: &Path) -> io::Result<()> {
     std::fs::rename(path, aside)
 }
 
-/// Makes the tables, checks the format, and gives the node's id, a new one in a new store.
+/// Creates the tables, checks the format, and returns the node's id. A new store gets a new id.
 fn prepare(database: &Database, path: &Path) -> Result<u64, OpenError> {
     let work = || -> io::Result<Result<u64, u32>> {
         let mut transaction = database.begin_write().map_err(to_io)?;
         transaction.set_durability(Durability::Immediate).map_err(to_io)?;
         {
             transaction.open_table(LOG).map_err(to_io)?;
-            transaction.open_table(FACTS).map_err(to_io)?;
+            transaction.open_table(METADATA).map_err(to_io)?;
         }
         transaction.commit().map_err(to_io)?;
-        if let Some(found) = read_fact(database, fact::FORMAT)?.map(|b| decode::<u32>(&b)).transpose()?
+        if let Some(found) = read_metadata(database, key::FORMAT)?.map(|b| decode::<u32>(&b)).transpose()?
             && found > FORMAT
         {
             return Ok(Err(found));
         }
-        if let Some(node) = read_fact(database, fact::NODE_ID)?.map(|b| decode::<u64>(&b)).transpose()? {
+        if let Some(node) = read_metadata(database, key::NODE_ID)?.map(|b| decode::<u64>(&b)).transpose()? {
             return Ok(Ok(node));
         }
         let node = rand::random_range(1..=u64::MAX);
         let transaction = database.begin_write().map_err(to_io)?;
         {
-            let mut facts = transaction.open_table(FACTS).map_err(to_io)?;
-            facts.insert(fact::FORMAT, encode(&FORMAT)?.as_slice()).map_err(to_io)?;
-            facts.insert(fact::NODE_ID, encode(&node)?.as_slice()).map_err(to_io)?;
+            let mut table = transaction.open_table(METADATA).map_err(to_io)?;
+            table.insert(key::FORMAT, encode(&FORMAT)?.as_slice()).map_err(to_io)?;
+            table.insert(key::NODE_ID, encode(&node)?.as_slice()).map_err(to_io)?;
         }
         transaction.commit().map_err(to_io)?;
         Ok(Ok(node))
@@ -176,27 +175,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_whose_disk_failed_is_written_anew_unless_the_disk_is_full() {
+    fn a_store_whose_disk_failed_is_rewritten_unless_the_disk_is_full() {
         for (failure, expected) in [
-            (None, Reopening::AsItIs),
-            (Some(io::ErrorKind::StorageFull), Reopening::AsItIs),
-            (Some(io::ErrorKind::Other), Reopening::Anew),
+            (None, OpenMode::InPlace),
+            (Some(io::ErrorKind::StorageFull), OpenMode::InPlace),
+            (Some(io::ErrorKind::Other), OpenMode::Rewrite),
         ] {
-            assert_eq!(Reopening::after(failure), expected, "{failure:?}");
+            assert_eq!(OpenMode::after(failure), expected, "{failure:?}");
         }
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("store.redb");
-        let reopened = |reopening| {
-            let store = open(&path, reopening).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("store.redb");
+        let reopened = |mode| {
+            let store = open(&path, mode).unwrap();
             let node = store.node;
             drop(store.log);
             store.thread.join().unwrap();
             (node, std::fs::metadata(&path).unwrap().ino())
         };
-        let (node, inode) = reopened(Reopening::AsItIs);
-        assert_eq!(reopened(Reopening::AsItIs), (node, inode));
-        let (same, another) = reopened(Reopening::Anew);
+        let (node, inode) = reopened(OpenMode::InPlace);
+        assert_eq!(reopened(OpenMode::InPlace), (node, inode));
+        let (same, another) = reopened(OpenMode::Rewrite);
         assert!(same == node && another != inode, "another file with the same content");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing is left");
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "nothing is left");
     }
 }

@@ -1,5 +1,5 @@
-//! The one thread that writes the store: it takes what has queued up, puts it into one transaction, syncs once, and then
-//! tells everybody.
+//! The only thread that writes the store. It commits all queued writes in one transaction, syncs once, and then
+//! notifies the callers.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -14,9 +14,9 @@ use super::TypeConfig;
 /// Log entries (JSON) by index.
 pub(super) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 /// Everything else (JSON, or a snapshot's bytes) by name.
-pub(super) const FACTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("facts");
+pub(super) const METADATA: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("facts");
 
-pub(super) mod fact {
+pub(super) mod key {
     pub(in crate::consensus) const FORMAT: &str = "format";
     pub(in crate::consensus) const NODE_ID: &str = "node_id";
     pub(in crate::consensus) const VOTE: &str = "vote";
@@ -28,8 +28,8 @@ pub(super) mod fact {
     pub(in crate::consensus) const PEERS: &str = "peers";
 }
 
-/// Writes taken together in one transaction at most.
-const BATCH: usize = 256;
+/// The most jobs in one transaction.
+const MAX_BATCH_SIZE: usize = 256;
 
 /// One write.
 pub(super) enum Write {
@@ -38,23 +38,23 @@ pub(super) enum Write {
     Truncate(u64),
     /// Removes entries up to this index.
     Purge(u64),
-    Fact(&'static str, Vec<u8>),
+    Metadata(&'static str, Vec<u8>),
 }
 
-/// Who hears of the outcome.
-pub(super) enum Done {
+/// How the outcome of a write is reported.
+pub(super) enum Completion {
     Flushed(LogFlushed<TypeConfig>),
     Reply(oneshot::Sender<io::Result<()>>),
-    /// Nobody; it may wait for the next sync.
+    /// It is not reported, and the write may wait for the next sync.
     Lazy,
 }
 
 struct Job {
     writes: Vec<Write>,
-    done: Done,
+    completion: Completion,
 }
 
-/// Hands writes to the thread. Clones share it; it ends, after writing everything, when the last one is gone.
+/// Queues writes for the thread. When the last clone is dropped, the thread finishes the queue and exits.
 #[derive(Clone)]
 pub(super) struct Writer {
     jobs: mpsc::UnboundedSender<Job>,
@@ -79,7 +79,7 @@ impl Failure {
 }
 
 impl Writer {
-    /// Starts the thread. `flushed` is called with the number of appended entries after each sync.
+    /// Starts the thread. `flushed` is called with the indexes of the appended entries after each sync.
     pub(super) fn start(
         database: Arc<Database>,
         flushed: impl Fn(&[u64]) + Send + 'static,
@@ -88,29 +88,29 @@ impl Writer {
         // the entries in flight; lazy writes are one per applied batch.
         let (jobs, queue) = mpsc::unbounded_channel();
         let failed = Arc::new(OnceLock::new());
-        let told = Arc::clone(&failed);
+        let thread_failed = Arc::clone(&failed);
         let thread = std::thread::Builder::new()
             .name("discoverd-store".to_owned())
-            .spawn(move || write_all(&database, queue, &told, flushed))?;
+            .spawn(move || write_all(&database, queue, &thread_failed, flushed))?;
         Ok((Self { jobs, failed }, thread))
     }
 
-    /// The error that ended the writing, if one did.
+    /// Returns the error that stopped the writer, if any.
     pub(super) fn failure(&self) -> Option<io::ErrorKind> {
         self.failed.get().map(|failure| failure.kind)
     }
 
-    pub(super) fn submit(&self, writes: Vec<Write>, done: Done) {
-        if let Err(mpsc::error::SendError(job)) = self.jobs.send(Job { writes, done }) {
-            finish(job.done, Err(io::Error::other("the store's writer has ended")));
+    pub(super) fn submit(&self, writes: Vec<Write>, completion: Completion) {
+        if let Err(mpsc::error::SendError(job)) = self.jobs.send(Job { writes, completion }) {
+            finish(job.completion, Err(io::Error::other("the store's writer has stopped")));
         }
     }
 
     /// Writes and waits until it is on disk.
     pub(super) async fn write(&self, writes: Vec<Write>) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        self.submit(writes, Done::Reply(sender));
-        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the store's writer has ended")))
+        self.submit(writes, Completion::Reply(sender));
+        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the store's writer has stopped")))
     }
 }
 
@@ -122,7 +122,7 @@ fn write_all(
 ) {
     while let Some(first) = queue.blocking_recv() {
         let mut jobs = vec![first];
-        while jobs.len() < BATCH
+        while jobs.len() < MAX_BATCH_SIZE
             && let Ok(job) = queue.try_recv()
         {
             jobs.push(job);
@@ -137,16 +137,16 @@ fn write_all(
             flushed(&appended);
         }
         for job in jobs {
-            finish(job.done, failed.get().map_or(Ok(()), |failure| Err(failure.error())));
+            finish(job.completion, failed.get().map_or(Ok(()), |failure| Err(failure.error())));
         }
     }
 }
 
-fn finish(done: Done, outcome: io::Result<()>) {
-    match done {
-        Done::Flushed(callback) => callback.log_io_completed(outcome),
-        Done::Reply(sender) => drop(sender.send(outcome)),
-        Done::Lazy => {}
+fn finish(completion: Completion, outcome: io::Result<()>) {
+    match completion {
+        Completion::Flushed(callback) => callback.log_io_completed(outcome),
+        Completion::Reply(sender) => drop(sender.send(outcome)),
+        Completion::Lazy => {}
     }
 }
 
@@ -161,11 +161,11 @@ impl Job {
 
 fn commit(database: &Database, jobs: &[Job]) -> io::Result<()> {
     let mut transaction = database.begin_write().map_err(to_io)?;
-    let lazy = jobs.iter().all(|j| matches!(j.done, Done::Lazy));
+    let lazy = jobs.iter().all(|j| matches!(j.completion, Completion::Lazy));
     transaction.set_durability(if lazy { Durability::None } else { Durability::Immediate }).map_err(to_io)?;
     {
         let mut log = transaction.open_table(LOG).map_err(to_io)?;
-        let mut facts = transaction.open_table(FACTS).map_err(to_io)?;
+        let mut table = transaction.open_table(METADATA).map_err(to_io)?;
         for write in jobs.iter().flat_map(|j| &j.writes) {
             match write {
                 Write::Append(entries) => {
@@ -175,21 +175,21 @@ fn commit(database: &Database, jobs: &[Job]) -> io::Result<()> {
                 }
                 Write::Truncate(from) => log.retain_in(*from.., |_, _| false).map_err(to_io)?,
                 Write::Purge(to) => log.retain_in(..=*to, |_, _| false).map_err(to_io)?,
-                Write::Fact(name, bytes) => drop(facts.insert(*name, bytes.as_slice()).map_err(to_io)?),
+                Write::Metadata(name, bytes) => drop(table.insert(*name, bytes.as_slice()).map_err(to_io)?),
             }
         }
     }
     transaction.commit().map_err(to_io)
 }
 
-/// Reads one fact.
-pub(super) fn read_fact(database: &Database, name: &str) -> io::Result<Option<Vec<u8>>> {
+/// Reads one value of the metadata table.
+pub(super) fn read_metadata(database: &Database, name: &str) -> io::Result<Option<Vec<u8>>> {
     let transaction = database.begin_read().map_err(to_io)?;
-    let facts = transaction.open_table(FACTS).map_err(to_io)?;
-    Ok(facts.get(name).map_err(to_io)?.map(|v| v.value().to_vec()))
+    let table = transaction.open_table(METADATA).map_err(to_io)?;
+    Ok(table.get(name).map_err(to_io)?.map(|v| v.value().to_vec()))
 }
 
-/// An I/O error keeps its kind (a full disk must be told from a damaged file).
+/// Converts a redb error. I/O errors keep their kind, to distinguish a full disk from a damaged file.
 pub(super) fn to_io(error: impl Into<redb::Error>) -> io::Error {
     match error.into() {
         redb::Error::Io(error) => error,

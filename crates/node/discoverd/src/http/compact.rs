@@ -4,7 +4,8 @@
 /// `json` must be valid.
 pub(super) fn compact(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
-    let (mut in_string, mut escaped) = (false, false);
+    let mut in_string = false;
+    let mut escaped = false;
     for c in json.chars() {
         if !in_string && c.is_ascii_whitespace() {
             continue;
@@ -37,16 +38,16 @@ mod tests {
 
     #[test]
     fn metadata_is_stored_as_go_stores_it() {
-        for (given, stored) in [
+        for (input, stored) in [
             (r#"{"b" : "<x>", "a":[1, 2]}"#, r#"{"b":"\u003cx\u003e","a":[1,2]}"#),
             (r#" "a \" b \\" "#, r#""a \" b \\""#),
             ("{ }", "{}"),
             ("\"\u{2028}&\"", r#""\u2028\u0026""#),
             (" null\n", "null"),
         ] {
-            assert_eq!(compact(given), stored);
+            assert_eq!(compact(input), stored);
             let (a, b): (serde_json::Value, serde_json::Value) =
-                (serde_json::from_str(given).unwrap(), serde_json::from_str(stored).unwrap());
+                (serde_json::from_str(input).unwrap(), serde_json::from_str(stored).unwrap());
             assert_eq!(a, b);
         }
     }

@@ -1,13 +1,13 @@
 //! The HTTP API on port 1111.
 
-mod answer;
 mod body;
+mod caller;
 mod compact;
 mod raft;
+mod response;
 mod route;
 mod server;
 mod services;
 mod stream;
-mod visitor;
 
 pub(crate) use server::serve;

@@ -8,41 +8,41 @@ use flynn_types::error::ApiError;
 use http::Request;
 use hyper::body::Incoming;
 
-use super::answer::{self, Answer};
 use super::body;
-use super::server::Exchange;
+use super::response::{self, ApiResult};
+use super::server::RequestContext;
 use super::services::write;
 use crate::node::{Node, Status};
 use crate::peer::{Announce, Envelope, Message};
 use crate::registry::{Command, Pin};
 use crate::runtime;
 
-/// A change of the voters that another node has to be part of is waited for this long, below the clients' 5 s.
+/// How long a request waits for a membership change. Below the clients' timeout of 5 s.
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a node may take to become a voter.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn message(exchange: &Exchange, request: Request<Incoming>) -> Answer {
+pub(super) async fn message(context: &RequestContext, request: Request<Incoming>) -> ApiResult {
     let bytes = body::read(request.into_body(), body::MAX_MESSAGE).await?;
     let envelope: Envelope = serde_json::from_slice(&bytes).map_err(|err| {
         tracing::warn!(%err, "a message of another node cannot be read");
         ApiError::syntax()
     })?;
-    answer::json(&exchange.node.answer(envelope).await)
+    response::json(&context.node.handle_message(envelope).await)
 }
 
-pub(super) fn leader(exchange: &Exchange) -> Answer {
-    let leader = exchange.node.leader();
+pub(super) fn leader(context: &RequestContext) -> ApiResult {
+    let leader = context.node.leader();
     let (_, addr) = leader.ok_or_else(|| ApiError::unavailable("discoverd: no known leader"))?;
-    answer::json(&RaftLeader { host: addr.to_string() })
+    response::json(&RaftLeader { host: addr.to_string() })
 }
 
-/// Addresses of the voters as the membership has them, sorted. A change shows when it is done.
+/// Returns the voters' addresses from the membership, sorted. A change appears once it is complete.
 pub(super) fn peers(node: &Node) -> Vec<String> {
     let status = node.status.borrow();
     let members = &status.view.members;
     let addr_of = |id: &u64| members.get(id)?.addr.parse().ok();
-    let mut addrs: Vec<SocketAddr> = status.view.acting.iter().filter_map(addr_of).collect();
+    let mut addrs: Vec<SocketAddr> = status.view.old_voters.iter().filter_map(addr_of).collect();
     addrs.sort();
     addrs.iter().map(ToString::to_string).collect()
 }
@@ -55,7 +55,7 @@ fn addr_of(node: &Node, status: &Status, id: u64) -> Option<SocketAddr> {
     node.contacts.addr(id).or_else(member)
 }
 
-/// Id and host of the member at this address.
+/// Returns the id and host of the member at this address.
 fn member_at(node: &Node, peer: &str) -> Option<(u64, String)> {
     let status = node.status.borrow();
     let mut members = status.view.members.iter();
@@ -63,8 +63,8 @@ fn member_at(node: &Node, peer: &str) -> Option<(u64, String)> {
     members.find(|(id, member)| member.addr == peer || here(**id)).map(|(id, member)| (*id, member.host.clone()))
 }
 
-pub(super) async fn add_peer(exchange: &Exchange, peer: &str) -> Answer {
-    let node = &exchange.node;
+pub(super) async fn add_peer(context: &RequestContext, peer: &str) -> ApiResult {
+    let node = &context.node;
     if member_at(node, peer).is_none() {
         invite(node, peer).await?;
     }
@@ -72,10 +72,10 @@ pub(super) async fn add_peer(exchange: &Exchange, peer: &str) -> Answer {
         return Err(ApiError::unavailable(format!("discoverd: the node at {peer} has not joined the cluster yet")));
     };
     if !node.status.borrow().view.voters.contains(&id) {
-        write(exchange, Command::Pin { host, pin: Some(Pin::Voter) }).await?;
-        await_voter(node, id, true, MEMBERSHIP_CHANGE_TIMEOUT).await?;
+        write(context, Command::Pin { host, pin: Some(Pin::Voter) }).await?;
+        wait_for_voter_status(node, id, true, MEMBERSHIP_CHANGE_TIMEOUT).await?;
     }
-    answer::json(&LastIndex { last_index: node.replica.applied_index() })
+    response::json(&LastIndex { last_index: node.replica.applied_index() })
 }
 
 /// Introduces this node to one that does not know the cluster, and waits until it has joined.
@@ -98,20 +98,20 @@ async fn invite(node: &Node, peer: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-pub(super) async fn remove_peer(exchange: &Exchange, peer: &str) -> Answer {
-    let node = &exchange.node;
+pub(super) async fn remove_peer(context: &RequestContext, peer: &str) -> ApiResult {
+    let node = &context.node;
     if node.leader().is_none() {
         return Err(ApiError::unavailable("discoverd: no known leader"));
     }
     if let Some((id, host)) = member_at(node, peer) {
-        stop_voting(exchange, id, host).await?;
+        demote_host(context, id, host).await?;
     }
-    Ok(answer::done())
+    Ok(response::empty())
 }
 
-/// Takes the vote from a host; on failure it keeps it.
-async fn stop_voting(exchange: &Exchange, id: u64, host: String) -> Result<(), ApiError> {
-    let node = &exchange.node;
+/// Demotes a host to a learner. On failure it stays a voter.
+async fn demote_host(context: &RequestContext, id: u64, host: String) -> Result<(), ApiError> {
+    let node = &context.node;
     let (votes, others) = {
         let status = node.status.borrow();
         (status.view.voters.contains(&id), status.view.voters.iter().any(|v| *v != id))
@@ -119,15 +119,15 @@ async fn stop_voting(exchange: &Exchange, id: u64, host: String) -> Result<(), A
     if votes && !others {
         return Err(ApiError::conflict("discoverd: the last peer cannot be removed"));
     }
-    write(exchange, Command::Pin { host: host.clone(), pin: Some(Pin::Learner) }).await?;
-    if let Err(err) = await_voter(node, id, false, MEMBERSHIP_CHANGE_TIMEOUT).await {
-        write(exchange, Command::Pin { host, pin: None }).await?;
+    write(context, Command::Pin { host: host.clone(), pin: Some(Pin::Learner) }).await?;
+    if let Err(err) = wait_for_voter_status(node, id, false, MEMBERSHIP_CHANGE_TIMEOUT).await {
+        write(context, Command::Pin { host, pin: None }).await?;
         return Err(err);
     }
     Ok(())
 }
 
-async fn await_voter(node: &Node, id: u64, votes: bool, limit: Duration) -> Result<(), ApiError> {
+async fn wait_for_voter_status(node: &Node, id: u64, votes: bool, limit: Duration) -> Result<(), ApiError> {
     let mut status = node.status.subscribe();
     let changed = status.wait_for(|s| s.view.voters.contains(&id) == votes && !s.view.changing);
     let in_time = tokio::time::timeout(limit, changed).await.is_ok();
@@ -139,29 +139,29 @@ async fn await_voter(node: &Node, id: u64, votes: bool, limit: Duration) -> Resu
     if in_time { Ok(()) } else { Err(ApiError::unavailable(text)) }
 }
 
-pub(super) async fn promote(exchange: &Exchange) -> Answer {
-    let node = &exchange.node;
+pub(super) async fn promote(context: &RequestContext) -> ApiResult {
+    let node = &context.node;
     let id = node.status.borrow().view.node;
     let votes = node.status.borrow().view.voters.contains(&id);
     if !votes {
-        write(exchange, Command::Pin { host: node.config.host_id.clone(), pin: Some(Pin::Voter) }).await?;
-        await_voter(node, id, true, PROMOTION_TIMEOUT).await?;
+        write(context, Command::Pin { host: node.config.host_id.clone(), pin: Some(Pin::Voter) }).await?;
+        wait_for_voter_status(node, id, true, PROMOTION_TIMEOUT).await?;
     }
-    Ok(answer::done())
+    Ok(response::empty())
 }
 
-pub(super) async fn demote(exchange: &Exchange) -> Answer {
-    let node = &exchange.node;
+pub(super) async fn demote(context: &RequestContext) -> ApiResult {
+    let node = &context.node;
     let id = node.status.borrow().view.node;
     let voted = node.status.borrow().view.voters.contains(&id);
-    stop_voting(exchange, id, node.config.host_id.clone()).await?;
+    demote_host(context, id, node.config.host_id.clone()).await?;
     if voted {
         node.replica.end_subscriptions();
     }
-    Ok(answer::done())
+    Ok(response::empty())
 }
 
-pub(super) async fn shutdown(exchange: &Exchange) -> Answer {
-    let last_index = runtime::end(&exchange.node).await;
-    answer::json(&LastIndex { last_index })
+pub(super) async fn shutdown(context: &RequestContext) -> ApiResult {
+    let last_index = runtime::shut_down(&context.node).await;
+    response::json(&LastIndex { last_index })
 }

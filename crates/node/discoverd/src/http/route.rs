@@ -1,8 +1,8 @@
-//! Which path means what. Pure.
+//! Maps methods and paths to routes. Pure.
 
 use http::Method;
 
-/// What a request is about.
+/// An endpoint of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Status,
@@ -28,17 +28,17 @@ pub(super) enum Route {
     Message,
 }
 
-/// What to do with a method and a path.
+/// The result of routing a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Routed {
+pub(super) enum RouteMatch {
     To(Route),
-    /// The path is meant to be this one.
+    /// Redirect to this normalized path.
     Redirect(String),
     NotFound,
 }
 
 impl Route {
-    /// The service that is changed.
+    /// Returns the service that the request modifies.
     pub(super) fn changed_service(&self) -> Option<&str> {
         match self {
             Self::AddService(service)
@@ -65,16 +65,16 @@ impl Route {
     }
 }
 
-pub(super) fn route(method: &Method, path: &str) -> Routed {
+pub(super) fn route(method: &Method, path: &str) -> RouteMatch {
     if let Some(route) = exact(method, path) {
-        return Routed::To(route);
+        return RouteMatch::To(route);
     }
-    let fixed = cleaned(path);
-    if fixed != path && exact(method, &fixed).is_some() { Routed::Redirect(fixed) } else { Routed::NotFound }
+    let fixed = normalize(path);
+    if fixed != path && exact(method, &fixed).is_some() { RouteMatch::Redirect(fixed) } else { RouteMatch::NotFound }
 }
 
-/// The path without doubled slashes, and with its fixed words in lower case.
-fn cleaned(path: &str) -> String {
+/// Returns the path without doubled slashes, and with its fixed words in lower case.
+fn normalize(path: &str) -> String {
     let trailing = path.len() > 1 && path.ends_with('/');
     let mut out = String::new();
     for (position, segment) in path.split('/').filter(|s| !s.is_empty()).enumerate() {
@@ -155,28 +155,28 @@ mod tests {
 
     #[test]
     fn paths_lead_where_gos_router_leads() {
-        let to = Routed::To;
-        let redirect = |path: &str| Routed::Redirect(path.to_owned());
+        let to = RouteMatch::To;
+        let redirect = |path: &str| RouteMatch::Redirect(path.to_owned());
         for (method, path, expected) in [
             ("GET", "/services", to(Route::Services)),
             ("GET", "/services/abc", to(Route::WatchService("abc".into()))),
             ("GET", "/services/ABC", to(Route::WatchService("ABC".into()))),
-            ("GET", "/services/abc/", Routed::NotFound),
-            ("GET", "/services/", Routed::NotFound),
-            ("POST", "/services/abc", Routed::NotFound),
-            ("HEAD", "/ping", Routed::NotFound),
+            ("GET", "/services/abc/", RouteMatch::NotFound),
+            ("GET", "/services/", RouteMatch::NotFound),
+            ("POST", "/services/abc", RouteMatch::NotFound),
+            ("HEAD", "/ping", RouteMatch::NotFound),
             ("GET", "/PING", redirect("/ping")),
             ("GET", "//services//ABC/META", redirect("/services/ABC/meta")),
             ("PUT", "/services/a/instances/x%2Fy", to(Route::PutInstance("a".into()))),
             ("DELETE", "/services/a/instances/x%2Fy", to(Route::RemoveInstance("a".into(), "x/y".into()))),
-            ("PUT", "/services/a/instances/", Routed::NotFound),
-            ("PUT", "/services/a%zz", Routed::NotFound),
+            ("PUT", "/services/a/instances/", RouteMatch::NotFound),
+            ("PUT", "/services/a%zz", RouteMatch::NotFound),
             ("DELETE", "/raft/peers/10.0.0.4:1111", to(Route::RemovePeer("10.0.0.4:1111".into()))),
             ("DELETE", "/raft/peers/http://10.0.0.4:1111", to(Route::RemovePeer("10.0.0.4:1111".into()))),
             ("DELETE", "/raft/peers/http:/10.0.0.4:1111", to(Route::RemovePeer("10.0.0.4:1111".into()))),
             ("PUT", "/raft/peers/http:%2F%2F10.0.0.4:1111", to(Route::AddPeer("10.0.0.4:1111".into()))),
-            ("DELETE", "/raft/peers/", Routed::NotFound),
-            ("GET", "*", Routed::NotFound),
+            ("DELETE", "/raft/peers/", RouteMatch::NotFound),
+            ("GET", "*", RouteMatch::NotFound),
         ] {
             assert_eq!(route(&method.parse().unwrap(), path), expected, "{method} {path}");
         }

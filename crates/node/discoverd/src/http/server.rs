@@ -17,51 +17,41 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::answer::{self, Answer, Body};
-use super::route::{Route, Routed, route};
-use super::visitor::Visitor;
+use super::caller::Caller;
+use super::response::{self, ApiResult, Body};
+use super::route::{Route, RouteMatch, route};
 use super::{raft, services};
 use crate::node::Node;
 
-/// A connection that says nothing at first is closed.
+/// A new connection that sends nothing for this long is closed.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest pause between two requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Pause after a failed accept, for example for want of descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_CONNECTIONS: usize = 16_384;
-/// Running requests may go on for this long after the end was asked for.
+/// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Serves a listener until the node ends.
+/// Serves a listener until the node shuts down.
 pub(crate) async fn serve(node: Arc<Node>, listener: TcpListener, stop: CancellationToken, tasks: TaskTracker) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let accepting = node.accepting.clone();
     loop {
-        let accepted = tokio::select! {
+        let (stream, peer, slot) = tokio::select! {
             () = stop.cancelled() => return,
             () = accepting.cancelled() => return,
-            accepted = accept(&listener, &slots) => accepted,
+            accepted = flynn_tasks::accept("discoverd", || accept_with_slot(&listener, &slots)) => accepted,
         };
-        match accepted {
-            Ok((stream, peer, slot)) => {
-                let connection = serve_connection(node.clone(), stream, peer, stop.clone(), tasks.clone());
-                tasks.spawn(async move {
-                    connection.await;
-                    drop(slot);
-                });
-            }
-            Err(err) => {
-                tracing::warn!(%err, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-            }
-        }
+        let connection = serve_connection(node.clone(), stream, peer, stop.clone(), tasks.clone());
+        tasks.spawn(async move {
+            connection.await;
+            drop(slot);
+        });
     }
 }
 
 type Accepted = (TcpStream, SocketAddr, tokio::sync::OwnedSemaphorePermit);
 
-async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Result<Accepted> {
+async fn accept_with_slot(listener: &TcpListener, slots: &Arc<Semaphore>) -> std::io::Result<Accepted> {
     let slot = slots.clone().acquire_owned().await.map_err(std::io::Error::other)?;
     let (stream, peer) = listener.accept().await?;
     Ok((stream, peer, slot))
@@ -75,46 +65,47 @@ async fn serve_connection(
     tasks: TaskTracker,
 ) {
     let Ok(local) = stream.local_addr() else { return };
-    let (from, at) = (peer.ip().to_canonical(), local.ip().to_canonical());
+    let from = peer.ip().to_canonical();
+    let at = local.ip().to_canonical();
     let _ = stream.set_nodelay(true); // only slower without
     if !speaks_http(&stream, &stop).await {
         return;
     }
     let advertised = node.config.advertise;
-    let visitor = Visitor::new(from, at, advertised.ip(), &node.config.trust);
-    // Cancelled for a reader that does not read.
-    let cut = CancellationToken::new();
-    let exchange = Exchange {
+    let caller = Caller::new(from, at, advertised.ip(), &node.config.trust);
+    // Cancelled to disconnect a slow subscriber.
+    let disconnect = CancellationToken::new();
+    let context = RequestContext {
         redirects: at == advertised.ip() && local.port() == advertised.port(),
-        visitor,
+        caller,
         node,
-        cut: cut.clone(),
+        disconnect: disconnect.clone(),
         tasks,
     };
     let service = hyper::service::service_fn(move |request| {
-        let exchange = exchange.clone();
-        async move { Ok::<_, Infallible>(exchange.answer(request).await) }
+        let context = context.clone();
+        async move { Ok::<_, Infallible>(context.respond(request).await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = cut.cancelled() => return tracing::debug!(%peer, "a slow reader was cut off"),
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
+        () = disconnect.cancelled() => return tracing::debug!(%peer, "a slow reader was cut off"),
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             match tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, connection).await {
-                Ok(ended) => ended,
+                Ok(result) => result,
                 Err(_) => return,
             }
         }
     };
-    if let Err(err) = ended {
+    if let Err(err) = result {
         tracing::trace!(%peer, %err, "connection ended early");
     }
 }
 
-/// Looks at the first byte: anything but the beginning of a method is closed.
+/// Whether the first byte can start an HTTP method.
 async fn speaks_http(stream: &TcpStream, stop: &CancellationToken) -> bool {
     let mut first = [0];
     let peeked = tokio::select! {
@@ -124,38 +115,38 @@ async fn speaks_http(stream: &TcpStream, stop: &CancellationToken) -> bool {
     matches!(peeked, Ok(Ok(1))) && b"CDGHOPT".contains(&first[0])
 }
 
-/// What one request needs.
+/// The state that the requests of one connection share.
 #[derive(Clone)]
-pub(super) struct Exchange {
+pub(super) struct RequestContext {
     pub(super) node: Arc<Node>,
-    pub(super) visitor: Visitor,
-    /// Came in at the advertised address: writes are redirected to the leader.
+    pub(super) caller: Caller,
+    /// Whether the client connected to the advertised address, where writes are redirected to the leader.
     redirects: bool,
-    pub(super) cut: CancellationToken,
+    pub(super) disconnect: CancellationToken,
     pub(super) tasks: TaskTracker,
 }
 
-impl Exchange {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+impl RequestContext {
+    async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
         if self.node.is_closing() {
-            return answer::error(&ApiError::unavailable("discoverd: shutting down"));
+            return response::error(&ApiError::unavailable("discoverd: shutting down"));
         }
         let routed = route(request.method(), request.uri().path());
-        if routed == Routed::To(Route::Message) && self.visitor == Visitor::Node {
-            return raft::message(self, request).await.unwrap_or_else(|err| answer::error(&err));
+        if routed == RouteMatch::To(Route::Message) && self.caller == Caller::Node {
+            return raft::message(self, request).await.unwrap_or_else(|err| response::error(&err));
         }
-        // Before the request is processed.
+        // The headers describe the state before the request.
         let headers = self.headers();
         let is_get = request.method() == Method::GET;
         let mut response = match routed {
-            Routed::To(route) if !self.visitor.knows(&route) => answer::not_found(),
-            Routed::To(route) => self.handle(route, request).await.unwrap_or_else(|err| answer::error(&err)),
-            Routed::Redirect(path) => {
+            RouteMatch::To(route) if !self.caller.can_access(&route) => response::not_found(),
+            RouteMatch::To(route) => self.handle(route, request).await.unwrap_or_else(|err| response::error(&err)),
+            RouteMatch::Redirect(path) => {
                 let query = request.uri().query().map(|q| format!("?{q}")).unwrap_or_default();
                 let status = if is_get { StatusCode::MOVED_PERMANENTLY } else { StatusCode::TEMPORARY_REDIRECT };
-                answer::redirect(status, &format!("{path}{query}"), is_get)
+                response::redirect(status, &format!("{path}{query}"), is_get)
             }
-            Routed::NotFound => answer::not_found(),
+            RouteMatch::NotFound => response::not_found(),
         };
         if let Some((peers, index)) = headers {
             response.headers_mut().insert("discoverd-peers", peers);
@@ -164,14 +155,14 @@ impl Exchange {
         response
     }
 
-    /// Sent by those that vote. Apps reach no other node than their own.
+    /// Returns the peers and index headers. Only voters send them, and not to apps, which reach only their own node.
     fn headers(&self) -> Option<(HeaderValue, HeaderValue)> {
-        if matches!(self.visitor, Visitor::App(_)) {
+        if matches!(self.caller, Caller::App(_)) {
             return None;
         }
         let votes = {
             let status = self.node.status.borrow();
-            status.view.acting.contains(&status.view.node)
+            status.view.old_voters.contains(&status.view.node)
         };
         if !votes {
             return None;
@@ -180,8 +171,8 @@ impl Exchange {
         Some((peers, self.node.replica.applied_index().into()))
     }
 
-    async fn handle(&self, route: Route, request: Request<Incoming>) -> Answer {
-        self.visitor.check(&route)?;
+    async fn handle(&self, route: Route, request: Request<Incoming>) -> ApiResult {
+        self.caller.check(&route)?;
         if let Some(redirect) = self.redirect(&route, &request) {
             return Ok(redirect);
         }
@@ -190,7 +181,7 @@ impl Exchange {
         });
         match route {
             Route::Status => Ok(services::status(self)),
-            Route::Ping => Ok(answer::done()),
+            Route::Ping => Ok(response::empty()),
             Route::Services => services::names(self, consistent).await,
             Route::AddService(name) => services::add(self, name, request).await,
             Route::RemoveService(name) => services::remove(self, name).await,
@@ -203,55 +194,59 @@ impl Exchange {
             Route::SetLeader(name) => services::set_leader(self, name, request).await,
             Route::Leader(name) => services::leader(self, &name, &request, consistent).await,
             Route::RaftLeader => raft::leader(self),
-            Route::RaftPeers => answer::json(&raft::peers(&self.node)),
+            Route::RaftPeers => response::json(&raft::peers(&self.node)),
             Route::AddPeer(peer) => raft::add_peer(self, &peer).await,
             Route::RemovePeer(peer) => raft::remove_peer(self, &peer).await,
             Route::Promote => raft::promote(self).await,
             Route::Demote => raft::demote(self).await,
             Route::Shutdown => raft::shutdown(self).await,
-            Route::Message => Ok(answer::not_found()),
+            Route::Message => Ok(response::not_found()),
         }
     }
 
-    /// To the leader, for a client that can see other nodes.
+    /// Returns a redirect to the leader, if the route needs it and the client can reach other nodes.
     fn redirect(&self, route: &Route, request: &Request<Incoming>) -> Option<Response<Body>> {
         if !self.redirects || !route.needs_leader() {
             return None;
         }
-        let (leads, leader) = {
+        let (is_leader, leader) = {
             let status = self.node.status.borrow();
-            (status.leads, status.leader)
+            (status.is_leader, status.leader)
         };
-        let (id, leader) = leader.filter(|_| !leads)?;
-        // One that has gone silent may be stopped: better wait here for the next one than there.
-        if self.node.contacts.led_ago(id)? > self.node.config.timing.election.1 {
+        let (id, leader) = leader.filter(|_| !is_leader)?;
+        // A silent leader may have stopped. The client is better off waiting here for the next one.
+        if self.node.contacts.since_leader_contact(id)? > self.node.config.timing.election.1 {
             return None;
         }
         let own_port = self.node.config.advertise.port();
         let host = request.headers().get(header::HOST).and_then(|h| h.to_str().ok());
-        let asked = host.and_then(|h| h.rsplit_once(':')).and_then(|(_, port)| port.parse().ok()).unwrap_or(80);
+        let requested_port =
+            host.and_then(|h| h.rsplit_once(':')).and_then(|(_, port)| port.parse().ok()).unwrap_or(80);
         // The port that the client used, unless it is this node's own: nodes may have different ones.
-        let port = if asked == own_port { leader.port() } else { asked };
+        let port = if requested_port == own_port { leader.port() } else { requested_port };
         let target = request.uri().path_and_query().map_or("/", |p| p.as_str());
         let location = format!("http://{}{target}", SocketAddr::new(leader.ip(), port));
-        Some(answer::redirect(StatusCode::TEMPORARY_REDIRECT, &location, false))
+        Some(response::redirect(StatusCode::TEMPORARY_REDIRECT, &location, false))
     }
 
-    /// Starts a stream, with somebody who cuts the connection if its peer does not read.
-    pub(super) fn stream(&self, service: &str, kinds: crate::Kinds) -> Response<Body> {
+    /// Starts an event stream, and a task that closes the connection if the client falls behind.
+    pub(super) fn stream(&self, service: &str, kinds: crate::EventKinds) -> Response<Body> {
         let subscription = crate::RegistryHandle::new(self.node.replica.clone()).subscribe(service, kinds);
-        let (slow, over) = (subscription.cut_off(), CancellationToken::new());
+        let overflow = subscription.overflow_signal();
+        let finished = CancellationToken::new();
         let timing = &self.node.config.timing;
-        let hides = self.visitor.is_kept_from(service);
-        let body = super::stream::EventBody::new(subscription, hides, timing.keep_alive, over.clone().drop_guard());
-        let (cut, patience) = (self.cut.clone(), timing.cut_after);
+        let hide_secrets = self.caller.is_restricted(service);
+        let body =
+            super::stream::EventBody::new(subscription, hide_secrets, timing.keep_alive, finished.clone().drop_guard());
+        let disconnect = self.disconnect.clone();
+        let grace_period = timing.disconnect_after;
         self.tasks.spawn(async move {
             tokio::select! {
-                () = over.cancelled() => {}
-                () = slow.notified() => {
-                    // time for the error frame, if the peer reads on
-                    if tokio::time::timeout(patience, over.cancelled()).await.is_err() {
-                        cut.cancel();
+                () = finished.cancelled() => {}
+                () = overflow.notified() => {
+                    // Give the client time to read the error frame.
+                    if tokio::time::timeout(grace_period, finished.cancelled()).await.is_err() {
+                        disconnect.cancel();
                     }
                 }
             }

@@ -10,56 +10,54 @@ use hyper::body::Incoming;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::answer::{self, Answer, Body};
 use super::body;
 use super::compact::compact;
-use super::server::Exchange;
-use crate::Kinds;
-use crate::peer::Beat;
+use super::response::{self, ApiResult, Body};
+use super::server::RequestContext;
+use crate::EventKinds;
+use crate::peer::Heartbeat;
 use crate::registry::{Applied, Command, Refusal};
 
 /// How long a plain read waits for a node that has just started.
 const FRESH_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Requested = Request<Incoming>;
-
-pub(super) fn status(exchange: &Exchange) -> Response<Body> {
-    let trouble = exchange.node.status.borrow().trouble.clone();
-    let version = &exchange.node.config.version;
-    match trouble {
-        None => answer::pretty(StatusCode::OK, &json!({"data": {"status": "healthy", "version": version}})),
-        Some(reason) => answer::pretty(
+pub(super) fn status(context: &RequestContext) -> Response<Body> {
+    let store_error = context.node.status.borrow().store_error.clone();
+    let version = &context.node.config.version;
+    match store_error {
+        None => response::pretty(StatusCode::OK, &json!({"data": {"status": "healthy", "version": version}})),
+        Some(reason) => response::pretty(
             StatusCode::INTERNAL_SERVER_ERROR,
             &json!({"data": {"status": "unhealthy", "version": version, "detail": {"store": reason}}}),
         ),
     }
 }
 
-pub(super) async fn names(exchange: &Exchange, consistent: bool) -> Answer {
-    before_read(exchange, consistent).await?;
-    answer::json(&exchange.node.replica.with(|s| s.registry.service_names()))
+pub(super) async fn names(context: &RequestContext, consistent: bool) -> ApiResult {
+    wait_until_readable(context, consistent).await?;
+    response::json(&context.node.replica.with(|s| s.registry.service_names()))
 }
 
-pub(super) async fn add(exchange: &Exchange, service: String, request: Requested) -> Answer {
+pub(super) async fn add(context: &RequestContext, service: String, request: Request<Incoming>) -> ApiResult {
     check_name(&service)?;
     body::check_content_type(request.headers())?;
     let config: ServiceConfig = body::json(request.into_body()).await?;
-    write(exchange, Command::AddService { service, leader_type: config.leader_type }).await?;
-    Ok(answer::done())
+    write(context, Command::AddService { service, leader_type: config.leader_type }).await?;
+    Ok(response::empty())
 }
 
-pub(super) async fn remove(exchange: &Exchange, service: String) -> Answer {
+pub(super) async fn remove(context: &RequestContext, service: String) -> ApiResult {
     check_name(&service)?;
-    write(exchange, Command::RemoveService { service }).await?;
-    Ok(answer::done())
+    write(context, Command::RemoveService { service }).await?;
+    Ok(response::empty())
 }
 
-pub(super) async fn watch(exchange: &Exchange, service: &str, consistent: bool) -> Answer {
-    before_stream(exchange, consistent).await?;
-    Ok(exchange.stream(service, Kinds::ALL))
+pub(super) async fn watch(context: &RequestContext, service: &str, consistent: bool) -> ApiResult {
+    wait_until_caught_up(context, consistent).await?;
+    Ok(context.stream(service, EventKinds::ALL))
 }
 
-pub(super) async fn set_meta(exchange: &Exchange, service: String, request: Requested) -> Answer {
+pub(super) async fn set_meta(context: &RequestContext, service: String, request: Request<Incoming>) -> ApiResult {
     body::check_content_type(request.headers())?;
     let meta: ServiceMeta = body::json(request.into_body()).await?;
     let data = meta.data.as_ref().map_or_else(|| "null".to_owned(), |data| compact(data.get()));
@@ -69,85 +67,95 @@ pub(super) async fn set_meta(exchange: &Exchange, service: String, request: Requ
     }
     let leader_id = Some(meta.leader_id.clone()).filter(|id| !id.is_empty());
     let command = Command::SetMeta { service, data: data.clone(), index: meta.index, leader_id };
-    match write(exchange, command).await? {
+    match write(context, command).await? {
         Applied::Meta { index } => {
-            answer::json(&ServiceMeta { data: RawValue::from_string(data).ok(), index, leader_id: meta.leader_id })
+            response::json(&ServiceMeta { data: RawValue::from_string(data).ok(), index, leader_id: meta.leader_id })
         }
         Applied::Done => Err(ApiError::internal("the write of metadata gave no index")),
     }
 }
 
-pub(super) async fn meta(exchange: &Exchange, service: &str, consistent: bool) -> Answer {
-    before_read(exchange, consistent).await?;
-    let meta = exchange.node.replica.with(|s| s.registry.meta(service));
-    answer::json(&meta.ok_or_else(|| ApiError::object_not_found("service meta not found"))?)
+pub(super) async fn meta(context: &RequestContext, service: &str, consistent: bool) -> ApiResult {
+    wait_until_readable(context, consistent).await?;
+    let meta = context.node.replica.with(|s| s.registry.meta(service));
+    response::json(&meta.ok_or_else(|| ApiError::object_not_found("service meta not found"))?)
 }
 
-pub(super) async fn put_instance(exchange: &Exchange, service: String, request: Requested) -> Answer {
+pub(super) async fn put_instance(context: &RequestContext, service: String, request: Request<Incoming>) -> ApiResult {
     let mut instance: Instance = body::json(request.into_body()).await?;
     instance.index = 0;
-    exchange.visitor.check_instance(&instance)?;
-    let node = &exchange.node;
-    // What is registered already is valid.
-    if let Some(epoch) = node.replica.with(|s| s.registry.unchanged(&service, &instance)) {
-        let beat = Beat { service: service.clone(), id: instance.id.clone(), epoch };
-        if node.beat(beat).await {
-            return Ok(answer::done());
+    context.caller.check_instance(&instance)?;
+    let node = &context.node;
+    // An unchanged registration was validated before.
+    if let Some(epoch) = node.replica.with(|s| s.registry.epoch_if_unchanged(&service, &instance)) {
+        let heartbeat = Heartbeat { service: service.clone(), id: instance.id.clone(), epoch };
+        if node.heartbeat(heartbeat).await {
+            return Ok(response::empty());
         }
     }
     instance.validate().map_err(|err| ApiError::validation("", &err.to_string()))?;
-    write(exchange, Command::AddInstance { service, instance }).await?;
-    Ok(answer::done())
+    write(context, Command::AddInstance { service, instance }).await?;
+    Ok(response::empty())
 }
 
-pub(super) async fn remove_instance(exchange: &Exchange, service: String, id: String) -> Answer {
-    if let Some(registered) = exchange.node.replica.with(|s| s.registry.instance(&service, &id)) {
-        exchange.visitor.check_instance(&registered)?;
+pub(super) async fn remove_instance(context: &RequestContext, service: String, id: String) -> ApiResult {
+    if let Some(registered) = context.node.replica.with(|s| s.registry.instance(&service, &id)) {
+        context.caller.check_instance(&registered)?;
     }
-    write(exchange, Command::RemoveInstance { service, id }).await?;
-    Ok(answer::done())
+    write(context, Command::RemoveInstance { service, id }).await?;
+    Ok(response::empty())
 }
 
-pub(super) async fn instances(exchange: &Exchange, service: &str, request: &Requested, consistent: bool) -> Answer {
+pub(super) async fn instances(
+    context: &RequestContext,
+    service: &str,
+    request: &Request<Incoming>,
+    consistent: bool,
+) -> ApiResult {
     if wants_events(request.headers()) {
-        before_stream(exchange, consistent).await?;
-        return Ok(exchange.stream(service, Kinds::INSTANCES));
+        wait_until_caught_up(context, consistent).await?;
+        return Ok(context.stream(service, EventKinds::INSTANCES));
     }
-    before_read(exchange, consistent).await?;
-    let mut instances = exchange.node.replica.with(|s| s.registry.instances(service));
+    wait_until_readable(context, consistent).await?;
+    let mut instances = context.node.replica.with(|s| s.registry.instances(service));
     if instances.is_empty() {
         return Err(ApiError::object_not_found(format!("service not found: {service:?}")));
     }
-    if exchange.visitor.is_kept_from(service) {
+    if context.caller.is_restricted(service) {
         instances = instances.into_iter().map(|instance| Arc::new(instance.without_secrets())).collect();
     }
-    answer::json(&instances)
+    response::json(&instances)
 }
 
-pub(super) async fn set_leader(exchange: &Exchange, service: String, request: Requested) -> Answer {
-    let leads = exchange.node.status.borrow().leads;
-    // First of all, as in Go; only the leader surely knows.
-    if leads && exchange.node.replica.with(|s| s.registry.leader_type(&service)) != Some(LeaderType::Manual) {
+pub(super) async fn set_leader(context: &RequestContext, service: String, request: Request<Incoming>) -> ApiResult {
+    let is_leader = context.node.status.borrow().is_leader;
+    // This check comes first, as in Go. Only the leader's state is certain to be current.
+    if is_leader && context.node.replica.with(|s| s.registry.leader_type(&service)) != Some(LeaderType::Manual) {
         return Err(refused(&Refusal::NotManual));
     }
     body::check_content_type(request.headers())?;
     let change: LeaderChange = body::json(request.into_body()).await?;
-    write(exchange, Command::SetLeader { service, id: change.id }).await?;
-    Ok(answer::done())
+    write(context, Command::SetLeader { service, id: change.id }).await?;
+    Ok(response::empty())
 }
 
-pub(super) async fn leader(exchange: &Exchange, service: &str, request: &Requested, consistent: bool) -> Answer {
+pub(super) async fn leader(
+    context: &RequestContext,
+    service: &str,
+    request: &Request<Incoming>,
+    consistent: bool,
+) -> ApiResult {
     if wants_events(request.headers()) {
-        before_stream(exchange, consistent).await?;
-        return Ok(exchange.stream(service, Kinds::LEADER));
+        wait_until_caught_up(context, consistent).await?;
+        return Ok(context.stream(service, EventKinds::LEADER));
     }
-    before_read(exchange, consistent).await?;
-    let leader = exchange.node.replica.with(|s| s.registry.leader(service));
+    wait_until_readable(context, consistent).await?;
+    let leader = context.node.replica.with(|s| s.registry.leader(service));
     let leader = leader.ok_or_else(|| ApiError::object_not_found("no leader found"))?;
-    if exchange.visitor.is_kept_from(service) {
-        return answer::json(&leader.without_secrets());
+    if context.caller.is_restricted(service) {
+        return response::json(&leader.without_secrets());
     }
-    answer::json(&leader)
+    response::json(&leader)
 }
 
 fn check_name(service: &str) -> Result<(), ApiError> {
@@ -159,33 +167,34 @@ fn wants_events(headers: &HeaderMap) -> bool {
     accepted.any(|value| value.to_str().is_ok_and(|text| text.contains("text/event-stream")))
 }
 
-/// A plain read may be stale, but not so stale as a node that has not met its cluster since it started.
-async fn before_read(exchange: &Exchange, consistent: bool) -> Result<(), ApiError> {
-    let node = &exchange.node;
+/// Waits until the node can serve a read. A plain read may be stale, but a node that has just started gets a moment to
+/// catch up, and fails if it has no state at all.
+async fn wait_until_readable(context: &RequestContext, consistent: bool) -> Result<(), ApiError> {
+    let node = &context.node;
     if consistent {
         return node.linearize().await;
     }
-    if node.await_ready(FRESH_READ_TIMEOUT).await || node.replica.with(|s| s.last_applied.is_some()) {
+    if node.wait_until_ready(FRESH_READ_TIMEOUT).await || node.replica.with(|s| s.last_applied.is_some()) {
         return Ok(());
     }
     Err(ApiError::unavailable("discoverd: no known leader"))
 }
 
-/// A stream never shows an older state than the same node showed before it was restarted: a client that resumes would
-/// take it for the disappearance of instances.
-async fn before_stream(exchange: &Exchange, consistent: bool) -> Result<(), ApiError> {
-    let node = &exchange.node;
+/// Waits until the node can serve a stream. A stream must not show an older state than the node showed before a
+/// restart, because a resuming client would conclude that instances disappeared.
+async fn wait_until_caught_up(context: &RequestContext, consistent: bool) -> Result<(), ApiError> {
+    let node = &context.node;
     if consistent {
         return node.linearize().await;
     }
-    if node.await_ready(node.config.timing.leader_patience).await {
+    if node.wait_until_ready(node.config.timing.leader_timeout).await {
         return Ok(());
     }
     Err(ApiError::unavailable("discoverd: no known leader"))
 }
 
-pub(super) async fn write(exchange: &Exchange, command: Command) -> Result<Applied, ApiError> {
-    exchange.node.write(command).await?.map_err(|refusal| refused(&refusal))
+pub(super) async fn write(context: &RequestContext, command: Command) -> Result<Applied, ApiError> {
+    context.node.write(command).await?.map_err(|refusal| refused(&refusal))
 }
 
 fn refused(refusal: &Refusal) -> ApiError {

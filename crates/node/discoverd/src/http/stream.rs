@@ -10,27 +10,27 @@ use http_body::Frame;
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::DropGuard;
 
-use crate::replica::{Ended, Subscription};
+use crate::replica::{Subscription, SubscriptionError};
 
 /// One write to a connection gathers frames up to about this size.
-const GATHER_BYTES: usize = 64 << 10;
+const WRITE_BATCH_BYTES: usize = 64 << 10;
 /// No empty line after it: existing clients would take it for an event.
 const KEEP_ALIVE: &[u8] = b":\n";
 
 pub(super) struct EventBody {
     subscription: Option<Subscription>,
-    /// Whether the reader must not see what is secret in instances' metadata.
-    hides: bool,
+    /// Whether to remove secrets from instance metadata.
+    hide_secrets: bool,
     keep_alive: Pin<Box<Sleep>>,
     period: Duration,
-    /// Tells whoever watches over the connection that the stream is over.
-    _over: DropGuard,
+    /// Stops the task that watches for a slow subscriber when the stream ends.
+    _finished: DropGuard,
 }
 
 impl EventBody {
-    pub(super) fn new(subscription: Subscription, hides: bool, period: Duration, over: DropGuard) -> Self {
+    pub(super) fn new(subscription: Subscription, hide_secrets: bool, period: Duration, finished: DropGuard) -> Self {
         let keep_alive = Box::pin(tokio::time::sleep(period));
-        Self { subscription: Some(subscription), hides, keep_alive, period, _over: over }
+        Self { subscription: Some(subscription), hide_secrets, keep_alive, period, _finished: finished }
     }
 }
 
@@ -47,14 +47,14 @@ impl http_body::Body for EventBody {
         while let Some(subscription) = this.subscription.as_mut() {
             match subscription.poll_next(context) {
                 Poll::Ready(Ok(event)) => {
-                    bytes.extend_from_slice(&if this.hides { event.public_frame() } else { event.frame() });
-                    if bytes.len() >= GATHER_BYTES {
+                    bytes.extend_from_slice(&if this.hide_secrets { event.public_frame() } else { event.frame() });
+                    if bytes.len() >= WRITE_BATCH_BYTES {
                         break;
                     }
                 }
-                Poll::Ready(Err(ended)) => {
-                    if ended == Ended::TooSlow {
-                        bytes.extend_from_slice(format!("event: error\ndata: {ended}\n\n").as_bytes());
+                Poll::Ready(Err(reason)) => {
+                    if reason == SubscriptionError::TooSlow {
+                        bytes.extend_from_slice(format!("event: error\ndata: {reason}\n\n").as_bytes());
                     }
                     this.subscription = None;
                 }

@@ -1,4 +1,4 @@
-//! Drops what nobody confirms. Runs on every node, acts on the leader.
+//! Expires instances whose heartbeats have stopped. Runs on every node, acts on the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,51 +10,51 @@ use crate::registry::Command;
 
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Looks for leases that have run out, until it is cancelled.
+/// Periodically removes instances with expired leases, until it is cancelled.
 pub(crate) async fn expire(node: Arc<Node>) {
     let interval = node.config.timing.expiry_interval;
     let mut leading: Option<(u64, Instant)> = None;
     loop {
         tokio::time::sleep(interval).await;
-        let (leads, term) = {
+        let (is_leader, term) = {
             let status = node.status.borrow();
-            (status.leads, status.view.term)
+            (status.is_leader, status.view.term)
         };
         let now = Instant::now();
-        if !leads {
-            // What was remembered of this term is kept: the lapse is forgiven if it goes on.
+        if !is_leader {
+            // Keep `leading`: if leadership resumes in the same term, the leases are extended by the gap.
             continue;
         }
         match leading {
             Some((before, last)) if before == term => {
-                // Longer than planned: we were stopped, starved or cut off, and heard nobody.
-                let lost = now.saturating_duration_since(last).saturating_sub(interval);
-                if lost > interval {
+                // A late wake-up means that this node was stopped, starved or partitioned, and missed heartbeats.
+                let gap = now.saturating_duration_since(last).saturating_sub(interval);
+                if gap > interval {
                     tracing::warn!(
-                        lost_ms = lost.as_millis(),
-                        "heartbeats were not heard for a while: leases are extended"
+                        lost_ms = gap.as_millis(),
+                        "the leader was paused or partitioned: extending all leases"
                     );
-                    node.leases().forgive(lost);
+                    node.leases().extend_all(gap);
                 }
             }
-            _ => node.leases().begin(now),
+            _ => node.leases().reset(now),
         }
         leading = Some((term, now));
-        let ended = node.replica.with(|state| {
+        let expired = node.replica.with(|state| {
             let mut leases = node.leases();
-            leases.follow(&state.registry, now);
-            leases.run_out(now)
+            leases.sync_with(&state.registry, now);
+            leases.start_expiries(now)
         });
-        if ended.is_empty() {
+        if expired.is_empty() {
             continue;
         }
-        tracing::info!(instances = ended.len(), "instances without heartbeat are dropped");
+        tracing::info!(instances = expired.len(), "instances without heartbeat are dropped");
         let Some(consensus) = node.consensus() else { continue };
-        if let Err(err) = consensus.write(Command::Expire { instances: ended.clone() }).await {
+        if let Err(err) = consensus.write(Command::Expire { instances: expired.clone() }).await {
             tracing::warn!(%err, "instances without heartbeat could not be dropped");
-            node.leases().keep(&ended);
+            node.leases().cancel_expiries(&expired);
         }
-        // Heartbeats were heard while it was written, unless it took so long that we may have been stopped.
+        // Heartbeats kept arriving during the write, unless it took so long that this node may have been stopped.
         if now.elapsed() < SLOW_WRITE_THRESHOLD {
             leading = Some((term, Instant::now()));
         }

@@ -7,29 +7,29 @@ use tokio::time::Instant;
 
 use crate::registry::{Expiry, Registry};
 
-/// Vanishings per look that are believed at once; more of them only a [`SHARE`] at a time.
-const BELIEVED: usize = 32;
-/// One in this many instances may be dropped per look.
-const SHARE: usize = 20;
+/// This many instances may always expire in one scan.
+const MIN_EXPIRY_BATCH: usize = 32;
+/// In a large cluster, one in this many instances may expire in one scan.
+const EXPIRY_BATCH_DIVISOR: usize = 20;
 
 /// When each registration was last confirmed.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     ttl: Duration,
-    /// Nothing runs out before.
-    quiet_until: Option<Instant>,
+    /// No lease expires before this time.
+    grace_until: Option<Instant>,
     services: HashMap<String, HashMap<String, Lease>>,
-    /// Number of the last look.
-    look: u64,
+    /// The number of the last scan.
+    scan: u64,
 }
 
 #[derive(Debug)]
 struct Lease {
     renewed: Instant,
     epoch: u64,
-    /// Its end is being written: a heartbeat comes too late, the instance has to register again.
-    ending: bool,
-    seen: u64,
+    /// Its expiry is being committed. A heartbeat is too late now; the instance must register again.
+    expiring: bool,
+    last_scan: u64,
 }
 
 impl Leases {
@@ -37,40 +37,40 @@ impl Leases {
         Self { ttl, ..Self::default() }
     }
 
-    /// A leadership begins: all leases are fresh, and nothing runs out for twice the usual time.
-    pub(crate) fn begin(&mut self, now: Instant) {
+    /// Starts a leader's term: all leases restart, and none expires for twice the TTL.
+    pub(crate) fn reset(&mut self, now: Instant) {
         self.services.clear();
-        self.quiet_until = Some(now + 2 * self.ttl);
+        self.grace_until = Some(now + 2 * self.ttl);
     }
 
-    /// A heartbeat for the registration of this epoch, which the caller found registered. False if it comes too late.
+    /// Renews the lease of a registration that the caller found in the registry. Returns false if it is too late.
     pub(crate) fn renew(&mut self, service: &str, id: &str, epoch: u64, now: Instant) -> bool {
         if let Some(lease) = self.services.get_mut(service).and_then(|s| s.get_mut(id)) {
-            if lease.epoch > epoch || lease.ending && lease.epoch == epoch {
+            if lease.epoch > epoch || lease.expiring && lease.epoch == epoch {
                 return false;
             }
-            (lease.renewed, lease.epoch, lease.ending) = (now, epoch, false);
+            (lease.renewed, lease.epoch, lease.expiring) = (now, epoch, false);
             return true;
         }
-        let lease = Lease { renewed: now, epoch, ending: false, seen: self.look };
+        let lease = Lease { renewed: now, epoch, expiring: false, last_scan: self.scan };
         self.services.entry(service.to_owned()).or_default().insert(id.to_owned(), lease);
         true
     }
 
-    /// Time in which heartbeats could not be heard does not count.
-    pub(crate) fn forgive(&mut self, lost: Duration) {
+    /// Extends all leases by a period in which heartbeats could not be received.
+    pub(crate) fn extend_all(&mut self, gap: Duration) {
         for lease in self.services.values_mut().flat_map(HashMap::values_mut) {
-            lease.renewed += lost;
+            lease.renewed += gap;
         }
-        if let Some(until) = &mut self.quiet_until {
-            *until += lost;
+        if let Some(until) = &mut self.grace_until {
+            *until += gap;
         }
     }
 
-    /// Brings the leases in line with the registry: new registrations begin one now, those that are gone end.
-    pub(crate) fn follow(&mut self, registry: &Registry, now: Instant) {
-        self.look += 1;
-        let look = self.look;
+    /// Starts leases for new registrations and drops those of removed ones.
+    pub(crate) fn sync_with(&mut self, registry: &Registry, now: Instant) {
+        self.scan += 1;
+        let scan = self.scan;
         let services = &mut self.services;
         registry.for_each_service(|name| {
             if !services.contains_key(name) {
@@ -81,61 +81,61 @@ impl Leases {
             let Some(leases) = services.get_mut(name) else { return };
             match leases.get_mut(id) {
                 Some(lease) => {
-                    lease.seen = look;
+                    lease.last_scan = scan;
                     if lease.epoch < epoch {
-                        (lease.renewed, lease.epoch, lease.ending) = (now, epoch, false);
+                        (lease.renewed, lease.epoch, lease.expiring) = (now, epoch, false);
                     }
                 }
                 None => {
-                    leases.insert(id.to_owned(), Lease { renewed: now, epoch, ending: false, seen: look });
+                    leases.insert(id.to_owned(), Lease { renewed: now, epoch, expiring: false, last_scan: scan });
                 }
             }
         });
         services.retain(|_, leases| {
-            leases.retain(|_, lease| lease.seen == look);
+            leases.retain(|_, lease| lease.last_scan == scan);
             !leases.is_empty()
         });
     }
 
-    /// What has run out, oldest heartbeat first, and is to be dropped now. If most instances are silent at once, the
-    /// fault is more likely on our side: they get twice the time, and in any case only a share of many goes at once.
-    pub(crate) fn run_out(&mut self, now: Instant) -> Vec<Expiry> {
-        if self.quiet_until.is_some_and(|until| now < until) {
+    /// Returns the leases to expire now, oldest heartbeat first, and marks them as expiring. If most instances are
+    /// silent at once, the fault is more likely ours, so they get twice the TTL. The number per scan is always limited.
+    pub(crate) fn start_expiries(&mut self, now: Instant) -> Vec<Expiry> {
+        if self.grace_until.is_some_and(|until| now < until) {
             return Vec::new();
         }
         let total: usize = self.services.values().map(HashMap::len).sum();
         let silent_for = |limit: Duration| {
-            move |lease: &Lease| !lease.ending && now.saturating_duration_since(lease.renewed) >= limit
+            move |lease: &Lease| !lease.expiring && now.saturating_duration_since(lease.renewed) >= limit
         };
-        let is_over = silent_for(self.ttl);
-        let over = self.services.values().flat_map(HashMap::values).filter(|l| is_over(l)).count();
-        let suspicious = over > BELIEVED && over * 2 > total;
+        let is_overdue = silent_for(self.ttl);
+        let overdue = self.services.values().flat_map(HashMap::values).filter(|l| is_overdue(l)).count();
+        let suspicious = overdue > MIN_EXPIRY_BATCH && overdue * 2 > total;
         let limit = if suspicious { 2 * self.ttl } else { self.ttl };
-        let is_over = silent_for(limit);
-        let mut found: Vec<(Instant, Expiry)> = Vec::new();
+        let is_overdue = silent_for(limit);
+        let mut expired: Vec<(Instant, Expiry)> = Vec::new();
         for (service, leases) in &self.services {
-            for (id, lease) in leases.iter().filter(|(_, l)| is_over(l)) {
+            for (id, lease) in leases.iter().filter(|(_, l)| is_overdue(l)) {
                 let expiry = Expiry { service: service.clone(), id: id.clone(), epoch: lease.epoch };
-                found.push((lease.renewed, expiry));
+                expired.push((lease.renewed, expiry));
             }
         }
-        found.sort_by(|a, b| (a.0, &a.1.service, &a.1.id).cmp(&(b.0, &b.1.service, &b.1.id)));
-        found.truncate(BELIEVED.max(total / SHARE));
-        let found: Vec<Expiry> = found.into_iter().map(|(_, expiry)| expiry).collect();
-        self.mark(&found, true);
-        found
+        expired.sort_by(|a, b| (a.0, &a.1.service, &a.1.id).cmp(&(b.0, &b.1.service, &b.1.id)));
+        expired.truncate(MIN_EXPIRY_BATCH.max(total / EXPIRY_BATCH_DIVISOR));
+        let expired: Vec<Expiry> = expired.into_iter().map(|(_, expiry)| expiry).collect();
+        self.mark(&expired, true);
+        expired
     }
 
-    /// The end of these could not be written.
-    pub(crate) fn keep(&mut self, kept: &[Expiry]) {
-        self.mark(kept, false);
+    /// Unmarks leases whose expiry could not be committed.
+    pub(crate) fn cancel_expiries(&mut self, expiries: &[Expiry]) {
+        self.mark(expiries, false);
     }
 
-    fn mark(&mut self, expiries: &[Expiry], ending: bool) {
+    fn mark(&mut self, expiries: &[Expiry], expiring: bool) {
         for Expiry { service, id, epoch } in expiries {
             let lease = self.services.get_mut(service).and_then(|s| s.get_mut(id));
             if let Some(lease) = lease.filter(|l| l.epoch == *epoch) {
-                lease.ending = ending;
+                lease.expiring = expiring;
             }
         }
     }
@@ -167,8 +167,8 @@ mod tests {
             for number in 0..instances {
                 world.register(number);
             }
-            world.leases.begin(world.start);
-            world.leases.follow(&world.registry, world.start);
+            world.leases.reset(world.start);
+            world.leases.sync_with(&world.registry, world.start);
             world
         }
 
@@ -185,16 +185,16 @@ mod tests {
             self.start + Duration::from_secs(seconds)
         }
 
-        fn beat(&mut self, number: usize, seconds: u64) -> bool {
+        fn heartbeat(&mut self, number: usize, seconds: u64) -> bool {
             let (id, now) = (instance(number).id, self.at(seconds));
             let epoch = self.registry.epoch("a", &id).unwrap();
             self.leases.renew("a", &id, epoch, now)
         }
 
-        fn look(&mut self, seconds: u64) -> Vec<String> {
+        fn scan_at(&mut self, seconds: u64) -> Vec<String> {
             let now = self.at(seconds);
-            self.leases.follow(&self.registry, now);
-            self.leases.run_out(now).into_iter().map(|e| e.id).collect()
+            self.leases.sync_with(&self.registry, now);
+            self.leases.start_expiries(now).into_iter().map(|e| e.id).collect()
         }
     }
 
@@ -203,75 +203,75 @@ mod tests {
     }
 
     #[test]
-    fn after_a_change_of_leader_nothing_runs_out_for_twice_the_time() {
+    fn no_lease_expires_for_twice_the_ttl_after_an_election() {
         let mut world = World::with(2);
-        assert!(world.look(19).is_empty());
-        assert!(world.beat(1, 19));
-        assert_eq!(world.look(20), [instance(0).id]);
+        assert!(world.scan_at(19).is_empty());
+        assert!(world.heartbeat(1, 19));
+        assert_eq!(world.scan_at(20), [instance(0).id]);
     }
 
     #[test]
-    fn heartbeats_keep_an_instance_and_silence_ends_it() {
+    fn a_lease_expires_when_heartbeats_stop() {
         let mut world = World::with(1);
         for second in (5..100).step_by(5) {
-            assert!(world.beat(0, second));
-            assert!(world.look(second + 4).is_empty());
+            assert!(world.heartbeat(0, second));
+            assert!(world.scan_at(second + 4).is_empty());
         }
-        assert!(world.look(104).is_empty());
-        assert_eq!(world.look(105), [instance(0).id]);
+        assert!(world.scan_at(104).is_empty());
+        assert_eq!(world.scan_at(105), [instance(0).id]);
     }
 
     #[test]
-    fn a_heartbeat_after_the_decision_is_told_to_register_again() {
+    fn a_heartbeat_for_an_expiring_lease_is_refused() {
         let mut world = World::with(1);
-        assert_eq!(world.look(20).len(), 1);
-        assert!(!world.beat(0, 20));
+        assert_eq!(world.scan_at(20).len(), 1);
+        assert!(!world.heartbeat(0, 20));
         world.register(0); // through the log, with a new epoch
-        assert!(world.look(21).is_empty());
-        assert!(world.beat(0, 21));
+        assert!(world.scan_at(21).is_empty());
+        assert!(world.heartbeat(0, 21));
     }
 
     #[test]
-    fn an_end_that_was_not_written_is_tried_again() {
+    fn an_uncommitted_expiry_is_retried() {
         let mut world = World::with(1);
         let now = world.at(20);
-        let ended = world.leases.run_out(now);
-        assert!(world.leases.run_out(now).is_empty());
-        world.leases.keep(&ended);
-        assert_eq!(world.leases.run_out(now), ended);
+        let expired = world.leases.start_expiries(now);
+        assert!(world.leases.start_expiries(now).is_empty());
+        world.leases.cancel_expiries(&expired);
+        assert_eq!(world.leases.start_expiries(now), expired);
     }
 
     #[test]
-    fn time_in_which_we_slept_is_forgiven() {
+    fn a_pause_of_the_leader_extends_leases() {
         let mut world = World::with(1);
-        world.beat(0, 25);
-        world.leases.forgive(Duration::from_secs(60));
-        assert!(world.look(94).is_empty());
-        assert_eq!(world.look(95).len(), 1);
+        world.heartbeat(0, 25);
+        world.leases.extend_all(Duration::from_secs(60));
+        assert!(world.scan_at(94).is_empty());
+        assert_eq!(world.scan_at(95).len(), 1);
     }
 
     #[test]
-    fn when_most_are_silent_they_get_twice_the_time_and_go_in_shares() {
+    fn mass_expiry_waits_twice_the_ttl_and_runs_in_batches() {
         let mut world = World::with(1000);
-        (0..1000).for_each(|n| assert!(world.beat(n, 20)));
-        assert!(world.look(30).is_empty());
-        assert!(world.look(39).is_empty());
-        assert_eq!(world.look(40).len(), 50);
-        // a minority goes after the usual time, but not all at once
+        (0..1000).for_each(|n| assert!(world.heartbeat(n, 20)));
+        assert!(world.scan_at(30).is_empty());
+        assert!(world.scan_at(39).is_empty());
+        assert_eq!(world.scan_at(40).len(), 50);
+        // A minority expires after the TTL, but in batches.
         let mut world = World::with(1000);
-        (0..1000).for_each(|n| assert!(world.beat(n, 20)));
-        (0..700).for_each(|n| assert!(world.beat(n, 25)));
-        assert_eq!(world.look(30).len(), 50);
-        // few go at once
+        (0..1000).for_each(|n| assert!(world.heartbeat(n, 20)));
+        (0..700).for_each(|n| assert!(world.heartbeat(n, 25)));
+        assert_eq!(world.scan_at(30).len(), 50);
+        // A small number expires at once.
         let mut world = World::with(30);
-        (0..30).for_each(|n| assert!(world.beat(n, 20)));
-        assert_eq!(world.look(30).len(), 30);
+        (0..30).for_each(|n| assert!(world.heartbeat(n, 20)));
+        assert_eq!(world.scan_at(30).len(), 30);
     }
 
     #[test]
     fn a_removed_instance_has_no_lease() {
         let mut world = World::with(1);
         world.apply(Command::RemoveInstance { service: "a".into(), id: instance(0).id });
-        assert!(world.look(60).is_empty());
+        assert!(world.scan_at(60).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Who is alive: leases in the leader's memory, renewed by heartbeats, and what happens when they run out.
+//! Instance liveness: leases in the leader's memory, which heartbeats renew and which otherwise expire.
 
 mod batch;
 mod expiry;

@@ -1,4 +1,4 @@
-//! Where nodes are and when they were last heard of. Only memory: it is rebuilt by the next messages.
+//! Peer addresses and times of last contact. Held only in memory; the next messages rebuild them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 /// Shared by everything that talks to other nodes.
 ///
-/// A node that changed its address says so to everybody it knows; what it said outranks the address in the membership,
-/// which can only be corrected once there is a leader.
+/// A node announces a new address to all peers that it knows. That address overrides the one in the membership, which
+/// only a leader can update.
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
     inner: Mutex<Inner>,
@@ -19,35 +19,35 @@ pub(crate) struct Contacts {
 #[derive(Debug, Default)]
 struct Inner {
     addrs: BTreeMap<u64, SocketAddr>,
-    /// When the last message that a node answered was *sent*: a pause of ours makes it older, never younger.
-    answered: BTreeMap<u64, Instant>,
+    /// When the last message that a node responded to was *sent*. A local pause can only make it look older.
+    last_responses: BTreeMap<u64, Instant>,
     /// When the leader last appended here.
-    led: Option<(u64, Instant)>,
-    hearsay: Option<Hearsay>,
-    /// Addresses worth a call.
-    known: BTreeSet<SocketAddr>,
+    last_leader_contact: Option<(u64, Instant)>,
+    leader_hint: Option<LeaderHint>,
+    /// Addresses to announce this node to.
+    seed_addrs: BTreeSet<SocketAddr>,
 }
 
-/// The leader by hearsay, for a node that does not follow one itself.
+/// The leader as another node reported it. Used while this node follows no leader.
 #[derive(Clone, Copy, Debug)]
-struct Hearsay {
+struct LeaderHint {
     leader: u64,
     addr: SocketAddr,
-    /// Who said so.
+    /// The reporting node.
     from: SocketAddr,
     at: Instant,
 }
 
 /// More addresses than any cluster has are not remembered.
-const MAX_KNOWN: usize = 1024;
+const MAX_SEED_ADDRS: usize = 1024;
 
 impl Contacts {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock()
     }
 
-    /// The node itself said, or was found, to be there.
-    pub(crate) fn learn(&self, node: u64, addr: SocketAddr) {
+    /// Records a node's address, and removes other nodes from that address.
+    pub(crate) fn set_addr(&self, node: u64, addr: SocketAddr) {
         if node == 0 {
             return;
         }
@@ -56,8 +56,8 @@ impl Contacts {
         inner.addrs.insert(node, addr);
     }
 
-    /// Somebody else, or nobody, is there.
-    pub(crate) fn unlearn(&self, node: u64, addr: SocketAddr) {
+    /// Records that the node is no longer at this address.
+    pub(crate) fn remove_addr(&self, node: u64, addr: SocketAddr) {
         let mut inner = self.lock();
         if inner.addrs.get(&node) == Some(&addr) {
             inner.addrs.remove(&node);
@@ -68,54 +68,54 @@ impl Contacts {
         self.lock().addrs.get(&node).copied()
     }
 
-    pub(crate) fn answered(&self, node: u64, sent: Instant) {
+    pub(crate) fn record_response(&self, node: u64, sent: Instant) {
         let mut inner = self.lock();
-        let last = inner.answered.entry(node).or_insert(sent);
+        let last = inner.last_responses.entry(node).or_insert(sent);
         *last = sent.max(*last);
     }
 
-    pub(crate) fn last_answered(&self, node: u64) -> Option<Instant> {
-        self.lock().answered.get(&node).copied()
+    pub(crate) fn last_response(&self, node: u64) -> Option<Instant> {
+        self.lock().last_responses.get(&node).copied()
     }
 
-    pub(crate) fn led_by(&self, leader: u64) {
-        self.lock().led = Some((leader, Instant::now()));
+    pub(crate) fn record_leader_contact(&self, leader: u64) {
+        self.lock().last_leader_contact = Some((leader, Instant::now()));
     }
 
-    /// How long ago the leader last appended here.
-    pub(crate) fn led_ago(&self, leader: u64) -> Option<Duration> {
-        self.lock().led.filter(|(node, _)| *node == leader).map(|(_, at)| at.elapsed())
+    /// Returns how long ago the leader last appended here.
+    pub(crate) fn since_leader_contact(&self, leader: u64) -> Option<Duration> {
+        self.lock().last_leader_contact.filter(|(node, _)| *node == leader).map(|(_, at)| at.elapsed())
     }
 
-    pub(crate) fn heard_of_leader(&self, leader: u64, addr: SocketAddr, from: SocketAddr) {
-        self.lock().hearsay = Some(Hearsay { leader, addr, from, at: Instant::now() });
+    pub(crate) fn set_leader_hint(&self, leader: u64, addr: SocketAddr, from: SocketAddr) {
+        self.lock().leader_hint = Some(LeaderHint { leader, addr, from, at: Instant::now() });
     }
 
-    /// The leader that another node named not longer than `within` ago.
-    pub(crate) fn hearsay(&self, within: Duration) -> Option<(u64, SocketAddr)> {
-        let hearsay = self.lock().hearsay.filter(|said| said.at.elapsed() < within)?;
-        Some((hearsay.leader, hearsay.addr))
+    /// Returns the leader that another node reported less than `within` ago.
+    pub(crate) fn leader_hint(&self, within: Duration) -> Option<(u64, SocketAddr)> {
+        let leader_hint = self.lock().leader_hint.filter(|hint| hint.at.elapsed() < within)?;
+        Some((leader_hint.leader, leader_hint.addr))
     }
 
-    /// Another node, which named that leader not longer than `within` ago: it hears the leader, even if we do not.
-    pub(crate) fn go_between(&self, leader: u64, within: Duration) -> Option<SocketAddr> {
-        let hearsay = self.lock().hearsay.filter(|said| said.leader == leader && said.at.elapsed() < within)?;
-        (hearsay.from != hearsay.addr).then_some(hearsay.from)
+    /// Returns another node that reported this leader less than `within` ago, and so can reach it.
+    pub(crate) fn relay_addr(&self, leader: u64, within: Duration) -> Option<SocketAddr> {
+        let leader_hint = self.lock().leader_hint.filter(|hint| hint.leader == leader && hint.at.elapsed() < within)?;
+        (leader_hint.from != leader_hint.addr).then_some(leader_hint.from)
     }
 
-    pub(crate) fn know(&self, addrs: impl IntoIterator<Item = SocketAddr>) {
+    pub(crate) fn add_seed_addrs(&self, addrs: impl IntoIterator<Item = SocketAddr>) {
         let mut inner = self.lock();
         for addr in addrs {
-            if inner.known.len() < MAX_KNOWN {
-                inner.known.insert(addr);
+            if inner.seed_addrs.len() < MAX_SEED_ADDRS {
+                inner.seed_addrs.insert(addr);
             }
         }
     }
 
-    /// All addresses worth a call.
-    pub(crate) fn known(&self) -> BTreeSet<SocketAddr> {
+    /// Returns all addresses to announce this node to.
+    pub(crate) fn announce_targets(&self) -> BTreeSet<SocketAddr> {
         let inner = self.lock();
-        inner.known.iter().chain(inner.addrs.values()).copied().collect()
+        inner.seed_addrs.iter().chain(inner.addrs.values()).copied().collect()
     }
 }
 
@@ -124,15 +124,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_hears_the_leader_can_go_between() {
+    fn only_a_node_that_reported_the_leader_can_relay() {
         let addr = |port| SocketAddr::from(([10, 0, 0, 1], port));
         let (contacts, within) = (Contacts::default(), Duration::from_secs(3));
-        assert_eq!(contacts.go_between(1, within), None);
-        contacts.heard_of_leader(1, addr(1), addr(2));
-        assert_eq!(contacts.go_between(1, within), Some(addr(2)));
-        assert_eq!(contacts.go_between(3, within), None, "it was another leader");
-        assert_eq!(contacts.go_between(1, Duration::ZERO), None, "that was long ago");
-        contacts.heard_of_leader(1, addr(1), addr(1));
-        assert_eq!(contacts.go_between(1, within), None, "the leader itself said so");
+        assert_eq!(contacts.relay_addr(1, within), None);
+        contacts.set_leader_hint(1, addr(1), addr(2));
+        assert_eq!(contacts.relay_addr(1, within), Some(addr(2)));
+        assert_eq!(contacts.relay_addr(3, within), None, "it was another leader");
+        assert_eq!(contacts.relay_addr(1, Duration::ZERO), None, "that was long ago");
+        contacts.set_leader_hint(1, addr(1), addr(1));
+        assert_eq!(contacts.relay_addr(1, within), None, "the leader itself said so");
     }
 }

@@ -11,7 +11,7 @@ use crate::registry::{Command, Reply as Outcome};
 /// A message with its sender and the node that it is meant for.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Envelope {
-    /// Node id of the receiver; 0 for whoever listens at the address.
+    /// Node id of the receiver; 0 for any node at the address.
     pub(crate) to: u64,
     /// Node id of the sender; 0 while it has none.
     pub(crate) from: u64,
@@ -24,24 +24,24 @@ pub(crate) enum Message {
     Raft(Box<Rpc>),
     Announce(Announce),
     Lead(Request),
-    /// Asks a node that follows `leader` to pass this on, for one that does not reach the leader itself.
+    /// Asks a follower of `leader` to forward a request, because the sender cannot reach the leader.
     Relay {
         leader: u64,
         request: Request,
     },
 }
 
-/// What only the leader can answer.
+/// A request that only the leader can handle.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    Beats(Vec<Beat>),
+    Beats(Vec<Heartbeat>),
     Write(Command),
     /// Asks for the index that a linearizable read must see.
     ReadIndex,
 }
 
 impl Request {
-    /// Whether asking twice is as good as once.
+    /// Whether the request is safe to repeat.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
             Self::Beats(_) | Self::ReadIndex => true,
@@ -49,17 +49,17 @@ impl Request {
         }
     }
 
-    /// The answer of one who does not know what became of it.
+    /// Returns the reply for a request whose outcome is unknown.
     pub(crate) fn lost(&self, reason: String) -> Reply {
         match self {
-            Self::Beats(beats) => Reply::Beats(vec![BeatOutcome::NotLeader; beats.len()]),
+            Self::Beats(heartbeats) => Reply::Beats(vec![HeartbeatOutcome::NotLeader; heartbeats.len()]),
             Self::Write(_) => Reply::Write(WriteReply::Lost(reason)),
             Self::ReadIndex => Reply::ReadIndex(None),
         }
     }
 }
 
-/// Who the sender is, to a node that may not know it.
+/// Introduces the sender to a node that may not know it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Announce {
     pub(crate) node: u64,
@@ -71,7 +71,7 @@ pub(crate) struct Announce {
     pub(crate) cluster: Option<String>,
 }
 
-/// Answer to [`Announce`].
+/// The reply to [`Announce`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) node: u64,
@@ -79,24 +79,25 @@ pub(crate) struct Hello {
     pub(crate) addr: SocketAddr,
     pub(crate) member: bool,
     pub(crate) cluster: Option<String>,
-    /// The leader that the answering node follows.
+    /// The leader that the replying node follows.
     pub(crate) leader: Option<(u64, SocketAddr)>,
-    /// Addresses that belong to the cluster; of a node without one: those that it was started with.
-    pub(crate) known: BTreeSet<SocketAddr>,
+    /// The members' addresses, or the configured peers of a node that is not a member.
+    #[serde(rename = "known")]
+    pub(crate) addrs: BTreeSet<SocketAddr>,
 }
 
-/// A heartbeat: the registration that the sender saw is still wanted.
+/// Renews the registration that the sender saw.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Beat {
+pub(crate) struct Heartbeat {
     pub(crate) service: String,
     pub(crate) id: String,
     pub(crate) epoch: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum BeatOutcome {
+pub(crate) enum HeartbeatOutcome {
     Renewed,
-    /// The registration is no longer what it was: write it.
+    /// The registration has changed or expired, and must be written again.
     Stale,
     /// The node that was asked does not lead.
     NotLeader,
@@ -106,10 +107,10 @@ pub(crate) enum BeatOutcome {
 pub(crate) enum Reply {
     Raft(Box<RpcReply>),
     Hello(Hello),
-    Beats(Vec<BeatOutcome>),
+    Beats(Vec<HeartbeatOutcome>),
     Write(WriteReply),
     ReadIndex(Option<u64>),
-    /// Somebody else lives at this address.
+    /// Another node, with this id, has the address.
     WrongNode(u64),
     /// The node cannot take part right now.
     Unavailable(String),
@@ -117,10 +118,10 @@ pub(crate) enum Reply {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum WriteReply {
-    /// Decided, at this index at the latest.
+    /// Committed at or before this index.
     Decided { index: u64, outcome: Outcome },
     /// Certainly not written.
     NotLeader,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Lost(String),
 }

@@ -1,11 +1,13 @@
-//! What nodes say to each other: messages on the API's port, below a path of their own.
+//! Messages between nodes. They use the API's port and their own path.
 
 mod contacts;
 mod messages;
 mod transport;
 
 pub(crate) use contacts::Contacts;
-pub(crate) use messages::{Announce, Beat, BeatOutcome, Envelope, Hello, Message, Reply, Request, WriteReply};
+pub(crate) use messages::{
+    Announce, Envelope, Heartbeat, HeartbeatOutcome, Hello, Message, Reply, Request, WriteReply,
+};
 pub(crate) use transport::{CallError, Transport};
 
 /// Path of the messages.

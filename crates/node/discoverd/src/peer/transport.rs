@@ -27,7 +27,7 @@ pub(crate) struct Transport {
     contacts: Arc<Contacts>,
 }
 
-/// Why a message got no answer.
+/// Why a message got no reply.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
     /// It was certainly not received.
@@ -36,10 +36,10 @@ pub(crate) enum CallError {
     #[error("no answer from {addr} within {} ms", after.as_millis())]
     Timeout { addr: SocketAddr, after: Duration },
     #[error("answer from {addr}: {reason}")]
-    Answer { addr: SocketAddr, reason: String },
+    BadResponse { addr: SocketAddr, reason: String },
     /// Another node has that address now.
-    #[error("{addr} is no longer the address of node {wanted}")]
-    WrongNode { addr: SocketAddr, wanted: u64 },
+    #[error("{addr} is no longer the address of node {expected}")]
+    WrongNode { addr: SocketAddr, expected: u64 },
     #[error("node at {addr} cannot take part: {reason}")]
     Unavailable { addr: SocketAddr, reason: String },
 }
@@ -67,12 +67,12 @@ impl Transport {
         &self.contacts
     }
 
-    /// The id under which this node speaks from now on.
+    /// Sets the sender id of later messages.
     pub(crate) fn set_node(&self, node: u64) {
         self.node.store(node, Ordering::Relaxed);
     }
 
-    /// Sends a message to the node `to` (0: whoever it is) at `addr`.
+    /// Sends a message to the node `to` (0: any node) at `addr`.
     pub(crate) async fn call(
         &self,
         to: u64,
@@ -87,15 +87,15 @@ impl Transport {
             .await
             .unwrap_or(Err(CallError::Timeout { addr, after: timeout }))?;
         match reply {
-            Reply::WrongNode(found) => {
-                self.contacts.unlearn(to, addr);
-                self.contacts.learn(found, addr);
-                Err(CallError::WrongNode { addr, wanted: to })
+            Reply::WrongNode(actual) => {
+                self.contacts.remove_addr(to, addr);
+                self.contacts.set_addr(actual, addr);
+                Err(CallError::WrongNode { addr, expected: to })
             }
             Reply::Unavailable(reason) => Err(CallError::Unavailable { addr, reason }),
             reply => {
                 if to != 0 {
-                    self.contacts.answered(to, sent);
+                    self.contacts.record_response(to, sent);
                 }
                 Ok(reply)
             }
@@ -103,26 +103,26 @@ impl Transport {
     }
 
     async fn exchange(&self, addr: SocketAddr, envelope: &Envelope) -> Result<Reply, CallError> {
-        let broken = |reason: String| CallError::Answer { addr, reason };
-        let body = serde_json::to_vec(envelope).map_err(|err| broken(err.to_string()))?;
+        let bad_response = |reason: String| CallError::BadResponse { addr, reason };
+        let body = serde_json::to_vec(envelope).map_err(|err| bad_response(err.to_string()))?;
         let request = Request::post(format!("http://{addr}{PATH}"))
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body)))
-            .map_err(|err| broken(err.to_string()))?;
+            .map_err(|err| bad_response(err.to_string()))?;
         let response = self.client.request(request).await.map_err(|err| {
             let reason = innermost(&err);
-            if err.is_connect() { CallError::Connect { addr, reason } } else { broken(reason) }
+            if err.is_connect() { CallError::Connect { addr, reason } } else { bad_response(reason) }
         })?;
         let status = response.status();
         let body = Limited::new(response.into_body(), MAX_REPLY).collect().await;
-        let body = body.map_err(|err| broken(err.to_string()))?.to_bytes();
+        let body = body.map_err(|err| bad_response(err.to_string()))?.to_bytes();
         if status == StatusCode::SERVICE_UNAVAILABLE {
             return Err(CallError::Unavailable { addr, reason: String::from_utf8_lossy(&body).into_owned() });
         }
         if status != StatusCode::OK {
-            return Err(broken(format!("status {status}")));
+            return Err(bad_response(format!("status {status}")));
         }
-        serde_json::from_slice(&body).map_err(|err| broken(err.to_string()))
+        serde_json::from_slice(&body).map_err(|err| bad_response(err.to_string()))
     }
 }
 

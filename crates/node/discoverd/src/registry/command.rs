@@ -1,4 +1,4 @@
-//! What the Raft log carries, and what applying it answers.
+//! The commands in the Raft log, and their results.
 
 use flynn_types::discoverd::{Instance, LeaderType};
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ pub(crate) enum Command {
     Expire {
         instances: Vec<Expiry>,
     },
-    /// Gives the cluster the name by which its nodes tell it from another one; only the first one counts.
+    /// Sets the id that distinguishes this cluster from others. Only the first such command has an effect.
     Found {
         cluster: String,
     },
@@ -47,7 +47,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether doing it twice is as good as once.
+    /// Whether the command is safe to repeat.
     pub(crate) fn is_idempotent(&self) -> bool {
         match self {
             Self::AddInstance { .. }
@@ -70,17 +70,17 @@ pub(crate) struct Expiry {
     pub epoch: u64,
 }
 
-/// An operator's word about a host's part in the quorum; it outranks the automatic choice.
+/// A host's role as an operator has set it. It overrides the automatic choice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Pin {
     Voter,
     Learner,
 }
 
-/// What an applied command did.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Applied {
-    /// Nothing to tell.
+    /// The command returns no data.
     Done,
     /// The document has this index now.
     Meta { index: u64 },
@@ -103,5 +103,5 @@ pub(crate) enum Refusal {
     NotManual,
 }
 
-/// The answer of the state machine to one log entry.
+/// The reply of the state machine to one log entry.
 pub(crate) type Reply = Result<Applied, Refusal>;

@@ -1,11 +1,11 @@
-//! The events that lead from one registry to another: what subscribers hear when a snapshot replaces the state.
+//! Computes the events between two registries, which subscribers receive when a snapshot replaces the state.
 
 use flynn_types::discoverd::{Event, EventKind};
 
 use super::{Registry, Service, event};
 
 impl Registry {
-    /// Events that turn a subscriber's view of `self` into one of `newer`.
+    /// Returns the events that turn a subscriber's view of `self` into one of `newer`.
     pub(crate) fn events_to(&self, newer: &Registry) -> Vec<Event> {
         let mut events = Vec::new();
         let empty = Service::default();
@@ -22,7 +22,7 @@ impl Registry {
 impl Service {
     fn events_to(&self, name: &str, newer: &Service, exists: bool, events: &mut Vec<Event>) {
         for old in self.by_age_iter() {
-            // another index means that it was away in between
+            // A different index means that it was removed and registered again.
             if newer.instances.get(&old.id).is_none_or(|n| n.instance.index != old.index) {
                 events.push(event(name, EventKind::Down, Some(old)));
             }

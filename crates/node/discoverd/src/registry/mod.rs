@@ -37,10 +37,10 @@ struct Service {
     /// Id of the leader, which need not be registered.
     leader: Option<String>,
     meta: Option<Meta>,
-    instances: BTreeMap<String, Registered>,
+    instances: BTreeMap<String, Registration>,
     /// Ids by index: the order of age.
     by_age: BTreeMap<u64, String>,
-    /// Whether an instance was ever registered; decides what removing an unknown id answers.
+    /// Whether an instance was ever registered; if not, removing an unknown id fails.
     had_instances: bool,
 }
 
@@ -52,13 +52,13 @@ struct Meta {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Registered {
+struct Registration {
     instance: Arc<Instance>,
     epoch: u64,
 }
 
 impl Registry {
-    /// Applies the command at log position `index` (larger than all before), and says what subscribers must hear.
+    /// Applies the command at log position `index` (larger than all before), and returns the events for subscribers.
     pub(crate) fn apply(&mut self, index: u64, command: Command) -> (Reply, Vec<Event>) {
         let mut events = Vec::new();
         let reply = match command {
@@ -136,12 +136,12 @@ impl Registry {
         let service = self.service_mut(name)?;
         service.had_instances = true;
         match service.instances.get_mut(&instance.id) {
-            Some(known) => {
-                known.epoch = index;
-                if !known.instance.same_registration(&instance) {
-                    instance.index = known.instance.index;
+            Some(existing) => {
+                existing.epoch = index;
+                if !existing.instance.same_registration(&instance) {
+                    instance.index = existing.instance.index;
                     events.push(event(name, EventKind::Update, Some(&instance)));
-                    known.instance = Arc::new(instance);
+                    existing.instance = Arc::new(instance);
                 }
             }
             None => {
@@ -149,7 +149,7 @@ impl Registry {
                 events.push(event(name, EventKind::Up, Some(&instance)));
                 service.by_age.insert(index, instance.id.clone());
                 let id = instance.id.clone();
-                service.instances.insert(id, Registered { instance: Arc::new(instance), epoch: index });
+                service.instances.insert(id, Registration { instance: Arc::new(instance), epoch: index });
             }
         }
         service.elect(name, events);
@@ -196,7 +196,7 @@ impl Registry {
         self.services.contains_key(name)
     }
 
-    /// Sorted.
+    /// Returns the names in sorted order.
     pub(crate) fn service_names(&self) -> Vec<String> {
         self.services.keys().cloned().collect()
     }
@@ -205,7 +205,7 @@ impl Registry {
         self.services.get(name).map(|s| s.leader_type)
     }
 
-    /// By ascending index; empty also for an unknown service.
+    /// Returns the instances by ascending index; empty also for an unknown service.
     pub(crate) fn instances(&self, name: &str) -> Vec<Arc<Instance>> {
         let Some(service) = self.services.get(name) else { return Vec::new() };
         service.registered_by_age().map(|r| r.instance.clone()).collect()
@@ -215,7 +215,7 @@ impl Registry {
         Some(self.services.get(name)?.instances.get(id)?.instance.clone())
     }
 
-    /// The registered leader.
+    /// Returns the leader if it is registered.
     pub(crate) fn leader(&self, name: &str) -> Option<Arc<Instance>> {
         self.instance(name, self.services.get(name)?.leader.as_ref()?)
     }
@@ -224,13 +224,13 @@ impl Registry {
         Some(self.services.get(name)?.meta.as_ref()?.to_wire())
     }
 
-    /// The epoch of a registration that says nothing new, so that it is only a heartbeat.
-    pub(crate) fn unchanged(&self, name: &str, instance: &Instance) -> Option<u64> {
-        let known = self.services.get(name)?.instances.get(&instance.id)?;
-        known.instance.same_registration(instance).then_some(known.epoch)
+    /// Returns the epoch if an identical registration exists. The new one is then only a heartbeat.
+    pub(crate) fn epoch_if_unchanged(&self, name: &str, instance: &Instance) -> Option<u64> {
+        let existing = self.services.get(name)?.instances.get(&instance.id)?;
+        existing.instance.same_registration(instance).then_some(existing.epoch)
     }
 
-    /// The epoch of a registered instance.
+    /// Returns the epoch of a registered instance.
     pub(crate) fn epoch(&self, name: &str, id: &str) -> Option<u64> {
         Some(self.services.get(name)?.instances.get(id)?.epoch)
     }
@@ -256,7 +256,7 @@ impl Registry {
         &self.pins
     }
 
-    /// What a new subscriber of the whole service hears before live events, without the final `current`.
+    /// Returns the events that a new subscriber receives before live events, without the final `current`.
     pub(crate) fn replay(&self, name: &str) -> Vec<Event> {
         let Some(service) = self.services.get(name) else { return Vec::new() };
         let mut events: Vec<Event> = service.by_age_iter().map(|i| event(name, EventKind::Up, Some(i))).collect();
@@ -269,7 +269,7 @@ impl Registry {
 }
 
 impl Service {
-    fn registered_by_age(&self) -> impl Iterator<Item = &Registered> {
+    fn registered_by_age(&self) -> impl Iterator<Item = &Registration> {
         self.by_age.values().filter_map(|id| self.instances.get(id))
     }
 
@@ -278,13 +278,13 @@ impl Service {
     }
 
     fn drop_instance(&mut self, name: &str, id: &str, events: &mut Vec<Event>) {
-        if let Some(gone) = self.instances.remove(id) {
-            self.by_age.remove(&gone.instance.index);
-            events.push(event(name, EventKind::Down, Some(&gone.instance)));
+        if let Some(removed) = self.instances.remove(id) {
+            self.by_age.remove(&removed.instance.index);
+            events.push(event(name, EventKind::Down, Some(&removed.instance)));
         }
     }
 
-    /// Makes `id` the leader by order of a client, who hears of it also if it led before.
+    /// Makes `id` the leader at a client's request. Emits an event even if it was the leader already.
     fn appoint(&mut self, name: &str, id: String, events: &mut Vec<Event>) {
         if let Some(registered) = self.instances.get(&id) {
             events.push(event(name, EventKind::Leader, Some(&registered.instance)));

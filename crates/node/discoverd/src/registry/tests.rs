@@ -26,7 +26,7 @@ fn service(leader_type: LeaderType) -> Command {
     Command::AddService { service: "a".into(), leader_type }
 }
 
-/// Applies commands and gives the events of the last one as `kind number`.
+/// Applies commands and returns the events of the last one as `kind number`.
 fn events_of_last(commands: &[Command]) -> Vec<String> {
     let mut registry = Registry::default();
     let mut last = Vec::new();
@@ -115,7 +115,7 @@ fn commands() -> impl Strategy<Value = Vec<Command>> {
 
 proptest! {
     #[test]
-    fn the_oldest_leads_and_a_snapshot_is_the_whole_truth(commands in commands()) {
+    fn the_oldest_leads_and_snapshots_round_trip(commands in commands()) {
         let mut registry = Registry::default();
         for (index, command) in commands.iter().enumerate() {
             let registration = matches!(command, Command::AddInstance { .. } | Command::RemoveInstance { .. });
@@ -143,23 +143,23 @@ proptest! {
                 let _ = old.apply(index as u64 + 1, command.clone());
             }
         }
-        let mut seen: BTreeMap<(String, String), Instance> = BTreeMap::new();
+        let mut view: BTreeMap<(String, String), Instance> = BTreeMap::new();
         let replayed = ["a", "b"].iter().flat_map(|name| old.replay(name)).collect::<Vec<_>>();
         for event in replayed.into_iter().chain(old.events_to(&new)) {
             let Some(instance) = event.instance else { continue };
             let key = (event.service, instance.id.clone());
             match event.kind {
-                EventKind::Up => prop_assert!(seen.insert(key, instance).is_none(), "up twice"),
-                EventKind::Update => prop_assert!(seen.insert(key, instance).is_some(), "update of an unknown one"),
-                EventKind::Down => prop_assert!(seen.remove(&key).is_some(), "down of an unknown one"),
+                EventKind::Up => prop_assert!(view.insert(key, instance).is_none(), "up twice"),
+                EventKind::Update => prop_assert!(view.insert(key, instance).is_some(), "update of an unknown one"),
+                EventKind::Down => prop_assert!(view.remove(&key).is_some(), "down of an unknown one"),
                 _ => {}
             }
         }
         for name in ["a", "b"] {
             let fresh: Vec<Instance> = new.instances(name).iter().map(|i| i.as_ref().clone()).collect();
-            let mut known: Vec<Instance> = seen.iter().filter(|((s, _), _)| s == name).map(|(_, i)| i.clone()).collect();
-            known.sort_by_key(|i| i.index);
-            prop_assert_eq!(known, fresh);
+            let mut existing: Vec<Instance> = view.iter().filter(|((s, _), _)| s == name).map(|(_, i)| i.clone()).collect();
+            existing.sort_by_key(|i| i.index);
+            prop_assert_eq!(existing, fresh);
         }
     }
 }

@@ -158,7 +158,7 @@ async fn leaders_are_appointed_in_manual_services_only() {
 
 #[tokio::test]
 async fn without_a_quorum_there_is_no_leader() {
-    let peer = listener().await.local_addr().unwrap(); // closed again: nobody is there
+    let peer = listener().await.local_addr().unwrap(); // closed again: nothing listens there
     let node = node_with("h1", listener().await, tempfile::tempdir().unwrap(), &[peer], |_| {}).await;
     let reply = node.get("/raft/leader").await;
     reply.error(503, "service_unavailable", "discoverd: no known leader");
@@ -169,7 +169,7 @@ async fn without_a_quorum_there_is_no_leader() {
 }
 
 #[tokio::test]
-async fn a_node_tells_about_itself() {
+async fn a_node_reports_its_leader_peers_and_status() {
     let node = single().await;
     assert_eq!(node.get("/raft/leader").await.json::<Value>(), json!({"host": node.addr.to_string()}));
     let peers = node.get("/raft/peers").await;

@@ -25,13 +25,16 @@ async fn three_nodes_find_each_other_and_show_each_others_writes() {
         let service = format!("s{number}");
         node.add_service(&service, "oldest").await;
         for other in &nodes {
-            shows(other, &service).await;
+            wait_for_service(other, &service).await;
         }
         let consistent: Vec<String> = nodes[(number + 1) % 3].get("/services?consistent=true").await.json();
         assert!(consistent.contains(&service));
     }
     for node in &nodes {
-        assert_eq!(node.get("/raft/leader").await.json::<Value>()["host"], json!(nodes[0].leader().await.to_string()));
+        assert_eq!(
+            node.get("/raft/leader").await.json::<Value>()["host"],
+            json!(nodes[0].wait_for_leader().await.to_string())
+        );
     }
 }
 
@@ -75,23 +78,23 @@ async fn a_dead_leader_is_replaced_and_returns_with_its_store() {
         let leader = nodes.remove(leader_of(&nodes).await);
         let others: Vec<SocketAddr> = nodes.iter().map(|n| n.addr).collect();
         let at = leader.addr;
-        let (host, folder) = leader.stop().await;
-        let begin = Instant::now();
+        let (host, directory) = leader.stop().await;
+        let started = Instant::now();
         let client = flynn_discoverd_client::Client::from_list(&format!("{},{}", others[0], others[1])).unwrap();
         client.add_service(&format!("r{round}"), &Default::default()).await.unwrap();
-        let outage = begin.elapsed();
+        let outage = started.elapsed();
         assert!(outage < Duration::from_secs(5), "{outage:?}");
-        // Reads go on meanwhile
+        // The old leader rejoins with its store.
         let back = TcpListener::bind(at).await.unwrap();
-        let node = node_with(&host, back, folder, &others, |_| {}).await;
-        shows(&node, &format!("r{round}")).await;
-        node.voters(3).await;
+        let node = node_with(&host, back, directory, &others, |_| {}).await;
+        wait_for_service(&node, &format!("r{round}")).await;
+        node.wait_for_voters(3).await;
         nodes.push(node);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_quorum_reads_go_on_and_writes_do_not() {
+async fn without_quorum_reads_succeed_and_writes_fail() {
     let mut nodes = three().await;
     nodes[0].add_service("a", "oldest").await;
     nodes[0].register("a", 1).await;
@@ -112,8 +115,8 @@ async fn without_quorum_reads_go_on_and_writes_do_not() {
     .await;
     assert_eq!(last.instances("a").await.len(), 1);
     last.put("/services/b", "{}").await.error(503, "service_unavailable", "discoverd: no known leader");
-    let beat = last.put_instance("a", &instance(1)).await;
-    beat.error(503, "service_unavailable", "discoverd: no known leader");
+    let heartbeat = last.put_instance("a", &instance(1)).await;
+    heartbeat.error(503, "service_unavailable", "discoverd: no known leader");
     assert_eq!(last.get("/services?consistent=true").await.status, 503);
 }
 
@@ -134,14 +137,14 @@ async fn all_nodes_come_back_at_new_addresses() {
         peers.push(addr(listener).await);
     }
     let mut back = Vec::new();
-    for (listener, (host, folder)) in listeners.into_iter().zip(stores) {
-        back.push(node_with(&host, listener, folder, &peers, |_| {}).await);
+    for (listener, (host, directory)) in listeners.into_iter().zip(stores) {
+        back.push(node_with(&host, listener, directory, &peers, |_| {}).await);
     }
     let mut expected: Vec<String> = peers.iter().map(ToString::to_string).collect();
     expected.sort();
     for node in &back {
-        node.leader().await;
-        shows(node, "a").await;
+        node.wait_for_leader().await;
+        wait_for_service(node, "a").await;
         eventually("the new addresses", || async {
             let mut peers: Vec<String> = node.get("/raft/peers").await.json();
             peers.sort();
@@ -150,7 +153,7 @@ async fn all_nodes_come_back_at_new_addresses() {
         .await;
     }
     back[0].add_service("b", "oldest").await;
-    shows(&back[2], "b").await;
+    wait_for_service(&back[2], "b").await;
     // the new addresses are in the membership: all restart without any list
     let mut stores = Vec::new();
     for node in back {
@@ -158,12 +161,12 @@ async fn all_nodes_come_back_at_new_addresses() {
         stores.push((at, node.stop().await));
     }
     let mut again = Vec::new();
-    for (at, (host, folder)) in stores {
-        again.push(node_with(&host, TcpListener::bind(at).await.unwrap(), folder, &[], |_| {}).await);
+    for (at, (host, directory)) in stores {
+        again.push(node_with(&host, TcpListener::bind(at).await.unwrap(), directory, &[], |_| {}).await);
     }
     for node in &again {
-        node.leader().await;
-        shows(node, "b").await;
+        node.wait_for_leader().await;
+        wait_for_service(node, "b").await;
     }
 }
 
@@ -174,15 +177,15 @@ async fn a_wiped_node_returns_as_a_new_member_in_its_old_ones_place() {
         nodes[0].add_service("a", "oldest").await;
         let node = nodes.remove(victim);
         let at = node.addr;
-        let (host, _) = node.stop().await; // the folder goes
+        let (host, _) = node.stop().await; // deletes the directory
         let peers: Vec<SocketAddr> = nodes.iter().map(|n| n.addr).chain([at]).collect();
         let node =
             node_with(&host, TcpListener::bind(at).await.unwrap(), tempfile::tempdir().unwrap(), &peers, |_| {}).await;
-        shows(&node, "a").await;
+        wait_for_service(&node, "a").await;
         let votes = eventually("the new member votes", || async {
             let headers = node.get("/ping").await.headers;
             if headers.contains_key("discoverd-index") {
-                Ok(node.voters(3).await)
+                Ok(node.wait_for_voters(3).await)
             } else {
                 Err("it does not".to_owned())
             }
@@ -199,11 +202,11 @@ async fn a_wiped_node_returns_as_a_new_member_in_its_old_ones_place() {
 async fn a_node_that_moved_is_found_again() {
     let mut nodes = three().await;
     let node = nodes.pop().unwrap();
-    let (host, folder) = node.stop().await;
+    let (host, directory) = node.stop().await;
     let peers: Vec<SocketAddr> = nodes.iter().map(|n| n.addr).collect();
-    let node = node_with(&host, listener().await, folder, &peers, |_| {}).await;
+    let node = node_with(&host, listener().await, directory, &peers, |_| {}).await;
     nodes[0].add_service("a", "oldest").await;
-    shows(&node, "a").await;
+    wait_for_service(&node, "a").await;
     for other in &nodes {
         eventually("its new address", || async {
             let peers: Vec<String> = other.get("/raft/peers").await.json();
@@ -214,22 +217,22 @@ async fn a_node_that_moved_is_found_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fourth_node_learns_and_takes_over_from_a_voter_that_stays_away() {
+async fn a_learner_replaces_a_voter_that_stays_unreachable() {
     let mut nodes = three_with(|c| c.timing.replace_after = Duration::from_secs(2)).await;
     let peers: Vec<SocketAddr> = nodes.iter().map(|n| n.addr).collect();
     let fourth = node_with("h4", listener().await, tempfile::tempdir().unwrap(), &peers, |_| {}).await;
     nodes[0].add_service("a", "oldest").await;
-    shows(&fourth, "a").await;
+    wait_for_service(&fourth, "a").await;
     let learner = fourth.get("/ping").await;
     assert!(!learner.headers.contains_key("discoverd-peers"), "a learner does not claim to be a peer");
-    let gone = nodes.pop().unwrap();
-    gone.stop().await;
+    let voter = nodes.pop().unwrap();
+    voter.stop().await;
     eventually("the fourth votes", || async {
         let peers: Vec<String> = fourth.get("/raft/peers").await.json();
         if peers.contains(&fourth.addr.to_string()) { Ok(()) } else { Err(format!("{peers:?}")) }
     })
     .await;
-    assert_eq!(fourth.voters(3).await.len(), 3);
+    assert_eq!(fourth.wait_for_voters(3).await.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -242,18 +245,18 @@ async fn operators_promote_and_demote() {
     assert_eq!(events.line().await, None, "streams end when the node is demoted");
     nodes[leader].post("/raft/demote").await.ok(); // idempotent
     let other = &nodes[(leader + 1) % 3];
-    other.leader().await;
-    assert!(!other.voters(2).await.contains(&nodes[leader].addr.to_string()));
+    other.wait_for_leader().await;
+    assert!(!other.wait_for_voters(2).await.contains(&nodes[leader].addr.to_string()));
     nodes[leader].post("/raft/promote").await.ok();
-    other.voters(3).await;
+    other.wait_for_voters(3).await;
     // by address, as the Go client's forced demotion spells it
     let victim = nodes[leader].addr;
     let path = format!("/raft/peers/http://{victim}");
     other.delete(&path).await.ok();
-    assert!(!other.voters(2).await.contains(&victim.to_string()));
+    assert!(!other.wait_for_voters(2).await.contains(&victim.to_string()));
     let reply = other.put(&format!("/raft/peers/{victim}"), "").await;
     assert!(reply.json::<Value>()["last_index"].as_u64().unwrap() > 0);
-    other.voters(3).await;
+    other.wait_for_voters(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -269,7 +272,7 @@ async fn no_index_is_used_twice_while_leaders_come_and_go() {
         let wins = wins.clone();
         let (addr, done, mut index) = (addrs[writer % 3], done.clone(), first["index"].as_u64().unwrap());
         writers.spawn(async move {
-            let mut won = Vec::new();
+            let mut successes = Vec::new();
             let mut number = 0;
             while !done.load(Ordering::Relaxed) {
                 number += 1;
@@ -285,12 +288,12 @@ async fn no_index_is_used_twice_while_leaders_come_and_go() {
                 match reply {
                     Ok(reply) if reply.status == 200 => {
                         let new = reply.json::<Value>()["index"].as_u64().unwrap();
-                        won.push((index, new));
+                        successes.push((index, new));
                         wins.fetch_add(1, Ordering::Relaxed);
                         index = new;
                     }
                     _ => {
-                        // refused, or nobody knows: read and go on
+                        // The write was refused or its outcome is unknown: read the index and continue.
                         if let Ok(found) = send(&format!("{url}?consistent=true"), Method::GET, &[], "").await
                             && found.status == 200
                         {
@@ -300,7 +303,7 @@ async fn no_index_is_used_twice_while_leaders_come_and_go() {
                     }
                 }
             }
-            won
+            successes
         });
     }
     for round in 0..4 {
@@ -312,22 +315,25 @@ async fn no_index_is_used_twice_while_leaders_come_and_go() {
         .await;
         let leader = nodes.remove(leader_of(&nodes).await);
         let at = leader.addr;
-        let (host, folder) = leader.stop().await;
+        let (host, directory) = leader.stop().await;
         let service = format!("r{round}");
         nodes[0].client().add_service(&service, &Default::default()).await.unwrap();
-        nodes.push(node_with(&host, TcpListener::bind(at).await.unwrap(), folder, &addrs, |_| {}).await);
-        shows(nodes.last().unwrap(), &service).await;
+        nodes.push(node_with(&host, TcpListener::bind(at).await.unwrap(), directory, &addrs, |_| {}).await);
+        wait_for_service(nodes.last().unwrap(), &service).await;
     }
     done.store(true, Ordering::Relaxed);
-    let mut won = Vec::new();
+    let mut successes = Vec::new();
     while let Some(writer) = writers.join_next().await {
-        won.extend(writer.unwrap());
+        successes.extend(writer.unwrap());
     }
-    won.sort_unstable();
-    assert!(won.len() >= 40, "{}", won.len());
-    assert!(won.windows(2).all(|pair| pair[0].0 != pair[1].0), "two writes succeeded with one index: {won:?}");
+    successes.sort_unstable();
+    assert!(successes.len() >= 40, "{}", successes.len());
+    assert!(
+        successes.windows(2).all(|pair| pair[0].0 != pair[1].0),
+        "two writes succeeded with one index: {successes:?}"
+    );
     let last: Value = nodes[0].get("/services/a/meta?consistent=true").await.json();
-    assert!(last["index"].as_u64().unwrap() >= won.last().unwrap().1);
+    assert!(last["index"].as_u64().unwrap() >= successes.last().unwrap().1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -344,14 +350,14 @@ async fn one_list_never_makes_two_clusters() {
         nodes
             .push(node_with(&format!("h{}", number + 2), listener, tempfile::tempdir().unwrap(), &peers, |_| {}).await);
     }
-    // Two of three are up, but not the one that begins.
-    let early = tokio::time::timeout(Duration::from_secs(2), nodes[0].leader()).await;
+    // Two of three are up, but not the one with the lowest address.
+    let early = tokio::time::timeout(Duration::from_secs(2), nodes[0].wait_for_leader()).await;
     assert!(early.is_err());
     nodes.push(node_with("h1", lowest, tempfile::tempdir().unwrap(), &peers, |_| {}).await);
     for node in &nodes {
-        node.voters(3).await;
+        node.wait_for_voters(3).await;
     }
-    // The one that begins loses its disk while nobody else is there: it waits.
+    // The node with the lowest address loses its disk while the others are down. It must wait.
     let first = nodes.pop().unwrap();
     let at = first.addr;
     nodes[0].add_service("a", "oldest").await;
@@ -363,14 +369,14 @@ async fn one_list_never_makes_two_clusters() {
     first.stop().await;
     let wiped =
         node_with("h1", TcpListener::bind(at).await.unwrap(), tempfile::tempdir().unwrap(), &peers, |_| {}).await;
-    let early = tokio::time::timeout(Duration::from_secs(2), wiped.leader()).await;
+    let early = tokio::time::timeout(Duration::from_secs(2), wiped.wait_for_leader()).await;
     assert!(early.is_err());
     let mut back = Vec::new();
-    for (at, (host, folder)) in stores {
-        back.push(node_with(&host, TcpListener::bind(at).await.unwrap(), folder, &peers, |_| {}).await);
+    for (at, (host, directory)) in stores {
+        back.push(node_with(&host, TcpListener::bind(at).await.unwrap(), directory, &peers, |_| {}).await);
     }
-    shows(&wiped, "a").await;
-    wiped.voters(3).await;
+    wait_for_service(&wiped, "a").await;
+    wiped.wait_for_voters(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -379,7 +385,7 @@ async fn streams_of_all_nodes_show_the_same_without_gap_or_repetition() {
     nodes[0].add_service("a", "oldest").await;
     let mut streams = Vec::new();
     for node in &nodes {
-        shows(node, "a").await;
+        wait_for_service(node, "a").await;
         let mut events = node.events("/services/a").await;
         assert_eq!(events.next().await.kind, EventKind::Current);
         streams.push(events);

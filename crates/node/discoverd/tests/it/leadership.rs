@@ -1,4 +1,4 @@
-//! What a change of the leader means for the instances.
+//! Instances survive Raft elections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 
 use crate::rig::*;
 
-/// Of a lease.
+/// The TTL of a lease.
 const TTL: Duration = Duration::from_secs(2);
 
 fn short_leases(config: &mut Config) {
@@ -25,10 +25,10 @@ async fn no_election_takes_an_instance_down() {
     let addrs: Vec<String> = nodes.iter().map(|n| n.addr.to_string()).collect();
     let client = flynn_discoverd_client::Client::from_list(&addrs.join(",")).unwrap();
     let done = Arc::new(AtomicBool::new(false));
-    let mut beats = tokio::task::JoinSet::new();
+    let mut heartbeats = tokio::task::JoinSet::new();
     for number in 0..20 {
         let (client, done) = (client.clone(), done.clone());
-        beats.spawn(async move {
+        heartbeats.spawn(async move {
             while !done.load(Ordering::Relaxed) {
                 client.put_instance("a", &instance(number)).await.unwrap();
                 tokio::time::sleep(TTL / 4).await;
@@ -46,18 +46,18 @@ async fn no_election_takes_an_instance_down() {
         let mut events = nodes[0].events("/services/a/instances").await;
         events.kinds(20).await;
         let at = leader.addr;
-        let (host, folder) = leader.stop().await;
+        let (host, directory) = leader.stop().await;
         let others: Vec<SocketAddr> = nodes.iter().map(|n| n.addr).collect();
-        nodes[0].leader().await;
-        let node = node_with(&host, TcpListener::bind(at).await.unwrap(), folder, &others, short_leases).await;
-        shows(&node, "a").await;
-        // longer than a heartbeat may be away
+        nodes[0].wait_for_leader().await;
+        let node = node_with(&host, TcpListener::bind(at).await.unwrap(), directory, &others, short_leases).await;
+        wait_for_service(&node, "a").await;
+        // Wait longer than a lease lasts after an election.
         let silent = tokio::time::timeout(TTL * 5 / 2, events.next()).await;
         assert!(silent.is_err(), "{silent:?}");
         nodes.push(node);
     }
     done.store(true, Ordering::Relaxed);
-    while let Some(beat) = beats.join_next().await {
-        beat.unwrap();
+    while let Some(heartbeat) = heartbeats.join_next().await {
+        heartbeat.unwrap();
     }
 }

@@ -17,42 +17,42 @@ use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-/// Everything that is waited for happens within this, also on a busy machine.
+/// Returns the timeout of every wait. It grows on a busy machine.
 pub(crate) fn limit() -> Duration {
     flynn_test_support::timeout::seconds(30)
 }
 
-/// A node with the folder of its store.
+/// A node with the directory of its store.
 pub(crate) struct TestNode {
     pub(crate) discoverd: Discoverd,
     pub(crate) addr: SocketAddr,
     pub(crate) host: String,
-    pub(crate) folder: tempfile::TempDir,
+    pub(crate) directory: tempfile::TempDir,
 }
 
 pub(crate) async fn listener() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.unwrap()
 }
 
-pub(crate) fn config(host: &str, addr: SocketAddr, folder: &Path, peers: &[SocketAddr]) -> Config {
-    Config { register: false, ..Config::new(host, addr, folder.join("sub/raft.redb"), peers.to_vec()) }
+pub(crate) fn config(host: &str, addr: SocketAddr, directory: &Path, peers: &[SocketAddr]) -> Config {
+    Config { register: false, ..Config::new(host, addr, directory.join("sub/raft.redb"), peers.to_vec()) }
 }
 
 /// Starts a node; `tune` may change its settings.
 pub(crate) async fn node_with(
     host: &str,
     listener: TcpListener,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     peers: &[SocketAddr],
     tune: impl Fn(&mut Config),
 ) -> TestNode {
     let logs = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(logs).with_test_writer().try_init();
     let addr = listener.local_addr().unwrap();
-    let mut config = config(host, addr, folder.path(), peers);
+    let mut config = config(host, addr, directory.path(), peers);
     tune(&mut config);
     let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
-    TestNode { discoverd, addr, host: host.to_owned(), folder }
+    TestNode { discoverd, addr, host: host.to_owned(), directory }
 }
 
 /// A cluster of one that has a leader.
@@ -62,7 +62,7 @@ pub(crate) async fn single() -> TestNode {
 
 pub(crate) async fn single_with(tune: impl Fn(&mut Config)) -> TestNode {
     let node = node_with("h1", listener().await, tempfile::tempdir().unwrap(), &[], tune).await;
-    node.leader().await;
+    node.wait_for_leader().await;
     node
 }
 
@@ -83,13 +83,13 @@ pub(crate) async fn three_with(tune: impl Fn(&mut Config)) -> Vec<TestNode> {
         nodes.push(node_with(&host, listener, tempfile::tempdir().unwrap(), &peers, &tune).await);
     }
     for node in &nodes {
-        node.voters(3).await;
+        node.wait_for_voters(3).await;
     }
     nodes
 }
 
 /// Waits until a node shows a service.
-pub(crate) async fn shows(node: &TestNode, service: &str) {
+pub(crate) async fn wait_for_service(node: &TestNode, service: &str) {
     eventually(&format!("{service} at {}", node.addr), || async {
         let reply = node.get("/services").await;
         let services: Vec<String> = if reply.status == 200 { reply.json() } else { Vec::new() };
@@ -98,17 +98,20 @@ pub(crate) async fn shows(node: &TestNode, service: &str) {
     .await;
 }
 
-/// Which of the nodes leads.
+/// Returns the index of the leader.
 pub(crate) async fn leader_of(nodes: &[TestNode]) -> usize {
-    let addr = nodes[0].leader().await;
+    let addr = nodes[0].wait_for_leader().await;
     nodes.iter().position(|n| n.addr == addr).unwrap()
 }
 
 /// Polls until there is a value.
-pub(crate) async fn eventually<T, F: Future<Output = Result<T, String>>>(what: &str, mut look: impl FnMut() -> F) -> T {
+pub(crate) async fn eventually<T, F: Future<Output = Result<T, String>>>(
+    what: &str,
+    mut check: impl FnMut() -> F,
+) -> T {
     let deadline = tokio::time::Instant::now() + limit();
     loop {
-        match look().await {
+        match check().await {
             Ok(value) => return value,
             Err(seen) if tokio::time::Instant::now() > deadline => panic!("{what}: last seen {seen}"),
             Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
@@ -118,7 +121,7 @@ pub(crate) async fn eventually<T, F: Future<Output = Result<T, String>>>(what: &
 
 impl TestNode {
     /// Waits for a leader.
-    pub(crate) async fn leader(&self) -> SocketAddr {
+    pub(crate) async fn wait_for_leader(&self) -> SocketAddr {
         let mut leader = self.discoverd.leader_addr();
         let found = tokio::time::timeout(limit(), leader.wait_for(Option::is_some)).await.expect("a leader");
         found.unwrap().unwrap()
@@ -130,7 +133,7 @@ impl TestNode {
     }
 
     /// Waits until this many nodes vote.
-    pub(crate) async fn voters(&self, count: usize) -> Vec<String> {
+    pub(crate) async fn wait_for_voters(&self, count: usize) -> Vec<String> {
         eventually(&format!("{count} voters at {}", self.addr), || async {
             let peers: Vec<String> = self.get("/raft/peers").await.json();
             if peers.len() == count { Ok(peers) } else { Err(format!("{peers:?}")) }
@@ -140,7 +143,7 @@ impl TestNode {
 
     pub(crate) async fn stop(self) -> (String, tempfile::TempDir) {
         self.discoverd.shutdown().await;
-        (self.host, self.folder)
+        (self.host, self.directory)
     }
 
     pub(crate) async fn get(&self, path: &str) -> Reply {
@@ -163,7 +166,7 @@ impl TestNode {
         self.put(&format!("/services/{name}"), serde_json::json!({ "leader_type": leader_type })).await.ok();
     }
 
-    /// Registers `10.0.0.<number>:80` (or sends its heartbeat) and gives its id.
+    /// Registers `10.0.0.<number>:80` (or sends its heartbeat) and returns its id.
     pub(crate) async fn register(&self, service: &str, number: u16) -> String {
         let instance = instance(number);
         self.put_instance(service, &instance).await.ok();
@@ -194,7 +197,7 @@ pub(crate) fn instance(number: u16) -> Instance {
     Instance::new("tcp", &format!("10.0.{high}.{low}:80"), Default::default())
 }
 
-/// An answer, its body read.
+/// A response with its complete body.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
@@ -207,12 +210,12 @@ impl Reply {
         serde_json::from_str(&self.body).unwrap_or_else(|err| panic!("{err}: {self:?}"))
     }
 
-    /// 200 without a body.
+    /// Asserts status 200 and an empty body.
     pub(crate) fn ok(&self) {
         assert_eq!((self.status, self.body.as_str()), (200, ""), "{self:?}");
     }
 
-    /// An error body with exactly the keys that it may have.
+    /// Asserts an error body with exactly the keys that it may have.
     pub(crate) fn error(&self, status: u16, code: &str, message: &str) {
         let body: serde_json::Map<String, Value> = self.json();
         let keys: Vec<&str> = body.keys().map(String::as_str).filter(|key| *key != "detail").collect();

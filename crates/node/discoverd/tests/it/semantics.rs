@@ -1,4 +1,4 @@
-//! What the registry does, on one node.
+//! The registry's behaviour on a single node.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::rig::*;
 
 #[tokio::test]
-async fn the_oldest_leads_and_who_returns_is_young() {
+async fn the_oldest_leads_and_registering_again_resets_the_age() {
     let node = single().await;
     node.add_service("a", "oldest").await;
     let (first, second) = (node.register("a", 1).await, node.register("a", 2).await);
@@ -22,7 +22,7 @@ async fn the_oldest_leads_and_who_returns_is_young() {
 }
 
 #[tokio::test]
-async fn silence_ends_an_instance_and_heartbeats_keep_it_without_log_entries() {
+async fn silent_instances_expire_and_heartbeats_write_no_log_entries() {
     let ttl = Duration::from_millis(1500);
     let node = single_with(|c| {
         c.timing.ttl = ttl;
@@ -39,7 +39,7 @@ async fn silence_ends_an_instance_and_heartbeats_keep_it_without_log_entries() {
         if before == node.index().await { Ok(before) } else { Err(before.to_string()) }
     })
     .await;
-    // after the change of leader nothing expires for twice the time, then what was silent does
+    // After an election nothing expires for twice the TTL. Then the silent instance does.
     let mut last_beat = Instant::now();
     let quiet = eventually("the silent one is gone", || async {
         node.register("a", 1).await;
@@ -89,7 +89,7 @@ async fn an_override_of_the_oldest_lasts_until_the_next_change() {
     let leader = || async { node.get("/services/a/leader").await.json::<Value>()["id"].as_str().unwrap().to_owned() };
     node.put("/services/a/meta", json!({"data": 1, "leader_id": second})).await;
     assert_eq!(leader().await, second);
-    node.register("a", 2).await; // a heartbeat is no change
+    node.register("a", 2).await; // a heartbeat is not a change
     assert_eq!(leader().await, second);
     node.delete("/services/a/instances/unknown").await.ok();
     assert_eq!(leader().await, first);
@@ -102,9 +102,9 @@ async fn everything_survives_a_restart() {
     let id = node.register("a", 1).await;
     node.put("/services/a/meta", json!({"data": {"x": 1}, "leader_id": id})).await;
     let before = (node.get("/services/a/meta").await.body, node.get("/services/a/instances").await.body);
-    let (host, folder) = node.stop().await;
-    let node = node_with(&host, listener().await, folder, &[], |_| {}).await;
-    node.leader().await;
+    let (host, directory) = node.stop().await;
+    let node = node_with(&host, listener().await, directory, &[], |_| {}).await;
+    node.wait_for_leader().await;
     let after = (node.get("/services/a/meta").await.body, node.get("/services/a/instances").await.body);
     assert_eq!(before, after);
     assert_eq!(node.get("/services/a/leader").await.json::<Value>()["id"], json!(id));
@@ -141,23 +141,23 @@ async fn of_many_writers_with_one_index_one_succeeds() {
 }
 
 #[tokio::test]
-async fn the_store_can_be_opened_by_another_life_as_soon_as_the_first_has_ended() {
+async fn the_store_can_be_reopened_right_after_shutdown() {
     let mut node = single().await;
     node.add_service("a", "oldest").await;
     for _ in 0..5 {
-        let (host, folder) = node.stop().await;
-        redb::Database::open(folder.path().join("sub/raft.redb")).expect("the store is closed");
-        node = node_with(&host, listener().await, folder, &[], |_| {}).await;
+        let (host, directory) = node.stop().await;
+        redb::Database::open(directory.path().join("sub/raft.redb")).expect("the store is closed");
+        node = node_with(&host, listener().await, directory, &[], |_| {}).await;
         assert_eq!(node.get("/services?consistent=true").await.json::<Value>(), json!(["a"]));
     }
 }
 
 #[tokio::test]
 async fn a_damaged_store_is_moved_aside() {
-    let (host, folder) = single().await.stop().await;
-    let path = folder.path().join("sub/raft.redb");
+    let (host, directory) = single().await.stop().await;
+    let path = directory.path().join("sub/raft.redb");
     std::fs::write(&path, vec![7; 100_000]).unwrap();
-    let node = node_with(&host, listener().await, folder, &[], |_| {}).await;
-    node.leader().await;
+    let node = node_with(&host, listener().await, directory, &[], |_| {}).await;
+    node.wait_for_leader().await;
     assert_eq!(std::fs::read_dir(path.parent().unwrap()).unwrap().count(), 2);
 }

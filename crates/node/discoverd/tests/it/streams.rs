@@ -18,7 +18,7 @@ async fn a_stream_of_an_unknown_service_is_just_current() {
     let mut events = node.events("/services/new").await;
     assert_eq!(events.headers["content-type"], "text/event-stream; charset=utf-8");
     assert_eq!(events.next_text().await.unwrap(), r#"{"service":"new","kind":"current"}"#);
-    // and it goes on
+    // The stream stays open for later events.
     node.add_service("new", "oldest").await;
     let id = node.register("new", 1).await;
     assert_eq!(events.kinds(2).await, kinds(&[("up", &id), ("leader", &id)]));
@@ -44,7 +44,7 @@ async fn the_replay_has_its_order() {
 }
 
 #[tokio::test]
-async fn silence_is_filled_with_one_line() {
+async fn idle_streams_get_keep_alive_lines() {
     let node = single_with(|c| c.timing.keep_alive = Duration::from_millis(50)).await;
     let mut events = node.events("/services/a").await;
     events.next().await;
@@ -115,12 +115,12 @@ async fn a_thousand_instances_are_replayed_while_other_requests_stay_fast() {
     }
     let mut streams = Vec::new();
     for _ in 0..20 {
-        streams.push(node.events("/services/a").await); // nobody reads yet
+        streams.push(node.events("/services/a").await); // not read yet
     }
-    let begin = std::time::Instant::now();
+    let started = std::time::Instant::now();
     node.get("/ping").await.ok();
     node.register("a", 5).await;
-    assert!(begin.elapsed() < Duration::from_secs(2), "{:?}", begin.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
     for mut events in streams {
         let mut ups = 0;
         let last = loop {
@@ -135,26 +135,26 @@ async fn a_thousand_instances_are_replayed_while_other_requests_stay_fast() {
 }
 
 #[tokio::test]
-async fn a_reader_that_stops_reading_is_cut_and_delays_nobody() {
-    let node = single_with(|c| c.timing.cut_after = Duration::from_millis(100)).await;
+async fn a_stalled_subscriber_is_disconnected_without_delaying_others() {
+    let node = single_with(|c| c.timing.disconnect_after = Duration::from_millis(100)).await;
     node.add_service("a", "oldest").await;
-    let mut lazy = tokio::net::TcpStream::connect(node.addr).await.unwrap();
-    lazy.write_all(b"GET /services/a HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
+    let mut stalled = tokio::net::TcpStream::connect(node.addr).await.unwrap();
+    stalled.write_all(b"GET /services/a HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     let mut first = [0; 64];
-    lazy.read_exact(&mut first).await.unwrap(); // the stream has begun
-    let mut eager = node.events("/services/a").await;
-    eager.next().await;
-    // Documents fill the socket's buffers first and the bytes that may wait then.
+    stalled.read_exact(&mut first).await.unwrap(); // the stream has started
+    let mut active = node.events("/services/a").await;
+    active.next().await;
+    // The documents fill the socket's buffers first, and then the subscriber's queue.
     let data = "x".repeat(400 << 10);
     let mut index = 0;
     for _ in 0..100 {
         let written = node.put("/services/a/meta", json!({"data": data, "index": index})).await;
         index = written.json::<serde_json::Value>()["index"].as_u64().unwrap();
-        assert_eq!(eager.next().await.kind, EventKind::ServiceMeta);
+        assert_eq!(active.next().await.kind, EventKind::ServiceMeta);
     }
-    // The connection ends, after whatever had been written to it.
+    // The connection closes after the data that was already sent.
     let mut rest = vec![0; 1 << 20];
-    let drained = async { while lazy.read(&mut rest).await.is_ok_and(|n| n > 0) {} };
+    let drained = async { while stalled.read(&mut rest).await.is_ok_and(|n| n > 0) {} };
     tokio::time::timeout(limit(), drained).await.expect("the slow reader's connection is cut");
 }
 

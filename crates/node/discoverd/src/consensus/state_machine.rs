@@ -8,31 +8,31 @@ use openraft::{EntryPayload, ErrorVerb, LogId, OptionalSend, StoredMembership};
 use serde::{Deserialize, Serialize};
 
 use super::log_store::{LogStore, decode, encode, snapshot_error};
-use super::writer::{Write, fact, read_fact};
+use super::writer::{Write, key, read_metadata};
 use super::{Entry, Member, Response, StorageError, TypeConfig};
 use crate::registry::{Registry, SNAPSHOT_VERSION};
-use crate::replica::{Change, Replica, Replicated};
+use crate::replica::{Change, Replica, ReplicatedState};
 
-/// What a snapshot's bytes are (JSON).
+/// The content of a snapshot (JSON).
 #[derive(Serialize, Deserialize)]
-struct SnapshotForm<R> {
+struct VersionedSnapshot<R> {
     version: u32,
     registry: R,
 }
 
-pub(super) struct Machine {
+pub(super) struct StateMachine {
     replica: Arc<Replica>,
     store: LogStore,
 }
 
-impl Machine {
-    /// Fills the replica from the stored snapshot, unless it is further already (the store was reopened while the
-    /// daemon ran on; what was applied stays applied).
+impl StateMachine {
+    /// Restores the replica from the stored snapshot, unless the replica is ahead. That happens when a running daemon
+    /// reopens the store, and applied entries must stay applied.
     pub(super) fn new(replica: Arc<Replica>, store: LogStore) -> io::Result<Self> {
         if let Some((meta, bytes)) = stored_snapshot(&store)?
             && replica.with(|s| s.last_applied < meta.last_log_id)
         {
-            replica.restore(replicated(&meta, &bytes)?);
+            replica.restore(decode_snapshot(&meta, &bytes)?);
         }
         Ok(Self { replica, store })
     }
@@ -41,26 +41,30 @@ impl Machine {
 type Meta = SnapshotMeta<u64, Member>;
 
 fn stored_snapshot(store: &LogStore) -> io::Result<Option<(Meta, Vec<u8>)>> {
-    let Some(meta) = store.fact::<Meta>(fact::SNAPSHOT_META)? else { return Ok(None) };
-    let bytes = read_fact(&store.database, fact::SNAPSHOT)?.unwrap_or_default();
+    let Some(meta) = store.metadata::<Meta>(key::SNAPSHOT_META)? else { return Ok(None) };
+    let bytes = read_metadata(&store.database, key::SNAPSHOT)?.unwrap_or_default();
     Ok(Some((meta, bytes)))
 }
 
-fn replicated(meta: &Meta, bytes: &[u8]) -> io::Result<Replicated> {
-    let form: SnapshotForm<Registry> = decode(bytes)?;
-    if form.version > SNAPSHOT_VERSION {
-        let text = format!("snapshot has version {}, this program knows {SNAPSHOT_VERSION}", form.version);
+fn decode_snapshot(meta: &Meta, bytes: &[u8]) -> io::Result<ReplicatedState> {
+    let snapshot: VersionedSnapshot<Registry> = decode(bytes)?;
+    if snapshot.version > SNAPSHOT_VERSION {
+        let text = format!("snapshot has version {}, this program knows {SNAPSHOT_VERSION}", snapshot.version);
         return Err(io::Error::new(io::ErrorKind::Unsupported, text));
     }
-    Ok(Replicated { registry: form.registry, last_applied: meta.last_log_id, membership: meta.last_membership.clone() })
+    Ok(ReplicatedState {
+        registry: snapshot.registry,
+        last_applied: meta.last_log_id,
+        membership: meta.last_membership.clone(),
+    })
 }
 
 async fn save_snapshot(store: &LogStore, meta: &Meta, bytes: Vec<u8>) -> io::Result<()> {
     let meta = encode(meta)?;
-    store.writer.write(vec![Write::Fact(fact::SNAPSHOT_META, meta), Write::Fact(fact::SNAPSHOT, bytes)]).await
+    store.writer.write(vec![Write::Metadata(key::SNAPSHOT_META, meta), Write::Metadata(key::SNAPSHOT, bytes)]).await
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, Member>), StorageError> {
@@ -91,7 +95,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             (
                 s.last_applied,
                 s.membership.clone(),
-                encode(&SnapshotForm { version: SNAPSHOT_VERSION, registry: &s.registry }),
+                encode(&VersionedSnapshot { version: SNAPSHOT_VERSION, registry: &s.registry }),
             )
         });
         let snapshot_id = match last_log_id {
@@ -111,7 +115,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<Cursor<Vec<u8>>>) -> Result<(), StorageError> {
         let bytes = snapshot.into_inner();
-        let state = replicated(meta, &bytes).map_err(|e| snapshot_error(ErrorVerb::Read, &e))?;
+        let state = decode_snapshot(meta, &bytes).map_err(|e| snapshot_error(ErrorVerb::Read, &e))?;
         save_snapshot(&self.store, meta, bytes).await.map_err(|e| snapshot_error(ErrorVerb::Write, &e))?;
         self.replica.restore(state);
         Ok(())

@@ -1,4 +1,4 @@
-//! The leader's care for the membership: carries out what [`reconcile`] decides.
+//! The leader's membership loop: applies the changes that [`reconcile`] decides.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,19 +11,19 @@ use crate::consensus::{Consensus, ConsensusView};
 use crate::node::Node;
 use crate::registry::Command;
 
-/// Longest pause of a leader that has nobody to care for.
+/// How long the leader of a single-node cluster waits for announcements between checks.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs on every node, acts on the leader, until it is cancelled.
-pub(crate) async fn steward(node: Arc<Node>) {
+pub(crate) async fn reconcile_membership(node: Arc<Node>) {
     let mut since: Option<(u64, Instant)> = None;
     loop {
         tokio::time::sleep(node.config.timing.review_interval).await;
-        let (leads, term) = {
+        let (is_leader, term) = {
             let status = node.status.borrow();
-            (status.leads, status.view.term)
+            (status.is_leader, status.view.term)
         };
-        if !leads {
+        if !is_leader {
             since = None;
             continue;
         }
@@ -34,35 +34,37 @@ pub(crate) async fn steward(node: Arc<Node>) {
         since = Some((term, leading_since));
         let Some(consensus) = node.consensus() else { continue };
         if is_settled(&node) {
-            let _ = tokio::time::timeout(IDLE_POLL_INTERVAL, node.roster.called()).await; // also when there was none
+            let _ = tokio::time::timeout(IDLE_POLL_INTERVAL, node.join_requests.wait_for_request()).await; // a timeout is fine too
             continue;
         }
-        name_cluster(&node, &consensus).await;
+        assign_cluster_id(&node, &consensus).await;
         let world = observe(&node, &consensus.view(), leading_since);
         let Some(change) = reconcile(&world) else { continue };
         tracing::info!(?change, "the membership changes");
-        if let Err(err) = carry_out(&consensus, change).await {
+        if let Err(err) = apply_change(&consensus, change).await {
             tracing::warn!(err, "the membership could not be changed");
         }
     }
 }
 
-/// Whether there is nobody to care for: the only node, where it says that it is, and nobody calls.
+/// Whether there is nothing to reconcile: this is the only node, its address is current, the cluster has an id, and no
+/// node wants to join.
 fn is_settled(node: &Node) -> bool {
     let status = node.status.borrow();
-    let here = status.view.members.get(&status.view.node) == Some(&node.member());
-    here && status.view.is_alone()
-        && node.roster.calls().is_empty()
+    let is_address_current = status.view.members.get(&status.view.node) == Some(&node.member());
+    is_address_current
+        && status.view.is_alone()
+        && node.join_requests.recent().is_empty()
         && node.replica.with(|state| state.registry.cluster().is_some())
 }
 
-async fn name_cluster(node: &Node, consensus: &Consensus) {
+async fn assign_cluster_id(node: &Node, consensus: &Consensus) {
     if node.replica.with(|s| s.registry.cluster().is_some()) {
         return;
     }
     let cluster = uuid::Uuid::new_v4().to_string();
     if let Err(err) = consensus.write(Command::Found { cluster }).await {
-        tracing::warn!(%err, "the cluster could not be named");
+        tracing::warn!(%err, "cannot store the cluster id");
     }
 }
 
@@ -71,7 +73,7 @@ fn observe(node: &Node, view: &ConsensusView, leading_since: Instant) -> World {
         if id == view.node {
             return Duration::ZERO;
         }
-        node.contacts.last_answered(id).map_or(leading_since, |at| at.max(leading_since)).elapsed()
+        node.contacts.last_response(id).map_or(leading_since, |at| at.max(leading_since)).elapsed()
     };
     let members: BTreeMap<_, _> = view.members.iter().collect();
     World {
@@ -85,10 +87,10 @@ fn observe(node: &Node, view: &ConsensusView, leading_since: Instant) -> World {
                 (*id, membership::Node { member: member.clone(), silence: silence(*id), caught_up })
             })
             .collect(),
-        calls: {
-            let mut calls = node.roster.calls();
-            calls.insert(view.node, node.member());
-            calls
+        join_requests: {
+            let mut join_requests = node.join_requests.recent();
+            join_requests.insert(view.node, node.member());
+            join_requests
         },
         pins: node.replica.with(|s| s.registry.pins().clone()),
         replace_after: node.config.timing.replace_after,
@@ -96,7 +98,7 @@ fn observe(node: &Node, view: &ConsensusView, leading_since: Instant) -> World {
     }
 }
 
-async fn carry_out(consensus: &Consensus, change: Change) -> Result<(), String> {
+async fn apply_change(consensus: &Consensus, change: Change) -> Result<(), String> {
     match change {
         Change::Add(id, member) => consensus.add_learner(id, member).await,
         Change::Move(id, member) => consensus.set_member(id, member).await,

@@ -1,4 +1,4 @@
-//! Answers.
+//! Builds HTTP responses.
 
 use bytes::Bytes;
 use flynn_types::error::ApiError;
@@ -10,8 +10,7 @@ use super::stream::EventBody;
 
 pub(super) type Body = Either<Full<Bytes>, EventBody>;
 
-/// What a request leads to.
-pub(super) type Answer = Result<Response<Body>, ApiError>;
+pub(super) type ApiResult = Result<Response<Body>, ApiError>;
 
 fn with_body(status: StatusCode, content_type: Option<&'static str>, body: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Either::Left(Full::new(body.into())));
@@ -23,12 +22,12 @@ fn with_body(status: StatusCode, content_type: Option<&'static str>, body: impl 
 }
 
 /// 200 without a body: the success of most requests.
-pub(super) fn done() -> Response<Body> {
+pub(super) fn empty() -> Response<Body> {
     with_body(StatusCode::OK, None, Bytes::new())
 }
 
-pub(super) fn json(value: &impl Serialize) -> Answer {
-    let body = serde_json::to_vec(value).map_err(|err| ApiError::internal(format!("write the answer: {err}")))?;
+pub(super) fn json(value: &impl Serialize) -> ApiResult {
+    let body = serde_json::to_vec(value).map_err(|err| ApiError::internal(format!("encode the response: {err}")))?;
     Ok(with_body(StatusCode::OK, Some("application/json"), body))
 }
 
@@ -44,7 +43,7 @@ pub(super) fn error(err: &ApiError) -> Response<Body> {
     with_body(status, Some("application/json"), serde_json::to_vec(err).unwrap_or_default())
 }
 
-/// What Go's router says to unknown paths and methods.
+/// Returns the response of Go's router to unknown paths and methods.
 pub(super) fn not_found() -> Response<Body> {
     with_body(StatusCode::NOT_FOUND, Some("text/plain; charset=utf-8"), "404 page not found\n")
 }
