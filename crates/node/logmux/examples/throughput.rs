@@ -1,8 +1,8 @@
-//! How fast output goes from a spool into the log, with and without a sink and a follower.
+//! Measures how fast output goes from a spool into the log, with and without a sink and a follower.
 //!
 //! `cargo run --release -p flynn-logmux --example throughput [MB] [directory]`
 
-#![expect(clippy::print_stdout, reason = "an example reports to whoever runs it")]
+#![expect(clippy::print_stdout, reason = "an example prints its results")]
 
 use std::path::Path;
 use std::time::Instant;
@@ -58,7 +58,7 @@ async fn run(dir: &Path, megabytes: usize, sink: bool, follower: bool) -> f64 {
     let job_id = ID.parse().expect("job id");
     let job = Job { metadata: [(metadata::APP.to_owned(), APP.to_owned())].into(), ..Job::default() };
     let (_sender, progress) = watch::channel(SpoolProgress { written, closed: true });
-    let begin = Instant::now();
+    let started = Instant::now();
     let log = mux.follow_job(JobLogInfo { job_id, job, run_dir }, progress);
     let options = StreamOptions { follow: true, job: ID.parse().ok(), ..StreamOptions::default() };
     let lines = mux.stream(APP, options);
@@ -69,7 +69,7 @@ async fn run(dir: &Path, megabytes: usize, sink: bool, follower: bool) -> f64 {
     while sink && mux.sinks().first().is_none_or(|sink| sink.state.lag_messages > 0) {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
-    let rate = megabytes as f64 * 1.048_576 / begin.elapsed().as_secs_f64();
+    let rate = megabytes as f64 * 1.048_576 / started.elapsed().as_secs_f64();
     mux.shutdown().await;
     rate
 }
@@ -91,7 +91,7 @@ fn fill(dir: &Path, bytes: usize) -> (u64, usize) {
     (offset, lines)
 }
 
-/// A server that reads and forgets.
+/// Starts a server that discards its input.
 async fn drain() -> (std::net::SocketAddr, tokio::task::JoinHandle<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("server");
     let addr = listener.local_addr().expect("address");

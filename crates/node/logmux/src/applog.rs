@@ -1,4 +1,4 @@
-//! One app's log: its files, its journal, and how both stay in agreement.
+//! One app's log: its files and its journal, kept consistent with each other.
 
 mod files;
 
@@ -14,8 +14,8 @@ use flynn_types::id::JobId;
 pub(crate) use self::files::{app_key, apps_in, backups_of, log_file_name};
 use self::files::{count_messages, open_log};
 use crate::journal::{JobCursor, JobEntry, Journal, LogState};
-use crate::message::{Clock, Source, write_frame};
-use crate::published::{AppEnd, Backup};
+use crate::message::{Source, TimeFormatter, write_frame};
+use crate::published::{Backup, LogEnd};
 
 /// Where an app's files are.
 #[derive(Clone, Debug)]
@@ -38,19 +38,19 @@ impl LogLocation {
     }
 }
 
-/// Gives messages times that never go back and numbers that count up, so that together they order a host's messages.
+/// Assigns non-decreasing timestamps and increasing sequence numbers, which together order a host's messages.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Stamp {
+pub(crate) struct Sequencer {
     pub(crate) last: i64,
     pub(crate) seq: u32,
 }
 
-/// A clock that is ahead of the machine's by more than this was set back since, and is followed back.
-const CLOCK_SET_BACK: i64 = 60_000_000;
+/// If the last timestamp is further ahead of the clock than this, the clock was set back and timestamps follow it.
+const CLOCK_RESET_THRESHOLD_MICROS: i64 = 60_000_000;
 
-impl Stamp {
+impl Sequencer {
     fn next(&mut self, micros: i64, now: i64) -> (i64, u32) {
-        if micros >= self.last || self.last > now + CLOCK_SET_BACK {
+        if micros >= self.last || self.last > now + CLOCK_RESET_THRESHOLD_MICROS {
             self.last = micros;
         }
         self.seq = self.seq.wrapping_add(1);
@@ -58,7 +58,7 @@ impl Stamp {
     }
 }
 
-/// Lines on their way into the log.
+/// Lines that are written together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Batch {
     text: Vec<u8>,
@@ -79,20 +79,20 @@ impl Batch {
 
 #[derive(Debug)]
 pub(crate) struct AppLog {
-    place: LogLocation,
+    location: LogLocation,
     file: File,
     state: LogState,
     backup: Option<Backup>,
     /// Time of the file's first message.
     started: Option<i64>,
     journal: Journal,
-    /// Whether the journal knows of this file. Nothing is appended to a file that it does not know: what a killed writer
-    /// left there could not be told from what was recorded.
+    /// Whether the journal has an entry for this file. Nothing is appended before it does, because recovery could not
+    /// distinguish a killed writer's leftovers from recorded lines.
     recorded: bool,
     pub(crate) jobs: BTreeMap<JobId, JobEntry>,
 }
 
-/// When a file is full.
+/// The limits at which a file is rotated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rotation {
     pub(crate) file_bytes: u64,
@@ -100,11 +100,11 @@ pub(crate) struct Rotation {
 }
 
 impl AppLog {
-    /// Opens the log and brings file and journal into agreement.
-    pub(crate) fn open(place: LogLocation) -> io::Result<Self> {
-        let (journal, contents) = Journal::open(&place.journal())?;
-        let (file, inode, len) = open_log(&place.log())?;
-        let backup = backups_of(&place.log_dir, &place.app)?.pop();
+    /// Opens the log and reconciles the file with the journal.
+    pub(crate) fn open(location: LogLocation) -> io::Result<Self> {
+        let (journal, contents) = Journal::open(&location.journal())?;
+        let (file, inode, len) = open_log(&location.log())?;
+        let backup = backups_of(&location.log_dir, &location.app)?.pop();
         let mut state = LogState { inode, ..contents.log.clone().unwrap_or_default() };
         let mut backup_first = state.previous_first;
         let recorded = contents.log.as_ref().is_some_and(|log| log.inode == inode && len >= log.len);
@@ -112,7 +112,7 @@ impl AppLog {
             Some(log) if log.inode == inode && len >= log.len => {
                 if len > log.len {
                     tracing::info!(
-                        app_id = place.app,
+                        app_id = location.app,
                         bytes = len - log.len,
                         "cutting off log lines that were not recorded"
                     );
@@ -120,18 +120,18 @@ impl AppLog {
                 }
             }
             Some(log) if log.inode == inode => {
-                tracing::warn!(app_id = place.app, expected = log.len, found = len, "log is shorter than recorded");
-                let (_, whole) = count_messages(&file, len)?;
-                file.set_len(whole)?;
-                state.len = whole;
+                tracing::warn!(app_id = location.app, expected = log.len, found = len, "log is shorter than recorded");
+                let (_, valid_len) = count_messages(&file, len)?;
+                file.set_len(valid_len)?;
+                state.len = valid_len;
             }
-            // A rotation whose first entry was never written, or a file that somebody replaced.
+            // A rotation whose first entry was never written, or a file that was replaced externally.
             Some(log) => {
-                let (messages, whole) = count_messages(&file, len)?;
-                file.set_len(whole)?;
+                let (messages, valid_len) = count_messages(&file, len)?;
+                file.set_len(valid_len)?;
                 backup_first = log.first;
                 state.generation = log.generation + 1;
-                (state.first, state.len, state.messages) = (log.messages, whole, log.messages + messages);
+                (state.first, state.len, state.messages) = (log.messages, valid_len, log.messages + messages);
             }
             None => {
                 let mut first = 0;
@@ -140,20 +140,20 @@ impl AppLog {
                     let len = old.metadata()?.len();
                     first = count_messages(&old, len)?.0;
                 }
-                let (messages, whole) = count_messages(&file, len)?;
-                file.set_len(whole)?;
-                (state.generation, state.first, state.len, state.messages) = (1, first, whole, first + messages);
+                let (messages, valid_len) = count_messages(&file, len)?;
+                file.set_len(valid_len)?;
+                (state.generation, state.first, state.len, state.messages) = (1, first, valid_len, first + messages);
                 backup_first = 0;
             }
         }
         state.previous_first = backup_first;
         let backup = backup.map(|path| Backup { path, first: backup_first });
         let started = files::first_time(&file)?;
-        Ok(Self { place, file, state, backup, started, journal, recorded, jobs: contents.jobs })
+        Ok(Self { location, file, state, backup, started, journal, recorded, jobs: contents.jobs })
     }
 
-    pub(crate) fn end(&self) -> AppEnd {
-        AppEnd {
+    pub(crate) fn end(&self) -> LogEnd {
+        LogEnd {
             generation: self.state.generation,
             inode: self.state.inode,
             len: self.state.len,
@@ -174,25 +174,25 @@ impl AppLog {
         }
     }
 
-    /// Appends lines and records the job's cursor. After an error nothing has changed, and the same may be tried again.
+    /// Appends lines and records the job's cursor. After an error nothing has changed, and the call may be retried.
     pub(crate) fn commit(
         &mut self,
         batch: &Batch,
         source: &Source,
         job: &JobEntry,
-        stamp: &mut Stamp,
+        sequencer: &mut Sequencer,
         rotation: Rotation,
-        writing: &mut Writing,
+        buffers: &mut WriteBuffers,
     ) -> io::Result<()> {
         let now = micros_now();
-        let mut next = *stamp;
-        let frames = &mut writing.frames;
+        let mut next = *sequencer;
+        let frames = &mut buffers.frames;
         frames.clear();
         let mut start = 0;
         for (stream, micros, end) in &batch.lines {
             let (micros, seq) = next.next(*micros, now);
             let line = batch.text.get(start..*end).unwrap_or(&[]);
-            write_frame(frames, &mut writing.clock, source, micros, seq, *stream, line);
+            write_frame(frames, &mut buffers.time_formatter, source, micros, seq, *stream, line);
             start = *end;
         }
         if !frames.is_empty() {
@@ -217,12 +217,12 @@ impl AppLog {
         if self.started.is_none() && !batch.lines.is_empty() {
             self.started = Some(now);
         }
-        (self.state, *stamp) = (state, next);
+        (self.state, *sequencer) = (state, next);
         self.jobs.insert(job.id.clone(), job.clone());
         Ok(())
     }
 
-    /// Makes the current file known to the journal.
+    /// Records the current file in the journal.
     fn record_file(&mut self) -> io::Result<()> {
         if !self.recorded {
             self.journal.append(&self.state, None)?;
@@ -231,13 +231,14 @@ impl AppLog {
         Ok(())
     }
 
-    /// Begins a new file; the current one becomes the backup, and older ones are deleted.
+    /// Starts a new file; the current one becomes the backup, and older ones are deleted.
     fn rotate(&mut self, now: i64) -> io::Result<()> {
-        let (path, temporary) = (self.place.log(), self.place.log().with_extension("log-new"));
+        let path = self.location.log();
+        let temporary = self.location.log().with_extension("log-new");
         let _ = fs::remove_file(&temporary); // of a rotation that was cut short
         let (file, inode, _) = open_log(&temporary)?;
-        let older = backups_of(&self.place.log_dir, &self.place.app)?;
-        let backup = files::backup_path(&self.place, now);
+        let older = backups_of(&self.location.log_dir, &self.location.app)?;
+        let backup = files::backup_path(&self.location, now);
         fs::rename(&path, &backup)?;
         fs::rename(&temporary, &path)?;
         for path in older.into_iter().filter(|path| *path != backup) {
@@ -254,37 +255,37 @@ impl AppLog {
         Ok(())
     }
 
-    /// Sets a job's cursor to the begin of its output.
-    pub(crate) fn forget(&mut self, job: &JobId) -> io::Result<()> {
-        let Some(known) = self.jobs.get(job) else { return Ok(()) };
-        let anew = JobEntry { cursor: JobCursor::default(), ..known.clone() };
-        self.journal.append(&self.state, Some(&anew))?;
-        self.jobs.insert(job.clone(), anew);
+    /// Resets a job's cursor to the start of its spool.
+    pub(crate) fn reset_cursor(&mut self, job: &JobId) -> io::Result<()> {
+        let Some(entry) = self.jobs.get(job) else { return Ok(()) };
+        let reset = JobEntry { cursor: JobCursor::default(), ..entry.clone() };
+        self.journal.append(&self.state, Some(&reset))?;
+        self.jobs.insert(job.clone(), reset);
         Ok(())
     }
 
-    /// Shortens a long journal: cursors of jobs that are gone are dropped.
-    pub(crate) fn tidy(&mut self, is_live: impl Fn(&JobId) -> bool) {
+    /// Compacts a long journal, and drops the cursors of removed jobs.
+    pub(crate) fn compact_if_long(&mut self, is_live: impl Fn(&JobId) -> bool) {
         if !self.journal.is_long() {
             return;
         }
         self.jobs.retain(|id, job| is_live(id) || job.run_dir.exists());
         if let Err(err) = self.journal.compact(&self.state, self.jobs.values()) {
-            tracing::warn!(app_id = self.place.app, %err, "log journal cannot be shortened");
+            tracing::warn!(app_id = self.location.app, %err, "cannot compact the log journal");
         }
     }
 }
 
 /// Buffers of the writer.
 #[derive(Debug, Default)]
-pub(crate) struct Writing {
+pub(crate) struct WriteBuffers {
     frames: Vec<u8>,
-    clock: Clock,
+    time_formatter: TimeFormatter,
 }
 
-impl Writing {
-    /// Gives large buffers back.
-    pub(crate) fn rest(&mut self) {
+impl WriteBuffers {
+    /// Frees a large buffer.
+    pub(crate) fn release_buffer(&mut self) {
         if self.frames.capacity() > 64 * 1024 {
             self.frames = Vec::new();
         }
@@ -299,7 +300,6 @@ fn micros_of(duration: Duration) -> i64 {
     i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// The inode of an open file.
 pub(crate) fn inode_of(file: &File) -> io::Result<u64> {
     Ok(file.metadata()?.ino())
 }

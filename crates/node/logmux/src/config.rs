@@ -1,4 +1,4 @@
-//! What the log mux is told at its start, and the errors of its start.
+//! The configuration of the log mux, and its errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use flynn_types::id::{HostId, JobId};
 pub struct MuxConfig {
     /// Directory of the app logs (`<app id>.log`).
     pub log_dir: PathBuf,
-    /// Directory of cursors and of the lock that keeps a second daemon away.
+    /// Directory of cursors and of the lock that excludes a second daemon.
     pub state_dir: PathBuf,
     /// File with the configured sinks.
     pub sink_state: PathBuf,
@@ -28,20 +28,20 @@ impl MuxConfig {
     }
 }
 
-/// Bounds in size and time.
+/// Size limits and timeouts.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// A log file that would grow beyond this is rotated; one older file is kept (100 MiB).
     pub file_bytes: u64,
     /// A log file whose first line is older than this is rotated, and older files are deleted.
     pub max_age: Duration,
-    /// How long to wait for the lock of a daemon that is leaving.
-    pub lock_patience: Duration,
-    /// Longest pause between tries to reach a sink (10 s).
-    pub retry_max: Duration,
-    /// Limit of connecting to a sink, TLS included.
+    /// How long to wait until the previous daemon releases the lock.
+    pub lock_timeout: Duration,
+    /// The longest delay between attempts to connect to a sink (10 s).
+    pub max_retry_delay: Duration,
+    /// Includes the TLS handshake.
     pub connect_timeout: Duration,
-    /// A sink that takes nothing for this long is reconnected.
+    /// A sink that accepts no data for this long is reconnected.
     pub write_timeout: Duration,
     /// Port of a log aggregator's HTTP interface, where its cursors are.
     pub aggregator_http_port: u16,
@@ -52,8 +52,8 @@ impl Default for Limits {
         Self {
             file_bytes: 100 << 20,
             max_age: Duration::from_secs(30 * 24 * 3600),
-            lock_patience: Duration::from_secs(10),
-            retry_max: Duration::from_secs(10),
+            lock_timeout: Duration::from_secs(10),
+            max_retry_delay: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(10),
             write_timeout: Duration::from_secs(10),
             aggregator_http_port: 80,

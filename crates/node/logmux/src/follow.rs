@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_tasks::exponential_delay;
 use flynn_types::host::MISSING_OUTPUT;
 use flynn_types::id::JobId;
 use flynn_types::init::spool::{INIT, SEGMENT_LEN};
@@ -13,25 +14,26 @@ use tokio::sync::{Semaphore, watch};
 use crate::applog::{Batch, micros_now};
 use crate::config::JobLogInfo;
 use crate::journal::{JobCursor, JobEntry, PartialCursor};
-use crate::lines::Partial;
 use crate::message::Source;
-use crate::spool::{Progress, SpoolReader};
-use crate::writer::{Committed, Writer};
+use crate::split::PartialLine;
+use crate::spool::{SpoolRead, SpoolReader};
+use crate::writer::{CommitOutcome, Writer};
 
-/// A line's beginning is kept in the cursor when the spool has gone on so far behind it.
-const CARRY_AFTER: u64 = 256 * 1024;
-/// Most bytes of lines that are written at once.
-const BATCH_LEN: usize = 1 << 20;
+/// An unfinished line is copied into the cursor once the spool is this many bytes past its start.
+const CARRY_AFTER_BYTES: u64 = 256 * 1024;
+/// The size at which a batch is written.
+const BATCH_BYTES: usize = 1 << 20;
 /// Smallest advance that is acknowledged before the end.
 const ACK_STEP: u64 = SEGMENT_LEN / 4;
-/// Pauses between tries while the log cannot be written.
+/// The first retry delay while the log cannot be written.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How long a progress channel that was closed without the streams' end is taken for a daemon that is leaving.
+/// If the progress channel closes before the job's streams do, the daemon may be exiting. The follower waits this long
+/// before it treats the output as complete.
 const DAEMON_EXIT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// What a follower needs and tells.
-pub(crate) struct Follow {
+/// Copies one job's output from its spool to its app's log.
+pub(crate) struct Follower {
     pub(crate) writer: Arc<Writer>,
     /// Bounds the threads that read spools and write logs.
     pub(crate) permits: Arc<Semaphore>,
@@ -43,31 +45,31 @@ pub(crate) struct Follow {
     pub(crate) acked: watch::Sender<u64>,
 }
 
-impl Follow {
-    /// Returns when all of the job's output is in the log. Cancel safe: what was not recorded is done again by the next
-    /// follower.
+impl Follower {
+    /// Runs until all of the job's output is in the log. Cancel safe: the next follower repeats unrecorded work.
     pub(crate) async fn run(mut self) {
-        let mut steps = self.begin().await;
-        let (mut pause, mut left) = (MIN_RETRY_DELAY, false);
+        let mut state = self.load_state().await;
+        let mut failures = 0;
+        let mut has_waited_for_exit = false;
         loop {
-            let mut seen = *self.progress.borrow_and_update();
-            if self.progress.has_changed().is_err() && !seen.closed {
-                if !left {
+            let mut announced = *self.progress.borrow_and_update();
+            if self.progress.has_changed().is_err() && !announced.closed {
+                if !has_waited_for_exit {
                     tokio::time::sleep(DAEMON_EXIT_GRACE_PERIOD).await;
                 }
-                left = true;
-                seen.closed = true;
+                has_waited_for_exit = true;
+                announced.closed = true;
             }
             let permits = Arc::clone(&self.permits);
             let Ok(permit) = permits.acquire_owned().await else { return };
-            let stepped = tokio::task::spawn_blocking(move || {
-                let outcome = steps.step(seen);
+            let task = flynn_tasks::blocking(move || {
+                let outcome = state.step(announced);
                 drop(permit);
-                (steps, outcome)
+                (state, outcome)
             });
             let outcome;
-            (steps, outcome) = match stepped.await {
-                Ok(stepped) => stepped,
+            (state, outcome) = match task.await {
+                Ok(result) => result,
                 Err(err) => {
                     tracing::error!(job_id = %self.info.job_id, %err, "following a job's output failed");
                     return;
@@ -75,46 +77,49 @@ impl Follow {
             };
             match outcome {
                 Ok(step) => {
-                    if steps.failing {
-                        tracing::info!(job_id = %self.info.job_id, "the job's log is written again");
+                    if state.failing {
+                        tracing::info!(job_id = %self.info.job_id, "writing the job's log has resumed");
                     }
-                    (steps.failing, pause) = (false, MIN_RETRY_DELAY);
-                    let needed = steps.cursor.needed_from();
-                    if needed >= *self.acked.borrow() + ACK_STEP || steps.cursor.closed {
+                    state.failing = false;
+                    failures = 0;
+                    let needed = state.cursor.needed_from();
+                    if needed >= *self.acked.borrow() + ACK_STEP || state.cursor.closed {
                         self.acked.send_replace(needed);
                     }
                     match step {
                         Step::More => {}
                         Step::Wait => {
-                            steps.spool.rest();
+                            state.spool.release_buffer();
                             let _ = self.progress.changed().await; // closed: seen above
                         }
-                        Step::Stale => steps = self.begin().await,
+                        Step::Stale => state = self.load_state().await,
                         Step::Finished => return,
                     }
                 }
                 Err(err) => {
-                    if !steps.failing {
+                    if !state.failing {
                         tracing::warn!(job_id = %self.info.job_id, %err, "the job's log cannot be written, its output waits in the spool");
                     }
-                    steps.failing = true;
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(MAX_RETRY_DELAY);
+                    state.failing = true;
+                    tokio::time::sleep(exponential_delay(MIN_RETRY_DELAY, MAX_RETRY_DELAY, failures)).await;
+                    failures = failures.saturating_add(1);
                 }
             }
         }
     }
 
-    async fn begin(&self) -> Steps {
+    async fn load_state(&self) -> FollowerState {
         let mut failing = false;
         loop {
-            let (writer, app, name, job) =
-                (Arc::clone(&self.writer), self.app.clone(), self.app_name.clone(), self.info.job_id.clone());
-            let begun = tokio::task::spawn_blocking(move || writer.begin(&app, &name, &job)).await;
-            match begun.unwrap_or_else(|err| Err(io::Error::other(err))) {
+            let writer = Arc::clone(&self.writer);
+            let app = self.app.clone();
+            let name = self.app_name.clone();
+            let job = self.info.job_id.clone();
+            let opened = flynn_tasks::blocking(move || writer.open_job(&app, &name, &job)).await;
+            match opened.unwrap_or_else(Err) {
                 Ok(cursor) => {
                     self.acked.send_replace(cursor.needed_from());
-                    return Steps::new(self, cursor, failing);
+                    return FollowerState::new(self, cursor, failing);
                 }
                 Err(err) => {
                     if !failing {
@@ -136,36 +141,36 @@ enum Step {
 }
 
 /// The follower's state between steps; a step runs on a thread that may block.
-struct Steps {
+struct FollowerState {
     writer: Arc<Writer>,
     app: String,
     source: Source,
     job_id: JobId,
     run_dir: std::path::PathBuf,
     spool: SpoolReader,
-    partials: [Partial; 3],
-    /// Time of the last output, for lines that end without one.
+    partials: [PartialLine; 3],
+    /// The time of the last output. Used for lines that are flushed without a newline.
     micros: i64,
-    /// What is recorded.
+    /// The cursor in the journal.
     cursor: JobCursor,
-    /// What is to be written next, and the cursor behind it. Kept until it is written.
+    /// The next batch and the cursor after it. Kept until the write succeeds.
     pending: Option<(Batch, JobCursor)>,
     failing: bool,
 }
 
-impl Steps {
-    fn new(follow: &Follow, cursor: JobCursor, failing: bool) -> Self {
+impl FollowerState {
+    fn new(follower: &Follower, cursor: JobCursor, failing: bool) -> Self {
         let restored = |partial: &Option<PartialCursor>| match partial {
-            Some(partial) => Partial::restored(partial.carry.clone(), partial.from, partial.skip),
-            None => Partial::restored(Vec::new(), cursor.next, 0),
+            Some(partial) => PartialLine::restored(partial.carry.clone(), partial.from, partial.skip),
+            None => PartialLine::restored(Vec::new(), cursor.next, 0),
         };
         Self {
-            writer: Arc::clone(&follow.writer),
-            app: follow.app.clone(),
-            source: follow.source.clone(),
-            job_id: follow.info.job_id.clone(),
-            run_dir: follow.info.run_dir.clone(),
-            spool: SpoolReader::new(follow.info.run_dir.join(files::SPOOL), cursor.needed_from()),
+            writer: Arc::clone(&follower.writer),
+            app: follower.app.clone(),
+            source: follower.source.clone(),
+            job_id: follower.info.job_id.clone(),
+            run_dir: follower.info.run_dir.clone(),
+            spool: SpoolReader::new(follower.info.run_dir.join(files::SPOOL), cursor.needed_from()),
             partials: cursor.partials.each_ref().map(restored),
             micros: 0,
             cursor,
@@ -174,17 +179,17 @@ impl Steps {
         }
     }
 
-    fn step(&mut self, seen: SpoolProgress) -> io::Result<Step> {
+    fn step(&mut self, announced: SpoolProgress) -> io::Result<Step> {
         if self.cursor.closed {
             return Ok(Step::Finished);
         }
         if self.pending.is_none() {
-            self.pending = Some(self.gather(seen)?);
+            self.pending = Some(self.read_batch(announced)?);
         }
         let Some((batch, cursor)) = &self.pending else { return Ok(Step::Wait) };
         if *cursor != self.cursor {
             let job = JobEntry { id: self.job_id.clone(), cursor: cursor.clone(), run_dir: self.run_dir.clone() };
-            if self.writer.commit(&self.app, &self.source, batch, &self.cursor, &job)? == Committed::Stale {
+            if self.writer.commit(&self.app, &self.source, batch, &self.cursor, &job)? == CommitOutcome::Stale {
                 return Ok(Step::Stale);
             }
         }
@@ -192,24 +197,24 @@ impl Steps {
         self.cursor = cursor;
         Ok(match () {
             () if self.cursor.closed => Step::Finished,
-            () if self.spool.offset() < seen.written || seen.closed => Step::More,
+            () if self.spool.offset() < announced.written || announced.closed => Step::More,
             () => Step::Wait,
         })
     }
 
-    /// Reads on, up to a batch.
-    fn gather(&mut self, seen: SpoolProgress) -> io::Result<(Batch, JobCursor)> {
+    /// Reads the next batch from the spool.
+    fn read_batch(&mut self, announced: SpoolProgress) -> io::Result<(Batch, JobCursor)> {
         let mut batch = Batch::default();
         let mut closed = false;
-        while batch.len_bytes() < BATCH_LEN {
+        while batch.len_bytes() < BATCH_BYTES {
             let Self { spool, partials, cursor, micros, .. } = self;
-            let progress = spool.read(seen.written, |record| {
+            let progress = spool.read(announced.written, |record| {
                 let Some(partial) = partials.get_mut(usize::from(record.stream.wrapping_sub(1))) else { return };
                 let time = i64::try_from(record.micros).unwrap_or(i64::MAX);
                 *micros = time;
                 let mut start = 0;
                 if record.offset < cursor.next {
-                    // Read again, for the sake of a line that had not ended.
+                    // This record is read again to rebuild an unfinished line.
                     let (_, from, skip) = partial.origin();
                     match record.offset.cmp(&from) {
                         std::cmp::Ordering::Less => return,
@@ -220,12 +225,12 @@ impl Steps {
                 partial.feed(record.offset, start, record.payload, |line| batch.push(record.stream, time, line));
             });
             match progress {
-                Ok(Progress::Read) => {}
-                Ok(Progress::Gap { bytes }) => {
-                    self.end_lines(&mut batch);
-                    // What is read again was logged but for the lines that just ended.
-                    let begin = (self.spool.offset() - bytes).max(self.cursor.next);
-                    let bytes = self.spool.offset().saturating_sub(begin);
+                Ok(SpoolRead::Read) => {}
+                Ok(SpoolRead::Gap { bytes }) => {
+                    self.flush_partial_lines(&mut batch);
+                    // Bytes before the cursor were already logged, except for the lines that were just flushed.
+                    let gap_start = (self.spool.offset() - bytes).max(self.cursor.next);
+                    let bytes = self.spool.offset().saturating_sub(gap_start);
                     if bytes > 0 {
                         tracing::warn!(job_id = %self.job_id, bytes, "output was dropped before it could be logged");
                         let notice =
@@ -233,36 +238,36 @@ impl Steps {
                         batch.push(INIT, micros_now(), notice.as_bytes());
                     }
                 }
-                Ok(Progress::End) => {
-                    closed = seen.closed;
+                Ok(SpoolRead::End) => {
+                    closed = announced.closed;
                     if closed {
-                        self.end_lines(&mut batch);
+                        self.flush_partial_lines(&mut batch);
                     }
                     break;
                 }
-                // What was read so far is worth writing; the error comes again.
+                // Write the lines that were read so far; the next read hits the error again.
                 Err(err) if batch.len_bytes() == 0 => return Err(err),
                 Err(_) => break,
             }
         }
-        let cursor = self.cursor_behind(closed);
+        let cursor = self.next_cursor(closed);
         Ok((batch, cursor))
     }
 
-    fn end_lines(&mut self, batch: &mut Batch) {
+    fn flush_partial_lines(&mut self, batch: &mut Batch) {
         let micros = if self.micros == 0 { micros_now() } else { self.micros };
         for (stream, partial) in (1..).zip(&mut self.partials) {
-            partial.end(|line| batch.push(stream, micros, line));
+            partial.flush(|line| batch.push(stream, micros, line));
         }
     }
 
-    fn cursor_behind(&mut self, closed: bool) -> JobCursor {
+    fn next_cursor(&mut self, closed: bool) -> JobCursor {
         let next = self.spool.offset().max(self.cursor.next);
         let partials = self.partials.each_mut().map(|partial| {
             if partial.is_empty() {
                 return None;
             }
-            if next - partial.origin().1.min(next) > CARRY_AFTER {
+            if next - partial.origin().1.min(next) > CARRY_AFTER_BYTES {
                 partial.carry(next);
             }
             let (carry, from, skip) = partial.origin();

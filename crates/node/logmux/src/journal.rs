@@ -1,7 +1,7 @@
-//! How far each job's output is in its app's log: a file of JSON lines beside the cursors' log.
+//! Records how much of each job's output is in its app's log, as a file of JSON lines.
 //!
-//! Every batch of lines appends one entry after the lines were appended to the log. The last whole entry says how long
-//! the log is; what the log has beyond it is derived from the spool again. An entry that was cut off is none.
+//! Each batch appends one entry after its lines are in the log. The last complete entry gives the log's length; lines
+//! beyond it are read from the spool again. A truncated entry is ignored.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -14,16 +14,16 @@ use serde::{Deserialize, Serialize};
 
 /// Version of the format.
 const VERSION: u32 = 1;
-/// The journal is written anew when it is longer than this and than twice its last new version.
-const COMPACT_LEN: u64 = 256 * 1024;
+/// The journal is compacted when it exceeds both this size and twice its size after the last compaction.
+const COMPACT_THRESHOLD_BYTES: u64 = 256 * 1024;
 
-/// A job's place in its spool. Streams are stdout, stderr and init log.
+/// A job's position in its spool. Streams are stdout, stderr and init log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct JobCursor {
-    /// Offset behind the last record that was read.
+    /// Offset after the last record that was read.
     pub(crate) next: u64,
-    /// Beginnings of lines that have not ended.
+    /// The unfinished line of each stream.
     pub(crate) partials: [Option<PartialCursor>; 3],
     /// All output is in the log.
     pub(crate) closed: bool,
@@ -35,13 +35,13 @@ pub(crate) struct PartialCursor {
     /// Bytes that are no longer in the spool.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) carry: Vec<u8>,
-    /// Offset of the record where the line goes on, and how much of its payload comes before.
+    /// The offset of the record where the line continues, and the payload bytes to skip in it.
     pub(crate) from: u64,
     pub(crate) skip: usize,
 }
 
 impl JobCursor {
-    /// The spool before this is not needed any more.
+    /// Returns the first spool offset that is still needed.
     pub(crate) fn needed_from(&self) -> u64 {
         self.partials.iter().flatten().map(|partial| partial.from).min().unwrap_or(self.next).min(self.next)
     }
@@ -89,7 +89,7 @@ pub(crate) struct Journal {
     compacted_len: u64,
 }
 
-/// What a journal says.
+/// The latest state that a journal records.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) log: Option<LogState>,
@@ -100,7 +100,8 @@ impl Journal {
     pub(crate) fn open(path: &Path) -> io::Result<(Self, Contents)> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let bytes = fs::read(path)?;
-        let (mut contents, mut len) = (Contents::default(), 0);
+        let mut contents = Contents::default();
+        let mut len = 0;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let Ok(entry) = serde_json::from_slice::<Entry<'_>>(line) else { break };
             if !line.ends_with(b"\n") || entry.v > VERSION {
@@ -131,10 +132,11 @@ impl Journal {
     }
 
     pub(crate) fn is_long(&self) -> bool {
-        self.len > COMPACT_LEN.max(2 * self.compacted_len)
+        self.len > COMPACT_THRESHOLD_BYTES.max(2 * self.compacted_len)
     }
 
-    /// Writes a new journal with these jobs in place of the old one.
+    /// Replaces the journal by one with only these jobs. It does not use `AtomicFile`, because it must keep the new
+    /// file open, even if syncing the directory fails.
     pub(crate) fn compact<'a>(&mut self, log: &LogState, jobs: impl Iterator<Item = &'a JobEntry>) -> io::Result<()> {
         let mut bytes = entry_line(log, None)?;
         for job in jobs {
@@ -150,7 +152,7 @@ impl Journal {
         match written {
             Ok(file) => {
                 (self.file, self.len, self.compacted_len) = (file, bytes.len() as u64, bytes.len() as u64);
-                // Only now: even if this fails, further entries belong in the new file.
+                // Sync last: even if this fails, further entries belong in the new file.
                 flynn_durable::sync_parent(&self.path)
             }
             Err(err) => {

@@ -6,13 +6,13 @@
 //!                                    └──► <app>.journal: how far each job's spool is in the log
 //! ```
 //!
-//! [`LogMux`] is the entry point. [`LogMux::follow_job`] starts or resumes to follow a job's spool; the [`JobLog`] tells
-//! what the monitor may delete. Readers and sinks read the files; nobody who reads slowly holds up who writes.
+//! [`LogMux`] is the entry point. [`LogMux::follow_job`] starts or resumes following a job's spool, and the [`JobLog`]
+//! reports which part the monitor may delete. Readers and sinks read the files, so a slow one never blocks a writer.
 //!
-//! **Invariant:** a line is announced to readers and sinks only when log and journal agree on it; what is in the log but
-//! not in the journal at a start is cut off and derived from the spool again.
+//! **Invariant:** a line is announced to readers and sinks only when it is in both the log and the journal. At startup,
+//! lines that the journal lacks are truncated and read from the spool again.
 //! **Invariant:** output is acknowledged to the monitor only after it is in the log.
-//! **Invariant:** no reader and no sink is waited for.
+//! **Invariant:** writers never wait for a reader or a sink.
 
 #![forbid(unsafe_code)]
 
@@ -20,18 +20,18 @@ mod applog;
 mod config;
 mod follow;
 mod journal;
-mod line;
-mod lines;
 mod message;
 mod mux;
 mod published;
+mod query;
 mod sink;
+mod split;
 mod spool;
 mod stream;
 mod tail;
 mod writer;
 
 pub use config::{JobLogInfo, Limits, MuxConfig, OpenError, SinkError};
-pub use line::{History, LogLine, ReadError, StreamOptions};
 pub use mux::{JobLog, LogMux};
+pub use query::{History, LogLine, ReadError, StreamOptions};
 pub use sink::{Connection, SinkState, SinkStatus};

@@ -7,15 +7,15 @@ use flynn_types::host::MISSING_OUTPUT;
 use flynn_types::init::spool;
 
 /// Longest message that readers accept.
-pub(crate) const MESSAGE_LEN: usize = 11_000;
+pub(crate) const MAX_MESSAGE_LEN: usize = 11_000;
 /// Longest frame: length, space, message, newline.
-pub(crate) const FRAME_LEN: usize = MESSAGE_LEN + 8;
+pub(crate) const MAX_FRAME_LEN: usize = MAX_MESSAGE_LEN + 8;
 /// Facility local7, severity informational, version 1.
 const PRIORITY: &str = "<190>1 ";
 /// Length of `2006-01-02T15:04:05.000000Z`.
 const TIME_LEN: usize = 27;
 
-/// What all messages of a job have in common.
+/// The header fields that all messages of a job share.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     /// ` <host> <app> <process id> ID`, with spaces.
@@ -30,20 +30,20 @@ impl Source {
     }
 }
 
-/// A header field: printable ASCII without spaces, `-` when empty.
-pub(crate) fn field(text: &str, most: usize) -> String {
-    let text: String = text.chars().take(most).map(|c| if c.is_ascii_graphic() { c } else { '_' }).collect();
+/// Formats a header field: printable ASCII without spaces, `-` when empty.
+pub(crate) fn field(text: &str, max_chars: usize) -> String {
+    let text: String = text.chars().take(max_chars).map(|c| if c.is_ascii_graphic() { c } else { '_' }).collect();
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-/// Writes times; remembers the last second's digits.
+/// Formats timestamps, and caches the text of the last second.
 #[derive(Debug, Default)]
-pub(crate) struct Clock {
+pub(crate) struct TimeFormatter {
     second: Option<i64>,
     digits: String,
 }
 
-impl Clock {
+impl TimeFormatter {
     /// Writes unix microseconds as UTC.
     fn write(&mut self, micros: i64, out: &mut Vec<u8>) {
         let (second, fraction) = (micros.div_euclid(1_000_000), micros.rem_euclid(1_000_000));
@@ -66,7 +66,7 @@ impl Clock {
 /// Appends a frame with its newline.
 pub(crate) fn write_frame(
     out: &mut Vec<u8>,
-    clock: &mut Clock,
+    time_formatter: &mut TimeFormatter,
     source: &Source,
     micros: i64,
     seq: u32,
@@ -87,7 +87,7 @@ pub(crate) fn write_frame(
     out.extend_from_slice(length.digits());
     out.push(b' ');
     out.extend_from_slice(PRIORITY.as_bytes());
-    clock.write(micros, out);
+    time_formatter.write(micros, out);
     out.extend_from_slice(source.middle.as_bytes());
     out.push(b'0' + stream);
     out.extend_from_slice(b" [flynn seq=\"");
@@ -123,7 +123,7 @@ fn itoa(mut number: u32) -> Digits {
     }
 }
 
-/// A message taken apart.
+/// A parsed message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Message<'a> {
     /// Unix time in microseconds.
@@ -137,7 +137,7 @@ pub(crate) struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// `None` when it was not written by a log mux.
+    /// Returns `None` if a log mux did not write it.
     pub(crate) fn parse(message: &'a [u8]) -> Option<Self> {
         let rest = message.strip_prefix(PRIORITY.as_bytes())?;
         let (time, rest) = rest.split_at_checked(TIME_LEN)?;
@@ -154,7 +154,7 @@ impl<'a> Message<'a> {
         Some(Self { micros, host, app, process, message_id, seq, text })
     }
 
-    /// Job and process type.
+    /// Returns the job id and the process type.
     pub(crate) fn job(&self) -> (&'a str, &'a str) {
         match self.process.split_once('.') {
             Some((process_type, job)) => (job, process_type),
@@ -167,8 +167,8 @@ impl<'a> Message<'a> {
         rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     }
 
-    /// 1 stdout, 2 stderr, 3 init log, 0 anything else. That output is missing is of interest to readers who want no init
-    /// log.
+    /// Returns 1 for stdout, 2 for stderr, 3 for the init log, and otherwise 0. Notices of missing output count as
+    /// stderr, so that readers who exclude the init log see them.
     pub(crate) fn stream(&self) -> u8 {
         match self.message_id {
             "ID1" => spool::STDOUT,
@@ -198,12 +198,12 @@ fn parse_time(text: &[u8]) -> Option<i64> {
 /// The first frame of a file's bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// The message's place, and the length of the whole frame.
-    Whole(Range<usize>, usize),
+    /// The message's range, and the length of the whole frame.
+    Complete(Range<usize>, usize),
     /// More bytes are needed.
-    Cut,
-    /// No frame begins here.
-    Broken,
+    Incomplete,
+    /// No frame starts here.
+    Invalid,
 }
 
 pub(crate) fn first_frame(bytes: &[u8]) -> Frame {
@@ -214,32 +214,32 @@ pub(crate) fn first_frame(bytes: &[u8]) -> Frame {
             b' ' if at > 0 => {
                 let (start, end) = (at + 1, at + 1 + length);
                 return match bytes.get(end) {
-                    _ if length > MESSAGE_LEN => Frame::Broken,
-                    Some(b'\n') => Frame::Whole(start..end, end + 1),
-                    Some(_) => Frame::Broken,
-                    None => Frame::Cut,
+                    _ if length > MAX_MESSAGE_LEN => Frame::Invalid,
+                    Some(b'\n') => Frame::Complete(start..end, end + 1),
+                    Some(_) => Frame::Invalid,
+                    None => Frame::Incomplete,
                 };
             }
-            _ => return Frame::Broken,
+            _ => return Frame::Invalid,
         }
     }
-    Frame::Cut
+    Frame::Incomplete
 }
 
-/// Calls `each` with the messages of whole frames from the start; returns how many bytes those are. What is no frame is
-/// passed over up to the next newline.
+/// Calls `each` with the message of each complete frame, and returns the bytes consumed. Skips invalid data up to the
+/// next newline.
 pub(crate) fn frames<'a>(bytes: &'a [u8], mut each: impl FnMut(&'a [u8])) -> usize {
     let mut at = 0;
     loop {
         match first_frame(&bytes[at..]) {
-            Frame::Whole(range, len) => {
+            Frame::Complete(range, len) => {
                 each(&bytes[at + range.start..at + range.end]);
                 at += len;
             }
-            Frame::Cut => return at,
-            Frame::Broken => match bytes[at..].iter().position(|byte| *byte == b'\n') {
+            Frame::Incomplete => return at,
+            Frame::Invalid => match bytes[at..].iter().position(|byte| *byte == b'\n') {
                 Some(newline) => at += newline + 1,
-                None if bytes.len() - at > FRAME_LEN => return bytes.len(),
+                None if bytes.len() - at > MAX_FRAME_LEN => return bytes.len(),
                 None => return at,
             },
         }

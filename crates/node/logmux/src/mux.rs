@@ -20,9 +20,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::applog::{Rotation, app_key};
 use crate::config::{JobLogInfo, MuxConfig, OpenError, SinkError};
-use crate::follow::Follow;
-use crate::line::{History, LogLine, ReadError, StreamOptions};
+use crate::follow::Follower;
 use crate::message::Source;
+use crate::query::{History, LogLine, ReadError, StreamOptions};
 use crate::sink::{SinkStatus, Sinks};
 use crate::stream::Reader;
 use crate::tail::{Position, Tail};
@@ -30,9 +30,9 @@ use crate::writer::Writer;
 
 /// Jobs whose spools are read at the same moment.
 const WORKERS: u32 = 4;
-/// Jobs remembered after their end for the sake of sinks that replay their lines.
-const REMEMBERED_JOBS: usize = 1000;
-/// How often files are looked through for those that are too old.
+/// Jobs are cached after they exit, because sinks that replay their lines need their metadata.
+const JOB_CACHE_SIZE: usize = 1000;
+/// How often expired log files are deleted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -42,7 +42,7 @@ pub struct LogMux {
     core: Arc<Core>,
 }
 
-/// What followers, readers and sinks share.
+/// The state that followers, readers and sinks share.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: MuxConfig,
@@ -50,7 +50,7 @@ pub(crate) struct Core {
     permits: Arc<Semaphore>,
     /// Followed jobs, and whether their output is complete.
     following: Mutex<BTreeMap<JobId, watch::Receiver<bool>>>,
-    known: Mutex<KnownJobs>,
+    job_cache: Mutex<JobCache>,
     pub(crate) stop: CancellationToken,
     tasks: TaskTracker,
     pub(crate) sinks: Sinks,
@@ -59,31 +59,30 @@ pub(crate) struct Core {
 }
 
 #[derive(Debug, Default)]
-struct KnownJobs {
+struct JobCache {
     jobs: BTreeMap<String, Arc<Job>>,
     order: VecDeque<String>,
 }
 
 impl LogMux {
-    /// Recovers the logs in `log_dir` and starts to feed the recorded sinks. Waits for a predecessor to leave.
+    /// Recovers the logs in `log_dir` and starts to feed the recorded sinks. Waits for the previous daemon to release
+    /// the lock.
     pub async fn open(config: MuxConfig) -> Result<Self, OpenError> {
         let lock = lock(&config).await?;
-        let (log_dir, state_dir) = (config.log_dir.clone(), config.state_dir.clone());
+        let log_dir = config.log_dir.clone();
+        let state_dir = config.state_dir.clone();
         let rotation = Rotation { file_bytes: config.limits.file_bytes, max_age: config.limits.max_age };
         let path = log_dir.clone();
-        let opened = tokio::task::spawn_blocking(move || Writer::open(log_dir, state_dir, rotation)).await;
-        let writer = opened.unwrap_or_else(|err| Err(io::Error::other(err))).map_err(|err| OpenError::Io {
-            action: "recover job logs in",
-            path,
-            err,
-        })?;
+        let opened = flynn_tasks::blocking(move || Writer::open(log_dir, state_dir, rotation)).await;
+        let writer =
+            opened.unwrap_or_else(Err).map_err(|err| OpenError::Io { action: "recover job logs in", path, err })?;
         let sinks = Sinks::open(&config)?;
         let core = Arc::new(Core {
             config,
             writer: Arc::new(writer),
             permits: Arc::new(Semaphore::new(WORKERS as usize)),
             following: Mutex::default(),
-            known: Mutex::default(),
+            job_cache: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             sinks,
@@ -104,13 +103,13 @@ impl LogMux {
         let host = core.config.host_id.as_str();
         let source = Source::new(host, app_id, process_type, job.job_id.as_str());
         let app_name = job.job.meta(metadata::APP_NAME).to_owned();
-        core.remember(&job);
+        core.cache_job(&job);
         let (acked_tx, acked) = watch::channel(0);
         let (done_tx, done) = watch::channel(false);
         core.following.lock().insert(job.job_id.clone(), done.clone());
         let cancel = core.stop.child_token();
         let job_id = job.job_id.clone();
-        let follow = Follow {
+        let follower = Follower {
             writer: Arc::clone(&core.writer),
             permits: Arc::clone(&core.permits),
             app: app.clone(),
@@ -120,9 +119,11 @@ impl LogMux {
             progress,
             acked: acked_tx,
         };
-        let (core, token, finished) = (Arc::clone(core), cancel.clone(), done.clone());
+        let core = Arc::clone(core);
+        let token = cancel.clone();
+        let finished = done.clone();
         self.core.tasks.spawn(async move {
-            let completed = token.run_until_cancelled(follow.run()).await.is_some();
+            let completed = token.run_until_cancelled(follower.run()).await.is_some();
             if completed {
                 done_tx.send_replace(true);
             }
@@ -131,26 +132,26 @@ impl LogMux {
             if following.get(&job_id).is_some_and(|current| current.same_channel(&finished)) {
                 following.remove(&job_id);
                 drop(following);
-                core.writer.end(&app, &job_id);
+                core.writer.close_job(&app, &job_id);
             }
         });
         JobLog { acked, done, _cancel: cancel.drop_guard() }
     }
 
-    /// Makes ready for a job that is started once more under its id, with a new spool: its output so far stays in the log,
-    /// and the new spool is followed from its begin.
+    /// Prepares for a job that restarts under the same id with a new spool. Its earlier output stays in the log, and
+    /// the new spool is read from its start.
     pub async fn forget_job(&self, job: &JobLogInfo) -> io::Result<()> {
         let writer = Arc::clone(&self.core.writer);
-        let (app, job_id) = (app_key(job.job.meta(metadata::APP)).to_owned(), job.job_id.clone());
-        let forgotten = tokio::task::spawn_blocking(move || writer.forget(&app, &job_id)).await;
-        forgotten.unwrap_or_else(|err| Err(io::Error::other(err)))
+        let app = app_key(job.job.meta(metadata::APP)).to_owned();
+        let job_id = job.job_id.clone();
+        flynn_tasks::blocking(move || writer.reset_cursor(&app, &job_id)).await?
     }
 
-    /// Lines of an app (empty: of jobs without one). A read error is the last item. Whoever reads slowly holds nobody
-    /// up; what is rotated away twice before it is read is lost to this reader.
+    /// Streams the lines of an app, or of jobs without one if `app_id` is empty. A read error is the last item. A slow
+    /// reader blocks no writer, but misses lines that are rotated out before it reads them.
     pub fn stream(&self, app_id: &str, options: StreamOptions) -> BoxStream<'static, Result<LogLine, ReadError>> {
         let core = &self.core;
-        // First the job, then the log's end: a job that ends in between is complete in the log.
+        // Check the job before the log's end: a job that exits in between is then complete in the log.
         let job_done = options.job.as_ref().and_then(|job| core.following.lock().get(job).cloned());
         let app = app_key(app_id);
         let follow = options.follow && (options.job.is_none() || job_done.is_some());
@@ -170,8 +171,8 @@ impl LogMux {
         reader.stream()
     }
 
-    /// A job's output as `(stream, line with its newline)`: `history` gives what was logged so far, `live` goes on until
-    /// the job's streams have ended (at once, if they have).
+    /// Streams a job's output as `(stream, line with its newline)`. `history` includes the lines logged so far. `live`
+    /// continues until the job's streams have closed.
     pub fn attach(
         &self,
         job: &JobId,
@@ -198,64 +199,64 @@ impl LogMux {
             .boxed()
     }
 
-    /// Adds a sink, or gives an existing one a changed configuration. It is recorded when this returns.
+    /// Adds or reconfigures a sink. The change is on disk when this returns.
     pub async fn add_sink(&self, sink: SinkInfo) -> Result<(), SinkError> {
         self.core.sinks.add(&self.core, sink).await
     }
 
-    /// Whether there was one.
+    /// Removes a sink. Returns whether it existed.
     pub async fn remove_sink(&self, id: &str) -> bool {
         self.core.sinks.remove(id).await
     }
 
-    /// Sinks as shown by `GET /sinks`, ordered by id.
+    /// Returns the sinks as shown by `GET /sinks`, ordered by id.
     pub fn sinks(&self) -> Vec<SinkStatus> {
         self.core.sinks.list(&self.core.writer.published)
     }
 
-    /// Where an app's current log file is.
+    /// Returns the path of an app's current log file.
     pub fn log_path(&self, app_id: &str) -> PathBuf {
-        self.core.writer.place(app_key(app_id)).log()
+        self.core.writer.location(app_key(app_id)).log()
     }
 
-    /// Stops following jobs and feeding sinks, records cursors and releases the lock. Output that is not yet logged stays
-    /// in the spools for the next mux.
+    /// Stops following jobs and feeding sinks, records cursors and releases the lock. Output that is not yet logged
+    /// stays in the spools for the next mux.
     pub async fn shutdown(&self) {
         let core = &self.core;
         core.stop.cancel();
         core.sinks.stop().await;
         core.tasks.close();
         core.tasks.wait().await;
-        // A step that was under way holds a permit.
+        // Wait for running steps, each of which holds a permit.
         let _ = core.permits.acquire_many(WORKERS).await.map(|permits| permits.forget());
         core.lock.lock().take();
     }
 }
 
 impl Core {
-    fn remember(&self, info: &JobLogInfo) {
-        let mut known = self.known.lock();
+    fn cache_job(&self, info: &JobLogInfo) {
+        let mut job_cache = self.job_cache.lock();
         let id = info.job_id.to_string();
         let mut job = info.job.clone();
         job.id.clone_from(&id);
-        if known.jobs.insert(id.clone(), Arc::new(job)).is_none() {
-            known.order.push_back(id);
+        if job_cache.jobs.insert(id.clone(), Arc::new(job)).is_none() {
+            job_cache.order.push_back(id);
         }
-        while known.order.len() > REMEMBERED_JOBS {
-            // Live jobs that are this old are put in line again.
-            let Some(oldest) = known.order.pop_front() else { break };
+        while job_cache.order.len() > JOB_CACHE_SIZE {
+            // A job that still runs moves to the back of the queue.
+            let Some(oldest) = job_cache.order.pop_front() else { break };
             let live = oldest.parse::<JobId>().is_ok_and(|id| self.following.lock().contains_key(&id));
-            if live && known.order.len() < 10 * REMEMBERED_JOBS {
-                known.order.push_back(oldest);
+            if live && job_cache.order.len() < 10 * JOB_CACHE_SIZE {
+                job_cache.order.push_back(oldest);
                 break;
             }
-            known.jobs.remove(&oldest);
+            job_cache.jobs.remove(&oldest);
         }
     }
 
-    /// The job, as far as it is remembered.
+    /// Returns the job if it is still cached.
     pub(crate) fn job(&self, id: &str) -> Option<Arc<Job>> {
-        self.known.lock().jobs.get(id).cloned()
+        self.job_cache.lock().jobs.get(id).cloned()
     }
 }
 
@@ -265,7 +266,7 @@ impl Drop for Core {
     }
 }
 
-/// A job being followed; ends when dropped.
+/// The handle of a followed job. Dropping it stops the follower.
 #[derive(Debug)]
 pub struct JobLog {
     acked: watch::Receiver<u64>,
@@ -274,12 +275,13 @@ pub struct JobLog {
 }
 
 impl JobLog {
-    /// Up to which offset the spool is no longer needed. Closed when the follower has ended.
+    /// Watches the offset before which the spool may be deleted. Closes when the follower stops.
     pub fn acked(&self) -> watch::Receiver<u64> {
         self.acked.clone()
     }
 
-    /// Returns when all output up to the end of the job's streams is in the log; never, if the mux is shut down before.
+    /// Waits until the job's streams have closed and all output is in the log. Never returns if the mux shuts down
+    /// first.
     pub async fn finished(&self) {
         if self.done.clone().wait_for(|done| *done).await.is_err() {
             std::future::pending::<()>().await;
@@ -291,7 +293,7 @@ async fn sweep(writer: Arc<Writer>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let writer = Arc::clone(&writer);
-        let _ = tokio::task::spawn_blocking(move || writer.delete_expired()).await;
+        let _ = flynn_tasks::blocking(move || writer.delete_expired()).await;
     }
 }
 
@@ -306,7 +308,7 @@ async fn lock(config: &MuxConfig) -> Result<File, OpenError> {
     }
     let path = config.state_dir.join("lock");
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path).map_err(io("open", &path))?;
-    let deadline = tokio::time::Instant::now() + config.limits.lock_patience;
+    let deadline = tokio::time::Instant::now() + config.limits.lock_timeout;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),

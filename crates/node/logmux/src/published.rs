@@ -1,4 +1,4 @@
-//! What readers may read: the announced end of every app's log.
+//! The announced end of every app's log, which limits how far readers may read.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 /// The files of an app's log, and how far they may be read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AppEnd {
+pub(crate) struct LogEnd {
     pub(crate) generation: u64,
     pub(crate) inode: u64,
     pub(crate) len: u64,
@@ -27,8 +27,8 @@ pub(crate) struct Backup {
     pub(crate) first: u64,
 }
 
-impl AppEnd {
-    /// The oldest file's generation and the number of messages before it.
+impl LogEnd {
+    /// Returns the oldest file's generation and the number of messages before it.
     pub(crate) fn oldest(&self) -> (u64, u64) {
         match &self.backup {
             Some(backup) => (self.generation.saturating_sub(1), backup.first),
@@ -37,23 +37,23 @@ impl AppEnd {
     }
 }
 
-/// Ends by app. Announcements of all apps are in the order of their messages, so what is seen at one moment is never
-/// followed by an older message.
+/// The end of each app's log. Ends are announced in message order across all apps, so no older message can appear after
+/// a snapshot of them.
 #[derive(Debug)]
-pub(crate) struct Published {
-    apps: Mutex<BTreeMap<String, watch::Sender<AppEnd>>>,
+pub(crate) struct LogEnds {
+    apps: Mutex<BTreeMap<String, watch::Sender<LogEnd>>>,
     /// Counts announcements.
     tick: watch::Sender<u64>,
 }
 
-impl Default for Published {
+impl Default for LogEnds {
     fn default() -> Self {
         Self { apps: Mutex::default(), tick: watch::channel(0).0 }
     }
 }
 
-impl Published {
-    pub(crate) fn announce(&self, app: &str, end: AppEnd) {
+impl LogEnds {
+    pub(crate) fn announce(&self, app: &str, end: LogEnd) {
         let mut apps = self.lock();
         match apps.get(app) {
             Some(sender) => drop(sender.send_replace(end)),
@@ -67,17 +67,17 @@ impl Published {
         self.lock().remove(app);
     }
 
-    /// An app's end, now and from now on; `expected` apps need not have a log yet.
-    pub(crate) fn app(&self, app: &str, expected: bool) -> Option<watch::Receiver<AppEnd>> {
+    /// Watches the end of an app's log. With `create`, the log need not exist yet.
+    pub(crate) fn app(&self, app: &str, create: bool) -> Option<watch::Receiver<LogEnd>> {
         let mut apps = self.lock();
         if let Some(sender) = apps.get(app) {
             return Some(sender.subscribe());
         }
-        expected.then(|| apps.entry(app.to_owned()).or_insert_with(|| watch::channel(AppEnd::default()).0).subscribe())
+        create.then(|| apps.entry(app.to_owned()).or_insert_with(|| watch::channel(LogEnd::default()).0).subscribe())
     }
 
-    /// All ends at one moment.
-    pub(crate) fn all(&self) -> BTreeMap<String, AppEnd> {
+    /// Returns a consistent snapshot of all ends.
+    pub(crate) fn all(&self) -> BTreeMap<String, LogEnd> {
         self.lock().iter().map(|(app, end)| (app.clone(), end.borrow().clone())).collect()
     }
 
@@ -85,7 +85,7 @@ impl Published {
         self.tick.subscribe()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<AppEnd>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<LogEnd>>> {
         self.apps.lock()
     }
 }

@@ -1,7 +1,7 @@
 //! Sinks: where log lines go besides the files.
 //!
-//! A sink reads the log files, so what it has not taken yet waits on disk as long as the files are kept, and nobody waits
-//! for it. What was rotated away before it could be sent is counted.
+//! A sink reads the log files, so unsent lines wait on disk as long as the files are kept, and writers never wait for
+//! it. Lines that are rotated out before they are sent count as dropped.
 
 mod config;
 mod cursors;
@@ -26,7 +26,7 @@ use self::config::Target;
 use self::store::Store;
 use crate::config::{MuxConfig, OpenError, SinkError};
 use crate::mux::Core;
-use crate::published::Published;
+use crate::published::LogEnds;
 use crate::tail::Position;
 
 /// A sink and its condition, as shown by `GET /sinks`.
@@ -42,11 +42,11 @@ pub struct SinkStatus {
     pub state: SinkState,
 }
 
-/// How a sink is doing (ours: other hosts of the API do not show it).
+/// The state of a sink. Our addition: the Go implementation does not report it.
 #[derive(Clone, Debug, Serialize)]
 pub struct SinkState {
     pub connection: Connection,
-    /// Since when.
+    /// When `connection` last changed.
     pub since: DateTime<Utc>,
     /// Why the last attempt or connection failed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,22 +66,22 @@ pub struct SinkState {
 pub enum Connection {
     Connecting,
     Connected,
-    /// Until the next attempt.
+    /// Waiting for the next attempt.
     Waiting,
 }
 
-/// What a sink's task tells, and what is recorded.
+/// The state that a sink's task reports. Positions, counters and the cursor are saved to disk.
 #[derive(Debug)]
 pub(crate) struct Progress {
     connection: Connection,
     since: DateTime<Utc>,
     error: Option<String>,
-    /// Places in the logs behind what was sent, by app.
+    /// The position after the last sent message, by app.
     positions: BTreeMap<String, Position>,
     sent: u64,
     dropped: u64,
     cursor: Option<SinkCursor>,
-    /// Something was not recorded yet.
+    /// Whether there are unsaved changes.
     changed: bool,
 }
 
@@ -102,7 +102,7 @@ impl Progress {
 
 /// A running sink.
 #[derive(Debug)]
-struct Running {
+struct RunningSink {
     info: SinkInfo,
     progress: Arc<Mutex<Progress>>,
     stop: CancellationToken,
@@ -111,7 +111,7 @@ struct Running {
 
 #[derive(Debug)]
 pub(crate) struct Sinks {
-    running: Mutex<BTreeMap<String, Running>>,
+    running: Mutex<BTreeMap<String, RunningSink>>,
     store: Store,
     /// One change at a time.
     changing: tokio::sync::Mutex<()>,
@@ -143,7 +143,7 @@ impl Sinks {
         let weak = Arc::downgrade(core);
         let stopped = stop.clone();
         tasks.spawn(async move {
-            while stopped.run_until_cancelled(tokio::time::sleep(store::PERIOD)).await.is_some() {
+            while stopped.run_until_cancelled(tokio::time::sleep(store::SAVE_INTERVAL)).await.is_some() {
                 let Some(core) = weak.upgrade() else { return };
                 core.sinks.record_progress().await;
             }
@@ -164,10 +164,10 @@ impl Sinks {
         infos.retain(|other| other.id != info.id);
         infos.push(info.clone());
         self.store.write_sinks(infos).await?;
-        // A changed sink goes on where it was.
+        // A reconfigured sink resumes at its last saved position.
         let before = self.lock().remove(&info.id);
         if let Some(before) = before {
-            before.end().await;
+            before.shut_down().await;
         }
         self.run(core, info, target);
         Ok(())
@@ -176,7 +176,7 @@ impl Sinks {
     pub(crate) async fn remove(&self, id: &str) -> bool {
         let _changing = self.changing.lock().await;
         let Some(running) = self.lock().remove(id) else { return false };
-        running.end().await;
+        running.shut_down().await;
         let infos = self.lock().values().map(|running| running.info.clone()).collect();
         if let Err(err) = self.store.write_sinks(infos).await {
             tracing::error!(sink = id, err = &err as &dyn std::error::Error, "removal of a sink is not recorded");
@@ -186,7 +186,7 @@ impl Sinks {
         true
     }
 
-    pub(crate) fn list(&self, published: &Published) -> Vec<SinkStatus> {
+    pub(crate) fn list(&self, published: &LogEnds) -> Vec<SinkStatus> {
         let ends = published.all();
         let running = self.lock();
         let statuses = running.values().map(|sink| {
@@ -214,7 +214,7 @@ impl Sinks {
         statuses.collect()
     }
 
-    /// Ends all sinks and records how far they got.
+    /// Stops all sinks and saves their positions.
     pub(crate) async fn stop(&self) {
         let _changing = self.changing.lock().await;
         let (stop, tasks) = &self.recorder;
@@ -232,7 +232,7 @@ impl Sinks {
 
     fn run(&self, core: &Arc<Core>, info: SinkInfo, target: Target) {
         let mut record = self.store.record(&info.id).unwrap_or_else(|| {
-            // A new sink gets what is still there, or what lies behind its cursor. What is lost is counted from now on.
+            // A new sink starts at the oldest line, or after its cursor. Dropped lines are counted from now on.
             let oldest = |(app, end): (String, _)| (app, Position::oldest(&end));
             let positions = match info.cursor {
                 None => core.writer.published.all().into_iter().map(oldest).collect(),
@@ -244,10 +244,11 @@ impl Sinks {
             record.cursor = info.cursor;
         }
         let progress = Arc::new(Mutex::new(Progress::restored(record)));
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let feed = feed::Feed::new(core, &info.id, target, Arc::clone(&progress));
         tasks.spawn(stop.clone().run_until_cancelled_owned(feed.run()));
-        self.lock().insert(info.id.clone(), Running { info, progress, stop, tasks });
+        self.lock().insert(info.id.clone(), RunningSink { info, progress, stop, tasks });
     }
 
     async fn record_progress(&self) {
@@ -264,13 +265,13 @@ impl Sinks {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Running>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, RunningSink>> {
         self.running.lock()
     }
 }
 
-impl Running {
-    async fn end(self) {
+impl RunningSink {
+    async fn shut_down(self) {
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;

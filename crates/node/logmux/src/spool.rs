@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use flynn_types::init::spool;
 
 /// How much is read at once, in bytes: several records of any length.
-const CHUNK: usize = 512 * 1024;
+const READ_CHUNK_BYTES: usize = 512 * 1024;
 
 /// One record of the spool.
 #[derive(Debug)]
@@ -19,15 +19,15 @@ pub(crate) struct Record<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// What a read came to.
+/// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum SpoolRead {
     Read,
-    /// Output was dropped before it could be read; reading goes on behind it.
+    /// Output was dropped before it could be read; reading continues after the gap.
     Gap {
         bytes: u64,
     },
-    /// Nothing is there beyond this.
+    /// All announced records have been read.
     End,
 }
 
@@ -49,50 +49,50 @@ impl SpoolReader {
         self.offset
     }
 
-    /// Gives the buffer back until there is more to read.
-    pub(crate) fn rest(&mut self) {
+    /// Frees the buffer while there is nothing to read.
+    pub(crate) fn release_buffer(&mut self) {
         self.buffer = Vec::new();
     }
 
     /// Reads records that end at `upto` or before, as many as one buffer holds.
-    pub(crate) fn read(&mut self, upto: u64, mut each: impl FnMut(Record<'_>)) -> io::Result<Progress> {
+    pub(crate) fn read(&mut self, upto: u64, mut each: impl FnMut(Record<'_>)) -> io::Result<SpoolRead> {
         if self.offset >= upto {
-            return Ok(Progress::End);
+            return Ok(SpoolRead::End);
         }
         if let Some((start, file)) = &self.segment {
-            let most = usize::try_from(upto - self.offset).unwrap_or(CHUNK).min(CHUNK);
-            self.buffer.resize(most, 0);
+            let max_bytes = usize::try_from(upto - self.offset).unwrap_or(READ_CHUNK_BYTES).min(READ_CHUNK_BYTES);
+            self.buffer.resize(max_bytes, 0);
             let len = read_at(file, &mut self.buffer, self.offset - start)?;
             let used = records(&self.buffer[..len], self.offset, &mut each);
             if used > 0 {
                 self.offset += used as u64;
-                return Ok(Progress::Read);
+                return Ok(SpoolRead::Read);
             }
         }
-        // The segment is exhausted, or what follows in it is no record.
+        // The segment is exhausted, or its remainder is not a valid record.
         self.next_segment(upto)
     }
 
-    fn next_segment(&mut self, upto: u64) -> io::Result<Progress> {
+    fn next_segment(&mut self, upto: u64) -> io::Result<SpoolRead> {
         let before = self.segment.take().map(|(start, _)| start);
         let starts = segments(&self.dir)?;
-        // The one that holds the offset, unless that is where we come from.
+        // Open the segment that holds the offset, unless it is the one just finished.
         let holding = starts.iter().rev().find(|start| **start <= self.offset).copied();
         if let Some(start) = holding.filter(|start| Some(*start) != before) {
             let file = File::open(self.dir.join(spool::segment_name(start)))?;
             if self.offset - start < file.metadata()?.len() {
                 self.segment = Some((start, file));
-                return Ok(Progress::Read);
+                return Ok(SpoolRead::Read);
             }
         }
         let next = starts.into_iter().find(|start| *start > self.offset).unwrap_or(upto).min(upto);
         let bytes = next - self.offset;
         self.offset = next;
-        Ok(Progress::Gap { bytes })
+        Ok(SpoolRead::Gap { bytes })
     }
 }
 
-/// Offsets of the segments in ascending order; none when there is no directory.
+/// Returns the offsets of the segments in ascending order; none when there is no directory.
 fn segments(dir: &Path) -> io::Result<Vec<u64>> {
     let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
@@ -120,7 +120,7 @@ fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     Ok(len)
 }
 
-/// Calls `each` with the whole records; returns how many bytes those are.
+/// Calls `each` with the complete records, and returns the bytes consumed.
 fn records(bytes: &[u8], offset: u64, each: &mut impl FnMut(Record<'_>)) -> usize {
     let mut at = 0;
     while let Some((header, rest)) = bytes[at..].split_first_chunk::<{ spool::HEADER_LEN }>() {

@@ -12,23 +12,23 @@ use futures_util::stream::{self, BoxStream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::line::{History, LogLine, ReadError, StreamOptions};
 use crate::message::{Message, frames};
-use crate::published::AppEnd;
-use crate::tail::{Position, Read, Tail};
+use crate::published::LogEnd;
+use crate::query::{History, LogLine, ReadError, StreamOptions};
+use crate::tail::{Position, Tail, TailRead};
 
 /// How much of a file is read at once, in bytes.
-const CHUNK: usize = 128 * 1024;
-/// Looks at a log whose announced files are not there, before giving up, and the pause between them.
-const ATTEMPTS: u32 = 100;
+const READ_CHUNK_BYTES: usize = 128 * 1024;
+/// How often to try opening an announced file that is missing.
+const MAX_ATTEMPTS: u32 = 100;
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(10);
 
-/// A reader between two items.
+/// The state of one log stream.
 pub(crate) struct Reader {
     pub(crate) tail: Tail,
     pub(crate) options: StreamOptions,
-    pub(crate) end: watch::Receiver<AppEnd>,
-    /// Whether the job's output is complete; closed when nobody follows it any more. `None`: there is no end.
+    pub(crate) end: watch::Receiver<LogEnd>,
+    /// Whether the job's output is complete. Closes when its follower stops. `None` if no followed job is selected.
     pub(crate) job_done: Option<watch::Receiver<bool>>,
     /// Where history ends.
     pub(crate) history_end: Position,
@@ -56,21 +56,21 @@ impl Reader {
             if !holding && let Some(line) = self.lines.pop_front() {
                 return Ok(Some(line));
             }
-            // First whether the job has ended, then the log's end: so nothing lies between.
+            // Check the job before the log's end, so that no final lines are missed.
             let done = self.job_done.as_ref().is_some_and(|done| *done.borrow() || done.has_changed().is_err());
             let end = self.end.borrow_and_update().clone();
             if self.read(&end).await? {
                 continue;
             }
             if holding {
-                // Files that vanished took the end of history with them.
+                // The files with the end of the history were deleted.
                 self.history_end = Position::default();
                 continue;
             }
             if !self.options.follow || done || self.stop.is_cancelled() {
                 return Ok(None);
             }
-            self.tail.rest();
+            self.tail.release_buffer();
             let Self { end, job_done, stop, .. } = self;
             let job_ends = async {
                 match job_done {
@@ -88,77 +88,76 @@ impl Reader {
         }
     }
 
-    fn is_past(&self, place: Position) -> bool {
-        let here = self.tail.position;
-        (here.generation, here.offset) >= (place.generation, place.offset)
+    fn is_past(&self, position: Position) -> bool {
+        let current = self.tail.position;
+        (current.generation, current.offset) >= (position.generation, position.offset)
     }
 
-    /// Reads a chunk, which does not go over the end of history; `false` when there is nothing more.
-    async fn read(&mut self, end: &AppEnd) -> io::Result<bool> {
+    /// Reads a chunk that does not cross the end of the history. Returns `false` if there is nothing to read.
+    async fn read(&mut self, end: &LogEnd) -> io::Result<bool> {
         if !self.options.follow && self.is_past(self.history_end) {
             return Ok(false);
         }
-        let here = self.tail.position;
-        let before_end = self.history_end.offset.saturating_sub(here.offset);
-        let most = match usize::try_from(before_end) {
-            Ok(most @ 1..) if here.generation == self.history_end.generation => most.min(CHUNK),
-            _ => CHUNK,
+        let current = self.tail.position;
+        let before_end = self.history_end.offset.saturating_sub(current.offset);
+        let max_bytes = match usize::try_from(before_end) {
+            Ok(max_bytes @ 1..) if current.generation == self.history_end.generation => max_bytes.min(READ_CHUNK_BYTES),
+            _ => READ_CHUNK_BYTES,
         };
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             if self.tail.position.is_at(end) {
                 return Ok(false);
             }
-            let nowhere = Tail::new(std::path::Path::new(""), "", Position::default());
-            let mut tail = std::mem::replace(&mut self.tail, nowhere);
+            let placeholder = Tail::new(std::path::Path::new(""), "", Position::default());
+            let mut tail = std::mem::replace(&mut self.tail, placeholder);
             let announced = end.clone();
             let read;
-            (self.tail, read) = tokio::task::spawn_blocking(move || {
-                let read = tail.read(&announced, most);
+            (self.tail, read) = flynn_tasks::blocking(move || {
+                let read = tail.read(&announced, max_bytes);
                 (tail, read)
             })
-            .await
-            .map_err(io::Error::other)?;
+            .await?;
             match read? {
-                Read::Frames => {
+                TailRead::Frames => {
                     self.collect();
                     return Ok(true);
                 }
-                Read::Gap(messages) => {
+                TailRead::Gap(messages) => {
                     tracing::warn!(messages, "log lines were rotated away before they were read");
-                    self.lines.push_back(missing(messages));
+                    self.lines.push_back(missing_notice(messages));
                     return Ok(true);
                 }
-                Read::End => return Ok(false),
+                TailRead::End => return Ok(false),
                 // The announcement follows a rotation at once.
-                Read::Again if self.end.has_changed().unwrap_or(false) => return Ok(true),
-                Read::Again => tokio::time::sleep(POLL_INTERVAL).await,
+                TailRead::Retry if self.end.has_changed().unwrap_or(false) => return Ok(true),
+                TailRead::Retry => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
-        Err(io::Error::new(io::ErrorKind::NotFound, "the file is not where it was when it was written last"))
+        Err(io::Error::new(io::ErrorKind::NotFound, "the log file was moved or deleted"))
     }
 
     fn collect(&mut self) {
         let Self { tail, options, lines, .. } = self;
         frames(&tail.buffer, |bytes| {
             let Some(message) = Message::parse(bytes) else { return };
-            let wanted = options.job.as_ref().is_none_or(|job| message.is_of_job(job.as_str()))
+            let is_selected = options.job.as_ref().is_none_or(|job| message.is_of_job(job.as_str()))
                 && (options.streams.is_empty() || options.streams.contains(&message.stream()))
                 && options.since.is_none_or(|since| message.micros >= since.timestamp_micros());
-            if wanted {
+            if is_selected {
                 lines.push_back(line(&message, options));
             }
         });
-        if let History::Last(most) = options.history {
-            let here = (tail.position.generation, tail.position.offset);
-            if here <= (self.history_end.generation, self.history_end.offset) {
-                lines.drain(..lines.len().saturating_sub(most));
+        if let History::Last(count) = options.history {
+            let current = (tail.position.generation, tail.position.offset);
+            if current <= (self.history_end.generation, self.history_end.offset) {
+                lines.drain(..lines.len().saturating_sub(count));
             }
         }
     }
 }
 
-/// Tells a reader of lines that are gone.
-fn missing(messages: u64) -> LogLine {
+/// Returns a notice of lines that were rotated out.
+fn missing_notice(messages: u64) -> LogLine {
     let text =
         format!("{MISSING_OUTPUT}{messages} lines are missing here: they were rotated away before they were read");
     LogLine {
@@ -173,7 +172,7 @@ fn missing(messages: u64) -> LogLine {
 
 fn line(message: &Message<'_>, options: &StreamOptions) -> LogLine {
     let (mut job, mut process_type) = message.job();
-    // An id that holds a dot is told apart only by who knows it.
+    // A job id may contain a dot, so split by the requested id if there is one.
     if let Some(id) = &options.job {
         job = id.as_str();
         process_type = message.process.strip_suffix(job).and_then(|rest| rest.strip_suffix('.')).unwrap_or_default();

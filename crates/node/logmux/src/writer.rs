@@ -1,4 +1,4 @@
-//! The one place where lines enter logs: batches of all jobs, one after the other.
+//! The only writer of the logs. It writes the batches of all jobs, one at a time.
 //!
 //! One lock for all apps keeps announcements in the order of the messages' stamps, which sinks depend on. It is held
 //! while a batch is written to the page cache, under a millisecond.
@@ -12,16 +12,16 @@ use std::time::{Duration, SystemTime};
 use flynn_types::id::JobId;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::applog::{AppLog, Batch, LogLocation, Rotation, Stamp, Writing, apps_in, backups_of};
+use crate::applog::{AppLog, Batch, LogLocation, Rotation, Sequencer, WriteBuffers, apps_in, backups_of};
 use crate::journal::{JobCursor, JobEntry};
 use crate::message::Source;
-use crate::published::Published;
+use crate::published::LogEnds;
 
-/// What became of a batch.
+/// The result of committing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Committed {
+pub(crate) enum CommitOutcome {
     Done,
-    /// Another follower of the job, which ended with this step under way, was quicker: look at the cursor again.
+    /// The last step of the job's previous follower has moved the cursor. The caller must reload it.
     Stale,
 }
 
@@ -31,40 +31,40 @@ pub(crate) struct Writer {
     log_dir: PathBuf,
     state_dir: PathBuf,
     rotation: Rotation,
-    pub(crate) published: Published,
+    pub(crate) published: LogEnds,
     inner: Mutex<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    stamp: Stamp,
+    sequencer: Sequencer,
     /// Logs of apps that have a live job.
     open: BTreeMap<String, AppLog>,
     live: BTreeMap<String, BTreeSet<JobId>>,
-    writing: Writing,
+    buffers: WriteBuffers,
 }
 
 impl Writer {
     /// Recovers all logs and announces their ends.
     pub(crate) fn open(log_dir: PathBuf, state_dir: PathBuf, rotation: Rotation) -> io::Result<Self> {
-        let writer = Self { log_dir, state_dir, rotation, published: Published::default(), inner: Mutex::default() };
+        let writer = Self { log_dir, state_dir, rotation, published: LogEnds::default(), inner: Mutex::default() };
         writer.delete_expired();
         let mut last = 0;
         for app in apps_in(&writer.log_dir)? {
-            let log = AppLog::open(writer.place(&app))?;
+            let log = AppLog::open(writer.location(&app))?;
             last = last.max(log.last_micros());
             writer.published.announce(&app, log.end());
         }
-        // The numbers begin again with this process, so the time must be a later one.
-        writer.lock().stamp.last = last + 1;
+        // Sequence numbers restart with this process, so its timestamps must be later than all earlier ones.
+        writer.lock().sequencer.last = last + 1;
         Ok(writer)
     }
 
-    /// Opens the log for a job and gives the job's cursor.
-    pub(crate) fn begin(&self, app: &str, app_name: &str, job: &JobId) -> io::Result<JobCursor> {
+    /// Opens the log for a job and returns the job's cursor.
+    pub(crate) fn open_job(&self, app: &str, app_name: &str, job: &JobId) -> io::Result<JobCursor> {
         let mut inner = self.lock();
         if !inner.open.contains_key(app) {
-            let log = AppLog::open(self.place(app))?;
+            let log = AppLog::open(self.location(app))?;
             self.published.announce(app, log.end());
             inner.open.insert(app.to_owned(), log);
         }
@@ -74,12 +74,12 @@ impl Writer {
         Ok(log.jobs.get(job).map(|job| job.cursor.clone()).unwrap_or_default())
     }
 
-    /// The job begins anew: what it wrote before stays, and its output is read from the begin.
-    pub(crate) fn forget(&self, app: &str, job: &JobId) -> io::Result<()> {
+    /// Resets the cursor of a restarted job. Its earlier lines stay in the log.
+    pub(crate) fn reset_cursor(&self, app: &str, job: &JobId) -> io::Result<()> {
         let mut inner = self.lock();
         match inner.open.get_mut(app) {
-            Some(log) => log.forget(job),
-            None if self.place(app).log().exists() => AppLog::open(self.place(app))?.forget(job),
+            Some(log) => log.reset_cursor(job),
+            None if self.location(app).log().exists() => AppLog::open(self.location(app))?.reset_cursor(job),
             None => Ok(()),
         }
     }
@@ -93,25 +93,25 @@ impl Writer {
         batch: &Batch,
         before: &JobCursor,
         job: &JobEntry,
-    ) -> io::Result<Committed> {
+    ) -> io::Result<CommitOutcome> {
         let mut inner = self.lock();
-        let Inner { stamp, open, live, writing } = &mut *inner;
+        let Inner { sequencer, open, live, buffers } = &mut *inner;
         let log = open.get_mut(app).ok_or(io::ErrorKind::NotFound)?;
         if log.jobs.get(&job.id).map_or(&JobCursor::default(), |job| &job.cursor) != before {
-            return Ok(Committed::Stale);
+            return Ok(CommitOutcome::Stale);
         }
-        let committed = log.commit(batch, source, job, stamp, self.rotation, writing);
-        writing.rest();
+        let committed = log.commit(batch, source, job, sequencer, self.rotation, buffers);
+        buffers.release_buffer();
         // Also after a failure: the file may have been rotated before it.
         self.published.announce(app, log.end());
         committed?;
         let live = live.get(app);
-        log.tidy(|id| live.is_some_and(|live| live.contains(id)));
-        Ok(Committed::Done)
+        log.compact_if_long(|id| live.is_some_and(|live| live.contains(id)));
+        Ok(CommitOutcome::Done)
     }
 
-    /// The job writes no more; the log is closed with its app's last job.
-    pub(crate) fn end(&self, app: &str, job: &JobId) {
+    /// Unregisters a job, and closes the log if it was the app's last one.
+    pub(crate) fn close_job(&self, app: &str, job: &JobId) {
         let mut inner = self.lock();
         let Some(live) = inner.live.get_mut(app) else { return };
         live.remove(job);
@@ -121,26 +121,26 @@ impl Writer {
         }
     }
 
-    pub(crate) fn place(&self, app: &str) -> LogLocation {
+    pub(crate) fn location(&self, app: &str) -> LogLocation {
         LogLocation { app: app.to_owned(), log_dir: self.log_dir.clone(), state_dir: self.state_dir.clone() }
     }
 
-    /// Deletes files that nobody wrote to for longer than logs are kept.
+    /// Deletes files that were last written more than `max_age` ago.
     pub(crate) fn delete_expired(&self) {
         let inner = self.lock();
         for app in apps_in(&self.log_dir).unwrap_or_default() {
-            let place = self.place(&app);
+            let location = self.location(&app);
             for path in backups_of(&self.log_dir, &app).unwrap_or_default() {
                 if self.is_expired(&path) {
                     remove(&path);
                 }
             }
-            if inner.live.contains_key(&app) || !self.is_expired(&place.log()) {
+            if inner.live.contains_key(&app) || !self.is_expired(&location.log()) {
                 continue;
             }
             tracing::info!(app_id = app, "deleting an old log");
-            remove(&place.log());
-            remove(&place.journal());
+            remove(&location.log());
+            remove(&location.journal());
             self.published.forget(&app);
         }
     }

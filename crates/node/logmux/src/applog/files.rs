@@ -16,11 +16,11 @@ use crate::message::{Frame, Message, first_frame, frames};
 const BACKUP_TIME: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const BACKUP_TIME_LEN: usize = 23;
 /// The daemon's own log lies in the same directory.
-const RESERVED: &str = "flynn-host";
+const DAEMON_LOG_STEM: &str = "flynn-host";
 
-/// The app's name in file names: its id, or nothing when that cannot be part of a file name of ours.
+/// Returns the stem of an app's file names: its id, or an empty string if the id is unsafe or would collide.
 pub(crate) fn app_key(app_id: &str) -> &str {
-    let usable = is_path_safe(app_id) && app_id != RESERVED && backup_of(&format!("{app_id}.log")).is_none();
+    let usable = is_path_safe(app_id) && app_id != DAEMON_LOG_STEM && backup_of(&format!("{app_id}.log")).is_none();
     if usable { app_id } else { "" }
 }
 
@@ -28,11 +28,11 @@ pub(crate) fn log_file_name(app: &str) -> String {
     format!("{app}.log")
 }
 
-pub(super) fn backup_path(place: &LogLocation, micros: i64) -> PathBuf {
+pub(super) fn backup_path(location: &LogLocation, micros: i64) -> PathBuf {
     let mut micros = micros;
     loop {
         let time = DateTime::<Utc>::from_timestamp_micros(micros).unwrap_or_default().format(BACKUP_TIME);
-        let path = place.log_dir.join(format!("{}-{time}.log", place.app));
+        let path = location.log_dir.join(format!("{}-{time}.log", location.app));
         if !path.exists() {
             return path;
         }
@@ -40,7 +40,7 @@ pub(super) fn backup_path(place: &LogLocation, micros: i64) -> PathBuf {
     }
 }
 
-/// The app whose backup has this name.
+/// Returns the app whose backup has this name.
 fn backup_of(name: &str) -> Option<&str> {
     let stem = name.strip_suffix(".log")?;
     let (app, time) = stem.split_at_checked(stem.len().checked_sub(BACKUP_TIME_LEN)?)?;
@@ -48,20 +48,20 @@ fn backup_of(name: &str) -> Option<&str> {
     app.strip_suffix('-')
 }
 
-/// An app's older files, oldest first.
+/// Returns an app's rotated files, oldest first.
 pub(crate) fn backups_of(log_dir: &Path, app: &str) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
+    let mut backups = Vec::new();
     for entry in fs::read_dir(log_dir)? {
         let name = entry?.file_name();
         if name.to_str().and_then(backup_of) == Some(app) {
-            found.push(log_dir.join(name));
+            backups.push(log_dir.join(name));
         }
     }
-    found.sort();
-    Ok(found)
+    backups.sort();
+    Ok(backups)
 }
 
-/// All apps that have a log here.
+/// Returns all apps that have a log here.
 pub(crate) fn apps_in(log_dir: &Path) -> io::Result<BTreeSet<String>> {
     let mut apps = BTreeSet::new();
     for entry in fs::read_dir(log_dir)? {
@@ -75,20 +75,21 @@ pub(crate) fn apps_in(log_dir: &Path) -> io::Result<BTreeSet<String>> {
     Ok(apps)
 }
 
-/// The file, its inode and its length.
+/// Opens or creates a log file. Returns it with its inode and length.
 pub(super) fn open_log(path: &Path) -> io::Result<(File, u64, u64)> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o640).open(path)?;
     let metadata = file.metadata()?;
     Ok((file, metadata.ino(), metadata.len()))
 }
 
-/// Number of messages in whole frames, and the length of these.
+/// Returns the number of complete frames and their total length.
 pub(super) fn count_messages(file: &File, len: u64) -> io::Result<(u64, u64)> {
-    let (mut count, mut at) = (0, 0);
+    let mut count = 0;
+    let mut at = 0;
     let mut buffer = vec![0; 256 * 1024];
     while at < len {
-        let most = usize::try_from(len - at).unwrap_or(usize::MAX).min(buffer.len());
-        let n = file.read_at(&mut buffer[..most], at)?;
+        let max_bytes = usize::try_from(len - at).unwrap_or(usize::MAX).min(buffer.len());
+        let n = file.read_at(&mut buffer[..max_bytes], at)?;
         let used = frames(&buffer[..n], |_| count += 1);
         if used == 0 {
             break;
@@ -98,12 +99,12 @@ pub(super) fn count_messages(file: &File, len: u64) -> io::Result<(u64, u64)> {
     Ok((count, at))
 }
 
-/// Time of the first message in unix microseconds.
+/// Returns the time of the first message in unix microseconds.
 pub(super) fn first_time(file: &File) -> io::Result<Option<i64>> {
-    let mut buffer = vec![0; crate::message::FRAME_LEN];
+    let mut buffer = vec![0; crate::message::MAX_FRAME_LEN];
     let n = file.read_at(&mut buffer, 0)?;
     Ok(match first_frame(&buffer[..n]) {
-        Frame::Whole(range, _) => Message::parse(&buffer[range]).map(|message| message.micros),
-        Frame::Cut | Frame::Broken => None,
+        Frame::Complete(range, _) => Message::parse(&buffer[range]).map(|message| message.micros),
+        Frame::Incomplete | Frame::Invalid => None,
     })
 }

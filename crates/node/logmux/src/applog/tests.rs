@@ -5,19 +5,19 @@ const LARGE: Rotation = Rotation { file_bytes: u64::MAX, max_age: HOUR };
 
 struct Fixture {
     dir: tempfile::TempDir,
-    stamp: Stamp,
+    sequencer: Sequencer,
     next: u64,
 }
 
 impl Fixture {
     fn new() -> Self {
-        Self { dir: tempfile::tempdir().unwrap(), stamp: Stamp::default(), next: 0 }
+        Self { dir: tempfile::tempdir().unwrap(), sequencer: Sequencer::default(), next: 0 }
     }
 
     fn open(&self) -> AppLog {
-        let place =
+        let location =
             LogLocation { app: "app".into(), log_dir: self.dir.path().into(), state_dir: self.dir.path().into() };
-        AppLog::open(place).unwrap()
+        AppLog::open(location).unwrap()
     }
 
     fn job(&self) -> JobEntry {
@@ -33,7 +33,7 @@ impl Fixture {
         self.next += 1;
         let job = self.job();
         let source = Source::new("h", "app", "", "h-1");
-        log.commit(&batch, &source, &job, &mut self.stamp, rotation, &mut Writing::default())
+        log.commit(&batch, &source, &job, &mut self.sequencer, rotation, &mut WriteBuffers::default())
     }
 
     fn texts(&self, name: &std::path::Path) -> Vec<String> {
@@ -48,11 +48,11 @@ impl Fixture {
 }
 
 #[test]
-fn what_was_not_recorded_is_cut_off() {
+fn unrecorded_lines_are_truncated() {
     let mut fixture = Fixture::new();
     let mut log = fixture.open();
     fixture.log(&mut log, &["one", "two"], LARGE).unwrap();
-    let (end, path) = (log.end(), log.place.log());
+    let (end, path) = (log.end(), log.location.log());
     log.file.write_all_at(&[b'1'; 1000], end.len).unwrap();
     drop(log);
     let journal = fixture.dir.path().join("app.journal");
@@ -78,7 +78,7 @@ fn a_full_or_old_file_becomes_the_only_backup() {
     let end = log.end();
     let backup = end.backup.clone().unwrap();
     assert_eq!((end.generation, end.messages, end.first, backup.first), (5, 10, 8, 6));
-    assert_eq!(fixture.texts(&log.place.log()), ["a4", "b4"]);
+    assert_eq!(fixture.texts(&log.location.log()), ["a4", "b4"]);
     assert_eq!(fixture.texts(&backup.path), ["a3", "b3"]);
     assert_eq!(backups_of(fixture.dir.path(), "app").unwrap(), [backup.path]);
     drop(log);
@@ -86,16 +86,16 @@ fn a_full_or_old_file_becomes_the_only_backup() {
     assert_eq!(log.end(), end);
     log.started = Some(micros_now() - 7_200_000_000);
     fixture.log(&mut log, &["c"], LARGE).unwrap();
-    assert_eq!((log.end().generation, fixture.texts(&log.place.log())), (6, vec!["c".to_owned()]));
+    assert_eq!((log.end().generation, fixture.texts(&log.location.log())), (6, vec!["c".to_owned()]));
 }
 
 #[test]
-fn a_rotation_that_was_cut_short_is_taken_up() {
+fn an_interrupted_rotation_is_recovered() {
     for created in [false, true] {
         let mut fixture = Fixture::new();
         let mut log = fixture.open();
         fixture.log(&mut log, &["one", "two"], LARGE).unwrap();
-        let path = log.place.log();
+        let path = log.location.log();
         fs::rename(&path, fixture.dir.path().join("app-2026-01-02T03-04-05.678.log")).unwrap();
         if created {
             fs::write(&path, b"").unwrap();
@@ -121,8 +121,8 @@ fn logs_without_a_journal_are_counted_and_kept() {
     for round in ["a", "b", "c"] {
         fixture.log(&mut log, &[round, round], small).unwrap();
     }
-    let path = log.place.log();
-    fs::remove_file(log.place.journal()).unwrap();
+    let path = log.location.log();
+    fs::remove_file(log.location.journal()).unwrap();
     let mut bytes = fs::read(&path).unwrap();
     bytes.extend_from_slice(b"77 <190>1 cut");
     fs::write(&path, bytes).unwrap();
@@ -137,9 +137,9 @@ fn journals_stay_short() {
     let mut log = fixture.open();
     for _ in 0..5000 {
         fixture.log(&mut log, &["x"], LARGE).unwrap();
-        log.tidy(|_| false);
+        log.compact_if_long(|_| false);
     }
-    assert!(fs::metadata(log.place.journal()).unwrap().len() < 300 * 1024);
+    assert!(fs::metadata(log.location.journal()).unwrap().len() < 300 * 1024);
     drop(log);
     let log = fixture.open();
     assert_eq!((log.end().messages, log.jobs.values().next().unwrap().cursor.next), (5000, 5000));
@@ -148,10 +148,10 @@ fn journals_stay_short() {
 #[test]
 fn stamps_order_messages_and_follow_a_clock_that_was_set_back() {
     let now = 1_000_000_000_000;
-    let mut stamp = Stamp::default();
-    assert_eq!(stamp.next(now, now), (now, 1));
-    assert_eq!(stamp.next(now - 5, now), (now, 2));
-    assert_eq!(stamp.next(now - 100_000_000, now - 100_000_000), (now - 100_000_000, 3));
+    let mut sequencer = Sequencer::default();
+    assert_eq!(sequencer.next(now, now), (now, 1));
+    assert_eq!(sequencer.next(now - 5, now), (now, 2));
+    assert_eq!(sequencer.next(now - 100_000_000, now - 100_000_000), (now - 100_000_000, 3));
 }
 
 #[test]

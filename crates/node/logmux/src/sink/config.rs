@@ -1,4 +1,4 @@
-//! A sink's configuration, checked.
+//! Parses and validates a sink's configuration.
 
 use flynn_template::{Scope, Template};
 use flynn_types::host::{LogAggregatorConfig, SinkInfo, SinkKind, SyslogConfig};

@@ -1,4 +1,4 @@
-//! Messages as a sink wants them.
+//! Formats messages for a sink.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -11,8 +11,8 @@ use super::config::{Format, Syslog, Target, Transport};
 use crate::message::{Message, field};
 use crate::mux::Core;
 
-/// Processes whose names and prefixes are remembered.
-const CACHED: usize = 1000;
+/// The most processes whose names and prefixes are cached.
+const CACHE_SIZE: usize = 1000;
 
 pub(super) struct Renderer {
     core: Weak<Core>,
@@ -20,7 +20,7 @@ pub(super) struct Renderer {
     cache: HashMap<String, Arc<ProcessFields>>,
 }
 
-/// What is sent for all messages of a process.
+/// The fields that all messages of a process share.
 struct ProcessFields {
     app_name: String,
     prefix: String,
@@ -31,31 +31,31 @@ impl Renderer {
         Self { core, target, cache: HashMap::new() }
     }
 
-    /// Appends a message with its framing. `app_name` is what the log knows the app as.
+    /// Appends a message with its framing. `app_name` is the name in the app's journal.
     pub(super) fn write(&mut self, bytes: &[u8], message: Option<&Message<'_>>, app_name: &str, out: &mut Vec<u8>) {
         let Target::Syslog(config) = &self.target else {
             frame(bytes, out);
             return;
         };
         let Some(message) = message else {
-            finish(config, "", bytes, out);
+            write_framed(config, "", bytes, out);
             return;
         };
-        let known = match self.cache.get(message.process) {
-            Some(known) => Arc::clone(known),
+        let fields = match self.cache.get(message.process) {
+            Some(fields) => Arc::clone(fields),
             None => {
-                let known = Arc::new(known(&self.core, config, message, app_name));
-                if self.cache.len() >= CACHED {
+                let fields = Arc::new(process_fields(&self.core, config, message, app_name));
+                if self.cache.len() >= CACHE_SIZE {
                     self.cache.clear();
                 }
-                self.cache.insert(message.process.to_owned(), Arc::clone(&known));
-                known
+                self.cache.insert(message.process.to_owned(), Arc::clone(&fields));
+                fields
             }
         };
         let mut text = Vec::with_capacity(bytes.len() + 64);
         // The header's first two fields are as they are logged: `<190>1 2006-01-02T15:04:05.000000Z`.
         text.extend_from_slice(bytes.get(..34).unwrap_or(bytes));
-        let app = if config.use_ids { message.app } else { &known.app_name };
+        let app = if config.use_ids { message.app } else { &fields.app_name };
         for word in [message.host, app, message.process, message.message_id] {
             text.push(b' ');
             text.extend_from_slice(word.as_bytes());
@@ -65,38 +65,41 @@ impl Renderer {
         } else {
             text.extend_from_slice(b" -");
         }
-        let prefixed = !known.prefix.is_empty() && config.format != Format::PrefixedNewline;
+        let prefixed = !fields.prefix.is_empty() && config.format != Format::PrefixedNewline;
         if prefixed {
             text.push(b' ');
-            text.extend_from_slice(known.prefix.as_bytes());
+            text.extend_from_slice(fields.prefix.as_bytes());
         }
         if prefixed || !message.text.is_empty() {
             text.push(b' ');
         }
         text.extend_from_slice(message.text);
-        finish(config, &known.prefix, &text, out);
+        write_framed(config, &fields.prefix, &text, out);
     }
 
-    /// Tells the log aggregator, and so its readers, how many messages of an app are missing before `next`. Other sinks get
-    /// what jobs have written, and nothing else.
+    /// Appends a notice for the log aggregator's readers of how many messages are missing before `next`. Other sinks
+    /// get only the output of jobs.
     pub(super) fn write_missing(&self, missing: u64, bytes: &[u8], next: &Message<'_>, out: &mut Vec<u8>) {
-        // By time and number it is the last of those that are missing.
+        // The notice takes the sequence number before `next`, so it sorts directly before it.
         let (Target::Aggregator { .. }, Some(seq)) = (&self.target, next.seq.checked_sub(1)) else { return };
-        let Some(Ok(begin)) = bytes.get(..34).map(std::str::from_utf8) else { return };
+        let Some(Ok(header_start)) = bytes.get(..34).map(std::str::from_utf8) else { return };
         let (host, app) = (next.host, next.app);
         let text = format!("{missing} lines are missing here: the app logged faster than they could be sent");
-        frame(format!("{begin} {host} {app} - ID3 [flynn seq=\"{seq}\"] {MISSING_OUTPUT}{text}").as_bytes(), out);
+        frame(
+            format!("{header_start} {host} {app} - ID3 [flynn seq=\"{seq}\"] {MISSING_OUTPUT}{text}").as_bytes(),
+            out,
+        );
     }
 }
 
-fn known(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app_name: &str) -> ProcessFields {
+fn process_fields(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app_name: &str) -> ProcessFields {
     let (id, process_type) = message.job();
     let job = core.upgrade().and_then(|core| core.job(id));
     let job = job.unwrap_or_else(|| {
-        // A job of earlier times: what its messages say of it.
-        let known = [(metadata::APP, message.app), (metadata::APP_NAME, app_name), (metadata::TYPE, process_type)];
-        let known = known.into_iter().filter(|(_, value)| !matches!(*value, "" | "-"));
-        let metadata = known.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        // The job is no longer cached: rebuild its metadata from the message.
+        let fields = [(metadata::APP, message.app), (metadata::APP_NAME, app_name), (metadata::TYPE, process_type)];
+        let fields = fields.into_iter().filter(|(_, value)| !matches!(*value, "" | "-"));
+        let metadata = fields.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         Arc::new(Job { id: id.to_owned(), metadata, ..Job::default() })
     });
     let name = match job.meta(metadata::APP_NAME) {
@@ -104,17 +107,20 @@ fn known(core: &Weak<Core>, config: &Syslog, message: &Message<'_>, app_name: &s
         "" => app_name,
         name => name,
     };
-    // A prefix that cannot be made of this job is left out: the message counts.
+    // If the template fails for this job, send the message without a prefix.
     let prefix = config.template.as_ref().and_then(|template| {
         let job = serde_json::to_value(&job).ok()?;
-        template.render(&job, &Scope::new()).inspect_err(|err| warn!(%err, "a sink's prefix cannot be made")).ok()
+        template
+            .render(&job, &Scope::new())
+            .inspect_err(|err| warn!(%err, "cannot render a sink's prefix template"))
+            .ok()
     });
     let prefix = prefix.unwrap_or_default();
     // A newline would end the message for the receiver.
     ProcessFields { app_name: field(name, 48), prefix: prefix.replace(['\n', '\r'], " ") }
 }
 
-fn finish(config: &Syslog, prefix: &str, text: &[u8], out: &mut Vec<u8>) {
+fn write_framed(config: &Syslog, prefix: &str, text: &[u8], out: &mut Vec<u8>) {
     if config.transport == Transport::Udp {
         // A datagram is a frame; the prefix of the whole message is part of it.
         if config.format == Format::PrefixedNewline && !prefix.is_empty() {

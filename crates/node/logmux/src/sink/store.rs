@@ -1,4 +1,4 @@
-//! Sinks and how far they got, on disk.
+//! Saves sinks and their positions to disk.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +15,8 @@ use super::Progress;
 use crate::config::{MuxConfig, OpenError, SinkError};
 use crate::tail::Position;
 
-/// How often changed places are written: what was sent since then is sent again after a crash.
-pub(super) const PERIOD: Duration = Duration::from_secs(1);
+/// How often changed positions are saved. Messages sent since then are sent again after a crash.
+pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const VERSION: u32 = 1;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ struct RecordFile {
     sinks: BTreeMap<String, Record>,
 }
 
-/// How far a sink got.
+/// The saved progress of a sink.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
@@ -99,7 +99,7 @@ impl Store {
         write(path.clone(), &file).await.map_err(|err| SinkError::Store { path, err })
     }
 
-    /// Failures are logged and made up for by the next call.
+    /// Saves the positions. A failure is logged, and the next call retries.
     pub(super) async fn write_records(&self) {
         let file = {
             let mut records = self.records.lock();
@@ -108,12 +108,12 @@ impl Store {
         };
         if let Err(err) = write(self.records_path.clone(), &file).await {
             self.records.lock().1 = true;
-            tracing::warn!(path = %self.records_path.display(), %err, "places of log sinks cannot be recorded");
+            tracing::warn!(path = %self.records_path.display(), %err, "cannot save the positions of log sinks");
         }
     }
 }
 
-/// An unreadable file is moved aside: sinks are given again by whoever configured them.
+/// Reads a state file. A corrupt one is moved aside; the components that configured the sinks add them again.
 fn read<T: Default + serde::de::DeserializeOwned>(path: &Path) -> Result<T, OpenError> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
@@ -137,11 +137,11 @@ fn read<T: Default + serde::de::DeserializeOwned>(path: &Path) -> Result<T, Open
 
 async fn write<T: Serialize>(path: PathBuf, value: &T) -> io::Result<()> {
     let bytes = serde_json::to_vec(value)?;
-    let written = tokio::task::spawn_blocking(move || {
+    let written = flynn_tasks::blocking(move || {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
         AtomicFile::new(&path).write(bytes)
     });
-    written.await.map_err(io::Error::other)?
+    written.await?
 }

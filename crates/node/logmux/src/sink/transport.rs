@@ -16,8 +16,8 @@ use super::config::{Syslog, Target, Transport};
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// An open way to a sink.
-pub(super) enum Connection {
+/// An open connection to a sink.
+pub(super) enum SinkConnection {
     Stream { read: ReadHalf<Box<dyn Stream>>, write: WriteHalf<Box<dyn Stream>> },
     Datagrams(UdpSocket),
 }
@@ -29,7 +29,7 @@ pub(super) struct Outgoing {
     pub(super) ends: Vec<usize>,
 }
 
-pub(super) async fn connect(target: &Target) -> io::Result<Connection> {
+pub(super) async fn connect(target: &Target) -> io::Result<SinkConnection> {
     let Syslog { transport, host, port, .. } = match target {
         Target::Aggregator { addr } => {
             let stream = TcpStream::connect(addr.as_str()).await?;
@@ -52,32 +52,32 @@ pub(super) async fn connect(target: &Target) -> io::Result<Connection> {
             let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
             let socket = UdpSocket::bind(any).await?;
             socket.connect(address).await?;
-            Ok(Connection::Datagrams(socket))
+            Ok(SinkConnection::Datagrams(socket))
         }
     }
 }
 
-fn over_stream(stream: impl Stream + 'static) -> Connection {
+fn over_stream(stream: impl Stream + 'static) -> SinkConnection {
     let (read, write) = tokio::io::split(Box::new(stream) as Box<dyn Stream>);
-    Connection::Stream { read, write }
+    SinkConnection::Stream { read, write }
 }
 
-impl Connection {
-    /// Sends everything, unless nothing can be sent for `patience` or the other side ends the connection.
-    pub(super) async fn send(&mut self, outgoing: &Outgoing, patience: Duration) -> io::Result<()> {
+impl SinkConnection {
+    /// Sends all messages. Fails if a write stalls for `write_timeout` or the sink closes the connection.
+    pub(super) async fn send(&mut self, outgoing: &Outgoing, write_timeout: Duration) -> io::Result<()> {
         match self {
             Self::Stream { read, write } => {
                 let writing = async {
                     let mut rest = outgoing.bytes.as_slice();
                     while !rest.is_empty() {
-                        let n = tokio::time::timeout(patience, write.write(rest)).await??;
+                        let n = tokio::time::timeout(write_timeout, write.write(rest)).await??;
                         rest = rest.get(n..).filter(|_| n > 0).ok_or(io::ErrorKind::WriteZero)?;
                     }
-                    tokio::time::timeout(patience, write.flush()).await?
+                    tokio::time::timeout(write_timeout, write.flush()).await?
                 };
                 tokio::select! {
                     biased;
-                    err = ended(read) => Err(err),
+                    err = drain_until_closed(read) => Err(err),
                     written = writing => written,
                 }
             }
@@ -92,10 +92,10 @@ impl Connection {
         }
     }
 
-    /// Waits until the other side is gone, and says how.
-    pub(super) async fn closed(&mut self) -> io::Error {
+    /// Waits until the connection fails or the sink closes it, and returns the error.
+    pub(super) async fn wait_until_closed(&mut self) -> io::Error {
         match self {
-            Self::Stream { read, .. } => ended(read).await,
+            Self::Stream { read, .. } => drain_until_closed(read).await,
             Self::Datagrams(socket) => loop {
                 if let Err(err) = socket.recv(&mut [0; 512]).await {
                     return err;
@@ -105,8 +105,8 @@ impl Connection {
     }
 }
 
-/// Sinks say nothing; what one says nevertheless is not listened to.
-async fn ended(read: &mut ReadHalf<Box<dyn Stream>>) -> io::Error {
+/// Discards input, which sinks should not send, until the connection closes.
+async fn drain_until_closed(read: &mut ReadHalf<Box<dyn Stream>>) -> io::Error {
     let mut buffer = [0; 512];
     loop {
         match read.read(&mut buffer).await {
@@ -124,14 +124,14 @@ fn tls_config(verify: bool) -> io::Result<Arc<ClientConfig>> {
         .map_err(io::Error::other)?;
     let config = if verify {
         let mut roots = RootCertStore::empty();
-        let found = rustls_native_certs::load_native_certs();
-        roots.add_parsable_certificates(found.certs);
+        let native = rustls_native_certs::load_native_certs();
+        roots.add_parsable_certificates(native.certs);
         if roots.is_empty() {
             return Err(io::Error::other("no certificate authorities are installed on this host"));
         }
         builder.with_root_certificates(roots).with_no_client_auth()
     } else {
-        // Its operator asked for it (`insecure`).
+        // The operator turned verification off with `insecure`.
         let verifier = Arc::new(AnyCertificate::of(&provider));
         builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
     };

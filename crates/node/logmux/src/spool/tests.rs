@@ -14,9 +14,9 @@ fn read_all(reader: &mut SpoolReader, upto: u64) -> (Vec<(u64, Vec<u8>)>, u64) {
     let (mut found, mut dropped) = (Vec::new(), 0);
     loop {
         match reader.read(upto, |record| found.push((record.offset, record.payload.to_vec()))).unwrap() {
-            Progress::Read => {}
-            Progress::Gap { bytes } => dropped += bytes,
-            Progress::End => return (found, dropped),
+            SpoolRead::Read => {}
+            SpoolRead::Gap { bytes } => dropped += bytes,
+            SpoolRead::End => return (found, dropped),
         }
     }
 }
@@ -33,7 +33,7 @@ fn records_are_read_over_segments_up_to_what_was_announced() {
     assert_eq!(first, (vec![(0, b"one".to_vec()), (one.len() as u64, b"two!".to_vec())], 0));
     let end = second + three.len() as u64;
     assert_eq!(read_all(&mut reader, end), (vec![(second, b"three".to_vec())], 0));
-    // A reader that begins in the middle.
+    // A reader that starts in the middle.
     let mut reader = SpoolReader::new(dir.path().to_owned(), one.len() as u64);
     assert_eq!(read_all(&mut reader, end).0.len(), 2);
     // The open segment grew.
@@ -42,7 +42,7 @@ fn records_are_read_over_segments_up_to_what_was_announced() {
 }
 
 #[test]
-fn what_is_gone_or_broken_is_counted_and_passed_over() {
+fn missing_and_corrupt_records_are_counted_and_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let one = record(1, b"one");
     write(dir.path(), 1000, &[&one[..], b"garbage in a segment"].concat());
@@ -51,6 +51,6 @@ fn what_is_gone_or_broken_is_counted_and_passed_over() {
     let (found, dropped) = read_all(&mut SpoolReader::new(dir.path().to_owned(), 0), end);
     assert_eq!(found.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), [1000, 2000]);
     assert_eq!(dropped, 2000 - one.len() as u64);
-    let gone = dir.path().join("gone");
-    assert_eq!(read_all(&mut SpoolReader::new(gone, 0), 77), (vec![], 77));
+    let missing_dir = dir.path().join("gone");
+    assert_eq!(read_all(&mut SpoolReader::new(missing_dir, 0), 77), (vec![], 77));
 }

@@ -10,7 +10,7 @@ use flynn_types::init::SpoolProgress;
 use rand::Rng as _;
 use tokio::sync::watch;
 
-use crate::support::{APP, Spool, config, in_time, job, read_log};
+use crate::support::{APP, Spool, config, job, read_log, with_timeout};
 
 const DIR: &str = "LOGMUX_CRASH_DIR";
 const FILE_BYTES: &str = "LOGMUX_CRASH_FILE_BYTES";
@@ -94,9 +94,9 @@ async fn no_line_is_lost_or_doubled_when_the_daemon_is_killed() {
                     expected.entry(id).or_default().extend([line, format!("{id} e{number}")]);
                     number += 1;
                 }
-                tell(dir.path(), id, spool.progress());
+                publish_progress(dir.path(), id, spool.progress());
             }
-            // What is about to be rotated away for good is counted now.
+            // Read the backups before the next rotation deletes them.
             collect_backups(dir.path(), &mut read_backups, &mut found);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -106,10 +106,10 @@ async fn no_line_is_lost_or_doubled_when_the_daemon_is_killed() {
         }
         for (id, spool) in &spools {
             spool.close();
-            tell(dir.path(), id, spool.progress());
+            publish_progress(dir.path(), id, spool.progress());
         }
         let finished = dir.path().join("finished");
-        in_time("the last daemon's end", async {
+        with_timeout("the last daemon's end", async {
             while !finished.exists() {
                 collect_backups(dir.path(), &mut read_backups, &mut found);
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -126,13 +126,13 @@ async fn no_line_is_lost_or_doubled_when_the_daemon_is_killed() {
             let of_stream = |lines: &[String]| -> Vec<String> {
                 lines.iter().filter(|line| line.contains(" e") == (marker == " e")).cloned().collect()
             };
-            let (wanted, got) = (of_stream(&lines), of_stream(&logged));
-            let first = wanted.iter().zip(&got).position(|(wanted, got)| wanted != got);
+            let (written, actual) = (of_stream(&lines), of_stream(&logged));
+            let first = written.iter().zip(&actual).position(|(written, actual)| written != actual);
             assert!(
-                wanted == got,
-                "{id}{marker}: {} wanted, {} found, first difference at {first:?}",
-                wanted.len(),
-                got.len()
+                written == actual,
+                "{id}{marker}: {} expected, {} found, first difference at {first:?}",
+                written.len(),
+                actual.len()
             );
         }
         lines.sort();
@@ -160,7 +160,7 @@ async fn no_line_is_lost_or_doubled_wherever_the_writer_is_killed() {
                     spool.write(1, b"\n");
                 }
                 spool.close();
-                tell(dir.path(), id, spool.progress());
+                publish_progress(dir.path(), id, spool.progress());
                 expected.insert(format!("web.{id}"), lines);
             }
             // Two files hold it all.
@@ -181,16 +181,20 @@ async fn no_line_is_lost_or_doubled_wherever_the_writer_is_killed() {
             collect_backups(dir.path(), &mut std::collections::BTreeSet::new(), &mut found);
             collect(&dir.path().join("log").join(format!("{APP}.log")), &mut found);
             for (process, lines) in &expected {
-                let got = found.get(process).map(Vec::as_slice).unwrap_or_default();
-                let first = lines.iter().zip(got).position(|(wanted, got)| wanted != got);
-                assert!(lines == got, "{call} {count} {process}: {} found, first difference at {first:?}", got.len());
+                let actual = found.get(process).map(Vec::as_slice).unwrap_or_default();
+                let first = lines.iter().zip(actual).position(|(written, actual)| written != actual);
+                assert!(
+                    lines == actual,
+                    "{call} {count} {process}: {} found, first difference at {first:?}",
+                    actual.len()
+                );
             }
         }
     }
     assert!(kills > 5, "{kills} kills");
 }
 
-fn tell(dir: &Path, id: &str, progress: watch::Receiver<SpoolProgress>) {
+fn publish_progress(dir: &Path, id: &str, progress: watch::Receiver<SpoolProgress>) {
     let path = dir.join("run").join(id).join("progress.json");
     let temporary = path.with_extension("new");
     std::fs::write(&temporary, serde_json::to_vec(&*progress.borrow()).unwrap()).unwrap();

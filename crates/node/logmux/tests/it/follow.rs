@@ -1,13 +1,13 @@
 //! From the spool to the log.
 
-use crate::support::{APP, Host, in_time, until};
+use crate::support::{APP, Host, wait_until, with_timeout};
 
 fn texts(host: &Host) -> Vec<String> {
     host.logged(APP).into_iter().map(|(_, _, text)| text).collect()
 }
 
 #[tokio::test]
-async fn lines_are_logged_as_the_spec_says() {
+async fn lines_are_logged_as_syslog_frames() {
     let host = Host::new();
     let mux = host.mux().await;
     let mut spool = host.spool("host1-a");
@@ -17,7 +17,7 @@ async fn lines_are_logged_as_the_spec_says() {
     spool.write(3, b"init\n");
     spool.write(1, b"two\n\nlast without newline");
     spool.close();
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     let line = |stream, text: &str| (stream, "web.host1-a".to_owned(), text.to_owned());
     assert_eq!(
         host.logged(APP),
@@ -47,25 +47,25 @@ async fn long_lines_are_split() {
     let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
     spool.write(1, &[vec![b'x'; 25_000], b"\n".to_vec(), vec![b'y'; 10_000], b"\nz\n".to_vec()].concat());
     spool.close();
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     let lengths: Vec<usize> = texts(&host).iter().map(String::len).collect();
     assert_eq!(lengths, [10_000, 10_000, 5_000, 10_000, 1]);
 }
 
 #[tokio::test]
 async fn a_line_that_is_finished_under_the_next_daemon_appears_once_and_whole() {
-    // `dropped`: what the monitor was told it may delete is deleted before the second daemon starts.
+    // With `dropped`, the acknowledged segments are deleted before the second daemon starts.
     for dropped in [false, true] {
         let host = Host::new();
         let mut spool = host.spool("host1-a").segment_len(1000);
         let mux = host.mux().await;
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
         spool.write(1, b"first\nhalf");
-        // Far behind the beginning, so that it is kept in the cursor.
+        // Write far past the unfinished line, so that it moves into the cursor.
         for i in 0..3000 {
             spool.write(2, format!("{i} {}\n", "e".repeat(500)).as_bytes());
         }
-        until("the other stream", || (texts(&host).len() == 3001).then_some(())).await;
+        wait_until("the other stream", || (texts(&host).len() == 3001).then_some(())).await;
         mux.shutdown().await;
         let acked = *log.acked().borrow();
         if dropped {
@@ -78,7 +78,7 @@ async fn a_line_that_is_finished_under_the_next_daemon_appears_once_and_whole() 
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
         spool.write(1, b"last\n");
         spool.close();
-        in_time("all output", log.finished()).await;
+        with_timeout("all output", log.finished()).await;
         let texts = texts(&host);
         assert_eq!(texts.len(), 3003);
         assert_eq!(
@@ -89,7 +89,7 @@ async fn a_line_that_is_finished_under_the_next_daemon_appears_once_and_whole() 
 }
 
 #[tokio::test]
-async fn following_again_what_is_complete_adds_nothing() {
+async fn following_a_completed_job_again_adds_nothing() {
     let host = Host::new();
     let mut spool = host.spool("host1-a");
     spool.write(1, b"one\ntwo");
@@ -97,21 +97,21 @@ async fn following_again_what_is_complete_adds_nothing() {
     for _ in 0..3 {
         let mux = host.mux().await;
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
-        in_time("all output", log.finished()).await;
+        with_timeout("all output", log.finished()).await;
         assert_eq!(texts(&host), ["one", "two"]);
         mux.shutdown().await;
     }
 }
 
 #[tokio::test]
-async fn a_job_that_is_started_once_more_is_followed_from_its_begin() {
+async fn a_restarted_job_is_followed_from_the_start_of_its_new_spool() {
     for restarted in [false, true] {
         let host = Host::new();
         let mux = host.mux().await;
         let mut spool = host.spool("host1-a");
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
         spool.write(1, b"one\ntwo\n");
-        until("the output", || (texts(&host).len() == 2).then_some(())).await;
+        wait_until("the output", || (texts(&host).len() == 2).then_some(())).await;
         drop((log, spool));
         mux.shutdown().await;
         std::fs::remove_dir_all(host.job("host1-a", APP).run_dir).unwrap();
@@ -127,7 +127,7 @@ async fn a_job_that_is_started_once_more_is_followed_from_its_begin() {
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
         spool.write(1, b"three\n");
         spool.close();
-        in_time("all output", log.finished()).await;
+        with_timeout("all output", log.finished()).await;
         assert_eq!(texts(&host), ["one", "two", "three"]);
         mux.shutdown().await;
     }
@@ -145,7 +145,7 @@ async fn output_that_was_dropped_is_counted_in_the_log() {
     spool.delete_before(half);
     spool.close();
     let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     let logged = host.logged(APP);
     let (stream, _, notice) = &logged[0];
     let bytes: u64 = notice.split(' ').nth(1).unwrap().parse().unwrap();
@@ -168,12 +168,12 @@ async fn jobs_of_an_app_share_a_log_and_a_second_daemon_is_kept_out() {
         }
     }
     let mut config = host.config();
-    config.limits.lock_patience = std::time::Duration::from_millis(100);
+    config.limits.lock_timeout = std::time::Duration::from_millis(100);
     let refused = flynn_logmux::LogMux::open(config).await.unwrap_err();
     assert!(refused.to_string().starts_with("another daemon writes the logs"), "{refused}");
     for (spool, log) in spools.iter().zip(&logs) {
         spool.close();
-        in_time("all output", log.finished()).await;
+        with_timeout("all output", log.finished()).await;
     }
     for job in 0..10 {
         let process = format!("web.host1-{job}");
@@ -199,7 +199,7 @@ async fn a_follower_that_takes_over_from_another_logs_nothing_twice() {
         }
     }
     spool.close();
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     let numbers: Vec<String> = texts(&host).iter().map(|text| text.split(' ').next().unwrap().to_owned()).collect();
     assert!(numbers == (0..3000).map(|i| i.to_string()).collect::<Vec<_>>(), "{} lines", numbers.len());
 }

@@ -1,10 +1,10 @@
-//! The disk of the logs is full: jobs go on, and the log goes on when there is room.
+//! Jobs keep running while the log disk is full, and logging resumes when there is space.
 
 use std::path::{Path, PathBuf};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use crate::support::{APP, Host, in_time, until};
+use crate::support::{APP, Host, wait_until, with_timeout};
 
 /// A small file system, unmounted when dropped.
 struct SmallDisk(PathBuf);
@@ -25,7 +25,7 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test]
-async fn the_log_goes_on_when_there_is_room_again() {
+async fn logging_resumes_when_the_disk_has_space_again() {
     for full in ["log", "state"] {
         let host = Host::new();
         let disk = SmallDisk::mount(&host.dir.path().join(full), "size=256k");
@@ -33,7 +33,7 @@ async fn the_log_goes_on_when_there_is_room_again() {
         let mut spool = host.spool("host1-a");
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
         spool.write(1, b"before\n");
-        until("the first line", || (host.logged(APP).len() == 1).then_some(())).await;
+        wait_until("the first line", || (host.logged(APP).len() == 1).then_some(())).await;
         let ballast = disk.0.join("ballast");
         let _ = std::fs::write(&ballast, vec![0; 1 << 20]); // as much as fits
         let mut expected = vec!["before".to_owned()];
@@ -45,11 +45,11 @@ async fn the_log_goes_on_when_there_is_room_again() {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         }
         spool.close();
-        // It is tried, and what is in the log stays whole.
+        // The follower keeps retrying, and the log stays intact.
         assert!(tokio::time::timeout(std::time::Duration::from_millis(700), log.finished()).await.is_err(), "{full}");
         assert!(host.logged(APP).len() < 501, "{full}");
         std::fs::remove_file(&ballast).unwrap();
-        in_time("all output", log.finished()).await;
+        with_timeout("all output", log.finished()).await;
         let texts: Vec<String> = host.logged(APP).into_iter().map(|(_, _, text)| text).collect();
         assert!(texts == expected, "{full}: {} lines", texts.len());
         mux.shutdown().await;

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use flynn_logmux::{History, LogLine, StreamOptions};
 use futures_util::StreamExt as _;
 
-use crate::support::{APP, Host, in_time, until};
+use crate::support::{APP, Host, wait_until, with_timeout};
 
 async fn all(stream: impl futures_util::Stream<Item = Result<LogLine, flynn_logmux::ReadError>>) -> Vec<String> {
-    let lines: Vec<_> = in_time("the stream's end", stream.collect()).await;
+    let lines: Vec<_> = with_timeout("the stream's end", stream.collect()).await;
     lines.into_iter().map(|line| String::from_utf8(line.unwrap().text.to_vec()).unwrap()).collect()
 }
 
@@ -28,7 +28,7 @@ async fn history_is_filtered_and_ends() {
     one.close();
     two.close();
     for log in &logs {
-        in_time("all output", log.finished()).await;
+        with_timeout("all output", log.finished()).await;
     }
     let job = |id: &str| StreamOptions { job: Some(id.parse().unwrap()), ..StreamOptions::default() };
     assert_eq!(all(mux.stream(APP, StreamOptions::default())).await.len(), 300);
@@ -63,18 +63,18 @@ async fn attached_clients_get_every_line_once_up_to_the_end() {
     let mut early = mux.attach(&id, "", false, true);
     spool.write(1, b"one\n");
     spool.write(2, b"two\xff\n");
-    assert_eq!(in_time("a line", early.next()).await.unwrap().unwrap(), (1, Bytes::from_static(b"one\n")));
-    until("both lines", || (host.logged("").len() == 2).then_some(())).await;
+    assert_eq!(with_timeout("a line", early.next()).await.unwrap().unwrap(), (1, Bytes::from_static(b"one\n")));
+    wait_until("both lines", || (host.logged("").len() == 2).then_some(())).await;
     let late = mux.attach(&id, "", true, true);
     let live = mux.attach(&id, "", false, true);
     let past = mux.attach(&id, "", true, false);
     spool.write(3, b"three");
     spool.close();
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     let ended = mux.attach(&id, "", false, true);
     let mut found = Vec::new();
     for stream in [early, late, live, past, ended] {
-        let lines: Vec<_> = in_time("the stream's end", stream.collect::<Vec<_>>()).await;
+        let lines: Vec<_> = with_timeout("the stream's end", stream.collect::<Vec<_>>()).await;
         found.push(lines.into_iter().map(|line| line.unwrap()).collect::<Vec<_>>());
     }
     let [one, two, three] =
@@ -90,7 +90,7 @@ async fn attached_clients_get_every_line_once_up_to_the_end() {
 }
 
 #[tokio::test]
-async fn an_app_can_be_followed_before_it_logs_and_a_slow_reader_holds_up_nobody() {
+async fn an_app_can_be_followed_before_it_logs_and_slow_readers_block_nothing() {
     let host = Host::new();
     let mux = host.mux().await;
     let options = StreamOptions { follow: true, history: History::None, ..StreamOptions::default() };
@@ -102,13 +102,13 @@ async fn an_app_can_be_followed_before_it_logs_and_a_slow_reader_holds_up_nobody
         spool.write(1, format!("{i}\n").as_bytes());
     }
     spool.close();
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     for stream in [&mut quick, &mut slow] {
         for i in 0..20_000 {
-            let line = in_time("a line", stream.next()).await.unwrap().unwrap();
+            let line = with_timeout("a line", stream.next()).await.unwrap().unwrap();
             assert_eq!(line.text, i.to_string());
         }
     }
     mux.shutdown().await;
-    assert!(in_time("the end", quick.next()).await.is_none(), "followers end with the mux");
+    assert!(with_timeout("the end", quick.next()).await.is_none(), "followers end with the mux");
 }

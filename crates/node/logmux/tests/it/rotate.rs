@@ -5,7 +5,7 @@ use std::time::Duration;
 use flynn_logmux::{LogMux, StreamOptions};
 use futures_util::StreamExt as _;
 
-use crate::support::{APP, Host, in_time};
+use crate::support::{APP, Host, with_timeout};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_miss_nothing_while_files_are_rotated() {
@@ -22,18 +22,18 @@ async fn followers_miss_nothing_while_files_are_rotated() {
         spool.write(1, format!("{i} {}\n", "x".repeat(40)).as_bytes());
         // Within two files of the writer.
         while read + 300 < i {
-            let line = in_time("a line", lines.next()).await.unwrap().unwrap();
+            let line = with_timeout("a line", lines.next()).await.unwrap().unwrap();
             assert_eq!(line.text, format!("{read} {}", "x".repeat(40)));
             read += 1;
         }
     }
     spool.close();
-    while let Some(line) = in_time("a line or the end", lines.next()).await {
+    while let Some(line) = with_timeout("a line or the end", lines.next()).await {
         assert_eq!(line.unwrap().text, format!("{read} {}", "x".repeat(40)));
         read += 1;
     }
     assert_eq!(read, 10_000);
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     let mut names: Vec<String> = std::fs::read_dir(host.dir.path().join("log"))
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -55,7 +55,7 @@ async fn old_logs_are_deleted() {
     let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
     spool.write(1, b"old\n");
     spool.close();
-    in_time("all output", log.finished()).await;
+    with_timeout("all output", log.finished()).await;
     mux.shutdown().await;
     let path = host.dir.path().join("log").join("flynn-host.log");
     std::fs::write(&path, b"not ours").unwrap();

@@ -7,7 +7,7 @@ use flynn_logmux::{Connection, JobLog, LogMux, SinkError, SinkStatus};
 use flynn_types::host::{SinkInfo, SinkKind};
 use serde_json::value::RawValue;
 
-use crate::support::{APP, Host, Spool, in_time, until};
+use crate::support::{APP, Host, Spool, wait_until, with_timeout};
 use crate::syslog::{Aggregator, Server, last_word, octet_frames};
 
 fn sink(id: &str, kind: SinkKind, config: &str) -> SinkInfo {
@@ -40,8 +40,8 @@ impl Job {
     }
 }
 
-async fn received(server: &Server, what: &str) -> String {
-    until(what, || Some(server.text()).filter(|text| text.contains(what))).await
+async fn wait_for_text(server: &Server, what: &str) -> String {
+    wait_until(what, || Some(server.text()).filter(|text| text.contains(what))).await
 }
 
 #[tokio::test]
@@ -73,10 +73,10 @@ async fn every_syslog_option_shapes_the_message() {
     let mut job = Job::start(&host, &mux, "host1-a");
     job.log("hello end");
     for (id, server, config, start, end) in &servers {
-        let text = received(server, "hello end").await;
+        let text = wait_for_text(server, "hello end").await;
         let text = match *id {
             "line" | "prefixed" => {
-                until("the newline", || Some(server.text()).filter(|text| text.ends_with('\n'))).await
+                wait_until("the newline", || Some(server.text()).filter(|text| text.ends_with('\n'))).await
             }
             _ => octet_frames(text.as_bytes()).remove(0),
         };
@@ -88,7 +88,7 @@ async fn every_syslog_option_shapes_the_message() {
     // Byte for byte the same after a restart, and nothing is sent again.
     let mux = host.mux().await;
     for (id, server, config, ..) in &servers {
-        until("connection", || (status(&mux, id).state.connection == Connection::Connected).then_some(())).await;
+        wait_until("connection", || (status(&mux, id).state.connection == Connection::Connected).then_some(())).await;
         assert_eq!(status(&mux, id).config.unwrap().get(), config);
         assert_eq!(server.text().matches("hello end").count(), 1, "{id}");
     }
@@ -107,19 +107,19 @@ async fn datagrams_and_encrypted_connections_carry_messages() {
     let mut job = Job::start(&host, &mux, "host1-a");
     job.log("one");
     job.log("two");
-    let text = received(&udp, "two").await;
+    let text = wait_for_text(&udp, "two").await;
     assert_eq!(text.lines().map(last_word).collect::<Vec<_>>(), ["one", "two"]);
     assert!(text.starts_with("<190>1 "), "{text}");
-    let text = received(&tls, "two").await;
+    let text = wait_for_text(&tls, "two").await;
     assert_eq!(octet_frames(text.as_bytes()).iter().map(|text| last_word(text)).collect::<Vec<_>>(), ["one", "two"]);
-    let error = until("the refusal of the certificate", || status(&mux, "verified").state.error).await;
+    let error = wait_until("the refusal of the certificate", || status(&mux, "verified").state.error).await;
     assert!(error.contains("certificate") || error.contains("authorities"), "{error}");
     assert_eq!(status(&mux, "verified").state.sent_messages, 0);
-    until("lag", || (status(&mux, "verified").state.lag_messages == 2).then_some(())).await;
+    wait_until("lag", || (status(&mux, "verified").state.lag_messages == 2).then_some(())).await;
 }
 
 #[tokio::test]
-async fn a_dead_sink_disturbs_nobody_and_gets_what_it_missed_when_it_is_back() {
+async fn a_dead_sink_delays_no_other_and_catches_up_when_it_returns() {
     let host = Host::new();
     let mux = host.mux().await;
     let good = Server::tcp((Ipv4Addr::LOCALHOST, 0).into()).await;
@@ -127,33 +127,33 @@ async fn a_dead_sink_disturbs_nobody_and_gets_what_it_missed_when_it_is_back() {
     mux.add_sink(syslog("good", &format!(r#"{{"url":"syslog://{}"}}"#, good.addr))).await.unwrap();
     mux.add_sink(syslog("bad", &format!(r#"{{"url":"syslog://{bad}"}}"#))).await.unwrap();
     let mut job = Job::start(&host, &mux, "host1-a");
-    let begin = Instant::now();
+    let started = Instant::now();
     for i in 0..2000 {
         job.log(&i.to_string());
     }
-    received(&good, " 1999").await;
-    assert!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
-    let state = until("failure", || Some(status(&mux, "bad").state).filter(|state| state.error.is_some())).await;
+    wait_for_text(&good, " 1999").await;
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
+    let state = wait_until("failure", || Some(status(&mux, "bad").state).filter(|state| state.error.is_some())).await;
     assert!(state.error.unwrap().contains("refused") && state.connection != Connection::Connected);
     assert_eq!(state.lag_messages, 2000);
     let back = Server::tcp(bad).await;
-    received(&back, " 1999").await;
-    assert!(begin.elapsed() < Duration::from_secs(15), "{:?}", begin.elapsed());
+    wait_for_text(&back, " 1999").await;
+    assert!(started.elapsed() < Duration::from_secs(15), "{:?}", started.elapsed());
     let words: Vec<String> = octet_frames(back.text().as_bytes()).iter().map(|text| last_word(text)).collect();
     assert_eq!(words, (0..2000).map(|i| i.to_string()).collect::<Vec<_>>());
-    until("no lag", || (status(&mux, "bad").state.lag_messages == 0).then_some(())).await;
+    wait_until("no lag", || (status(&mux, "bad").state.lag_messages == 0).then_some(())).await;
     assert_eq!(status(&mux, "bad").state.sent_messages, 2000);
-    // A sink that stops reading blocks nobody either.
-    let deaf = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    mux.add_sink(syslog("deaf", &format!(r#"{{"url":"syslog://{}"}}"#, deaf.local_addr().unwrap()))).await.unwrap();
+    // A sink that stops reading does not block others either.
+    let stalled = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    mux.add_sink(syslog("deaf", &format!(r#"{{"url":"syslog://{}"}}"#, stalled.local_addr().unwrap()))).await.unwrap();
     for i in 0..5000 {
         job.log(&format!("{} x{i}", "y".repeat(2000)));
     }
-    received(&good, " x4999").await;
+    wait_for_text(&good, " x4999").await;
 }
 
 #[tokio::test]
-async fn a_sink_goes_on_where_it_was_when_its_connection_or_the_daemon_ends() {
+async fn a_sink_resumes_after_a_reconnect_or_a_daemon_restart() {
     let host = Host::new();
     let mut mux = host.mux().await;
     let mut server = Server::tcp((Ipv4Addr::LOCALHOST, 0).into()).await;
@@ -164,14 +164,14 @@ async fn a_sink_goes_on_where_it_was_when_its_connection_or_the_daemon_ends() {
         for i in 0..100 {
             job.log(&format!("{round}.{i}"));
         }
-        received(&server, &format!("{round}.99")).await;
+        wait_for_text(&server, &format!("{round}.99")).await;
         words.extend(octet_frames(server.text().as_bytes()).iter().map(|text| last_word(text)));
         if round % 2 == 0 {
             let addr = server.stop().await;
             server = Server::tcp(addr).await;
-            until("a new connection", || (server.connections() == 1).then_some(())).await;
+            wait_until("a new connection", || (server.connections() == 1).then_some(())).await;
         } else {
-            server.received.lock().unwrap().bytes.clear();
+            server.received.lock().bytes.clear();
             mux.shutdown().await;
             mux = host.mux().await;
         }
@@ -181,7 +181,7 @@ async fn a_sink_goes_on_where_it_was_when_its_connection_or_the_daemon_ends() {
 }
 
 #[tokio::test]
-async fn an_aggregator_gets_everything_behind_its_cursor_once() {
+async fn an_aggregator_gets_every_message_after_its_cursor_once() {
     let host = Host::new();
     let other_app = "6f2c6f0e-8f2b-4a3e-9d0a-3f6f3c1f7b12";
     let full = Aggregator::start(None).await;
@@ -195,14 +195,16 @@ async fn an_aggregator_gets_everything_behind_its_cursor_once() {
         one.log(&format!("a{i}"));
         two.write(1, format!("b{i}\n").as_bytes());
         if i % 10 == 0 {
-            until("both", || (host.logged(APP).len() == i + 1 && host.logged(other_app).len() == i + 1).then_some(()))
-                .await;
+            wait_until("both", || {
+                (host.logged(APP).len() == i + 1 && host.logged(other_app).len() == i + 1).then_some(())
+            })
+            .await;
         }
     }
-    until("both", || (host.logged(APP).len() == 100 && host.logged(other_app).len() == 100).then_some(())).await;
+    wait_until("both", || (host.logged(APP).len() == 100 && host.logged(other_app).len() == 100).then_some(())).await;
     let addr = |aggregator: &Aggregator| format!(r#"{{"addr":"{}"}}"#, aggregator.syslog.addr);
     mux.add_sink(sink("full", SinkKind::LogAggregator, &addr(&full))).await.unwrap();
-    let frames = until("all messages", || {
+    let frames = wait_until("all messages", || {
         let frames = octet_frames(full.syslog.text().as_bytes());
         (frames.len() >= 200).then_some(frames)
     })
@@ -225,36 +227,36 @@ async fn an_aggregator_gets_everything_behind_its_cursor_once() {
     mux.add_sink(sink("part", SinkKind::LogAggregator, &addr(&part))).await.unwrap();
     let mut three = Job::start(&host, &mux, "host1-c");
     three.log("new");
-    received(&part.syslog, " new").await;
-    let got = octet_frames(part.syslog.text().as_bytes());
-    assert_eq!(got.len(), 51);
-    assert!(got[..50] == frames[150..200] && key(&got[50]) > key(&got[49]));
+    wait_for_text(&part.syslog, " new").await;
+    let actual = octet_frames(part.syslog.text().as_bytes());
+    assert_eq!(actual.len(), 51);
+    assert!(actual[..50] == frames[150..200] && key(&actual[50]) > key(&actual[49]));
     // Everything sent has arrived: after a restart only what is new is sent.
-    *part.cursor.lock().unwrap() = Some(key(&got[50]));
+    *part.cursor.lock() = Some(key(&actual[50]));
     mux.shutdown().await;
     let mux = LogMux::open(config).await.unwrap();
     let mut four = Job::start(&host, &mux, "host1-d");
     four.log("newest");
-    received(&part.syslog, " newest").await;
+    wait_for_text(&part.syslog, " newest").await;
     assert_eq!(octet_frames(part.syslog.text().as_bytes()).len(), 52);
     let state = status(&mux, "part").state;
     assert_eq!((state.sent_messages, state.dropped_messages), (52, 0));
 }
 
 #[tokio::test]
-async fn what_is_rotated_away_before_it_is_sent_is_counted() {
+async fn lines_that_are_rotated_out_unsent_count_as_dropped() {
     let host = Host::new();
     let mut config = host.config();
     config.limits.file_bytes = 20_000;
     let mux = LogMux::open(config).await.unwrap();
-    let away = Server::tcp((Ipv4Addr::LOCALHOST, 0).into()).await.stop().await;
-    mux.add_sink(syslog("s", &format!(r#"{{"url":"syslog://{away}"}}"#))).await.unwrap();
+    let sink_addr = Server::tcp((Ipv4Addr::LOCALHOST, 0).into()).await.stop().await;
+    mux.add_sink(syslog("s", &format!(r#"{{"url":"syslog://{sink_addr}"}}"#))).await.unwrap();
     let mut job = Job::start(&host, &mux, "host1-a");
     log_over_rotations(&host, &mut job).await;
-    let server = Server::tcp(away).await;
-    received(&server, " 1999").await;
+    let server = Server::tcp(sink_addr).await;
+    wait_for_text(&server, " 1999").await;
     let sent = octet_frames(server.text().as_bytes()).len() as u64;
-    let state = until("counts", || Some(status(&mux, "s").state).filter(|state| state.lag_messages == 0)).await;
+    let state = wait_until("counts", || Some(status(&mux, "s").state).filter(|state| state.lag_messages == 0)).await;
     assert_eq!(state.sent_messages, sent);
     assert_eq!(state.dropped_messages + sent, 2000, "every line is either sent or counted");
     assert!(state.dropped_messages > 1000 && sent > 50, "{state:?}");
@@ -265,14 +267,16 @@ async fn log_over_rotations(host: &Host, job: &mut Job) {
     for i in 0..2000 {
         job.log(&i.to_string());
         if i % 20 == 0 || i == 1999 {
-            until("the line", || host.logged(APP).last().filter(|(_, _, text)| *text == i.to_string()).map(|_| ()))
-                .await;
+            wait_until("the line", || {
+                host.logged(APP).last().filter(|(_, _, text)| *text == i.to_string()).map(|_| ())
+            })
+            .await;
         }
     }
 }
 
 #[tokio::test]
-async fn an_aggregator_is_told_where_lines_are_missing_and_how_many() {
+async fn an_aggregator_gets_a_notice_of_missing_lines() {
     let host = Host::new();
     let aggregator = Aggregator::start(None).await;
     let mut config = host.config();
@@ -283,14 +287,14 @@ async fn an_aggregator_is_told_where_lines_are_missing_and_how_many() {
     mux.add_sink(sink("a", SinkKind::LogAggregator, &addr)).await.unwrap();
     let mut job = Job::start(&host, &mux, "host1-a");
     job.log("first");
-    let first = received(&aggregator.syslog, " first").await;
-    until("the count", || (status(&mux, "a").state.sent_messages == 1).then_some(())).await;
+    let first = wait_for_text(&aggregator.syslog, " first").await;
+    wait_until("the count", || (status(&mux, "a").state.sent_messages == 1).then_some(())).await;
     let (time, seq) = (first.split(' ').nth(2).unwrap(), first.split('"').nth(1).unwrap());
-    *aggregator.cursor.lock().unwrap() = Some((time.to_owned(), seq.parse().unwrap()));
-    let away = aggregator.syslog.stop().await;
+    *aggregator.cursor.lock() = Some((time.to_owned(), seq.parse().unwrap()));
+    let sink_addr = aggregator.syslog.stop().await;
     log_over_rotations(&host, &mut job).await;
-    let server = Server::tcp(away).await;
-    received(&server, " 1999").await;
+    let server = Server::tcp(sink_addr).await;
+    wait_for_text(&server, " 1999").await;
     let frames = octet_frames(server.text().as_bytes());
     let notice = frames[0].split_once("flynn-host: ").expect("a notice").1;
     let missing: usize = notice.split(' ').next().unwrap().parse().unwrap();
@@ -326,12 +330,12 @@ async fn sinks_are_checked_changed_and_removed() {
         mux.add_sink(syslog("x", &format!(r#"{{"url":"syslog://{}"}}"#, old.addr))).await.unwrap();
     }
     job.log("one");
-    received(&old, " one").await;
-    until("recorded place", || (status(&mux, "x").state.sent_messages == 1).then_some(())).await;
-    tokio::time::sleep(Duration::from_millis(1100)).await; // places are recorded every second
+    wait_for_text(&old, " one").await;
+    wait_until("recorded place", || (status(&mux, "x").state.sent_messages == 1).then_some(())).await;
+    tokio::time::sleep(Duration::from_millis(1100)).await; // positions are saved every second
     mux.add_sink(syslog("x", &format!(r#"{{"url":"syslog://{}"}}"#, new.addr))).await.unwrap();
     job.log("two");
-    let text = received(&new, " two").await;
+    let text = wait_for_text(&new, " two").await;
     assert!(!text.contains(" one") && !old.text().contains(" two"), "{text}");
     assert_eq!(old.connections(), 1, "an unchanged sink keeps its connection");
     assert!(mux.remove_sink("x").await && mux.sinks().is_empty());
@@ -344,8 +348,8 @@ async fn sinks_are_checked_changed_and_removed() {
     let path = other.config().sink_state;
     std::fs::remove_file(path.with_extension("json.corrupt")).ok();
     let mut config = other.config();
-    config.limits.lock_patience = Duration::from_secs(20);
-    let mux = in_time("start", LogMux::open(config)).await.unwrap();
+    config.limits.lock_timeout = Duration::from_secs(20);
+    let mux = with_timeout("start", LogMux::open(config)).await.unwrap();
     assert!(path.with_extension("json.corrupt").exists() && mux.sinks().is_empty());
     let refused: Result<(), SinkError> = mux.add_sink(syslog("y", r#"{"url":"syslog://127.0.0.1:1"}"#)).await;
     refused.unwrap();

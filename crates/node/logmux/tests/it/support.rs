@@ -1,4 +1,4 @@
-//! Spools to follow, and what is expected of logs.
+//! Helpers that write spools and read logs.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
@@ -10,7 +10,7 @@ use flynn_types::host::{Job, metadata};
 use flynn_types::init::{SpoolProgress, spool};
 use tokio::sync::watch;
 
-pub(crate) fn patience() -> Duration {
+pub(crate) fn wait_timeout() -> Duration {
     flynn_test_support::timeout::seconds(30)
 }
 pub(crate) const APP: &str = "5f2c6f0e-8f2b-4a3e-9d0a-3f6f3c1f7b11";
@@ -145,18 +145,18 @@ impl Spool {
     }
 }
 
-/// Waits until `condition` gives a value.
-pub(crate) async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + patience();
+/// Waits until `condition` returns a value.
+pub(crate) async fn wait_until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
+    let deadline = tokio::time::Instant::now() + wait_timeout();
     loop {
         if let Some(value) = condition() {
             return value;
         }
-        assert!(tokio::time::Instant::now() < deadline, "in vain: {what}");
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-pub(crate) async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(patience(), future).await.unwrap_or_else(|_| panic!("in vain: {what}"))
+pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(wait_timeout(), future).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }

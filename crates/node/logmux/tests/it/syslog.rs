@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
@@ -31,17 +32,17 @@ impl Server {
 
     pub(crate) async fn tls(names: &[&str]) -> (Self, String) {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let made = rcgen::generate_simple_self_signed(names).unwrap();
-        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
+        let certified = rcgen::generate_simple_self_signed(names).unwrap();
+        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der()));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key)
+            .with_single_cert(vec![certified.cert.der().clone()], key)
             .unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        (Self::streams((Ipv4Addr::LOCALHOST, 0).into(), Some(acceptor)).await, made.cert.pem())
+        (Self::streams((Ipv4Addr::LOCALHOST, 0).into(), Some(acceptor)).await, certified.cert.pem())
     }
 
     async fn streams(addr: SocketAddr, tls: Option<TlsAcceptor>) -> Self {
@@ -80,7 +81,7 @@ impl Server {
             let mut buffer = vec![0; 65536];
             loop {
                 let len = socket.recv(&mut buffer).await.unwrap();
-                let mut log = log.lock().unwrap();
+                let mut log = log.lock();
                 log.bytes.extend_from_slice(&buffer[..len]);
                 log.bytes.push(b'\n');
             }
@@ -89,14 +90,14 @@ impl Server {
     }
 
     pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.received.lock().unwrap().bytes).into_owned()
+        String::from_utf8_lossy(&self.received.lock().bytes).into_owned()
     }
 
     pub(crate) fn connections(&self) -> usize {
-        self.received.lock().unwrap().connections
+        self.received.lock().connections
     }
 
-    /// Ends all connections; returns the address, to be used again.
+    /// Closes all connections; returns the address, to be used again.
     pub(crate) async fn stop(mut self) -> SocketAddr {
         self.tasks.shutdown().await;
         self.addr
@@ -104,10 +105,10 @@ impl Server {
 }
 
 async fn collect(mut stream: impl AsyncRead + Unpin, log: Arc<Mutex<Received>>) {
-    log.lock().unwrap().connections += 1;
+    log.lock().connections += 1;
     let mut buffer = vec![0; 65536];
     while let Ok(len @ 1..) = stream.read(&mut buffer).await {
-        log.lock().unwrap().bytes.extend_from_slice(&buffer[..len]);
+        log.lock().bytes.extend_from_slice(&buffer[..len]);
     }
 }
 
@@ -128,8 +129,7 @@ pub(crate) fn last_word(message: &str) -> String {
     message.rsplit(' ').next().unwrap().to_owned()
 }
 
-/// A log aggregator: syslog on one port, cursors over HTTP on another. Remembers the last message per connection it
-/// accepted, as the real one does.
+/// A fake log aggregator: syslog on one port, and the cursor that the test sets over HTTP on another.
 pub(crate) struct Aggregator {
     pub(crate) syslog: Server,
     pub(crate) http_port: u16,
@@ -144,19 +144,19 @@ impl Aggregator {
         let http_port = http.local_addr().unwrap().port();
         let cursor = Arc::new(Mutex::new(cursor));
         let mut tasks = JoinSet::new();
-        let answer = Arc::clone(&cursor);
+        let shared_cursor = Arc::clone(&cursor);
         tasks.spawn(async move {
             loop {
                 let (stream, _) = http.accept().await.unwrap();
-                let cursor = answer.lock().unwrap().clone();
-                let _ = answer_cursors(stream, cursor).await;
+                let cursor = shared_cursor.lock().clone();
+                let _ = serve_cursors(stream, cursor).await;
             }
         });
         Self { syslog, http_port, cursor, _tasks: tasks }
     }
 }
 
-async fn answer_cursors(mut stream: TcpStream, cursor: Option<(String, u64)>) -> std::io::Result<()> {
+async fn serve_cursors(mut stream: TcpStream, cursor: Option<(String, u64)>) -> std::io::Result<()> {
     let mut buffer = [0; 4096];
     let len = stream.read(&mut buffer).await?;
     assert!(buffer[..len].starts_with(b"GET /cursors HTTP/1."));

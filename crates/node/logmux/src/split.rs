@@ -1,11 +1,11 @@
-//! Output becomes lines.
+//! Splits output into lines.
 
-/// Longest line in bytes; what is longer goes on in the next one.
-pub(crate) const LINE_LEN: usize = 10_000;
+/// In bytes. Longer lines are split.
+pub(crate) const MAX_LINE_LEN: usize = 10_000;
 
-/// One stream's beginning of a line that has not ended yet, and where in the spool it comes from.
+/// The unfinished line of one stream, and its origin in the spool.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Partial {
+pub(crate) struct PartialLine {
     bytes: Vec<u8>,
     /// How many of `bytes` are kept in the cursor, because the spool before `from` may be gone.
     carried: usize,
@@ -14,7 +14,7 @@ pub(crate) struct Partial {
     skip: usize,
 }
 
-impl Partial {
+impl PartialLine {
     pub(crate) fn restored(carry: Vec<u8>, from: u64, skip: usize) -> Self {
         Self { carried: carry.len(), bytes: carry, from, skip }
     }
@@ -28,7 +28,7 @@ impl Partial {
         (&self.bytes[..self.carried], self.from, self.skip)
     }
 
-    /// From now on all of it is kept in the cursor, and the spool before `next` is not needed.
+    /// Moves the whole line into the cursor, so that the spool before `next` may be deleted.
     pub(crate) fn carry(&mut self, next: u64) {
         (self.carried, self.from, self.skip) = (self.bytes.len(), next, 0);
     }
@@ -37,8 +37,8 @@ impl Partial {
     pub(crate) fn feed(&mut self, record: u64, start: usize, payload: &[u8], mut emit: impl FnMut(&[u8])) {
         let mut at = start;
         while at < payload.len() {
-            let room = LINE_LEN - self.bytes.len();
-            // One byte more than fits: a newline behind a line of full length belongs to it.
+            let room = MAX_LINE_LEN - self.bytes.len();
+            // One byte more than fits: a newline after a line of full length belongs to it.
             let window = &payload[at..payload.len().min(at + room + 1)];
             let (len, used) = match window.iter().position(|byte| *byte == b'\n') {
                 Some(newline) => (newline, newline + 1),
@@ -55,14 +55,14 @@ impl Partial {
                 emit(&window[..len]);
             } else {
                 self.bytes.extend_from_slice(&window[..len]);
-                self.end(&mut emit);
+                self.flush(&mut emit);
             }
             at += used;
         }
     }
 
-    /// Ends the line here.
-    pub(crate) fn end(&mut self, mut emit: impl FnMut(&[u8])) {
+    /// Emits the unfinished line, if there is one.
+    pub(crate) fn flush(&mut self, mut emit: impl FnMut(&[u8])) {
         if !self.bytes.is_empty() {
             emit(&self.bytes);
         }

@@ -1,4 +1,4 @@
-//! What readers of logs ask for and get.
+//! The options and results of reading a log.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub struct LogLine {
     pub text: Bytes,
 }
 
-/// Which lines, and how long.
+/// Selects the lines of a stream.
 #[derive(Clone, Debug, Default)]
 pub struct StreamOptions {
     /// Only this job's lines.
@@ -29,19 +29,19 @@ pub struct StreamOptions {
     pub streams: Vec<u8>,
     /// Lines logged at this time or later.
     pub since: Option<DateTime<Utc>>,
-    /// What was logged before the call.
+    /// How many lines from before the call to include.
     pub history: History,
-    /// Go on with lines as they are logged, until the job (if one is named) has ended.
+    /// Continue with new lines, until the selected job (if any) has exited.
     pub follow: bool,
 }
 
-/// How much of the past.
+/// How many earlier lines a stream includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum History {
     None,
     #[default]
     All,
-    /// The last this many matching lines.
+    /// The last `n` matching lines.
     Last(usize),
 }
 
