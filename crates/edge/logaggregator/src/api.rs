@@ -24,8 +24,8 @@ use crate::query::Query;
 use crate::reader::Reader;
 use crate::store::{ReadPosition, Store};
 
-/// Ours: the Go implementation's snapshots have another format and a name without the end.
-const SNAPSHOT: &str = "application/vnd.flynn.logaggregator-snapshot.frames";
+/// The Go implementation's snapshots have another format, and this media type without `.frames`.
+const SNAPSHOT_MEDIA_TYPE: &str = "application/vnd.flynn.logaggregator-snapshot.frames";
 
 #[derive(Clone)]
 struct Shared {
@@ -36,7 +36,7 @@ struct Shared {
 
 pub(crate) fn router(store: Arc<Store>, version: String, shutdown: CancellationToken) -> Router {
     let router = Router::new()
-        .route("/log/{channel}", get(log).delete(end))
+        .route("/log/{channel}", get(log).delete(delete_log))
         .route("/cursors", get(cursors))
         .route("/snapshot", get(snapshot))
         .route("/.well-known/status", get(status))
@@ -52,21 +52,21 @@ async fn log(
     let query = Query::parse(&parameters)?;
     let reader = Reader::new(&shared.store, channel, &query);
     let lines = futures_util::stream::unfold(reader, |mut reader| async {
-        let taken = reader.next().await?;
+        let batch = reader.next().await?;
         let mut lines = Vec::new();
-        if let Some(missing) = taken.missing {
+        if let Some(missing) = batch.missing {
             write_missing(missing, &mut lines);
         }
-        taken.messages.iter().for_each(|message| message.write_json(&mut lines));
+        batch.messages.iter().for_each(|message| message.write_json(&mut lines));
         Some((Ok::<_, Infallible>(Bytes::from(lines)), reader))
     });
     let lines = lines.take_until(shared.shutdown.cancelled_owned());
     Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(lines)).into_response())
 }
 
-/// Ours: the app was deleted.
-async fn end(State(shared): State<Shared>, Path(channel): Path<String>) {
-    shared.store.end(&channel);
+/// Closes the channel of a deleted app. The Go implementation lacks this route.
+async fn delete_log(State(shared): State<Shared>, Path(channel): Path<String>) {
+    shared.store.close(&channel);
 }
 
 async fn cursors(State(shared): State<Shared>) -> Json<BTreeMap<String, SinkCursor>> {
@@ -74,27 +74,27 @@ async fn cursors(State(shared): State<Shared>) -> Json<BTreeMap<String, SinkCurs
 }
 
 async fn snapshot(State(shared): State<Shared>) -> Response {
-    ([(header::CONTENT_TYPE, SNAPSHOT)], Body::from_stream(all_messages(shared.store))).into_response()
+    ([(header::CONTENT_TYPE, SNAPSHOT_MEDIA_TYPE)], Body::from_stream(all_messages(shared.store))).into_response()
 }
 
-/// All messages that have arrived up to now: no later ones, or a host would go on behind one of them without those
-/// before it in channels that were read earlier.
+/// Streams all messages that have arrived so far. A later message would advance its host's cursor past messages in
+/// channels that were already sent, and the host would never resend those.
 fn all_messages(store: Arc<Store>) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     let (channels, before) = store.channels();
-    let places =
+    let positions =
         channels.into_iter().map(move |name| (name, ReadPosition::Buffered { after: Bound::Unbounded, before }));
-    let left: VecDeque<_> = places.collect();
-    futures_util::stream::unfold((store, left), |(store, mut left)| async {
+    let remaining: VecDeque<_> = positions.collect();
+    futures_util::stream::unfold((store, remaining), |(store, mut remaining)| async {
         loop {
-            let (name, place) = left.pop_front()?;
-            let (batch, behind) = store.take(&name, place, |_| true);
-            if matches!(behind, ReadPosition::Buffered { .. }) {
-                left.push_front((name, behind));
+            let (name, position) = remaining.pop_front()?;
+            let (batch, next_position) = store.read(&name, position, |_| true);
+            if matches!(next_position, ReadPosition::Buffered { .. }) {
+                remaining.push_front((name, next_position));
             }
             if !batch.is_empty() {
                 let mut out = Vec::new();
                 batch.iter().for_each(|message| frames::write(message.raw(), &mut out));
-                return Some((Ok(Bytes::from(out)), (store, left)));
+                return Some((Ok(Bytes::from(out)), (store, remaining)));
             }
         }
     })

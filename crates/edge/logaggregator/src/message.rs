@@ -7,7 +7,7 @@ use flynn_types::host::MISSING_OUTPUT;
 use flynn_types::time::GoTime;
 use serde::Serialize;
 
-use crate::frames::MESSAGE_LEN;
+use crate::frames::MAX_MESSAGE_LEN;
 use crate::store::Missing;
 
 /// Where a process's line came from.
@@ -16,7 +16,7 @@ pub(crate) enum Stream {
     Stdout,
     Stderr,
     Init,
-    /// The host says that output is missing, which concerns readers of all streams.
+    /// A host's notice of missing output. Readers of all streams get it.
     Missing,
     Unknown,
 }
@@ -25,11 +25,11 @@ pub(crate) enum Stream {
 const ALL_PROCESSES: &str = "-";
 
 impl Stream {
-    /// As the API names it.
+    /// Returns the name that the API uses.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Stdout => "stdout",
-            // Existing clients show no init log unless they are told to.
+            // Existing clients hide the init log by default.
             Self::Stderr | Self::Missing => "stderr",
             Self::Init => "init",
             Self::Unknown => "unknown",
@@ -46,13 +46,13 @@ impl Stream {
     }
 }
 
-/// A message as it came, and where its parts are.
+/// A raw message and the offsets of its fields.
 #[derive(Debug)]
 pub(crate) struct Message {
     raw: Box<[u8]>,
     /// Unix time in microseconds.
     pub(crate) micros: i64,
-    /// Number that the host gave it.
+    /// The host's sequence number.
     pub(crate) seq: u64,
     pub(crate) stream: Stream,
     host: Range<u16>,
@@ -61,41 +61,41 @@ pub(crate) struct Message {
     text: u16,
 }
 
-/// Why a message is not kept.
+/// Why a message is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Rejected {
+pub(crate) enum ParseError {
     #[error("missing structured data")]
     NoStructuredData,
-    #[error("no message of RFC 5424: {0}")]
+    #[error("invalid RFC 5424 message: {0}")]
     Malformed(&'static str),
 }
 
 impl Message {
-    pub(crate) fn parse(raw: &[u8]) -> Result<Self, Rejected> {
-        if raw.len() > MESSAGE_LEN {
-            return Err(Rejected::Malformed("too long"));
+    pub(crate) fn parse(raw: &[u8]) -> Result<Self, ParseError> {
+        if raw.len() > MAX_MESSAGE_LEN {
+            return Err(ParseError::Malformed("too long"));
         }
         let mut header = Header { raw, at: 0 };
         let priority = header.field()?;
-        let known = priority.strip_prefix('<').and_then(|rest| rest.strip_suffix(">1"));
-        if known.is_none_or(|number| number.parse::<u8>().is_err()) {
-            return Err(Rejected::Malformed("its priority or version is missing"));
+        let priority_value = priority.strip_prefix('<').and_then(|rest| rest.strip_suffix(">1"));
+        if priority_value.is_none_or(|number| number.parse::<u8>().is_err()) {
+            return Err(ParseError::Malformed("its priority or version is missing"));
         }
         let time = DateTime::parse_from_rfc3339(header.field()?);
-        let micros = time.map_err(|_| Rejected::Malformed("its time is none"))?.timestamp_micros();
+        let micros = time.map_err(|_| ParseError::Malformed("its timestamp is invalid"))?.timestamp_micros();
         let (host, app, process) = (header.range()?, header.range()?, header.range()?);
         let stream = Stream::of(header.field()?);
         let (seq, end) = structured_data(&raw[header.at..])?;
-        let seq = seq.ok_or(Rejected::NoStructuredData)?;
+        let seq = seq.ok_or(ParseError::NoStructuredData)?;
         let mut text = header.at + end;
         match raw.get(text) {
             None => {}
             Some(b' ') => text += 1,
-            Some(_) => return Err(Rejected::Malformed("there is something behind its structured data")),
+            Some(_) => return Err(ParseError::Malformed("no space follows its structured data")),
         }
         let is_missing = stream == Stream::Init && raw[text..].starts_with(MISSING_OUTPUT.as_bytes());
         let stream = if is_missing { Stream::Missing } else { stream };
-        Ok(Self { raw: raw.into(), micros, seq, stream, host, app, process, text: place(text) })
+        Ok(Self { raw: raw.into(), micros, seq, stream, host, app, process, text: offset(text) })
     }
 
     pub(crate) fn raw(&self) -> &[u8] {
@@ -106,12 +106,12 @@ impl Message {
         self.field(&self.host)
     }
 
-    /// The channel that the message belongs to.
+    /// Returns the channel that the message belongs to.
     pub(crate) fn app(&self) -> &str {
         self.field(&self.app)
     }
 
-    /// Process type, empty without one, and job.
+    /// Returns the process type, which may be empty, and the job id.
     pub(crate) fn process(&self) -> (&str, &str) {
         let process = self.field(&self.process);
         process.split_once('.').unwrap_or(("", process))
@@ -130,7 +130,7 @@ impl Message {
     pub(crate) fn write_json(&self, out: &mut Vec<u8>) {
         let (process_type, job_id) = self.process();
         let text = String::from_utf8_lossy(self.raw.get(usize::from(self.text)..).unwrap_or_default());
-        let shown = Shown {
+        let json = JsonMessage {
             host_id: self.host(),
             job_id: if self.is_of_all_processes() { "" } else { job_id },
             msg: &text,
@@ -141,7 +141,7 @@ impl Message {
             missing: None,
         };
         // Writing plain strings into memory cannot fail.
-        let _ = serde_json::to_writer(&mut *out, &shown);
+        let _ = serde_json::to_writer(&mut *out, &json);
         out.push(b'\n');
     }
 
@@ -151,9 +151,9 @@ impl Message {
     }
 }
 
-/// Empty texts are left out, in the order of the Go implementation.
+/// A message in the API. Fields have the Go implementation's order, and empty ones are omitted.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct JsonMessage<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     host_id: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -165,15 +165,15 @@ struct Shown<'a> {
     source: &'a str,
     stream: &'a str,
     timestamp: GoTime,
-    /// Ours: this many lines are missing here.
+    /// Our addition: the number of lines that are missing here.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<u64>,
 }
 
-/// Appends what a reader is told of messages that it missed, as a message like any other: existing clients show it.
+/// Appends a notice of messages that a reader missed. It is an ordinary message, so that existing clients show it.
 pub(crate) fn write_missing(missing: Missing, out: &mut Vec<u8>) {
     let lines = missing.messages;
-    let shown = Shown {
+    let json = JsonMessage {
         host_id: "",
         job_id: "",
         msg: &format!("flynn: {lines} lines are missing here: the app logged faster than they were read"),
@@ -183,77 +183,79 @@ pub(crate) fn write_missing(missing: Missing, out: &mut Vec<u8>) {
         timestamp: GoTime(DateTime::<Utc>::from_timestamp_micros(missing.micros)),
         missing: Some(lines),
     };
-    let _ = serde_json::to_writer(&mut *out, &shown);
+    let _ = serde_json::to_writer(&mut *out, &json);
     out.push(b'\n');
 }
 
-/// Goes through the fields in front of the structured data.
+/// Parses the fields before the structured data.
 struct Header<'a> {
     raw: &'a [u8],
     at: usize,
 }
 
 impl<'a> Header<'a> {
-    /// The next field, ASCII and not empty, and the space behind it.
-    fn range(&mut self) -> Result<Range<u16>, Rejected> {
+    /// Consumes the next field, which must be non-empty ASCII, and the space after it.
+    fn range(&mut self) -> Result<Range<u16>, ParseError> {
         let rest = &self.raw[self.at..];
-        let length = rest.iter().position(|byte| *byte == b' ').ok_or(Rejected::Malformed("its header is cut off"))?;
+        let length =
+            rest.iter().position(|byte| *byte == b' ').ok_or(ParseError::Malformed("its header is cut off"))?;
         if length == 0 || !rest[..length].iter().all(u8::is_ascii_graphic) {
-            return Err(Rejected::Malformed("a field of its header is empty or not ASCII"));
+            return Err(ParseError::Malformed("a field of its header is empty or not ASCII"));
         }
-        let range = place(self.at)..place(self.at + length);
+        let range = offset(self.at)..offset(self.at + length);
         self.at += length + 1;
         Ok(range)
     }
 
-    fn field(&mut self) -> Result<&'a str, Rejected> {
-        let begin = self.at;
+    fn field(&mut self) -> Result<&'a str, ParseError> {
+        let start = self.at;
         self.range()?;
-        std::str::from_utf8(&self.raw[begin..self.at - 1]).map_err(|_| Rejected::Malformed("its header is not ASCII"))
+        std::str::from_utf8(&self.raw[start..self.at - 1]).map_err(|_| ParseError::Malformed("its header is not ASCII"))
     }
 }
 
-fn place(at: usize) -> u16 {
+fn offset(at: usize) -> u16 {
     u16::try_from(at).expect("messages are shorter than 11000 bytes")
 }
 
-/// The number in the element `flynn`, and the length of all elements (RFC 5424 section 6.3).
-fn structured_data(bytes: &[u8]) -> Result<(Option<u64>, usize), Rejected> {
-    const CUT: Rejected = Rejected::Malformed("its structured data is cut off");
+/// Returns the sequence number in the element `flynn`, and the length of all elements (RFC 5424 section 6.3).
+fn structured_data(bytes: &[u8]) -> Result<(Option<u64>, usize), ParseError> {
+    const TRUNCATED: ParseError = ParseError::Malformed("its structured data is cut off");
     if bytes.first() == Some(&b'-') {
         return Ok((None, 1));
     }
-    let (mut seq, mut at) = (None, 0);
+    let mut seq = None;
+    let mut at = 0;
     while bytes.get(at) == Some(&b'[') {
         let name_end = |from: usize| {
             let ends = |byte: &u8| matches!(byte, b' ' | b']' | b'=');
-            bytes[from..].iter().position(ends).map(|length| from + length).ok_or(CUT)
+            bytes[from..].iter().position(ends).map(|length| from + length).ok_or(TRUNCATED)
         };
         let mut end = name_end(at + 1)?;
-        let ours = &bytes[at + 1..end] == b"flynn";
+        let is_flynn = &bytes[at + 1..end] == b"flynn";
         while bytes[end] == b' ' {
-            let begin = end + 1;
-            end = name_end(begin)?;
-            let is_seq = ours && &bytes[begin..end] == b"seq";
-            let value = bytes[end..].strip_prefix(b"=\"").ok_or(Rejected::Malformed("a parameter has no value"))?;
-            let length = value_length(value).ok_or(CUT)?;
+            let start = end + 1;
+            end = name_end(start)?;
+            let is_seq = is_flynn && &bytes[start..end] == b"seq";
+            let value = bytes[end..].strip_prefix(b"=\"").ok_or(ParseError::Malformed("a parameter has no value"))?;
+            let length = value_length(value).ok_or(TRUNCATED)?;
             if is_seq {
                 seq = std::str::from_utf8(&value[..length]).ok().and_then(|number| number.parse().ok());
             }
             end += 2 + length + 1;
             if end >= bytes.len() {
-                return Err(CUT);
+                return Err(TRUNCATED);
             }
         }
         if bytes[end] != b']' {
-            return Err(Rejected::Malformed("an element of its structured data does not end"));
+            return Err(ParseError::Malformed("an element of its structured data does not end"));
         }
         at = end + 1;
     }
-    if at == 0 { Err(Rejected::Malformed("its structured data is missing")) } else { Ok((seq, at)) }
+    if at == 0 { Err(ParseError::Malformed("its structured data is missing")) } else { Ok((seq, at)) }
 }
 
-/// Length up to the quote that ends a value; a backslash takes the next byte with it.
+/// Returns the length up to the closing quote. A backslash escapes the next byte.
 fn value_length(value: &[u8]) -> Option<usize> {
     let mut at = 0;
     loop {

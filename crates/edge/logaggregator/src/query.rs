@@ -1,23 +1,23 @@
-//! What a client of `/log` asks for.
+//! The query parameters of `/log`.
 
 use std::collections::BTreeMap;
 
 use flynn_types::error::ApiError;
 
 use crate::message::{Message, Stream};
-use crate::store::MESSAGES;
+use crate::store::MAX_CHANNEL_MESSAGES;
 
 /// Which messages, how many of them, and whether to wait for more.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query {
     pub(crate) filter: Filter,
-    pub(crate) begin: Begin,
+    pub(crate) history: History,
     pub(crate) follow: bool,
 }
 
-/// How many of the messages that are there already.
+/// How many of the buffered messages to return.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Begin {
+pub(crate) enum History {
     #[default]
     All,
     Last(usize),
@@ -26,7 +26,7 @@ pub(crate) enum Begin {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filter {
     job: Option<String>,
-    /// An empty one is that of messages without a type.
+    /// An empty string matches messages without a process type.
     process_type: Option<String>,
     streams: Option<Vec<String>>,
 }
@@ -38,30 +38,30 @@ impl Filter {
         }
         let (process_type, job) = message.process();
         let is_of_stream = |names: &Vec<String>| names.iter().any(|name| name == message.stream.name());
-        self.job.as_ref().is_none_or(|wanted| wanted == job)
-            && self.process_type.as_ref().is_none_or(|wanted| wanted == process_type)
+        self.job.as_ref().is_none_or(|filter| filter == job)
+            && self.process_type.as_ref().is_none_or(|filter| filter == process_type)
             && (message.stream == Stream::Missing || self.streams.as_ref().is_none_or(is_of_stream))
     }
 }
 
 impl Query {
     pub(crate) fn parse(parameters: &BTreeMap<String, String>) -> Result<Self, ApiError> {
-        let given = |name: &str| parameters.get(name).filter(|value| !value.is_empty());
-        let lines = match given("lines").map(|text| text.parse::<usize>()) {
+        let parameter = |name: &str| parameters.get(name).filter(|value| !value.is_empty());
+        let lines = match parameter("lines").map(|text| text.parse::<usize>()) {
             None => 0,
-            Some(Ok(lines)) if lines <= MESSAGES => lines,
+            Some(Ok(lines)) if lines <= MAX_CHANNEL_MESSAGES => lines,
             Some(_) => {
                 return Err(ApiError::validation("lines", "lines must be an integer between 0 and 10000"));
             }
         };
-        let follow = given("follow").is_some_and(|value| value == "true");
-        let begin = match (lines, follow) {
-            (0, false) => Begin::All,
-            (lines, _) => Begin::Last(lines),
+        let follow = parameter("follow").is_some_and(|value| value == "true");
+        let history = match (lines, follow) {
+            (0, false) => History::All,
+            (lines, _) => History::Last(lines),
         };
-        let streams = given("stream_types").map(|list| list.split(',').map(str::to_owned).collect());
+        let streams = parameter("stream_types").map(|list| list.split(',').map(str::to_owned).collect());
         let process_type = parameters.get("process_type").cloned();
-        Ok(Self { filter: Filter { job: given("job_id").cloned(), process_type, streams }, begin, follow })
+        Ok(Self { filter: Filter { job: parameter("job_id").cloned(), process_type, streams }, history, follow })
     }
 }
 
@@ -75,19 +75,19 @@ mod tests {
     }
 
     #[test]
-    fn lines_and_follow_mean_what_the_table_says() {
-        for (text, begin, follow) in [
-            ("", Begin::All, false),
-            ("lines=0", Begin::All, false),
-            ("lines=", Begin::All, false),
-            ("lines=10000", Begin::Last(10_000), false),
-            ("follow=true", Begin::Last(0), true),
-            ("follow=true&lines=0", Begin::Last(0), true),
-            ("follow=true&lines=7", Begin::Last(7), true),
-            ("follow=false&lines=7", Begin::Last(7), false),
+    fn lines_and_follow_select_the_history() {
+        for (text, history, follow) in [
+            ("", History::All, false),
+            ("lines=0", History::All, false),
+            ("lines=", History::All, false),
+            ("lines=10000", History::Last(10_000), false),
+            ("follow=true", History::Last(0), true),
+            ("follow=true&lines=0", History::Last(0), true),
+            ("follow=true&lines=7", History::Last(7), true),
+            ("follow=false&lines=7", History::Last(7), false),
         ] {
             let query = parse(text).unwrap();
-            assert_eq!((query.begin, query.follow), (begin, follow), "{text}");
+            assert_eq!((query.history, query.follow), (history, follow), "{text}");
         }
         for wrong in ["lines=10001", "lines=-1", "lines=many"] {
             let error = parse(wrong).unwrap_err();

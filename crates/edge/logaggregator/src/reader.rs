@@ -1,4 +1,4 @@
-//! One client's way through a channel: a batch at a time, so that a slow client holds no more.
+//! Reads a channel for one client. A slow client holds only one batch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,43 +6,44 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::query::Query;
-use crate::store::{BATCH, ReadBatch, Store};
+use crate::store::{MAX_BATCH_MESSAGES, ReadBatch, Store};
 
-/// New messages are gathered for this long (flushed every 50 ms), unless there are enough for a
-/// batch before: in this time a busy app logs more than is kept.
+/// New messages are collected for this long, or until a batch is full: a busy app could otherwise overflow its channel
+/// within the window.
 const BATCH_WINDOW: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reader {
     store: Arc<Store>,
     channel: String,
-    number: u64,
-    /// Of who follows.
+    id: u64,
+    /// Signals new messages. `None` unless the client follows the log.
     changed: Option<watch::Receiver<u64>>,
     ended: bool,
 }
 
 impl Reader {
     pub(crate) fn new(store: &Arc<Store>, channel: String, query: &Query) -> Self {
-        // Before the place is taken: what arrives in between is told.
+        // Subscribe before taking the position, so that messages in between are signalled.
         let changed = query.follow.then(|| store.watch(&channel));
-        let number = store.enter(&channel, query);
-        Self { store: Arc::clone(store), channel, number, changed, ended: false }
+        let id = store.add_reader(&channel, query);
+        Self { store: Arc::clone(store), channel, id, changed, ended: false }
     }
 
-    /// The next messages; `None` at the end, which a follower never reaches. Cancel safe.
+    /// Returns the next messages, or `None` at the end. A follower reaches it only if the channel is closed. Cancel
+    /// safe.
     pub(crate) async fn next(&mut self) -> Option<ReadBatch> {
         while !self.ended {
             let arrived = self.changed.as_mut().map_or(0, |changed| *changed.borrow_and_update());
-            let taken = self.store.next(&self.channel, self.number)?;
-            self.ended = taken.is_live && self.changed.is_none();
-            if !taken.messages.is_empty() || taken.missing.is_some() {
-                return Some(taken);
+            let batch = self.store.next(&self.channel, self.id)?;
+            self.ended = batch.is_live && self.changed.is_none();
+            if !batch.messages.is_empty() || batch.missing.is_some() {
+                return Some(batch);
             }
-            if taken.is_live
+            if batch.is_live
                 && let Some(changed) = &mut self.changed
             {
                 changed.changed().await.ok()?;
-                let enough = changed.wait_for(|now| *now >= arrived + BATCH as u64);
+                let enough = changed.wait_for(|now| *now >= arrived + MAX_BATCH_MESSAGES as u64);
                 let _ = tokio::time::timeout(BATCH_WINDOW, enough).await;
             }
         }
@@ -53,6 +54,6 @@ impl Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         self.changed = None;
-        self.store.leave(&self.channel, self.number);
+        self.store.remove_reader(&self.channel, self.id);
     }
 }

@@ -12,19 +12,19 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::store::Store;
-use crate::{api, ingest, peer};
+use crate::{api, ingest, snapshot};
 
-/// What an aggregator is told.
+/// The configuration of an aggregator.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The service as which it registers, and whose leader it begins with.
+    /// The service to register in. Its leader provides the initial messages.
     pub service: String,
-    /// Most memory of all messages, in bytes. When it is full, the largest logs lose their oldest lines.
+    /// The memory limit for all messages. At the limit, the largest logs lose their oldest lines.
     pub memory_bytes: usize,
-    /// Port of other aggregators' HTTP API: registered is their syslog port.
+    /// The port of other aggregators' HTTP API. Discovery has only their syslog port.
     pub peer_api_port: u16,
-    /// How long the leader's messages may take to come.
-    pub snapshot_limit: Duration,
+    /// How long loading the leader's snapshot may take.
+    pub snapshot_timeout: Duration,
     /// Shown in the status.
     pub version: String,
 }
@@ -36,7 +36,7 @@ impl Default for Config {
             // Half of what a job may use by default, as other things need some too.
             memory_bytes: 512 << 20,
             peer_api_port: 80,
-            snapshot_limit: Duration::from_secs(60),
+            snapshot_timeout: Duration::from_secs(60),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }
@@ -60,7 +60,7 @@ pub async fn serve(
 ) -> io::Result<()> {
     let store = Arc::new(Store::new(config.memory_bytes));
     if let Some(discovery) = &discovery {
-        let loading = peer::load(&config, discovery, &store);
+        let loading = snapshot::load(&config, discovery, &store);
         if shutdown.run_until_cancelled(loading).await.is_none() {
             return Ok(());
         }
@@ -70,13 +70,13 @@ pub async fn serve(
     let registration = discovery.map(|it| it.client.register(&config.service, it.instance));
     let router = api::router(Arc::clone(&store), config.version, shutdown.clone());
     let serving = flynn_http::serve(api, router, shutdown.clone(), ServerOptions::default());
-    let taking = ingest::listen(syslog, store, shutdown.clone());
+    let ingesting = ingest::listen(syslog, store, shutdown.clone());
     let leaving = async {
         shutdown.cancelled().await;
         if let Some(registration) = registration {
             registration.deregister().await;
         }
     };
-    let (served, (), ()) = tokio::join!(serving, taking, leaving);
+    let (served, (), ()) = tokio::join!(serving, ingesting, leaving);
     served
 }

@@ -1,7 +1,7 @@
-//! All messages, by channel; one lock, held only to put in or take out a batch.
+//! All messages, by channel. The single lock is held only to insert or read one batch.
 
 mod channel;
-mod reading;
+mod reader_state;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -13,60 +13,57 @@ use tokio::sync::watch;
 
 use self::channel::Channel;
 pub(crate) use self::channel::Key;
-pub(crate) use self::reading::Missing;
-use self::reading::Reading;
+pub(crate) use self::reader_state::Missing;
+use self::reader_state::ReaderState;
 use crate::message::Message;
-use crate::query::{Begin, Query};
+use crate::query::{History, Query};
 
-/// Most messages of one channel.
-pub(crate) const MESSAGES: usize = 10_000;
-/// Most hosts whose cursors are known; the one that was silent longest is forgotten first, and replays its files.
-const HOSTS: usize = 10_000;
-/// Most messages and bytes that are taken out at once.
-pub(crate) const BATCH: usize = 500;
-const BATCH_LEN: usize = 64 * 1024;
-/// When memory is full, so much of it is freed at once, as a fraction: 1/8.
-const FREED: usize = 8;
+pub(crate) const MAX_CHANNEL_MESSAGES: usize = 10_000;
+/// The most hosts with a cursor. The host that was silent longest is evicted first, and then replays its files.
+const MAX_HOSTS: usize = 10_000;
+pub(crate) const MAX_BATCH_MESSAGES: usize = 500;
+const MAX_BATCH_BYTES: usize = 64 * 1024;
+/// At the memory limit, one eighth of it is freed at once.
+const EVICTION_DIVISOR: usize = 8;
 
-/// Messages with their places.
 pub(crate) type Batch = Vec<Arc<Message>>;
 
 /// Where a reader is in a channel.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadPosition {
-    /// In the order of time, among those that had arrived before a certain arrival.
+    /// Reading in time order, among the messages whose arrival number is below `before`.
     Buffered { after: Bound<Key>, before: u64 },
-    /// In the order of arrival, from a certain one on.
+    /// Reading in arrival order, from the arrival number `from`.
     Live { from: u64 },
 }
 
-/// What a reader gets at once.
+/// The result of one read.
 #[derive(Debug, Default)]
 pub(crate) struct ReadBatch {
-    /// What was gone in front of the messages.
+    /// The messages that were evicted before these could be read.
     pub(crate) missing: Option<Missing>,
     pub(crate) messages: Batch,
-    /// All that was there at the reader's begin has been read.
+    /// Whether all messages that were buffered when the reader started have been read.
     pub(crate) is_live: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Store {
     inner: Mutex<Inner>,
-    /// Most bytes of all messages together.
+    /// The limit for all messages together.
     memory_bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     channels: HashMap<Arc<str>, Channel>,
-    /// The last message of each host.
+    /// Returns the cursor of each host.
     cursors: BTreeMap<String, SinkCursor>,
     bytes: usize,
-    /// Messages that ever arrived.
+    /// The number of messages ever inserted.
     arrivals: u64,
-    /// Number of the last reader.
-    readers: u64,
+    /// The id of the newest reader.
+    last_reader_id: u64,
 }
 
 impl Store {
@@ -74,12 +71,12 @@ impl Store {
         Self { inner: Mutex::default(), memory_bytes }
     }
 
-    /// Takes messages in. Those that are known already, or older than all of a full channel, change nothing.
+    /// Inserts messages. Ignores duplicates, and messages older than all those of a full channel.
     pub(crate) fn insert(&self, messages: Vec<Message>) {
         let mut inner = self.lock();
         let mut changed: Vec<Arc<str>> = Vec::new();
         for message in messages {
-            inner.note_cursor(&message);
+            inner.advance_cursor(&message);
             if let Some(channel) = inner.insert(message)
                 && changed.last() != Some(&channel)
             {
@@ -87,28 +84,28 @@ impl Store {
             }
         }
         if inner.bytes > self.memory_bytes {
-            inner.shrink(self.memory_bytes - self.memory_bytes / FREED);
+            inner.shrink(self.memory_bytes - self.memory_bytes / EVICTION_DIVISOR);
         }
         for name in changed {
             if let Some(channel) = inner.channels.get(&name) {
-                channel.tell();
+                channel.notify_followers();
             }
         }
     }
 
-    /// Forgets everything.
+    /// Removes all messages and cursors.
     pub(crate) fn clear(&self) {
         let mut inner = self.lock();
         inner.shrink(0);
         inner.cursors.clear();
     }
 
-    /// Forgets a channel for good. Its followers have reached the end.
-    pub(crate) fn end(&self, channel: &str) {
+    /// Drops a channel's messages, refuses new ones, and ends its followers.
+    pub(crate) fn close(&self, channel: &str) {
         let mut inner = self.lock();
         let channel = inner.channels.entry(channel.into()).or_default();
         let before = channel.bytes();
-        channel.end();
+        channel.close();
         let after = channel.bytes();
         inner.bytes = inner.bytes + after - before;
     }
@@ -118,67 +115,70 @@ impl Store {
         self.lock().cursors.clone()
     }
 
-    /// Names of all channels, and how many messages have arrived in all of them.
+    /// Returns the names of all channels, and how many messages have arrived in all of them.
     pub(crate) fn channels(&self) -> (Vec<Arc<str>>, u64) {
         let inner = self.lock();
         (inner.channels.keys().cloned().collect(), inner.arrivals)
     }
 
-    /// The place in front of the last `count` messages that match, or of all.
+    /// Returns the position before the last `count` matching messages, or before all.
     #[cfg(test)]
-    fn begin(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> ReadPosition {
-        self.lock().begin(channel, count, matches)
+    fn start_position(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> ReadPosition {
+        self.lock().start_position(channel, count, matches)
     }
 
-    /// The next messages that match, and the place behind them. An empty batch with a live place is the end for now.
-    pub(crate) fn take(
+    /// Returns the next matching messages and the position after them. An empty batch at a live position means that the
+    /// reader has caught up.
+    pub(crate) fn read(
         &self,
         channel: &str,
-        place: ReadPosition,
+        position: ReadPosition,
         matches: impl Fn(&Message) -> bool,
     ) -> (Batch, ReadPosition) {
-        self.lock().take(channel, place, matches)
+        self.lock().read(channel, position, matches)
     }
 
-    /// Begins to read a channel, also one that does not exist yet. The caller calls [`Store::leave`].
-    pub(crate) fn enter(&self, channel: &str, query: &Query) -> u64 {
+    /// Registers a reader and returns its id. The channel need not exist yet. The caller must call
+    /// [`Store::remove_reader`].
+    pub(crate) fn add_reader(&self, channel: &str, query: &Query) -> u64 {
         let mut inner = self.lock();
-        let count = match query.begin {
-            Begin::All => None,
-            Begin::Last(count) => Some(count),
+        let count = match query.history {
+            History::All => None,
+            History::Last(count) => Some(count),
         };
-        let place = inner.begin(channel, count, |message| query.filter.matches(message));
-        inner.readers += 1;
-        let number = inner.readers;
-        let reading =
-            Reading { filter: query.filter.clone(), follow: query.follow, place, missing: Missing::default() };
-        inner.channels.entry(channel.into()).or_default().readers.insert(number, reading);
-        number
+        let position = inner.start_position(channel, count, |message| query.filter.matches(message));
+        inner.last_reader_id += 1;
+        let id = inner.last_reader_id;
+        let state =
+            ReaderState { filter: query.filter.clone(), follow: query.follow, position, missing: Missing::default() };
+        inner.channels.entry(channel.into()).or_default().readers.insert(id, state);
+        id
     }
 
-    /// The next messages for a reader; `None` when the channel has ended.
+    /// Returns a reader's next messages, or `None` if the channel was closed.
     pub(crate) fn next(&self, channel: &str, reader: u64) -> Option<ReadBatch> {
         let mut inner = self.lock();
-        let mut reading = inner.channels.get_mut(channel)?.readers.remove(&reader)?;
-        let (messages, place) = inner.take(channel, reading.place, |message| reading.filter.matches(message));
-        reading.place = place;
-        let missing = Some(std::mem::take(&mut reading.missing)).filter(|missing| missing.messages > 0);
-        inner.channels.get_mut(channel)?.readers.insert(reader, reading);
-        Some(ReadBatch { missing, messages, is_live: matches!(place, ReadPosition::Live { .. }) })
+        let mut state = inner.channels.get_mut(channel)?.readers.remove(&reader)?;
+        let (messages, position) = inner.read(channel, state.position, |message| state.filter.matches(message));
+        state.position = position;
+        let missing = Some(std::mem::take(&mut state.missing)).filter(|missing| missing.messages > 0);
+        inner.channels.get_mut(channel)?.readers.insert(reader, state);
+        Some(ReadBatch { missing, messages, is_live: matches!(position, ReadPosition::Live { .. }) })
     }
 
-    /// Tells of arrivals in a channel from now on, also when it is empty still. The caller calls [`Store::leave`].
+    /// Watches the number of arrivals in a channel, which need not exist yet. The caller must call
+    /// [`Store::remove_reader`].
     pub(crate) fn watch(&self, channel: &str) -> watch::Receiver<u64> {
         let mut inner = self.lock();
         inner.channels.entry(channel.into()).or_default().watch()
     }
 
-    /// A reader that came with [`Store::enter`] goes, and has dropped what [`Store::watch`] gave it.
-    pub(crate) fn leave(&self, channel: &str, reader: u64) {
+    /// Unregisters a reader. It must have dropped its receiver from [`Store::watch`].
+    pub(crate) fn remove_reader(&self, channel: &str, reader: u64) {
         let mut inner = self.lock();
-        let Some(left) = inner.channels.get_mut(channel) else { return };
-        left.readers.remove(&reader);
-        if left.is_idle() {
+        let Some(entry) = inner.channels.get_mut(channel) else { return };
+        entry.readers.remove(&reader);
+        if entry.is_idle() {
             inner.channels.remove(channel);
         }
     }
@@ -194,7 +194,7 @@ impl Store {
 }
 
 impl Inner {
-    fn begin(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> ReadPosition {
+    fn start_position(&self, channel: &str, count: Option<usize>, matches: impl Fn(&Message) -> bool) -> ReadPosition {
         let before = self.arrivals;
         let after = match (self.channels.get(channel), count) {
             (None, _) | (_, Some(0)) => return ReadPosition::Live { from: before },
@@ -204,9 +204,9 @@ impl Inner {
         ReadPosition::Buffered { after, before }
     }
 
-    fn take(&self, channel: &str, place: ReadPosition, matches: impl Fn(&Message) -> bool) -> (Batch, ReadPosition) {
+    fn read(&self, channel: &str, position: ReadPosition, matches: impl Fn(&Message) -> bool) -> (Batch, ReadPosition) {
         let live = ReadPosition::Live { from: self.arrivals };
-        match (self.channels.get(channel), place) {
+        match (self.channels.get(channel), position) {
             (None, ReadPosition::Buffered { before, .. }) => (Vec::new(), ReadPosition::Live { from: before }),
             (None, ReadPosition::Live { .. }) => (Vec::new(), live),
             (Some(channel), ReadPosition::Buffered { after, before }) => channel.buffered(after, before, matches),
@@ -234,12 +234,12 @@ impl Inner {
         Some(name)
     }
 
-    fn note_cursor(&mut self, message: &Message) {
+    fn advance_cursor(&mut self, message: &Message) {
         let cursor = SinkCursor { time: message.time(), seq: message.seq };
         match self.cursors.get_mut(message.host()) {
-            Some(known) => *known = cursor.max(*known),
+            Some(current) => *current = cursor.max(*current),
             None => {
-                if self.cursors.len() >= HOSTS
+                if self.cursors.len() >= MAX_HOSTS
                     && let Some(oldest) = self.cursors.iter().min_by_key(|(_, cursor)| **cursor)
                 {
                     let oldest = oldest.0.clone();
@@ -253,21 +253,21 @@ impl Inner {
     /// Frees memory: the largest channels lose their oldest messages, until all together have at most `target` bytes.
     fn shrink(&mut self, target: usize) {
         let mut sizes: Vec<usize> = self.channels.values().map(Channel::bytes).collect();
-        let level = level(&mut sizes, target);
+        let cap = channel_size_cap(&mut sizes, target);
         for channel in self.channels.values_mut() {
             if self.bytes <= target {
                 break;
             }
             let before = channel.bytes();
-            channel.shrink(level);
+            channel.shrink(cap);
             self.bytes -= before - channel.bytes();
         }
         self.channels.retain(|_, channel| !channel.is_idle());
     }
 }
 
-/// To which size all channels above it are cut, so that together they have at most `target`.
-fn level(sizes: &mut [usize], target: usize) -> usize {
+/// Returns the size to which larger channels must shrink so that the total is at most `target`.
+fn channel_size_cap(sizes: &mut [usize], target: usize) -> usize {
     sizes.sort_unstable();
     let mut rest = target;
     for (at, size) in sizes.iter().enumerate() {

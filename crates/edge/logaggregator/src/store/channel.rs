@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::reading::Reading;
-use super::{BATCH, BATCH_LEN, Batch, MESSAGES, ReadPosition};
+use super::reader_state::ReaderState;
+use super::{Batch, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, MAX_CHANNEL_MESSAGES, ReadPosition};
 use crate::message::Message;
 
-/// What a message takes besides its bytes: its fields, its places in two orders, and what the allocator adds.
-const OVERHEAD: usize = 200;
-/// What a channel takes besides its messages.
+/// The memory of a message besides its bytes: its fields, its entries in two indexes, and allocator overhead.
+const MESSAGE_OVERHEAD: usize = 200;
+/// The memory of a channel besides its messages.
 const CHANNEL_OVERHEAD: usize = 300;
 
 /// Names a message within its channel, in the order of time. Messages of several hosts at the same microsecond have an
@@ -44,31 +44,31 @@ pub(super) struct Channel {
     messages: BTreeMap<Key, BufferedMessage>,
     /// Keys by arrival, ascending; some may be gone from `messages`.
     arrivals: VecDeque<(u64, Key)>,
-    /// Bytes of messages, with what they take besides.
+    /// The memory of all messages, including overhead.
     bytes: usize,
-    /// Tells followers how many messages have arrived.
+    /// Publishes the number of arrivals to followers.
     changed: Option<watch::Sender<u64>>,
     arrived: u64,
-    /// Readers that are under way, by their number.
-    pub(super) readers: BTreeMap<u64, Reading>,
-    /// The app is gone: its last lines, which may still come, are of no interest.
-    ended: bool,
+    /// Active readers by id.
+    pub(super) readers: BTreeMap<u64, ReaderState>,
+    /// The app was deleted, so late lines are discarded.
+    closed: bool,
 }
 
 impl Channel {
     pub(super) fn bytes(&self) -> usize {
-        if self.messages.is_empty() && !self.ended { 0 } else { self.bytes + CHANNEL_OVERHEAD }
+        if self.messages.is_empty() && !self.closed { 0 } else { self.bytes + CHANNEL_OVERHEAD }
     }
 
-    /// Neither messages nor readers, nor an end to be remembered.
+    /// Whether the channel can be removed: it has no messages and no readers, and is not marked as closed.
     pub(super) fn is_idle(&self) -> bool {
         let followed = self.changed.as_ref().is_some_and(|changed| changed.receiver_count() > 0);
-        self.messages.is_empty() && !self.ended && !followed && self.readers.is_empty()
+        self.messages.is_empty() && !self.closed && !followed && self.readers.is_empty()
     }
 
-    /// Forgets everything, takes nothing any more, and lets followers go.
-    pub(super) fn end(&mut self) {
-        *self = Self { ended: true, ..Self::default() };
+    /// Drops all messages and readers, and refuses new messages.
+    pub(super) fn close(&mut self) {
+        *self = Self { closed: true, ..Self::default() };
     }
 
     pub(super) fn watch(&mut self) -> watch::Receiver<u64> {
@@ -76,21 +76,21 @@ impl Channel {
         self.changed.get_or_insert_with(|| watch::channel(arrived).0).subscribe()
     }
 
-    pub(super) fn tell(&self) {
+    pub(super) fn notify_followers(&self) {
         if let Some(changed) = &self.changed {
             changed.send_replace(self.arrived);
         }
     }
 
-    /// Whether the message is new and young enough.
+    /// Inserts a message. Returns false if it is a duplicate or too old, or the channel is closed.
     pub(super) fn insert(&mut self, message: Message, arrival: u64) -> bool {
         let key = Key::of(&message);
-        let full = self.messages.len() >= MESSAGES;
+        let full = self.messages.len() >= MAX_CHANNEL_MESSAGES;
         let too_old = full && self.messages.first_key_value().is_some_and(|(oldest, _)| key < *oldest);
         if too_old {
-            self.note_gone(&key, arrival, &message);
+            self.record_eviction(&key, arrival, &message);
         }
-        if self.ended || too_old || self.messages.contains_key(&key) {
+        if self.closed || too_old || self.messages.contains_key(&key) {
             return false;
         }
         if full {
@@ -100,7 +100,7 @@ impl Channel {
         self.arrived += 1;
         self.messages.insert(key, BufferedMessage { message: Arc::new(message), arrival });
         self.arrivals.push_back((arrival, key));
-        if self.arrivals.len() > MESSAGES {
+        if self.arrivals.len() > MAX_CHANNEL_MESSAGES {
             self.arrivals.pop_front();
         }
         true
@@ -109,33 +109,33 @@ impl Channel {
     /// Removes the oldest messages until at most this many bytes are left.
     pub(super) fn shrink(&mut self, bytes: usize) {
         while self.bytes() > bytes && self.remove_oldest() {}
-        self.ended &= self.bytes() <= bytes;
+        self.closed &= self.bytes() <= bytes;
         while self.arrivals.front().is_some_and(|(_, key)| !self.messages.contains_key(key)) {
             self.arrivals.pop_front();
         }
     }
 
     fn remove_oldest(&mut self) -> bool {
-        let Some((key, kept)) = self.messages.pop_first() else { return false };
-        self.bytes -= size(&kept.message);
-        self.note_gone(&key, kept.arrival, &kept.message);
+        let Some((key, entry)) = self.messages.pop_first() else { return false };
+        self.bytes -= size(&entry.message);
+        self.record_eviction(&key, entry.arrival, &entry.message);
         true
     }
 
-    fn note_gone(&mut self, key: &Key, arrival: u64, message: &Message) {
-        self.readers.values_mut().for_each(|reading| reading.note_gone(key, arrival, message));
+    fn record_eviction(&mut self, key: &Key, arrival: u64, message: &Message) {
+        self.readers.values_mut().for_each(|state| state.record_eviction(key, arrival, message));
     }
 
-    /// The place in front of the last `count` messages that match.
+    /// Returns the position before the last `count` matching messages.
     pub(super) fn start_of_last(&self, count: usize, matches: impl Fn(&Message) -> bool) -> Bound<Key> {
-        let matching = self.messages.iter().rev().filter(|(_, kept)| matches(&kept.message));
+        let matching = self.messages.iter().rev().filter(|(_, entry)| matches(&entry.message));
         let first = matching.take(count).last();
-        // Without any, behind them all.
-        let behind = || self.messages.last_key_value().map_or(Bound::Unbounded, |(key, _)| Bound::Excluded(*key));
-        first.map_or_else(behind, |(key, _)| Bound::Included(*key))
+        // If none matches, start after the last message.
+        let after_last = || self.messages.last_key_value().map_or(Bound::Unbounded, |(key, _)| Bound::Excluded(*key));
+        first.map_or_else(after_last, |(key, _)| Bound::Included(*key))
     }
 
-    /// The next messages in the order of time that arrived before `before`.
+    /// Returns the next messages in the order of time that arrived before `before`.
     pub(super) fn buffered(
         &self,
         after: Bound<Key>,
@@ -143,11 +143,11 @@ impl Channel {
         matches: impl Fn(&Message) -> bool,
     ) -> (Batch, ReadPosition) {
         let mut batch = BatchBuilder::default();
-        for (key, kept) in self.messages.range((after, Bound::Unbounded)) {
-            if kept.arrival >= before || !matches(&kept.message) {
+        for (key, entry) in self.messages.range((after, Bound::Unbounded)) {
+            if entry.arrival >= before || !matches(&entry.message) {
                 continue;
             }
-            batch.push(&kept.message);
+            batch.push(&entry.message);
             if batch.is_full() {
                 return (batch.messages, ReadPosition::Buffered { after: Bound::Excluded(*key), before });
             }
@@ -155,13 +155,13 @@ impl Channel {
         (batch.messages, ReadPosition::Live { from: before })
     }
 
-    /// The next messages in the order of arrival, and where to go on when there may be more.
+    /// Returns the next messages in arrival order, and the arrival to continue at if there may be more.
     pub(super) fn live(&self, from: u64, matches: impl Fn(&Message) -> bool) -> (Batch, Option<u64>) {
         let mut batch = BatchBuilder::default();
-        let begin = self.arrivals.partition_point(|(arrival, _)| *arrival < from);
-        for (arrival, key) in self.arrivals.range(begin..) {
-            let Some(kept) = self.messages.get(key).filter(|kept| matches(&kept.message)) else { continue };
-            batch.push(&kept.message);
+        let start = self.arrivals.partition_point(|(arrival, _)| *arrival < from);
+        for (arrival, key) in self.arrivals.range(start..) {
+            let Some(entry) = self.messages.get(key).filter(|entry| matches(&entry.message)) else { continue };
+            batch.push(&entry.message);
             if batch.is_full() {
                 return (batch.messages, Some(arrival + 1));
             }
@@ -171,7 +171,7 @@ impl Channel {
 }
 
 fn size(message: &Message) -> usize {
-    message.raw().len() + OVERHEAD
+    message.raw().len() + MESSAGE_OVERHEAD
 }
 
 #[derive(Default)]
@@ -187,6 +187,6 @@ impl BatchBuilder {
     }
 
     fn is_full(&self) -> bool {
-        self.messages.len() >= BATCH || self.bytes >= BATCH_LEN
+        self.messages.len() >= MAX_BATCH_MESSAGES || self.bytes >= MAX_BATCH_BYTES
     }
 }

@@ -17,26 +17,28 @@ fn sized(app: &str, host: &str, second: u32, seq: u64, text: &str) -> Message {
     Message::parse(raw.as_bytes()).unwrap()
 }
 
-/// All there is behind a place, and the place then.
-fn rest(store: &Store, app: &str, mut place: ReadPosition) -> (Vec<u64>, ReadPosition) {
+/// Reads all messages after a position. Returns their numbers and the final position.
+fn rest(store: &Store, app: &str, mut position: ReadPosition) -> (Vec<u64>, ReadPosition) {
     let mut seqs = Vec::new();
     loop {
-        let (batch, behind) = store.take(app, place, |_| true);
+        let (batch, next_position) = store.read(app, position, |_| true);
         seqs.extend(batch.iter().map(|message| message.seq));
-        if batch.is_empty() && matches!(behind, ReadPosition::Live { .. }) && matches!(place, ReadPosition::Live { .. })
+        if batch.is_empty()
+            && matches!(next_position, ReadPosition::Live { .. })
+            && matches!(position, ReadPosition::Live { .. })
         {
-            return (seqs, behind);
+            return (seqs, next_position);
         }
-        place = behind;
+        position = next_position;
     }
 }
 
 fn all(store: &Store, app: &str) -> Vec<u64> {
-    rest(store, app, store.begin(app, None, |_| true)).0
+    rest(store, app, store.start_position(app, None, |_| true)).0
 }
 
 #[test]
-fn messages_are_ordered_by_time_and_known_ones_change_nothing() {
+fn messages_are_ordered_by_time_and_duplicates_are_ignored() {
     let store = Store::new(MEMORY);
     store.insert(vec![message("a", "h", 2, 5), message("a", "h", 1, 9), message("a", "h", 2, 4)]);
     store.insert(vec![message("a", "h", 1, 9), message("a", "h", 3, 1), message("b", "h", 0, 7)]);
@@ -68,14 +70,14 @@ fn cursors_are_the_latest_of_each_host() {
 }
 
 #[test]
-fn an_ended_channel_takes_nothing_more_and_lets_its_followers_go() {
+fn a_closed_channel_refuses_messages_and_ends_its_followers() {
     let store = Store::new(MEMORY);
     store.insert(vec![message("a", "h", 1, 1), message("b", "h", 1, 2)]);
     let (others, follower) = (store.bytes(), store.watch("a"));
-    store.end("a");
+    store.close("a");
     assert!(all(&store, "a").is_empty() && store.bytes() < others);
-    assert!(follower.has_changed().is_err(), "there is nobody who would tell");
-    // The last words of a job that was stopped.
+    assert!(follower.has_changed().is_err(), "the sender was dropped");
+    // Late output of a stopped job.
     store.insert(vec![message("a", "h", 2, 3), message("b", "h", 2, 4)]);
     assert!(all(&store, "a").is_empty());
     assert_eq!((all(&store, "b"), store.cursors()["h"].seq), (vec![2, 4], 4));
@@ -91,7 +93,7 @@ fn only_the_newest_ten_thousand_are_kept() {
     }
     let expected: Vec<u64> = (50..10_050).collect();
     assert_eq!(all(&store, "a"), expected);
-    // What is older than all of them stays away, also when it was never seen.
+    // A message older than all of them is ignored, even if it is not a duplicate.
     store.insert(vec![message("a", "other", 0, 1)]);
     assert_eq!(all(&store, "a"), expected);
 }
@@ -100,24 +102,24 @@ fn only_the_newest_ten_thousand_are_kept() {
 fn a_reader_gets_each_message_once_whatever_arrives_meanwhile() {
     let store = Store::new(MEMORY);
     store.insert((0..1200).map(|seq| message("a", "h", 100 + seq, seq.into())).collect());
-    let place = store.begin("a", Some(1000), |_| true);
-    let (first, place) = store.take("a", place, |_| true);
-    assert_eq!((first.len(), first[0].seq), (BATCH, 200));
+    let position = store.start_position("a", Some(1000), |_| true);
+    let (first, position) = store.read("a", position, |_| true);
+    assert_eq!((first.len(), first[0].seq), (MAX_BATCH_MESSAGES, 200));
     // In front of the reader, behind it, and among what it has read.
     store.insert(vec![message("a", "h", 5000, 5000), message("a", "h", 1, 5001), message("a", "h", 310, 5002)]);
-    let (seqs, place) = rest(&store, "a", place);
-    let expected: Vec<u64> = (200 + BATCH as u64..1200).chain([5000, 5001, 5002]).collect();
+    let (seqs, position) = rest(&store, "a", position);
+    let expected: Vec<u64> = (200 + MAX_BATCH_MESSAGES as u64..1200).chain([5000, 5001, 5002]).collect();
     assert_eq!(seqs, expected);
     store.insert(vec![message("a", "h", 6000, 6000)]);
-    assert_eq!(rest(&store, "a", place).0, [6000]);
+    assert_eq!(rest(&store, "a", position).0, [6000]);
 }
 
 #[test]
 fn a_follower_that_is_far_behind_loses_the_oldest() {
     let store = Store::new(MEMORY);
-    let place = store.begin("a", Some(0), |_| true);
+    let position = store.start_position("a", Some(0), |_| true);
     store.insert((0..12_000).map(|seq| message("a", "h", seq, seq.into())).collect());
-    assert_eq!(rest(&store, "a", place).0, (2000..12_000).collect::<Vec<u64>>());
+    assert_eq!(rest(&store, "a", position).0, (2000..12_000).collect::<Vec<u64>>());
 }
 
 #[test]
@@ -125,13 +127,13 @@ fn the_last_lines_that_match_are_found_among_others() {
     let store = Store::new(MEMORY);
     store.insert((0..3000).map(|seq| message("a", "h", seq, seq.into())).collect());
     let even = |message: &Message| message.seq.is_multiple_of(2);
-    let place = store.begin("a", Some(3), even);
-    let (batch, place) = store.take("a", place, even);
+    let position = store.start_position("a", Some(3), even);
+    let (batch, position) = store.read("a", position, even);
     assert_eq!(batch.iter().map(|message| message.seq).collect::<Vec<_>>(), [2994, 2996, 2998]);
-    assert!(matches!(place, ReadPosition::Live { .. }));
+    assert!(matches!(position, ReadPosition::Live { .. }));
     let none = |_: &Message| false;
-    let (batch, place) = store.take("a", store.begin("a", Some(3), none), none);
-    assert!(batch.is_empty() && matches!(place, ReadPosition::Live { .. }));
+    let (batch, position) = store.read("a", store.start_position("a", Some(3), none), none);
+    assert!(batch.is_empty() && matches!(position, ReadPosition::Live { .. }));
 }
 
 #[test]
@@ -168,12 +170,12 @@ fn hosts_that_were_silent_longest_are_forgotten_first() {
     let store = Store::new(MEMORY);
     store.insert((0..10_001).map(|seq| message("a", &format!("h{seq}"), seq, 1)).collect());
     let cursors = store.cursors();
-    assert_eq!(cursors.len(), HOSTS);
+    assert_eq!(cursors.len(), MAX_HOSTS);
     assert!(!cursors.contains_key("h0") && cursors.contains_key("h1") && cursors.contains_key("h10000"));
 }
 
 #[tokio::test]
-async fn followers_are_told_also_in_channels_that_did_not_exist() {
+async fn followers_of_a_new_channel_are_notified() {
     let store = Store::new(MEMORY);
     let mut changed = store.watch("a");
     store.insert(vec![message("b", "h", 1, 1)]);
@@ -182,7 +184,7 @@ async fn followers_are_told_also_in_channels_that_did_not_exist() {
     changed.changed().await.unwrap();
     drop(changed);
     store.clear();
-    store.leave("a", 0);
+    store.remove_reader("a", 0);
     assert!(store.channels().0.is_empty());
 }
 
@@ -195,13 +197,13 @@ fn memory_is_shared_by_cutting_the_largest() {
         (&mut [1, 9, 9, 2], 13, 5),
         (&mut [4, 4], 0, 0),
     ] {
-        assert_eq!(level(sizes, target), expected, "{sizes:?} {target}");
+        assert_eq!(channel_size_cap(sizes, target), expected, "{sizes:?} {target}");
     }
 }
 
 proptest! {
     #[test]
-    fn in_whatever_order_messages_come_memory_holds_and_none_is_there_twice(
+    fn memory_stays_bounded_and_messages_unique_in_any_arrival_order(
         seconds in prop::collection::vec(0_u32..5000, 0..200),
         memory in 2_000_usize..100_000,
     ) {
@@ -211,8 +213,8 @@ proptest! {
             prop_assert!(store.bytes() <= memory, "after {at}");
         }
         let found = all(&store, "a");
-        let known: BTreeSet<u64> = seconds.iter().map(|second| u64::from(*second)).collect();
-        prop_assert!(found.iter().all(|seq| known.contains(seq)));
+        let inserted: BTreeSet<u64> = seconds.iter().map(|second| u64::from(*second)).collect();
+        prop_assert!(found.iter().all(|seq| inserted.contains(seq)));
         prop_assert!(found.is_sorted() && found.windows(2).all(|pair| pair[0] != pair[1]));
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::rig::{APP, Aggregator, frame, until};
+use crate::rig::{APP, Aggregator, frame, wait_until};
 
-/// Sends lines `begin..end` of the app, each with this text behind its number.
+/// Sends the numbered lines of the app, each followed by `text`.
 async fn send(aggregator: &Aggregator, lines: std::ops::Range<u32>, text: &str) {
     let mut stream = TcpStream::connect(aggregator.syslog).await.unwrap();
     for number in lines {
@@ -17,7 +17,7 @@ async fn send(aggregator: &Aggregator, lines: std::ops::Range<u32>, text: &str) 
 }
 
 #[tokio::test]
-async fn queries_behave_as_the_table_says() {
+async fn queries_select_history_and_new_lines() {
     let aggregator = Aggregator::start().await;
     send(&aggregator, 0..20, "").await;
     aggregator.wait_for(20).await;
@@ -44,7 +44,7 @@ async fn queries_behave_as_the_table_says() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_holds_nobody_up_and_memory_stays_bounded() {
+async fn a_stalled_client_delays_no_other_and_memory_stays_bounded() {
     let aggregator = Aggregator::start_at(1, 0, None, |config| config.memory_bytes = 8 << 20).await;
     let mut slow = Vec::new();
     for _ in 0..20 {
@@ -57,18 +57,18 @@ async fn a_client_that_does_not_read_holds_nobody_up_and_memory_stays_bounded() 
         let texts = quick.texts(100).await;
         assert!(texts[0].starts_with(&format!("{}x", round * 100)), "{}", &texts[0][..10]);
     }
-    let kept = aggregator.texts("").await.len();
-    assert!((700..1050).contains(&kept), "{kept} lines of 8000 bytes in 8 MiB");
-    // A slow one goes on at last; what was gone by then it lost.
+    let retained = aggregator.texts("").await.len();
+    assert!((700..1050).contains(&retained), "{retained} lines of 8000 bytes in 8 MiB");
+    // A slow client can continue, without the lines that were evicted meanwhile.
     let first = slow.remove(0).texts(1).await;
     assert!(first[0].ends_with('x'));
 }
 
 #[tokio::test]
-async fn a_follower_that_is_too_slow_is_told_where_lines_are_missing_and_how_many() {
+async fn a_slow_follower_gets_a_notice_of_missing_lines() {
     const LINES: u32 = 40_000;
     let aggregator = Aggregator::start().await;
-    // What it does not ask for does not count as missing.
+    // Lines that the filter excludes do not count as missing.
     let mut slow = aggregator.follow("&stream_types=stdout&job_id=h-job").await;
     let text = "x".repeat(500);
     send(&aggregator, 0..LINES, &text).await;
@@ -95,7 +95,7 @@ async fn a_follower_that_is_too_slow_is_told_where_lines_are_missing_and_how_man
 }
 
 #[tokio::test]
-async fn what_a_host_says_of_missing_output_reaches_everybody() {
+async fn notices_of_missing_output_pass_stream_filters() {
     let aggregator = Aggregator::start().await;
     let mut stream = TcpStream::connect(aggregator.syslog).await.unwrap();
     for (seq, process, text) in [
@@ -107,14 +107,14 @@ async fn what_a_host_says_of_missing_output_reaches_everybody() {
         stream.write_all(format!("{} {message}", message.len()).as_bytes()).await.unwrap();
     }
     aggregator.wait_for(3).await;
-    for (query, seen) in [
+    for (query, expected) in [
         ("?stream_types=stdout", &["7 bytes", "8 lines"][..]),
         ("?stream_types=stdout&job_id=h-2", &["8 lines"]),
         ("?stream_types=init", &["7 bytes", "8 lines", "starting"]),
     ] {
         let texts = aggregator.texts(query).await;
         assert!(
-            texts.len() == seen.len() && texts.iter().zip(seen).all(|(text, part)| text.contains(part)),
+            texts.len() == expected.len() && texts.iter().zip(expected).all(|(text, part)| text.contains(part)),
             "{texts:?}"
         );
     }
@@ -131,8 +131,8 @@ async fn many_channels_are_kept_apart_and_share_the_memory() {
     stream.write_all(&frame(APP, "h", 20_000, 20_000, "last")).await.unwrap();
     aggregator.wait_for(1).await;
     let (_, snapshot) = aggregator.get("/snapshot").await;
-    let kept = snapshot.matches("[flynn seq=").count();
-    assert!((4_000..14_000).contains(&kept), "{kept}");
+    let retained = snapshot.matches("[flynn seq=").count();
+    assert!((4_000..14_000).contains(&retained), "{retained}");
     let (_, body) = aggregator.get("/log/app19999").await;
     assert!(body.contains(r#""msg":"app19999""#) || body.is_empty(), "{body}");
     assert!(!body.contains("app19998"));
@@ -149,7 +149,7 @@ async fn clients_that_leave_are_forgotten() {
     let mut follower = aggregator.follow("&lines=1").await;
     assert_eq!(follower.texts(1).await, ["0"]);
     // Still there after the others have gone.
-    until("a new line", async || {
+    wait_until("a new line", async || {
         send(&aggregator, 1..2, "").await;
         tokio::time::timeout(Duration::from_secs(1), follower.texts(1)).await.ok()
     })

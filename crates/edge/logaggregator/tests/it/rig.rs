@@ -23,19 +23,19 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) const APP: &str = "5f2c6f0e-8f2b-4a3e-9d0a-3f6f3c1f7b11";
 
-/// Waits until `look` gives something.
-pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+/// Waits until `check` returns a value.
+pub(crate) async fn wait_until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return found;
         }
-        assert!(tokio::time::Instant::now() < deadline, "waited in vain: {what}");
+        assert!(tokio::time::Instant::now() < deadline, "timed out waiting for {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// A running aggregator. It ends with the test.
+/// A running aggregator. It stops with the test.
 pub(crate) struct Aggregator {
     pub(crate) api: SocketAddr,
     pub(crate) syslog: SocketAddr,
@@ -52,7 +52,7 @@ impl Aggregator {
     pub(crate) async fn start_at(
         host: u8,
         port: u16,
-        discovery: Option<&Discovered>,
+        discovery: Option<&TestDiscoverd>,
         change: impl FnOnce(&mut Config),
     ) -> Self {
         let ip = Ipv4Addr::new(127, 0, 0, host);
@@ -61,8 +61,8 @@ impl Aggregator {
         let addresses = (api.local_addr().unwrap(), syslog.local_addr().unwrap());
         let mut config = Config { peer_api_port: addresses.0.port(), ..Config::default() };
         change(&mut config);
-        let discovery = discovery.map(|discovered| Discovery {
-            client: discovered.client.clone(),
+        let discovery = discovery.map(|discoverd| Discovery {
+            client: discoverd.client.clone(),
             instance: Instance::new("tcp", &addresses.1.to_string(), BTreeMap::new()),
         });
         let shutdown = CancellationToken::new();
@@ -71,30 +71,30 @@ impl Aggregator {
         Self { api: addresses.0, syslog: addresses.1, shutdown: shutdown.drop_guard(), serving }
     }
 
-    /// Ends it as SIGTERM does.
+    /// Shuts it down as SIGTERM does.
     pub(crate) async fn stop(self) {
         drop(self.shutdown);
         self.serving.await.unwrap().unwrap();
     }
 
-    /// Ends it as SIGKILL does.
+    /// Aborts it as SIGKILL does.
     pub(crate) fn kill(self) {
         self.serving.abort();
     }
 
-    /// Status and body of an answer.
+    /// Returns the status and body of the response.
     pub(crate) async fn get(&self, path: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(self.api).await.unwrap();
         let request = format!("GET {path} HTTP/1.0\r\nHost: x\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
-        let reading = stream.read_to_end(&mut answer);
+        let mut response = Vec::new();
+        let reading = stream.read_to_end(&mut response);
         tokio::time::timeout(flynn_test_support::timeout::seconds(60), reading)
             .await
-            .expect("an answer in time")
+            .expect("a response in time")
             .unwrap();
-        let answer = String::from_utf8(answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+        let response = String::from_utf8(response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").expect("a head");
         (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
     }
 
@@ -105,9 +105,9 @@ impl Aggregator {
         body.lines().map(text).collect()
     }
 
-    /// Waits until an app has this many messages, and gives their texts.
+    /// Waits until an app has this many messages, and returns their texts.
     pub(crate) async fn wait_for(&self, count: usize) -> Vec<String> {
-        until(&format!("{count} messages"), async || {
+        wait_until(&format!("{count} messages"), async || {
             let texts = self.texts("").await;
             (texts.len() >= count).then_some(texts)
         })
@@ -158,33 +158,33 @@ impl Follower {
 }
 
 /// A discoverd of one node.
-pub(crate) struct Discovered {
+pub(crate) struct TestDiscoverd {
     pub(crate) client: DiscoverdClient,
     _discoverd: Discoverd,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
-impl Discovered {
+impl TestDiscoverd {
     pub(crate) async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let config = DiscoverdConfig {
             register: false,
-            ..DiscoverdConfig::new("h1", address, folder.path().join("raft.redb"), Vec::new())
+            ..DiscoverdConfig::new("h1", address, directory.path().join("raft.redb"), Vec::new())
         };
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = DiscoverdClient::from_list(&format!("http://{address}")).unwrap();
         Self {
             client: client.with_patience(flynn_test_support::timeout::seconds(30)),
             _discoverd: discoverd,
-            _folder: folder,
+            _directory: directory,
         }
     }
 
     /// Waits until this many aggregators are registered.
-    pub(crate) async fn registered(&self, count: usize) {
-        until("registered aggregators", async || {
+    pub(crate) async fn wait_for_instances(&self, count: usize) {
+        wait_until("registered aggregators", async || {
             let instances = self.client.instances("logaggregator").await.unwrap_or_default();
             (instances.len() == count).then_some(())
         })
@@ -199,17 +199,17 @@ pub(crate) struct Host {
     file: File,
     written: u64,
     progress: watch::Sender<SpoolProgress>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Host {
     /// Sends to aggregators that have their API at `port`.
     pub(crate) async fn start(id: &str, port: u16) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, job_id) = (folder.path(), format!("{id}-job"));
+        let directory = tempfile::tempdir().unwrap();
+        let (path, job_id) = (directory.path(), format!("{id}-job"));
         let mut config = MuxConfig::new(path.join("log"), path.join("state"), id.parse().unwrap());
         config.limits.aggregator_http_port = port;
-        config.limits.retry_max = Duration::from_millis(500);
+        config.limits.max_retry_delay = Duration::from_millis(500);
         let mux = LogMux::open(config).await.unwrap();
         let run_dir = path.join("run");
         let spool_dir = run_dir.join("spool");
@@ -223,7 +223,7 @@ impl Host {
         let progress = watch::channel(SpoolProgress::default()).0;
         let info = JobLogInfo { job_id: job_id.parse().unwrap(), job, run_dir };
         let log = mux.follow_job(info, progress.subscribe());
-        Self { mux, _log: log, file, written: 0, progress, folder }
+        Self { mux, _log: log, file, written: 0, progress, directory }
     }
 
     /// The job writes a line.
@@ -236,7 +236,7 @@ impl Host {
         self.progress.send_replace(SpoolProgress { written: self.written, closed: false });
     }
 
-    /// What the daemon does when an aggregator registers.
+    /// Adds the aggregator as a sink, as the daemon does when one registers.
     pub(crate) async fn send_to(&self, aggregator: &Aggregator) {
         let addr = aggregator.syslog.to_string();
         let config = serde_json::value::to_raw_value(&serde_json::json!({ "addr": addr })).unwrap();
@@ -245,12 +245,12 @@ impl Host {
     }
 
     /// Where its log files are.
-    pub(crate) fn folder(&self) -> &std::path::Path {
-        self.folder.path()
+    pub(crate) fn directory(&self) -> &std::path::Path {
+        self.directory.path()
     }
 }
 
-/// A frame as hosts send them, of second `at` after a certain time.
+/// Returns a frame as hosts send it, dated `at` seconds after a fixed time.
 pub(crate) fn frame(app: &str, host: &str, at: u32, seq: u32, text: &str) -> Vec<u8> {
     let (hour, minute, second) = (at / 3600, at / 60 % 60, at % 60);
     let time = format!("2026-05-01T{hour:02}:{minute:02}:{second:02}.000000Z");

@@ -1,4 +1,4 @@
-//! Readers that are under way, and the messages that were gone before they came to them.
+//! The positions of active readers, and the messages that they missed.
 
 use std::ops::{Bound, RangeBounds as _};
 
@@ -7,7 +7,7 @@ use super::channel::Key;
 use crate::message::Message;
 use crate::query::Filter;
 
-/// Messages that a reader wanted and that had to make room before it read them.
+/// Matching messages that were evicted before a reader got them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Missing {
     pub(crate) messages: u64,
@@ -15,28 +15,28 @@ pub(crate) struct Missing {
     pub(crate) micros: i64,
 }
 
-/// A reader's place in a channel. The channel keeps it, because only there is seen what a reader misses.
+/// A reader's state. The channel holds it, because only the channel sees which messages the reader misses.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct ReaderState {
     pub(super) filter: Filter,
-    /// Also wants what arrives after its begin.
+    /// Whether the reader also gets messages that arrive after it started.
     pub(super) follow: bool,
-    pub(super) place: ReadPosition,
+    pub(super) position: ReadPosition,
     pub(super) missing: Missing,
 }
 
-impl Reading {
-    /// Takes note of a message that is no longer kept.
-    pub(super) fn note_gone(&mut self, key: &Key, arrival: u64, message: &Message) {
-        if self.wants(key, arrival) && self.filter.matches(message) {
+impl ReaderState {
+    /// Counts an evicted message if the reader would have received it.
+    pub(super) fn record_eviction(&mut self, key: &Key, arrival: u64, message: &Message) {
+        if self.is_unread(key, arrival) && self.filter.matches(message) {
             self.missing.messages += 1;
             self.missing.micros = self.missing.micros.max(message.micros);
         }
     }
 
     /// Whether a message is still to be read.
-    fn wants(&self, key: &Key, arrival: u64) -> bool {
-        match self.place {
+    fn is_unread(&self, key: &Key, arrival: u64) -> bool {
+        match self.position {
             ReadPosition::Live { from } => self.follow && arrival >= from,
             ReadPosition::Buffered { before, .. } if arrival >= before => self.follow,
             ReadPosition::Buffered { after, .. } => (after, Bound::Unbounded).contains(key),
