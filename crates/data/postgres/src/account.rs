@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Debian's package makes it.
+/// Debian's package creates this user.
 const NAME: &str = "postgres";
 
 /// A user and its group.
@@ -15,10 +15,10 @@ pub struct Account {
 }
 
 impl Account {
-    /// The server's account: `postgres` for root, and nothing to change for anybody else.
+    /// Returns the account to run the server as: `postgres` if this process is root, otherwise `None`.
     ///
     /// # Errors
-    /// When there is no such user.
+    /// Fails if that user does not exist.
     pub fn of_server() -> io::Result<Option<Self>> {
         if !rustix::process::geteuid().is_root() {
             return Ok(None);
@@ -35,21 +35,21 @@ impl Account {
         Some(Self { uid: number.next()?.ok()?, gid: number.next()?.ok()? })
     }
 
-    /// Gives everything below `path` to the account: an image's next build may number its users otherwise.
-    pub(crate) fn own_all(self, path: &Path) -> io::Result<()> {
+    /// Makes the account the owner of everything below `path`. A rebuilt image may give the user a different uid.
+    pub(crate) fn chown_recursive(self, path: &Path) -> io::Result<()> {
         let metadata = std::fs::symlink_metadata(path)?;
         if (metadata.uid(), metadata.gid()) != (self.uid, self.gid) {
             std::os::unix::fs::lchown(path, Some(self.uid), Some(self.gid))?;
         }
         if metadata.is_dir() {
             for entry in std::fs::read_dir(path)? {
-                self.own_all(&entry?.path())?;
+                self.chown_recursive(&entry?.path())?;
             }
         }
         Ok(())
     }
 
-    pub(crate) fn own(self, file: &std::fs::File) -> io::Result<()> {
+    pub(crate) fn chown(self, file: &std::fs::File) -> io::Result<()> {
         std::os::unix::fs::fchown(file, Some(self.uid), Some(self.gid))
     }
 }

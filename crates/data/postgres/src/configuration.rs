@@ -4,40 +4,41 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
+use flynn_types::secret::Secret;
 use flynn_types::sirenia::PeerId;
 
 use crate::limits::Limits;
 use crate::tunables;
 
-/// What `synchronous_standby_names` names when nobody may acknowledge: no peer is called so, peers are UUIDs.
-const NOBODY: &str = "flynn-nobody";
+/// A value for `synchronous_standby_names` that matches no standby, because peer ids are UUIDs.
+const NO_STANDBY: &str = "flynn-nobody";
 
-/// Who has a commit on disk before it is acknowledged, besides the server itself.
+/// The condition under which a primary acknowledges a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Acknowledged {
-    /// Nobody: a singleton.
-    Alone,
-    /// The sync.
-    By(PeerId),
+pub(crate) enum AckPolicy {
+    /// Once it is on the primary's own disk, for a singleton.
+    Local,
+    /// Once this sync also has it on disk.
+    Sync(PeerId),
     /// Never acknowledged.
     Never,
 }
 
 /// Where a standby streams from.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Source {
+pub(crate) struct Upstream {
     pub(crate) host: String,
     pub(crate) port: u16,
-    pub(crate) password: String,
-    /// The slot that the upstream keeps for this standby: a server that is another peer has none of this name.
+    pub(crate) password: Secret,
+    /// The upstream's replication slot for this standby. No other peer has a slot with this name.
     pub(crate) slot: String,
 }
 
-/// What the server is.
+/// The server's replication mode.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Mode {
-    Primary { acknowledged: Acknowledged, writable: bool },
-    Standby { source: Option<Source> },
+    Primary { ack_policy: AckPolicy, writable: bool },
+    Standby { source: Option<Upstream> },
 }
 
 /// All that `postgresql.conf` depends on.
@@ -48,20 +49,20 @@ pub(crate) struct Configuration<'a> {
     pub(crate) id: &'a PeerId,
     pub(crate) mode: &'a Mode,
     pub(crate) tunables: &'a BTreeMap<String, String>,
-    /// What a standby must not go below.
+    /// Lower bounds for a standby's settings.
     pub(crate) limits: &'a Limits,
-    /// Number of this text: the server shows it once it has read it.
-    pub(crate) edition: u64,
+    /// Identifies this version of the file. The server reports it as `flynn.edition` once it has loaded the file.
+    pub(crate) revision: u64,
 }
 
-/// The same for every peer at every time.
-const FIXED: &[(&str, &str)] = &[
+/// Settings that are the same on all peers and never change.
+const FIXED_SETTINGS: &[(&str, &str)] = &[
     ("unix_socket_directories", ""),
     ("ssl", "off"),
     ("dynamic_shared_memory_type", "posix"),
     ("wal_level", "replica"),
     ("max_wal_senders", "15"),
-    // Its launcher is one more process that does nothing.
+    // Avoids an idle launcher process.
     ("max_logical_replication_workers", "0"),
     ("max_replication_slots", "15"),
     // A commit is acknowledged when the sync has it on disk: `remote_write` loses it when both machines lose power.
@@ -84,23 +85,24 @@ const FIXED: &[(&str, &str)] = &[
     ("client_encoding", "UTF8"),
     ("default_text_search_config", "pg_catalog.english"),
     ("password_encryption", "scram-sha-256"),
-    // PostgreSQL's own way takes 40 % of the time of storing what is compressed already, as slugs are in the blob store.
+    // The default algorithm takes 40 % of the time to store data that is already compressed, such as slugs in the blob
+    // store.
     ("default_toast_compression", "lz4"),
-    // Compiling queries costs short ones more than it gives.
+    // JIT compilation makes short queries slower.
     ("jit", "off"),
 ];
 
 impl Configuration<'_> {
-    /// Text of `postgresql.conf`.
-    pub(crate) fn text(&self) -> String {
+    /// Renders `postgresql.conf`.
+    pub(crate) fn postgresql_conf(&self) -> String {
         let mut text = String::from("# Written by flynn-postgres whenever it changes; edits are lost.\n");
         let mut set = |name: &str, value: &str| {
-            let _ = writeln!(text, "{name} = {}", quoted(value)); // a String takes everything
+            let _ = writeln!(text, "{name} = {}", quoted(value)); // writing to a String cannot fail
         };
         for (name, value) in tunables::effective(self.tunables) {
             set(name, value);
         }
-        for (name, value) in FIXED {
+        for (name, value) in FIXED_SETTINGS {
             set(name, value);
         }
         for (name, value) in self.raised() {
@@ -110,23 +112,25 @@ impl Configuration<'_> {
         set("port", &self.port.to_string());
         set("cluster_name", &self.id.0);
         set("log_line_prefix", &format!("{} %m ", self.id.0));
-        set("flynn.edition", &self.edition.to_string());
+        set("flynn.edition", &self.revision.to_string());
         for (name, value) in self.mode.settings() {
             set(name, &value);
         }
         text
     }
 
-    /// Settings that are higher than wanted, as the primary has more.
+    /// Returns the settings that a standby must raise above their configured values to match its primary.
     pub(crate) fn raised(&self) -> BTreeMap<&'static str, u64> {
         match self.mode {
             Mode::Primary { .. } => BTreeMap::new(),
-            Mode::Standby { .. } => self.limits.above(tunables::effective(self.tunables).chain(FIXED.iter().copied())),
+            Mode::Standby { .. } => {
+                self.limits.above(tunables::effective(self.tunables).chain(FIXED_SETTINGS.iter().copied()))
+            }
         }
     }
 
-    /// Text of `pg_hba.conf`. The method `md5` takes passwords that are stored as SCRAM verifiers by SCRAM.
-    pub(crate) fn access(&self) -> String {
+    /// Renders `pg_hba.conf`. The method `md5` uses SCRAM for passwords that are stored as SCRAM verifiers.
+    pub(crate) fn pg_hba_conf(&self) -> String {
         let own = if self.listen.is_unspecified() { "127.0.0.1".parse().unwrap_or(self.listen) } else { self.listen };
         let bits = if own.is_ipv4() { 32 } else { 128 };
         let mut text = String::from("# TYPE DATABASE USER ADDRESS METHOD\nhost all postgres 127.0.0.1/32 trust\n");
@@ -141,16 +145,16 @@ impl Configuration<'_> {
 impl Mode {
     fn settings(&self) -> Vec<(&'static str, String)> {
         match self {
-            Self::Primary { acknowledged, writable } => vec![
-                ("synchronous_standby_names", acknowledged.names()),
+            Self::Primary { ack_policy, writable } => vec![
+                ("synchronous_standby_names", ack_policy.standby_names()),
                 ("default_transaction_read_only", if *writable { "off" } else { "on" }.to_owned()),
                 // A crash of one connection's process does not need a new primary.
                 ("restart_after_crash", "on".to_owned()),
             ],
             Self::Standby { source } => {
                 let mut settings = vec![
-                    // In force at once when it is promoted.
-                    ("synchronous_standby_names", Acknowledged::Never.names()),
+                    // These apply from the moment the standby is promoted.
+                    ("synchronous_standby_names", AckPolicy::Never.standby_names()),
                     ("default_transaction_read_only", "on".to_owned()),
                     ("restart_after_crash", "off".to_owned()),
                 ];
@@ -164,22 +168,22 @@ impl Mode {
     }
 }
 
-impl Acknowledged {
-    fn names(&self) -> String {
+impl AckPolicy {
+    fn standby_names(&self) -> String {
         match self {
-            Self::Alone => String::new(),
-            Self::By(id) => format!("\"{}\"", id.0.replace('"', "\"\"")),
-            Self::Never => format!("\"{NOBODY}\""),
+            Self::Local => String::new(),
+            Self::Sync(id) => format!("\"{}\"", id.0.replace('"', "\"\"")),
+            Self::Never => format!("\"{NO_STANDBY}\""),
         }
     }
 }
 
-impl Source {
-    /// How libpq connects to it; the name of the application is that of the cluster, the peer's identity, unless given.
+impl Upstream {
+    /// Returns a libpq connection string. The application name defaults to `cluster_name`, which is the peer's id.
     pub(crate) fn conninfo(&self, application: Option<&str>) -> String {
         let mut parts =
             vec![("host", self.host.clone()), ("port", self.port.to_string()), ("user", "flynn".to_owned())];
-        parts.push(("password", self.password.clone()));
+        parts.push(("password", self.password.expose().clone()));
         parts.push(("connect_timeout", "5".to_owned()));
         parts.extend(application.map(|name| ("application_name", name.to_owned())));
         let parts = parts.iter().map(|(name, value)| {
@@ -190,7 +194,7 @@ impl Source {
     }
 }
 
-/// A value of `postgresql.conf`. A line feed would begin another setting.
+/// Quotes a value for `postgresql.conf`. An unescaped line feed would start another setting.
 fn quoted(value: &str) -> String {
     let value = value.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n");
     format!("'{value}'")
@@ -205,27 +209,27 @@ mod tests {
         let id = PeerId("7b".into());
         let listen = "0.0.0.0".parse().unwrap();
         let limits = Limits::read("max_connections setting:  400\n").unwrap();
-        Configuration { listen, port: 5432, id: &id, mode: &mode, tunables: &tunables, limits: &limits, edition: 3 }
-            .text()
+        Configuration { listen, port: 5432, id: &id, mode: &mode, tunables: &tunables, limits: &limits, revision: 3 }
+            .postgresql_conf()
     }
 
     fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-        // As the server reads it: the last one counts.
+        // The last value wins, as in the server.
         text.lines().rev().find_map(|line| line.strip_prefix(name)?.strip_prefix(" = "))
     }
 
     #[test]
-    fn what_acknowledges_is_named_and_a_standby_never_does() {
-        let primary = |acknowledged| Mode::Primary { acknowledged, writable: true };
-        for (mode, names, read_only) in [
-            (primary(Acknowledged::Alone), "''", "'off'"),
-            (primary(Acknowledged::By(PeerId("9c".into()))), "'\"9c\"'", "'off'"),
-            (primary(Acknowledged::Never), "'\"flynn-nobody\"'", "'off'"),
-            (Mode::Primary { acknowledged: Acknowledged::Alone, writable: false }, "''", "'on'"),
+    fn the_mode_sets_the_synchronous_standby_and_read_only() {
+        let primary = |ack_policy| Mode::Primary { ack_policy, writable: true };
+        for (mode, standby_names, read_only) in [
+            (primary(AckPolicy::Local), "''", "'off'"),
+            (primary(AckPolicy::Sync(PeerId("9c".into()))), "'\"9c\"'", "'off'"),
+            (primary(AckPolicy::Never), "'\"flynn-nobody\"'", "'off'"),
+            (Mode::Primary { ack_policy: AckPolicy::Local, writable: false }, "''", "'on'"),
             (Mode::Standby { source: None }, "'\"flynn-nobody\"'", "'on'"),
         ] {
             let text = text(mode, &[]);
-            assert_eq!(value(&text, "synchronous_standby_names"), Some(names));
+            assert_eq!(value(&text, "synchronous_standby_names"), Some(standby_names));
             assert_eq!(value(&text, "default_transaction_read_only"), Some(read_only));
             assert_eq!(value(&text, "synchronous_commit"), Some("'on'"));
             assert_eq!(value(&text, "primary_conninfo"), None);
@@ -235,7 +239,7 @@ mod tests {
     #[test]
     fn a_password_of_any_characters_stays_one_value() {
         let source =
-            Source { host: "10.0.0.2".into(), port: 5432, password: "a'b\\c\nfsync=off".into(), slot: "s".into() };
+            Upstream { host: "10.0.0.2".into(), port: 5432, password: "a'b\\c\nfsync=off".into(), slot: "s".into() };
         assert_eq!(
             source.conninfo(Some("x")),
             "host='10.0.0.2' port='5432' user='flynn' password='a\\'b\\\\c\nfsync=off' connect_timeout='5' application_name='x'"
@@ -249,17 +253,17 @@ mod tests {
     #[test]
     fn a_standby_keeps_the_connections_of_its_primary() {
         let standby = || Mode::Standby { source: None };
-        let primary = Mode::Primary { acknowledged: Acknowledged::Alone, writable: true };
-        for (mode, wanted, expected) in
+        let primary = Mode::Primary { ack_policy: AckPolicy::Local, writable: true };
+        for (mode, desired, expected) in
             [(standby(), "200", "'400'"), (standby(), "600", "'600'"), (primary, "200", "'200'")]
         {
-            assert_eq!(value(&text(mode, &[("max_connections", wanted)]), "max_connections"), Some(expected));
+            assert_eq!(value(&text(mode, &[("max_connections", desired)]), "max_connections"), Some(expected));
         }
     }
 
     #[test]
     fn tunables_change_only_what_they_may() {
-        let primary = || Mode::Primary { acknowledged: Acknowledged::Alone, writable: true };
+        let primary = || Mode::Primary { ack_policy: AckPolicy::Local, writable: true };
         let text = text(primary(), &[("max_connections", "50"), ("work_mem", "lots"), ("fsync", "off")]);
         assert_eq!(value(&text, "max_connections"), Some("'50'"));
         assert_eq!(value(&text, "work_mem"), Some("'4MB'"), "no value for it: the default stays");

@@ -20,27 +20,26 @@ use tracing::{info, warn};
 use crate::account::Account;
 use crate::configuration::{Configuration, Mode};
 use crate::error::PostgresError;
-use crate::folder::{Folder, FolderError};
 use crate::limits::Limits;
-use crate::lsn::At;
+use crate::lsn::WalPosition;
 use crate::programs::Programs;
 use crate::server::{Server, ServerError};
 use crate::sql::{Sql, options};
 use crate::tunables;
+use crate::volume_dir::{VolumeDir, VolumeDirError};
 
-/// Longest time for the processes of a volume's last server to end: those of a server that was killed notice soon.
+/// How long to wait for the previous server to release the volume. The backends of a killed server exit soon after it.
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest time until a running server has read its files again.
+/// How long a running server may take to reload its configuration.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often the limits of the primary may change in the log that a standby replays until it accepts connections.
-const LIMITS_TRIES: u32 = 10;
-/// Settings of connections that administer the own server.
-const ADMINISTRATOR: [(&str, &str); 3] =
+/// How often to retry starting a standby that exits because the primary's limits changed in the WAL it replays.
+const MAX_START_RETRIES: u32 = 10;
+/// Settings of administrative connections to the local server.
+const ADMIN_SETTINGS: [(&str, &str); 3] =
     [("default_transaction_read_only", "off"), ("synchronous_commit", "local"), ("statement_timeout", "120s")];
-/// Between two looks at what is waited for.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Where and as whom a server runs.
+/// Where a server runs, and as which user.
 #[derive(Clone)]
 pub struct Settings {
     /// The volume.
@@ -48,9 +47,9 @@ pub struct Settings {
     /// Address of the server; all addresses in a container of its own.
     pub listen: IpAddr,
     pub port: u16,
-    /// Of the role `flynn`.
+    /// Password of the role `flynn`.
     pub password: String,
-    /// Who runs the server, if not the user of this process.
+    /// The account that runs the server, if not the user of this process.
     pub account: Option<Account>,
 }
 
@@ -59,84 +58,86 @@ pub struct Postgres {
     pub(crate) settings: Settings,
     pub(crate) id: PeerId,
     pub(crate) key: IdKey,
-    pub(crate) folder: Folder,
+    pub(crate) volume_dir: VolumeDir,
     pub(crate) programs: Programs,
     server: Mutex<Option<Arc<Server>>>,
-    /// Held by whatever changes the server.
-    pub(crate) work: tokio::sync::Mutex<Work>,
-    /// How many wait for that.
-    waiting: watch::Sender<usize>,
+    /// Locked by every operation that changes the server.
+    pub(crate) state: tokio::sync::Mutex<ServerState>,
+    /// Number of tasks that wait for `state`.
+    waiters: watch::Sender<usize>,
     crashed: watch::Sender<Option<ExitStatus>>,
 }
 
-/// What is known of the server that runs, or will.
+/// The configuration state of the running or next server.
 #[derive(Default)]
-pub(crate) struct Work {
-    /// What it was made last, as long as that is certain.
+pub(crate) struct ServerState {
+    /// The last applied config, or `None` if it may no longer hold.
     pub(crate) applied: Option<Config>,
-    /// The mode in force, as long as that is certain.
+    /// The current mode, or `None` if it is uncertain.
     pub(crate) mode: Option<Mode>,
     tunables: Tunables,
-    /// What the primary had when the server started as a standby.
+    /// The primary's limits when the server started as a standby.
     limits: Limits,
-    /// Whether the server has yet to read them.
-    tuned: bool,
-    /// Number of the last configuration file.
-    edition: u64,
+    /// Whether the server has yet to load `tunables`.
+    tunables_changed: bool,
+    /// Revision of the last configuration file written.
+    revision: u64,
 }
 
-struct Waiting<'a>(&'a watch::Sender<usize>);
+struct WaiterGuard<'a>(&'a watch::Sender<usize>);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
-        self.0.send_modify(|waiting| *waiting -= 1);
+        self.0.send_modify(|waiters| *waiters -= 1);
     }
 }
 
 impl Postgres {
-    /// A database that does not run. Only one peer at a time has a volume; the end of the last one is waited for.
+    /// Locks the volume without starting the server. Waits for a previous peer to release the lock.
     ///
     /// # Errors
-    /// When the volume is in use or PostgreSQL is missing.
+    /// Fails if the volume stays in use or PostgreSQL is not installed.
     pub async fn open(settings: Settings, id: PeerId, key: IdKey) -> Result<Self, PostgresError> {
         let deadline = Instant::now() + VOLUME_TIMEOUT;
-        let folder = loop {
-            match Folder::open(&settings.volume, settings.account) {
-                Err(FolderError::Busy { .. }) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+        let volume_dir = loop {
+            match VolumeDir::open(&settings.volume, settings.account) {
+                Err(VolumeDirError::Busy { .. }) if Instant::now() < deadline => {
+                    tokio::time::sleep(POLL_INTERVAL).await
+                }
                 other => break other?,
             }
         };
         let programs = Programs::newest(settings.account)?;
-        // Numbers that the last process did not use.
-        let work = Work { edition: u64::from(rand::random::<u32>()) << 16, ..Work::default() };
-        let ((crashed, _), (waiting, _)) = (watch::channel(None), watch::channel(0));
-        let work = tokio::sync::Mutex::new(work);
-        Ok(Self { settings, id, key, folder, programs, server: Mutex::default(), work, waiting, crashed })
+        // Start at a random revision, to avoid those of the previous process.
+        let state = ServerState { revision: u64::from(rand::random::<u32>()) << 16, ..ServerState::default() };
+        let ((crashed, _), (waiters, _)) = (watch::channel(None), watch::channel(0));
+        let state = tokio::sync::Mutex::new(state);
+        Ok(Self { settings, id, key, volume_dir, programs, server: Mutex::default(), state, waiters, crashed })
     }
 
     /// Whether the volume has, or had, a database.
     pub fn has_data(&self) -> bool {
-        self.folder.has_database() || self.folder.had_database()
+        self.volume_dir.has_database() || self.volume_dir.had_database()
     }
 
-    /// Waits for an end of the server that nobody asked for.
-    pub async fn crashed(&self) -> ExitStatus {
+    /// Waits until the server exits unexpectedly.
+    pub async fn wait_until_crashed(&self) -> ExitStatus {
         let mut crashed = self.crashed.subscribe();
         let status = crashed.wait_for(Option::is_some).await.map(|status| *status);
-        // The sender is here: it never goes first.
+        // The channel cannot close, because `self` holds the sender.
         status.ok().flatten().unwrap_or_default()
     }
 
-    /// The right to change the server, before [`Self::attend`], which gives it up.
-    pub(crate) async fn work(&self) -> MutexGuard<'_, Work> {
-        self.waiting.send_modify(|waiting| *waiting += 1);
-        let _no_longer = Waiting(&self.waiting);
-        self.work.lock().await
+    /// Locks the server's state. Preempts [`Self::monitor_standby`], which releases the lock when another task waits.
+    pub(crate) async fn lock_state(&self) -> MutexGuard<'_, ServerState> {
+        self.waiters.send_modify(|waiters| *waiters += 1);
+        let _guard = WaiterGuard(&self.waiters);
+        self.state.lock().await
     }
 
-    /// Waits until somebody waits for [`Self::work`].
-    pub(crate) async fn wanted(&self) {
-        let _ = self.waiting.subscribe().wait_for(|waiting| *waiting > 0).await; // the sender is here
+    /// Waits until another task is blocked in [`Self::lock_state`].
+    pub(crate) async fn wait_until_contended(&self) {
+        let _ = self.waiters.subscribe().wait_for(|waiters| *waiters > 0).await; // `self` holds the sender
     }
 
     pub(crate) fn running(&self) -> Option<Arc<Server>> {
@@ -144,80 +145,85 @@ impl Postgres {
         server.filter(|server| server.is_running())
     }
 
-    fn observer(&self) -> PgConnectOptions {
+    fn local_options(&self) -> PgConnectOptions {
         let any = self.settings.listen.is_unspecified();
         let host = if any { IpAddr::from([127, 0, 0, 1]) } else { self.settings.listen };
         options(&host.to_string(), self.settings.port).username("postgres")
     }
 
-    /// A connection to the own server that may change everything, and whose commits wait for nobody.
+    /// Connects to the local server as an administrator. The session can always write, and its commits do not wait for
+    /// the sync.
     pub(crate) async fn sql(&self) -> Result<Sql, PostgresError> {
         self.sql_in("postgres").await
     }
 
     pub(crate) async fn sql_in(&self, database: &str) -> Result<Sql, PostgresError> {
-        Ok(Sql::connect(&self.observer().database(database).options(ADMINISTRATOR)).await?)
+        Ok(Sql::connect(&self.local_options().database(database).options(ADMIN_SETTINGS)).await?)
     }
 
-    /// Makes the server be in the mode: starts it, or has it read its settings again.
-    pub(crate) async fn run_as(&self, work: &mut Work, mode: &Mode) -> Result<(), PostgresError> {
+    /// Puts the server into `mode` by starting it or reloading its configuration.
+    pub(crate) async fn run_as(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
         if let Some(server) = self.running() {
-            server.ready().await?; // if a start was given up half way
-            if work.mode.as_ref() == Some(mode) && !work.tuned {
+            server.wait_until_ready().await?; // an earlier start may have been cancelled
+            if state.mode.as_ref() == Some(mode) && !state.tunables_changed {
                 return Ok(());
             }
-            return self.reload_everywhere(work, mode).await;
+            return self.reload_all_processes(state, mode).await;
         }
-        work.mode = None;
-        work.limits = self.limits().await?.unwrap_or_default();
-        let mut tries = 0;
-        while let Err(err) = self.start_server(work, mode).await {
-            // It may have come to a time at which the primary had more, and noted that.
+        state.mode = None;
+        state.limits = self.limits().await?.unwrap_or_default();
+        let mut retries = 0;
+        while let Err(err) = self.start_server(state, mode).await {
+            // Replay may have reached higher limits of the primary and recorded them in the control file.
             let limits = self.limits().await?.unwrap_or_default();
-            let ended = matches!(err, PostgresError::Server(ServerError::Ended(_)));
-            if !ended || tries >= LIMITS_TRIES || limits == work.limits {
+            let exited = matches!(err, PostgresError::Server(ServerError::Exited(_)));
+            if !exited || retries >= MAX_START_RETRIES || limits == state.limits {
                 return Err(err);
             }
-            tries += 1;
-            work.limits = limits;
+            retries += 1;
+            state.limits = limits;
         }
-        (work.mode, work.tuned) = (Some(mode.clone()), false);
+        (state.mode, state.tunables_changed) = (Some(mode.clone()), false);
         Ok(())
     }
 
-    async fn start_server(&self, work: &mut Work, mode: &Mode) -> Result<(), PostgresError> {
-        self.write_configuration(work, mode)?;
-        let server = Arc::new(Server::spawn(&self.programs, &self.folder, self.crashed.clone())?);
+    async fn start_server(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
+        self.write_configuration(state, mode)?;
+        let server = Arc::new(Server::spawn(&self.programs, &self.volume_dir, self.crashed.clone())?);
         *self.server.lock() = Some(server.clone());
-        Ok(server.ready().await?)
+        Ok(server.wait_until_ready().await?)
     }
 
-    /// What the primary has, as far as the volume's database knows; `None` when the server writes it just now.
+    /// Reads the primary's limits from the local control file. Returns `None` if the server was writing the file.
     async fn limits(&self) -> Result<Option<Limits>, PostgresError> {
         let read = self.programs.run("pg_controldata", |command| {
-            command.arg(self.folder.database());
+            command.arg(self.volume_dir.database());
         });
-        let told = read.await?;
-        Ok(Limits::read(&told))
+        let output = read.await?;
+        Ok(Limits::read(&output))
     }
 
-    /// Starts a standby again that has other limits than its primary by now: one with less replays nothing, and one with more than
-    /// wanted need not have that any longer.
-    pub(crate) async fn follow_limits(&self, work: &mut Work, paused: bool) -> Result<(), PostgresError> {
-        let Some(mode) = work.mode.clone() else { return Ok(()) };
-        let raised = self.raised(work, &mode, &work.limits);
+    /// Restarts a standby after its primary's limits changed. With lower limits than the primary it stops replaying;
+    /// limits that were raised above the configured values may no longer be needed.
+    pub(crate) async fn restart_if_limits_changed(
+        &self,
+        state: &mut ServerState,
+        paused: bool,
+    ) -> Result<(), PostgresError> {
+        let Some(mode) = state.mode.clone() else { return Ok(()) };
+        let raised = self.raised(state, &mode, &state.limits);
         if raised.is_empty() && !paused {
             return Ok(());
         }
         let Some(limits) = self.limits().await? else { return Ok(()) };
-        let needed = self.raised(work, &mode, &limits);
+        let needed = self.raised(state, &mode, &limits);
         if needed == raised {
             return Ok(());
         }
         info!(?raised, ?needed, "the primary's limits have changed: starting the server again");
-        work.mode = None;
+        state.mode = None;
         self.stop_server().await?;
-        self.run_as(work, &mode).await
+        self.run_as(state, &mode).await
     }
 
     pub(crate) async fn stop_server(&self) -> Result<(), PostgresError> {
@@ -227,128 +233,128 @@ impl Postgres {
         Ok(())
     }
 
-    fn configuration<'a>(&'a self, work: &'a Work, mode: &'a Mode, limits: &'a Limits) -> Configuration<'a> {
+    fn configuration<'a>(&'a self, state: &'a ServerState, mode: &'a Mode, limits: &'a Limits) -> Configuration<'a> {
         Configuration {
             listen: self.settings.listen,
             port: self.settings.port,
             id: &self.id,
             mode,
-            tunables: &work.tunables.data,
+            tunables: &state.tunables.data,
             limits,
-            edition: work.edition,
+            revision: state.revision,
         }
     }
 
-    fn raised(&self, work: &Work, mode: &Mode, limits: &Limits) -> BTreeMap<&'static str, u64> {
-        self.configuration(work, mode, limits).raised()
+    fn raised(&self, state: &ServerState, mode: &Mode, limits: &Limits) -> BTreeMap<&'static str, u64> {
+        self.configuration(state, mode, limits).raised()
     }
 
-    /// Writes what the server reads when it starts.
-    fn write_configuration(&self, work: &mut Work, mode: &Mode) -> Result<(), PostgresError> {
-        work.edition += 1;
-        let configuration = self.configuration(work, mode, &work.limits);
-        let at = |name: &str| self.folder.database().join(name);
-        self.folder.write(&at("pg_hba.conf"), &configuration.access())?;
-        // Read after ours: what somebody set here could undo what keeps commits.
-        self.folder.write(&at("postgresql.auto.conf"), "")?;
-        self.folder.write(&at("postgresql.conf"), &configuration.text())?;
+    /// Writes the server's configuration files.
+    fn write_configuration(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
+        state.revision += 1;
+        let configuration = self.configuration(state, mode, &state.limits);
+        let at = |name: &str| self.volume_dir.database().join(name);
+        self.volume_dir.write(&at("pg_hba.conf"), &configuration.pg_hba_conf())?;
+        // This file overrides ours, so an `ALTER SYSTEM` could disable the settings that protect commits.
+        self.volume_dir.write(&at("postgresql.auto.conf"), "")?;
+        self.volume_dir.write(&at("postgresql.conf"), &configuration.postgresql_conf())?;
         Ok(())
     }
 
-    /// Makes a running server read new settings; they are in force when this is ready, in new processes of it at least.
-    pub(crate) async fn reload(&self, work: &mut Work, mode: &Mode) -> Result<(), PostgresError> {
-        work.mode = None;
-        self.write_configuration(work, mode)?;
+    /// Reloads the configuration of a running server. On return, it applies at least to new server processes.
+    pub(crate) async fn reload(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
+        state.mode = None;
+        self.write_configuration(state, mode)?;
         let mut sql = self.sql().await?;
-        let wanted = work.edition.to_string();
+        let expected = state.revision.to_string();
         let deadline = Instant::now() + RELOAD_TIMEOUT;
         sql.execute("SELECT pg_reload_conf()").await?;
-        while sql.text("SHOW flynn.edition").await?.as_ref() != Some(&wanted) {
+        while sql.query_text("SHOW flynn.edition").await?.as_ref() != Some(&expected) {
             if Instant::now() > deadline {
-                return Err(PostgresError::Settings);
+                return Err(PostgresError::ReloadTimeout);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         sql.close().await;
-        (work.mode, work.tuned) = (Some(mode.clone()), false);
+        (state.mode, state.tunables_changed) = (Some(mode.clone()), false);
         Ok(())
     }
 
-    /// The same, and all processes of the server have been told: it answers a second signal when it is done with the
-    /// first.
-    pub(crate) async fn reload_everywhere(&self, work: &mut Work, mode: &Mode) -> Result<(), PostgresError> {
-        self.reload(work, mode).await?;
-        self.reload(work, mode).await
+    /// Reloads twice, which ensures that all server processes have been signalled: the server handles the second signal
+    /// only after the first.
+    pub(crate) async fn reload_all_processes(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
+        self.reload(state, mode).await?;
+        self.reload(state, mode).await
     }
 
-    async fn make(&self, config: &Config) -> Result<(), PostgresError> {
-        let mut work = self.work().await;
-        let wanted = config.tunables.clone().unwrap_or_default();
-        let tuned = wanted != work.tunables;
-        if tuned {
-            for (name, value) in tunables::refused(&wanted.data) {
-                warn!(name, value, "this tunable cannot have this value: its default stays in force");
+    async fn apply(&self, config: &Config) -> Result<(), PostgresError> {
+        let mut state = self.lock_state().await;
+        let desired = config.tunables.clone().unwrap_or_default();
+        let tunables_changed = desired != state.tunables;
+        if tunables_changed {
+            for (name, value) in tunables::invalid(&desired.data) {
+                warn!(name, value, "ignoring an invalid tunable: using its default");
             }
-            (work.tunables, work.applied, work.tuned) = (wanted, None, true);
+            (state.tunables, state.applied, state.tunables_changed) = (desired, None, true);
         }
-        self.make_role(&mut work, config).await?;
-        if tuned && self.needs_restart().await? {
+        self.apply_role(&mut state, config).await?;
+        if tunables_changed && self.needs_restart().await? {
             self.stop_server().await?;
-            (work.applied, work.mode) = (None, None);
-            self.make_role(&mut work, config).await?;
+            (state.applied, state.mode) = (None, None);
+            self.apply_role(&mut state, config).await?;
         }
-        work.applied = Some(config.clone());
+        state.applied = Some(config.clone());
         Ok(())
     }
 
-    async fn make_role(&self, work: &mut Work, config: &Config) -> Result<(), PostgresError> {
+    async fn apply_role(&self, state: &mut ServerState, config: &Config) -> Result<(), PostgresError> {
         match config.role {
-            Role::Primary => self.lead(work, config).await,
-            Role::Sync | Role::Async => self.follow(work, config).await,
+            Role::Primary => self.run_as_primary(state, config).await,
+            Role::Sync | Role::Async => self.run_as_standby(state, config).await,
             _ => {
-                (work.applied, work.mode) = (None, None);
+                (state.applied, state.mode) = (None, None);
                 self.stop_server().await
             }
         }
     }
 
-    /// Whether settings changed that are in force only after a start.
+    /// Whether a changed setting requires a restart.
     async fn needs_restart(&self) -> Result<bool, PostgresError> {
         if self.running().is_none() {
             return Ok(false);
         }
         let mut sql = self.sql().await?;
-        let pending = sql.truth("SELECT EXISTS (SELECT FROM pg_settings WHERE pending_restart)").await?;
+        let pending = sql.query_bool("SELECT EXISTS (SELECT FROM pg_settings WHERE pending_restart)").await?;
         sql.close().await;
         Ok(pending)
     }
 
     async fn describe(&self) -> Result<DatabaseInfo, PostgresError> {
-        // As a client connects: an administrator's connection may always write.
-        let mut sql = Sql::connect(&self.observer()).await?;
+        // Connect as a normal client, because an administrative session can always write.
+        let mut sql = Sql::connect(&self.local_options()).await?;
         let mut info = DatabaseInfo { xlog: sql.position().await?.to_string(), ..DatabaseInfo::default() };
-        info.user_exists = sql.truth("SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'flynn')").await?;
-        info.read_write = sql.text("SHOW transaction_read_only").await?.as_deref() == Some("off");
+        info.user_exists = sql.query_bool("SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'flynn')").await?;
+        info.read_write = sql.query_text("SHOW transaction_read_only").await?.as_deref() == Some("off");
         sql.close().await;
         Ok(info)
     }
 }
 
 #[async_trait]
-impl flynn_sirenia::Database<At> for Postgres {
+impl flynn_sirenia::Database<WalPosition> for Postgres {
     async fn configure(&self, config: &Config) -> Result<(), String> {
-        self.make(config).await.map_err(|err| with_causes(&err))
+        self.apply(config).await.map_err(|err| with_causes(&err))
     }
 
-    async fn fence(&self, at_least: &At) -> Result<At, FenceFailure<At>> {
+    async fn fence(&self, at_least: &WalPosition) -> Result<WalPosition, FenceFailure<WalPosition>> {
         if self.running().is_none() {
             return Err(FenceFailure::Offline);
         }
-        self.close(at_least).await
+        self.fence_server(at_least).await
     }
 
     async fn caught_up(&self, config: &Config) -> Result<(), String> {
-        self.downstream_has_all(config).await.map_err(|err| with_causes(&err))
+        self.wait_until_downstream_caught_up(config).await.map_err(|err| with_causes(&err))
     }
 
     async fn open(&self) -> Result<(), String> {
@@ -359,10 +365,10 @@ impl flynn_sirenia::Database<At> for Postgres {
         if self.running().is_none() {
             return DatabaseInfo::default();
         }
-        let known = self.describe().await.unwrap_or_else(|err| {
-            tracing::debug!(err = with_causes(&err), "the server cannot be asked");
+        let info = self.describe().await.unwrap_or_else(|err| {
+            tracing::debug!(err = with_causes(&err), "cannot query the server's status");
             DatabaseInfo::default()
         });
-        DatabaseInfo { running: true, ..known }
+        DatabaseInfo { running: true, ..info }
     }
 }

@@ -1,16 +1,16 @@
-//! Why a database is not what it was told to be.
+//! Errors from configuring the database.
 
 use std::io;
 
 use flynn_types::sirenia::PeerId;
 
-use crate::folder::FolderError;
-use crate::lsn::{At, InvalidLsn};
+use crate::lsn::{InvalidLsn, WalPosition};
 use crate::programs::ProgramError;
 use crate::server::ServerError;
 use crate::sql::SqlError;
+use crate::volume_dir::VolumeDirError;
 
-/// Why a database is not what it was told to be. Shown to operators in the peer's status.
+/// Why the database could not be configured. Operators see this in the peer's status.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
     #[error("missing downstream peer")]
@@ -24,7 +24,7 @@ pub enum PostgresError {
     #[error("the log position where the generation begins is malformed")]
     InitialPosition(#[from] InvalidLsn),
     #[error("the log ends at {own}, but the generation begins at {needed}: another peer must lead")]
-    Behind { own: At, needed: At },
+    Behind { own: WalPosition, needed: WalPosition },
     #[error(
         "the volume has lost its database, which had the cluster's data: bring the volume back from a backup, or remove it \
          to copy the data of another peer"
@@ -33,36 +33,36 @@ pub enum PostgresError {
     #[error("this peer leads a cluster that has data, but its volume is empty: bring the volume with the data back")]
     EmptyVolume,
     #[error(
-        "the volume has only {free_mb} MB left, a peer needs {needed_mb} MB: make it larger, or remove what is not of the \
+        "the volume has only {free_mb} MB left, a peer needs {needed_mb} MB: make it larger, or remove files outside the \
          database"
     )]
     Full { free_mb: u64, needed_mb: u64 },
     #[error("change the volume's files")]
     Files(#[from] io::Error),
     #[error(transparent)]
-    Folder(#[from] FolderError),
+    VolumeDir(#[from] VolumeDirError),
     #[error(transparent)]
     Program(#[from] ProgramError),
     #[error(transparent)]
     Server(#[from] ServerError),
-    #[error("ask the own server")]
+    #[error("query the local server")]
     Sql(#[from] SqlError),
-    #[error("the server does not take its new settings: its log says why")]
-    Settings,
-    #[error("upstream is offline: {id} cannot be asked")]
+    #[error("the server did not load its new configuration: see its log")]
+    ReloadTimeout,
+    #[error("upstream is offline: cannot query {id}")]
     UpstreamOffline {
         id: PeerId,
         #[source]
         err: SqlError,
     },
-    #[error("at the upstream's address is {found:?} instead of {wanted}")]
-    Stranger { wanted: PeerId, found: String },
+    #[error("the peer at the upstream's address is {found:?} instead of {expected}")]
+    WrongUpstream { expected: PeerId, found: String },
     #[error("{0}")]
     Upstream(String),
-    #[error("the server does not end its recovery: its log says why")]
+    #[error("the server is still in recovery after its promotion: see its log")]
     NotPromoted,
-    #[error("the server is no primary")]
-    NoPrimary,
-    #[error("the server still acknowledges commits alone, although it was told not to")]
-    NotSilent,
+    #[error("the server is not a primary")]
+    NotPrimary,
+    #[error("cannot fence the server: it still acknowledges commits")]
+    NotFenced,
 }

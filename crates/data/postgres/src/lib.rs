@@ -1,38 +1,39 @@
 //! PostgreSQL as an appliance.
 //!
-//! [`Postgres`] is the database that [`flynn_sirenia::Peer`] drives: one server on one volume, which leads, follows or is
-//! stopped. [`run`] is a whole peer with its HTTP API; [`provider`] makes databases for apps.
+//! [`Postgres`] is the database that [`flynn_sirenia::Peer`] drives: one server on one volume, which is a primary, a
+//! standby or stopped. [`run`] runs a peer with its HTTP API; [`provider`] provisions databases for apps.
 //!
-//! **Invariant:** from its first moment a primary that has a sync acknowledges a commit only when the sync has it on disk.
-//! **Invariant:** a database is made once, for a new cluster; a volume that lost its database says so.
-//! **Invariant:** a server has its volume for itself, whatever became of its peer: both hold the volume's lock.
+//! **Invariant:** a primary with a sync never acknowledges a commit before the sync has it on disk, not even at
+//! startup.
+//! **Invariant:** a database is created only for a new cluster; a volume that lost its database reports an error.
+//! **Invariant:** only one server uses a volume, even if its peer has died: both hold the volume's lock.
 
 #![forbid(unsafe_code)]
 
 mod account;
 mod configuration;
 mod database;
+mod divergence;
 mod error;
-mod folder;
-mod following;
-mod judgement;
-mod leading;
 mod limits;
 mod lsn;
 mod peer;
+mod primary;
 mod programs;
 pub mod provider;
 mod server;
 mod setup;
 mod sql;
+mod standby;
 mod tunables;
+mod volume_dir;
 
 pub use account::Account;
 pub use database::{Postgres, Settings};
 pub use error::PostgresError;
-pub use folder::FolderError;
-pub use lsn::{At, InvalidLsn, Lsn};
+pub use lsn::{InvalidLsn, Lsn, WalPosition};
 pub use peer::{PeerConfig, RunError, run};
 pub use programs::{ProgramError, Programs};
 pub use server::ServerError;
 pub use sql::SqlError;
+pub use volume_dir::VolumeDirError;

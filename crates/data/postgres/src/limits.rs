@@ -1,6 +1,6 @@
-//! Settings of a standby that must not be lower than its primary's (PostgreSQL's manual, "Hot Standby", administrator's
-//! overview). A server refuses to start as a standby with less than its own control file says of the primary, and one that runs
-//! pauses its replay. So a standby takes a lower value only after it has replayed that the primary has it.
+//! Settings that must not be lower on a standby than on its primary (PostgreSQL manual, "Hot Standby", administrator's
+//! overview). With values below those in its control file, a standby refuses to start, or pauses replay if it is
+//! running. So a standby lowers a value only after it has replayed the primary's change.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const SETTINGS: [(&str, &str); 5] = [
     ("max_prepared_transactions", "max_prepared_xacts setting:"),
     ("max_locks_per_transaction", "max_locks_per_xact setting:"),
 ];
-/// What the server takes for those that its configuration does not name.
+/// The server's defaults for the settings that our configuration omits.
 const DEFAULTS: [(&str, u64); 3] =
     [("max_worker_processes", 8), ("max_prepared_transactions", 0), ("max_locks_per_transaction", 64)];
 
@@ -21,7 +21,7 @@ const DEFAULTS: [(&str, u64); 3] =
 pub(crate) struct Limits(BTreeMap<&'static str, u64>);
 
 impl Limits {
-    /// Reads what `pg_controldata` prints. `None` when it has read the file while the server wrote it.
+    /// Parses the output of `pg_controldata`. Returns `None` if it read the file while the server was writing it.
     pub(crate) fn read(text: &str) -> Option<Self> {
         if text.contains("WARNING") {
             return None;
@@ -31,14 +31,14 @@ impl Limits {
         Some(Self(limits.collect()))
     }
 
-    /// Returns the settings that have to be higher than the configuration has them. Of several values, the last one counts.
+    /// Returns the limits that exceed the configured values. If a setting appears twice, the last value wins.
     pub(crate) fn above<'a, 'b>(
         &self,
         configured: impl Iterator<Item = (&'a str, &'b str)>,
     ) -> BTreeMap<&'static str, u64> {
-        let mut wanted: BTreeMap<&str, u64> = DEFAULTS.into_iter().collect();
-        wanted.extend(configured.filter_map(|(name, value)| Some((name, value.parse().ok()?))));
-        let higher = |(name, value): (&&'static str, &u64)| wanted.get(name).is_none_or(|wanted| value > wanted);
+        let mut desired: BTreeMap<&str, u64> = DEFAULTS.into_iter().collect();
+        desired.extend(configured.filter_map(|(name, value)| Some((name, value.parse().ok()?))));
+        let higher = |(name, value): (&&'static str, &u64)| desired.get(name).is_none_or(|desired| value > desired);
         self.0.iter().filter(|(name, value)| higher((name, value))).map(|(name, value)| (*name, *value)).collect()
     }
 }

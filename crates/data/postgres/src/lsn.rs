@@ -10,9 +10,9 @@ use flynn_sirenia::InHistory;
 pub struct Lsn(pub u64);
 
 /// How far a peer's log reaches, and in which generation it ends.
-pub type At = InHistory<Lsn>;
+pub type WalPosition = InHistory<Lsn>;
 
-/// A text that is no position.
+/// The text is not a valid position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("log position {0:?} is not two hexadecimal numbers with a slash between")]
 pub struct InvalidLsn(String);
@@ -55,6 +55,6 @@ mod tests {
             assert!(wrong.parse::<Lsn>().is_err(), "{wrong:?}");
         }
         assert!("1/0".parse::<Lsn>().unwrap() > "0/FFFFFFFF".parse().unwrap());
-        assert_eq!("7@0/0B000060".parse(), Ok(At { generation: 7, offset: Lsn(0x0b00_0060) }));
+        assert_eq!("7@0/0B000060".parse(), Ok(WalPosition { generation: 7, offset: Lsn(0x0b00_0060) }));
     }
 }

@@ -1,4 +1,4 @@
-//! A whole peer: its volume, its server, its part in the cluster, its HTTP API.
+//! Runs a peer: its volume, its server, its cluster membership and its HTTP API.
 
 use std::io;
 use std::process::ExitStatus;
@@ -17,33 +17,33 @@ use tracing::{error, info};
 
 use crate::database::{Postgres, Settings};
 use crate::error::PostgresError;
-use crate::lsn::At;
+use crate::lsn::WalPosition;
 use crate::tunables;
 
-/// Where instances name their peer.
+/// The instance metadata key that holds the peer's id.
 const ID_KEY: &str = "POSTGRES_ID";
 
-/// Longest time for the end: of the server, and of the registration.
+/// Timeout for stopping the server and deregistering.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// How a peer is set up.
 pub struct PeerConfig {
     pub settings: Settings,
-    /// Of the peers in discoverd.
+    /// The peers' service name in discoverd.
     pub service: String,
-    /// One peer that writes alone.
+    /// Run a single peer without replication.
     pub singleton: bool,
     pub discovery: Client,
-    /// The server as others find it; the peer's identity is added.
+    /// The instance to register; the peer's id is added to it.
     pub instance: Instance,
-    /// Of the program, for the health check.
+    /// The program's version, for the health check.
     pub version: String,
-    /// How long a peer that was taken out of its cluster waits for the end of its job. Then it ends by itself, and is started
-    /// again if it is still wanted: whoever meant to replace it is gone.
+    /// How long a peer that was removed from its cluster waits for its job to be stopped. After that, it assumes that
+    /// its replacement was abandoned and exits, so that the scheduler can restart it.
     pub linger: Duration,
 }
 
-/// Why a peer ended that nobody stopped.
+/// Why a peer exited without being shut down.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     #[error(transparent)]
@@ -56,24 +56,24 @@ pub enum RunError {
     Serve(#[from] io::Error),
     #[error(transparent)]
     Peer(#[from] PeerFailed),
-    #[error("the server ended by itself, with {0}: its log says why")]
+    #[error("the server exited unexpectedly with {0}: see its log")]
     Crashed(ExitStatus),
-    #[error("the peer was taken out of its cluster, and its job was not ended: it shall start again if it is wanted")]
+    #[error("the peer was removed from its cluster, but its job was not stopped: exiting so that it can be restarted")]
     Left,
 }
 
-/// Runs a peer until `shutdown` is cancelled, it must not run, or its server crashes. The server is stopped then, and
-/// the registration withdrawn.
+/// Runs a peer until `shutdown` is cancelled, the peer fails, or its server crashes. Then stops the server and
+/// deregisters.
 ///
 /// # Errors
-/// What must be repaired, or tried again by a new process.
+/// Fails on problems that need a repair or a restart of the process.
 pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: CancellationToken) -> Result<(), RunError> {
     std::fs::create_dir_all(&config.settings.volume)?;
     let files = VolumeFiles::open(&config.settings.volume).await?;
     let key = IdKey(ID_KEY.to_owned());
     let database = Arc::new(Postgres::open(config.settings, files.id().clone(), key.clone()).await?);
     if !config.singleton {
-        database.has_space()?; // before anybody counts on this peer
+        database.check_free_space()?; // before other peers depend on this one
     }
     let mut instance = config.instance;
     instance.meta.insert(ID_KEY.to_owned(), files.id().0.clone());
@@ -81,7 +81,8 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     let service = Arc::new(Service::join(&config.discovery, &config.service, instance).await?);
     let me = Me { id: files.id().clone(), key: key.clone(), singleton: config.singleton };
     let volume = Volume { generation: files.generation(), has_data: database.has_data() };
-    let world = World::<At> { discovery: service.clone(), database: database.clone(), memory: Arc::new(files) };
+    let world =
+        World::<WalPosition> { discovery: service.clone(), database: database.clone(), memory: Arc::new(files) };
     let mut peer = Peer::start(State::new(me, volume), service.views(), world);
     let handle = peer.handle();
     let api = api::Api {
@@ -93,28 +94,28 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     };
     let stop_serving = CancellationToken::new();
     let serving = flynn_http::serve(listener, api::router(api), stop_serving.clone(), ServerOptions::default());
-    let life = async {
-        let ended = tokio::select! {
+    let lifecycle = async {
+        let result = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
-            status = database.crashed() => Err(RunError::Crashed(status)),
-            failed = failed(&mut peer, config.linger) => Err(failed),
-            failed = database.attend() => Err(failed.into()),
+            status = database.wait_until_crashed() => Err(RunError::Crashed(status)),
+            failed = wait_until_stopped(&mut peer, config.linger) => Err(failed),
+            failed = database.monitor_standby() => Err(failed.into()),
         };
-        if let Err(err) = &ended {
+        if let Err(err) = &result {
             error!(err = err as &dyn std::error::Error, "the peer leaves its cluster");
         }
         if tokio::time::timeout(LEAVE_TIMEOUT, handle.stop()).await.is_err() {
             error!(limit_s = LEAVE_TIMEOUT.as_secs(), "the peer could not leave in time: its registration will expire");
         }
         stop_serving.cancel();
-        ended
+        result
     };
-    let (served, ended) = tokio::join!(serving, life);
-    ended.and(served.map_err(RunError::from))
+    let (served, result) = tokio::join!(serving, lifecycle);
+    result.and(served.map_err(RunError::from))
 }
 
-/// Why the peer ended. One that was stopped over its API goes on serving it for a while.
-async fn failed(peer: &mut Peer, linger: Duration) -> RunError {
+/// Waits until the peer stops and returns the reason. A peer stopped through its API keeps serving it for `linger`.
+async fn wait_until_stopped(peer: &mut Peer, linger: Duration) -> RunError {
     match peer.ended().await {
         Ok(()) => {
             tokio::time::sleep(linger).await;

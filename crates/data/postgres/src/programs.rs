@@ -8,15 +8,15 @@ use tokio::process::Command;
 
 use crate::account::Account;
 
-/// Where Debian's packages put them, a folder for each version.
-const VERSIONS: &str = "/usr/lib/postgresql";
-/// Most of a program's last words that is quoted, in bytes.
-const QUOTED_LEN: usize = 2000;
+/// Debian installs each version in a subdirectory of this one.
+const VERSIONS_DIR: &str = "/usr/lib/postgresql";
+/// Number of bytes from the end of a program's stderr that an error includes.
+const MAX_STDERR_LEN: usize = 2000;
 
-/// Why a program did not do its work.
+/// Why a program failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProgramError {
-    #[error("no PostgreSQL server is installed below {VERSIONS}")]
+    #[error("no PostgreSQL server is installed below {VERSIONS_DIR}")]
     Missing,
     #[error("run {program}")]
     Start {
@@ -24,37 +24,37 @@ pub enum ProgramError {
         #[source]
         err: io::Error,
     },
-    #[error("{program} failed: {words}")]
-    Failed { program: &'static str, words: String },
+    #[error("{program} failed: {stderr}")]
+    Failed { program: &'static str, stderr: String },
 }
 
-/// The folder of one version's programs, and who runs them.
+/// The directory of one version's programs, and the account that runs them.
 #[derive(Clone, Debug)]
 pub struct Programs {
-    folder: PathBuf,
+    dir: PathBuf,
     account: Option<Account>,
 }
 
 impl Programs {
-    /// Those of the newest version there is.
+    /// Finds the newest installed version.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if PostgreSQL is not installed.
     pub fn newest(account: Option<Account>) -> Result<Self, ProgramError> {
-        Self::newest_in(Path::new(VERSIONS), account)
+        Self::newest_in(Path::new(VERSIONS_DIR), account)
     }
 
     fn newest_in(versions: &Path, account: Option<Account>) -> Result<Self, ProgramError> {
-        let folders = std::fs::read_dir(versions).into_iter().flatten().flatten().map(|entry| entry.path());
-        let installed = folders.filter(|path| path.join("bin/postgres").exists());
+        let dirs = std::fs::read_dir(versions).into_iter().flatten().flatten().map(|entry| entry.path());
+        let installed = dirs.filter(|path| path.join("bin/postgres").exists());
         let number = |path: &PathBuf| path.file_name()?.to_str()?.parse::<u32>().ok();
         let newest = installed.max_by_key(number).ok_or(ProgramError::Missing)?;
-        Ok(Self { folder: newest.join("bin"), account })
+        Ok(Self { dir: newest.join("bin"), account })
     }
 
-    /// A program with a locale of its own, no input, and its end with ours.
+    /// Builds a command with a fixed environment and no stdin. The process is killed when its handle is dropped.
     pub fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(self.folder.join(program));
+        let mut command = Command::new(self.dir.join(program));
         command.env_clear().env("LC_ALL", "C.UTF-8").env("TZ", "UTC").env("PATH", "/usr/bin:/bin");
         command.stdin(Stdio::null()).kill_on_drop(true);
         if let Some(account) = self.account {
@@ -64,20 +64,24 @@ impl Programs {
         command
     }
 
-    /// Runs a program to its end, and returns what it printed.
+    /// Runs a program to completion and returns its stdout.
     ///
     /// # Errors
-    /// When it fails.
-    pub async fn run(&self, program: &'static str, set: impl FnOnce(&mut Command)) -> Result<String, ProgramError> {
+    /// Fails if the program cannot start or exits with an error.
+    pub async fn run(
+        &self,
+        program: &'static str,
+        configure: impl FnOnce(&mut Command),
+    ) -> Result<String, ProgramError> {
         let mut command = self.command(program);
-        set(&mut command);
+        configure(&mut command);
         let output = command.output().await.map_err(|err| ProgramError::Start { program, err })?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let words = String::from_utf8_lossy(&output.stderr);
-        let begin = words.ceil_char_boundary(words.len().saturating_sub(QUOTED_LEN));
-        Err(ProgramError::Failed { program, words: words[begin..].trim().to_owned() })
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let start = stderr.ceil_char_boundary(stderr.len().saturating_sub(MAX_STDERR_LEN));
+        Err(ProgramError::Failed { program, stderr: stderr[start..].trim().to_owned() })
     }
 }
 
@@ -87,15 +91,15 @@ mod tests {
 
     #[test]
     fn the_newest_version_is_taken() {
-        let folder = tempfile::tempdir().unwrap();
-        assert!(matches!(Programs::newest_in(folder.path(), None), Err(ProgramError::Missing)));
+        let dir = tempfile::tempdir().unwrap();
+        assert!(matches!(Programs::newest_in(dir.path(), None), Err(ProgramError::Missing)));
         for version in ["9", "15", "16"] {
-            std::fs::create_dir_all(folder.path().join(version).join("bin")).unwrap();
+            std::fs::create_dir_all(dir.path().join(version).join("bin")).unwrap();
         }
         for version in ["9", "15"] {
-            std::fs::write(folder.path().join(version).join("bin/postgres"), "").unwrap();
+            std::fs::write(dir.path().join(version).join("bin/postgres"), "").unwrap();
         }
-        let newest = Programs::newest_in(folder.path(), None).unwrap();
-        assert_eq!(newest.folder, folder.path().join("15/bin"), "the newest that has a server");
+        let newest = Programs::newest_in(dir.path(), None).unwrap();
+        assert_eq!(newest.dir, dir.path().join("15/bin"), "the newest that has a server");
     }
 }

@@ -15,21 +15,19 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::folder::Folder;
 use crate::programs::Programs;
+use crate::volume_dir::VolumeDir;
 
-/// Longest time until a server that starts accepts connections: it may have much of its log to go through.
+/// How long a starting server may take to accept connections. It may have a lot of WAL to replay.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-/// Between two looks at how far it is.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// What is tried to end a server, each with the time that it may take: without new connections, as after a crash, at
-/// once. The last one cannot be refused.
-const ENDING: [(Signal, Duration); 3] = [
+/// The signals that stop a server, each with its timeout: fast shutdown, immediate shutdown, kill.
+const STOP_SIGNALS: [(Signal, Duration); 3] = [
     (Signal::INT, Duration::from_secs(30)),
     (Signal::QUIT, Duration::from_secs(15)),
     (Signal::KILL, Duration::from_secs(15)),
 ];
-/// Where a server keeps the volume's lock.
+/// The descriptor under which the server inherits the volume's lock.
 const LOCK_FD: i32 = 3;
 
 /// Why there is no running server.
@@ -37,99 +35,100 @@ const LOCK_FD: i32 = 3;
 pub enum ServerError {
     #[error("start the server")]
     Spawn(#[source] io::Error),
-    #[error("the server ended with {0} while it started: its log says why")]
-    Ended(ExitStatus),
+    #[error("the server exited with {0} during startup: see its log")]
+    Exited(ExitStatus),
     #[error("the server accepts no connections after {} s: its log says why", START_TIMEOUT.as_secs())]
-    Late,
-    #[error("the server does not end, not even when it is killed")]
-    Immortal,
+    StartTimeout,
+    #[error("the server did not exit after SIGKILL")]
+    StopTimeout,
 }
 
 /// A server that was started.
 #[derive(Debug)]
 pub(crate) struct Server {
     pid: Pid,
-    folder: Folder,
-    ended: watch::Receiver<Option<ExitStatus>>,
-    /// Whether its end is not to be taken for a crash: it was stopped, or never was ready.
-    may_end: Arc<AtomicBool>,
+    volume_dir: VolumeDir,
+    exited: watch::Receiver<Option<ExitStatus>>,
+    /// Whether an exit does not count as a crash, because the server was stopped or never became ready.
+    exit_expected: Arc<AtomicBool>,
     _wait: JoinHandle<()>,
 }
 
 impl Server {
-    /// Starts the server of a volume; `crashed` hears of an end that nobody asked for. Ready is another question.
+    /// Starts the volume's server without waiting until it is ready. Reports an unexpected exit to
+    /// `wait_until_crashed`.
     pub(crate) fn spawn(
         programs: &Programs,
-        folder: &Folder,
+        volume_dir: &VolumeDir,
         crashed: watch::Sender<Option<ExitStatus>>,
     ) -> Result<Self, ServerError> {
-        // The volume's lock says that nobody is behind it: in a new container its process id may be anybody's.
-        let _ = std::fs::remove_file(status_file(folder));
-        let lock: OwnedFd = folder.lock().try_clone().map_err(ServerError::Spawn)?.into();
+        // We hold the volume's lock, so the pid file is stale. In a new container, its pid may belong to any process.
+        let _ = std::fs::remove_file(pid_file(volume_dir));
+        let lock: OwnedFd = volume_dir.lock().try_clone().map_err(ServerError::Spawn)?.into();
         let mut command = programs.command("postgres");
-        command.arg("-D").arg(folder.database());
+        command.arg("-D").arg(volume_dir.database());
         let mapping = FdMapping { parent_fd: lock, child_fd: LOCK_FD };
         command.fd_mappings(vec![mapping]).map_err(|err| ServerError::Spawn(io::Error::other(err)))?;
         let mut child = command.spawn().map_err(ServerError::Spawn)?;
         let pid = child.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
         let pid = pid.ok_or_else(|| ServerError::Spawn(io::Error::other("it has no process id")))?;
-        let (tell, ended) = watch::channel(None);
-        let may_end = Arc::new(AtomicBool::new(true));
-        let expected = may_end.clone();
+        let (exit_tx, exited) = watch::channel(None);
+        let exit_expected = Arc::new(AtomicBool::new(true));
+        let expected = exit_expected.clone();
         let wait = tokio::spawn(async move {
             let Ok(status) = child.wait().await else { return };
             if !expected.load(Ordering::Acquire) {
                 crashed.send_replace(Some(status));
             }
-            tell.send_replace(Some(status));
+            exit_tx.send_replace(Some(status));
         });
-        Ok(Self { pid, folder: folder.clone(), ended, may_end, _wait: wait })
+        Ok(Self { pid, volume_dir: volume_dir.clone(), exited, exit_expected, _wait: wait })
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.ended.borrow().is_none()
+        self.exited.borrow().is_none()
     }
 
-    /// Waits until it accepts connections. From then on its end is a crash.
-    pub(crate) async fn ready(&self) -> Result<(), ServerError> {
+    /// Waits until the server accepts connections. From then on, an exit counts as a crash.
+    pub(crate) async fn wait_until_ready(&self) -> Result<(), ServerError> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            let ended = *self.ended.borrow();
-            if let Some(status) = ended {
-                return Err(ServerError::Ended(status));
+            let exited = *self.exited.borrow();
+            if let Some(status) = exited {
+                return Err(ServerError::Exited(status));
             }
-            // The server's own word, without the lines in its log that attempts to connect leave.
-            let status = std::fs::read_to_string(status_file(&self.folder)).unwrap_or_default();
+            // Read the status from the pid file, because connection attempts would clutter the server's log.
+            let status = std::fs::read_to_string(pid_file(&self.volume_dir)).unwrap_or_default();
             if status.lines().nth(7).is_some_and(|word| word.trim() == "ready") {
-                self.may_end.store(false, Ordering::Release);
+                self.exit_expected.store(false, Ordering::Release);
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(ServerError::Late);
+                return Err(ServerError::StartTimeout);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Ends it. Ready when the process is gone; the same again is fine.
+    /// Stops the server and waits until it has exited. Idempotent.
     pub(crate) async fn stop(&self) -> Result<(), ServerError> {
-        self.may_end.store(true, Ordering::Release);
-        let mut ended = self.ended.clone();
-        for (signal, limit) in ENDING {
+        self.exit_expected.store(true, Ordering::Release);
+        let mut exited = self.exited.clone();
+        for (signal, limit) in STOP_SIGNALS {
             if !self.is_running() {
                 return Ok(());
             }
             info!(?signal, "stopping the server");
-            let _ = kill_process(self.pid, signal); // an error: it is gone
-            if tokio::time::timeout(limit, ended.wait_for(Option::is_some)).await.is_ok() {
+            let _ = kill_process(self.pid, signal); // fails if it has already exited
+            if tokio::time::timeout(limit, exited.wait_for(Option::is_some)).await.is_ok() {
                 return Ok(());
             }
             warn!(?signal, limit_s = limit.as_secs(), "the server does not stop in time");
         }
-        Err(ServerError::Immortal)
+        Err(ServerError::StopTimeout)
     }
 }
 
-fn status_file(folder: &Folder) -> PathBuf {
-    folder.database().join("postmaster.pid")
+fn pid_file(volume_dir: &VolumeDir) -> PathBuf {
+    volume_dir.database().join("postmaster.pid")
 }

@@ -1,21 +1,21 @@
-//! What every cluster's databases begin with.
+//! The initial roles and the template database of a cluster.
 
 use crate::sql::{Sql, SqlError};
 
-/// The platform's superuser, with the password of the present release.
-pub(crate) async fn roles(sql: &mut Sql, password: &str) -> Result<(), SqlError> {
-    if !sql.truth("SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'flynn')").await? {
+/// Creates the platform's superuser and sets its password to that of the current release.
+pub(crate) async fn create_roles(sql: &mut Sql, password: &str) -> Result<(), SqlError> {
+    if !sql.query_bool("SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'flynn')").await? {
         sql.execute("CREATE ROLE flynn").await?;
     }
-    let password = sql.literal(password).await?;
+    let password = sql.quote_literal(password).await?;
     sql.execute(format!("ALTER ROLE flynn WITH LOGIN SUPERUSER CREATEDB CREATEROLE REPLICATION PASSWORD {password}"))
         .await?;
-    // Whoever has a database has that one.
+    // An app may connect only to its own database.
     sql.execute("REVOKE CONNECT ON DATABASE postgres, template1 FROM PUBLIC").await
 }
 
-/// What new databases are copies of.
-pub(crate) async fn template(sql: &mut Sql) -> Result<(), SqlError> {
+/// Prepares the template from which new databases are copied.
+pub(crate) async fn prepare_template(sql: &mut Sql) -> Result<(), SqlError> {
     for extension in ["uuid-ossp", "pgcrypto"] {
         sql.execute(format!("CREATE EXTENSION IF NOT EXISTS \"{extension}\"")).await?;
     }

@@ -1,4 +1,4 @@
-//! What is asked of servers, and told to one's own.
+//! SQL queries and commands for the local server and other peers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,40 +6,40 @@ use std::time::Duration;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, PgConnection};
 
-use crate::lsn::{At, Lsn};
+use crate::lsn::{Lsn, WalPosition};
 
-/// Longest time for a connection: servers are near.
+/// Short, because all servers are in the local network.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// What generations are called among the names of replication origins, before their number and `:` and their begin.
-const GENERATION: &str = "flynn:";
-/// This many generations stay known.
-const KEPT_GENERATIONS: usize = 100;
+/// Generations are stored as replication origins named `flynn:<number>:<start>`.
+const GENERATION_PREFIX: &str = "flynn:";
+/// Older generations are dropped.
+const MAX_GENERATIONS: usize = 100;
 
-/// Why a server gave no answer.
+/// Why a query failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SqlError {
-    #[error("the server does not take a connection in {} s", CONNECT_TIMEOUT.as_secs())]
-    Late,
+    #[error("connecting to the server timed out after {} s", CONNECT_TIMEOUT.as_secs())]
+    ConnectTimeout,
     #[error(transparent)]
     Sql(#[from] sqlx::Error),
-    #[error("the server's answer {0:?} cannot be understood")]
-    Answer(String),
+    #[error("the server returned the unexpected result {0:?}")]
+    UnexpectedResult(String),
 }
 
-/// What a server's log holds: who made it, and where which generation begins in it.
+/// Describes a server's WAL: its database system, where each generation starts, and where it ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct History {
-    /// Made by `initdb`, the same in all copies.
+    /// Assigned by `initdb`; the same in all copies.
     pub(crate) system: i64,
-    /// A primary writes each of its generations before anything else of it.
+    /// A primary records a generation before any other write in it.
     pub(crate) generations: BTreeMap<u64, Lsn>,
     pub(crate) end: Lsn,
 }
 
 impl History {
-    pub(crate) fn position(&self) -> At {
+    pub(crate) fn position(&self) -> WalPosition {
         let generation = self.generations.last_key_value().map_or(0, |(generation, _)| *generation);
-        At { generation, offset: self.end }
+        WalPosition { generation, offset: self.end }
     }
 }
 
@@ -57,11 +57,11 @@ pub(crate) fn options(host: &str, port: u16) -> PgConnectOptions {
 impl Sql {
     pub(crate) async fn connect(options: &PgConnectOptions) -> Result<Self, SqlError> {
         let connecting = PgConnection::connect_with(options);
-        Ok(Self(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| SqlError::Late)??))
+        Ok(Self(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| SqlError::ConnectTimeout)??))
     }
 
     pub(crate) async fn close(self) {
-        let _ = tokio::time::timeout(CONNECT_TIMEOUT, self.0.close()).await; // a courtesy
+        let _ = tokio::time::timeout(CONNECT_TIMEOUT, self.0.close()).await; // best effort
     }
 
     pub(crate) async fn execute(&mut self, sql: impl Into<String>) -> Result<(), SqlError> {
@@ -69,28 +69,28 @@ impl Sql {
         Ok(())
     }
 
-    /// Reads one value, or nothing where there is no row or NULL.
-    pub(crate) async fn text(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
+    /// Returns one value, or `None` for no row or NULL.
+    pub(crate) async fn query_text(&mut self, sql: &str) -> Result<Option<String>, SqlError> {
         let row: Option<Option<String>> =
             sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_optional(&mut self.0).await?;
         Ok(row.flatten())
     }
 
-    pub(crate) async fn truth(&mut self, sql: &str) -> Result<bool, SqlError> {
+    pub(crate) async fn query_bool(&mut self, sql: &str) -> Result<bool, SqlError> {
         Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_one(&mut self.0).await?)
     }
 
-    pub(crate) async fn texts(&mut self, sql: &str) -> Result<Vec<String>, SqlError> {
+    pub(crate) async fn query_texts(&mut self, sql: &str) -> Result<Vec<String>, SqlError> {
         Ok(sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).fetch_all(&mut self.0).await?)
     }
 
     async fn lsn(&mut self, sql: &str) -> Result<Lsn, SqlError> {
-        let text = self.text(sql).await?.unwrap_or_default();
-        text.parse().map_err(|_| SqlError::Answer(text))
+        let text = self.query_text(sql).await?.unwrap_or_default();
+        text.parse().map_err(|_| SqlError::UnexpectedResult(text))
     }
 
     pub(crate) async fn in_recovery(&mut self) -> Result<bool, SqlError> {
-        self.truth("SELECT pg_is_in_recovery()").await
+        self.query_bool("SELECT pg_is_in_recovery()").await
     }
 
     /// The end of what a standby has replayed, or of what a primary has on disk.
@@ -101,23 +101,24 @@ impl Sql {
         .await
     }
 
-    /// Where the oldest log begins that can be sent, as far as files tell.
-    pub(crate) async fn oldest_log(&mut self) -> Result<Lsn, SqlError> {
-        // Names are a timeline, and twice eight digits: the log in steps of 4 GB, and the segment in that.
+    /// Returns the start of the oldest WAL segment on disk.
+    pub(crate) async fn oldest_wal(&mut self) -> Result<Lsn, SqlError> {
+        // A file name has three groups of eight digits: the timeline, the 4 GB range, and the segment within it.
         let oldest = "SELECT min(substr(name, 9)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'";
         let size = "SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'";
-        let (name, size) = (self.text(oldest).await?.unwrap_or_default(), self.text(size).await?.unwrap_or_default());
-        log_begin(&name, &size).ok_or_else(|| SqlError::Answer(name))
+        let (name, size) =
+            (self.query_text(oldest).await?.unwrap_or_default(), self.query_text(size).await?.unwrap_or_default());
+        segment_start(&name, &size).ok_or_else(|| SqlError::UnexpectedResult(name))
     }
 
-    /// Leaves this slot for a standby, makes it if need be, and removes all others with their standbys' connections.
-    pub(crate) async fn serve_only(&mut self, slot: Option<&str>) -> Result<(), SqlError> {
+    /// Creates this slot if necessary, and drops our other slots after disconnecting their standbys.
+    pub(crate) async fn keep_only_slot(&mut self, slot: Option<&str>) -> Result<(), SqlError> {
         let slots = "SELECT slot_name || ' ' || coalesce(active_pid, 0) || ' ' || coalesce(wal_status, 'lost') \
                      FROM pg_replication_slots WHERE slot_type = 'physical' AND starts_with(slot_name, 'flynn_')";
         let mut found = false;
-        for line in self.texts(slots).await? {
+        for line in self.query_texts(slots).await? {
             let parts: Vec<&str> = line.split(' ').collect();
-            let [name, pid, status] = parts[..] else { return Err(SqlError::Answer(line)) };
+            let [name, pid, status] = parts[..] else { return Err(SqlError::UnexpectedResult(line)) };
             if Some(name) == slot && status != "lost" {
                 found = true;
                 continue;
@@ -133,56 +134,57 @@ impl Sql {
         Ok(())
     }
 
-    /// Of a log that grows meanwhile, a part.
+    /// Reads the history. If the WAL grows meanwhile, the result describes a prefix of it.
     pub(crate) async fn history(&mut self) -> Result<History, SqlError> {
-        let generations = self.generations().await?; // before the end: what is read is in the log before it
-        let system = self.text("SELECT system_identifier::text FROM pg_control_system()").await?.unwrap_or_default();
-        let system = system.parse().map_err(|_| SqlError::Answer(system))?;
+        let generations = self.generations().await?; // read first, so that they all start before `end`
+        let system =
+            self.query_text("SELECT system_identifier::text FROM pg_control_system()").await?.unwrap_or_default();
+        let system = system.parse().map_err(|_| SqlError::UnexpectedResult(system))?;
         Ok(History { system, generations, end: self.end().await? })
     }
 
-    pub(crate) async fn position(&mut self) -> Result<At, SqlError> {
+    pub(crate) async fn position(&mut self) -> Result<WalPosition, SqlError> {
         let generations = self.generations().await?;
         Ok(History { system: 0, generations, end: self.end().await? }.position())
     }
 
-    /// The generations that the log has, each with its begin.
+    /// Returns the generations in the WAL, each with its start position.
     ///
-    /// They are names of replication origins: the one shared catalog that is in the log, that anybody may fill with
-    /// short texts, and that no dump holds. A table would come back with another cluster's generations by a restore.
+    /// They are stored as names of replication origins: the only shared catalog that is replicated, accepts arbitrary
+    /// short strings, and is not part of dumps. With a table, a restore would bring in another cluster's generations.
     async fn generations(&mut self) -> Result<BTreeMap<u64, Lsn>, SqlError> {
-        let sql = format!("SELECT roname FROM pg_replication_origin WHERE starts_with(roname, '{GENERATION}')");
-        let names = self.texts(&sql).await?;
-        names.iter().map(|name| generation(name).ok_or_else(|| SqlError::Answer(name.clone()))).collect()
+        let sql = format!("SELECT roname FROM pg_replication_origin WHERE starts_with(roname, '{GENERATION_PREFIX}')");
+        let names = self.query_texts(&sql).await?;
+        names.iter().map(|name| generation(name).ok_or_else(|| SqlError::UnexpectedResult(name.clone()))).collect()
     }
 
-    /// Writes into the log that a generation begins, if it is not there.
-    pub(crate) async fn begin_generation(&mut self, number: u64, begin: Lsn) -> Result<(), SqlError> {
-        let known = self.generations().await?;
-        if !known.contains_key(&number) {
-            self.execute(format!("SELECT pg_replication_origin_create('{GENERATION}{number}:{begin}')")).await?;
+    /// Records the start of a generation, unless it is already recorded.
+    pub(crate) async fn record_generation(&mut self, number: u64, start: Lsn) -> Result<(), SqlError> {
+        let recorded = self.generations().await?;
+        if !recorded.contains_key(&number) {
+            self.execute(format!("SELECT pg_replication_origin_create('{GENERATION_PREFIX}{number}:{start}')")).await?;
         }
-        for (old, begin) in known.iter().rev().skip(KEPT_GENERATIONS) {
-            self.execute(format!("SELECT pg_replication_origin_drop('{GENERATION}{old}:{begin}')")).await?;
+        for (old, start) in recorded.iter().rev().skip(MAX_GENERATIONS) {
+            self.execute(format!("SELECT pg_replication_origin_drop('{GENERATION_PREFIX}{old}:{start}')")).await?;
         }
         Ok(())
     }
 
-    /// A text as a literal of SQL.
-    pub(crate) async fn literal(&mut self, text: &str) -> Result<String, SqlError> {
+    /// Quotes text as an SQL literal.
+    pub(crate) async fn quote_literal(&mut self, text: &str) -> Result<String, SqlError> {
         Ok(sqlx::query_scalar("SELECT quote_literal($1)").bind(text).fetch_one(&mut self.0).await?)
     }
 }
 
-fn log_begin(name: &str, segment_size: &str) -> Option<Lsn> {
+fn segment_start(name: &str, segment_size: &str) -> Option<Lsn> {
     let part = |range| u64::from_str_radix(name.get(range)?, 16).ok();
     let (step, segment) = (part(0..8)?, part(8..16)?);
     Some(Lsn((step << 32).checked_add(segment.checked_mul(segment_size.parse().ok()?)?)?))
 }
 
 fn generation(name: &str) -> Option<(u64, Lsn)> {
-    let (number, begin) = name.strip_prefix(GENERATION)?.split_once(':')?;
-    Some((number.parse().ok()?, begin.parse().ok()?))
+    let (number, start) = name.strip_prefix(GENERATION_PREFIX)?.split_once(':')?;
+    Some((number.parse().ok()?, start.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -190,21 +192,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_log_files_tell_where_they_begin() {
-        assert_eq!(log_begin("0000000A00000003", "16777216"), Some(Lsn(0xA_0300_0000)));
+    fn a_segment_name_gives_its_start_position() {
+        assert_eq!(segment_start("0000000A00000003", "16777216"), Some(Lsn(0xA_0300_0000)));
         for (name, size) in [("", "16777216"), ("0000000A", "16777216"), ("0000000A00000003", "")] {
-            assert_eq!(log_begin(name, size), None, "{name} {size}");
+            assert_eq!(segment_start(name, size), None, "{name} {size}");
         }
     }
 
     #[test]
-    fn generations_are_names_with_their_begin() {
+    fn origin_names_hold_a_generation_and_its_start() {
         assert_eq!(generation("flynn:7:0/3000060"), Some((7, Lsn(0x300_0060))));
         for wrong in ["flynn:7", "flynn:x:0/0", "flynn:7:0", "pg:7:0/0"] {
             assert_eq!(generation(wrong), None, "{wrong}");
         }
         let history = History { system: 1, generations: [(2, Lsn(5)), (9, Lsn(7))].into(), end: Lsn(8) };
-        assert_eq!(history.position(), At { generation: 9, offset: Lsn(8) });
-        assert_eq!(History::default().position(), At::default());
+        assert_eq!(history.position(), WalPosition { generation: 9, offset: Lsn(8) });
+        assert_eq!(History::default().position(), WalPosition::default());
     }
 }

@@ -6,7 +6,7 @@ use flynn_types::sirenia::Tunables;
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    /// A whole number between both.
+    /// An integer in this inclusive range.
     Number(u64, u64),
     /// A number with one of these units.
     Quantity(&'static [&'static str]),
@@ -16,10 +16,10 @@ enum Kind {
 const MEMORY: Kind = Kind::Quantity(&["kB", "MB", "GB"]);
 const TIME: Kind = Kind::Quantity(&["ms", "s", "min", "h"]);
 
-/// What may be changed: name, default, and what is a value for it.
+/// The settings that operators may change: name, default and type.
 ///
 /// The defaults are for a server that shares a small machine with everything else.
-const KNOWN: &[(&str, &str, Kind)] = &[
+const TUNABLES: &[(&str, &str, Kind)] = &[
     ("max_connections", "400", Kind::Number(20, 10_000)),
     ("shared_buffers", "32MB", MEMORY),
     ("work_mem", "4MB", MEMORY),
@@ -28,37 +28,37 @@ const KNOWN: &[(&str, &str, Kind)] = &[
     ("temp_buffers", "8MB", MEMORY),
     ("max_wal_size", "1GB", MEMORY),
     ("min_wal_size", "80MB", MEMORY),
-    // How far a standby may be behind, or away, before it has to copy everything again.
+    // How much WAL a lagging or disconnected standby may miss before it needs a full copy.
     ("wal_keep_size", "1024MB", MEMORY),
     ("max_slot_wal_keep_size", "4096MB", MEMORY),
     ("checkpoint_timeout", "5min", TIME),
     ("statement_timeout", "0s", TIME),
     ("idle_in_transaction_session_timeout", "0s", TIME),
-    // Every connection in the log is too much for clusters in which apps connect all the time.
+    // Logging every connection is too noisy when apps connect frequently.
     ("log_connections", "off", Kind::Switch),
     ("log_disconnections", "off", Kind::Switch),
     ("log_min_duration_statement", "1h", TIME),
 ];
 
-/// What is in force when nobody changed anything.
 pub(crate) fn defaults() -> Tunables {
-    let data = KNOWN.iter().map(|(name, default, _)| ((*name).to_owned(), (*default).to_owned())).collect();
+    let data = TUNABLES.iter().map(|(name, default, _)| ((*name).to_owned(), (*default).to_owned())).collect();
     Tunables { data, version: 0 }
 }
 
-/// Names and values for the server. A value that it would refuse, and with it all its settings, is passed over.
-pub(crate) fn effective(wanted: &BTreeMap<String, String>) -> impl Iterator<Item = (&'static str, &str)> {
-    KNOWN.iter().map(|(name, default, kind)| {
-        let wanted = wanted.get(*name).map(String::as_str).filter(|value| kind.accepts(value));
-        (*name, wanted.unwrap_or(default))
+/// Returns the values to configure. An invalid value falls back to the default, because the server would reject the
+/// whole file.
+pub(crate) fn effective(desired: &BTreeMap<String, String>) -> impl Iterator<Item = (&'static str, &str)> {
+    TUNABLES.iter().map(|(name, default, kind)| {
+        let desired = desired.get(*name).map(String::as_str).filter(|value| kind.accepts(value));
+        (*name, desired.unwrap_or(default))
     })
 }
 
-/// The wanted settings that [`effective`] passes over.
-pub(crate) fn refused(wanted: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
-    wanted.iter().filter_map(|(name, value)| {
-        let known = KNOWN.iter().find(|(known, ..)| known == name);
-        let accepted = known.is_some_and(|(_, _, kind)| kind.accepts(value));
+/// Returns the desired settings that [`effective`] ignores.
+pub(crate) fn invalid(desired: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+    desired.iter().filter_map(|(name, value)| {
+        let tunable = TUNABLES.iter().find(|(tunable, ..)| tunable == name);
+        let accepted = tunable.is_some_and(|(_, _, kind)| kind.accepts(value));
         (!accepted).then_some((name.as_str(), value.as_str()))
     })
 }
@@ -66,7 +66,7 @@ pub(crate) fn refused(wanted: &BTreeMap<String, String>) -> impl Iterator<Item =
 impl Kind {
     fn accepts(self, value: &str) -> bool {
         match self {
-            Self::Number(least, most) => value.parse().is_ok_and(|number: u64| (least..=most).contains(&number)),
+            Self::Number(min, max) => value.parse().is_ok_and(|number: u64| (min..=max).contains(&number)),
             Self::Quantity(units) => {
                 let digits = value.find(|c: char| !c.is_ascii_digit()).unwrap_or(value.len());
                 // Ten digits of the largest unit overflow the server's numbers.
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn defaults_are_values_and_others_are_checked() {
         let defaults = defaults().data;
-        assert_eq!(refused(&defaults).count(), 0);
+        assert_eq!(invalid(&defaults).count(), 0);
         assert_eq!(effective(&BTreeMap::new()).count(), defaults.len());
         let wrong = [
             ("max_connections", "5"),
@@ -97,9 +97,12 @@ mod tests {
             ("fsync", "off"),
         ];
         for (name, value) in wrong {
-            let wanted = [(name.to_owned(), value.to_owned())].into();
-            assert_eq!(refused(&wanted).collect::<Vec<_>>(), [(name, value)]);
-            assert!(effective(&wanted).all(|(known, text)| known != name || text == defaults[name]), "{name}={value}");
+            let desired = [(name.to_owned(), value.to_owned())].into();
+            assert_eq!(invalid(&desired).collect::<Vec<_>>(), [(name, value)]);
+            assert!(
+                effective(&desired).all(|(tunable, text)| tunable != name || text == defaults[name]),
+                "{name}={value}"
+            );
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Answers per second of our server and of `dnsmasq` for the same record: the same client asks both in turn.
+//! Measures responses per second of our server and of `dnsmasq`. One client queries both in turn for the same record.
 //!
 //! `cargo run --release -p flynn-dns --example bench_dns [rounds] [seconds per round]`
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "an example reports to whoever runs it")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "an example prints its results")]
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use flynn_dns::{Directory, DnsConfig, DnsServer, Instance, ServiceView};
 
-/// Queries under way at once.
-const WINDOW: usize = 64;
+/// Maximum number of queries in flight.
+const MAX_IN_FLIGHT: usize = 64;
 
 struct OneService(ServiceView);
 
@@ -33,7 +33,8 @@ fn main() {
     let seconds: f64 = args.next().and_then(|text| text.parse().ok()).unwrap_or(2.0);
     let (ours, theirs) = (free_port(), free_port());
     let exe = std::env::current_exe().expect("path of this program");
-    let _ours = Guard(Command::new(exe).args(["serve", &ours.port().to_string()]).spawn().expect("start our server"));
+    let _ours =
+        KillOnDrop(Command::new(exe).args(["serve", &ours.port().to_string()]).spawn().expect("start our server"));
     let dnsmasq = Command::new("dnsmasq")
         .args(["--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces"])
         .args(["--listen-address=127.0.0.1", "--host-record=web.discoverd,10.0.0.1", "--user=root", "--pid-file"])
@@ -41,7 +42,7 @@ fn main() {
         .stderr(Stdio::null())
         .spawn();
     let _theirs = match dnsmasq {
-        Ok(child) => Guard(child),
+        Ok(child) => KillOnDrop(child),
         Err(err) => return eprintln!("start dnsmasq: {err}: install the package dnsmasq-base"),
     };
     let mut results: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
@@ -50,11 +51,15 @@ fn main() {
             results.entry(name).or_default().push(measure(addr, Duration::from_secs_f64(seconds)));
         }
     }
-    println!("answers per second, {rounds} rounds of {seconds} s, {WINDOW} queries under way: median (least to most)");
+    println!(
+        "answers per second, {rounds} rounds of {seconds} s, {MAX_IN_FLIGHT} queries under way: median (least to most)"
+    );
     for (name, mut rates) in results {
         rates.sort_by(f64::total_cmp);
-        let (least, median, most) = (rates[0], rates[rates.len() / 2], rates[rates.len() - 1]);
-        println!("{name:<10} {median:>9.0}  ({least:.0} to {most:.0})");
+        let min = rates[0];
+        let median = rates[rates.len() / 2];
+        let max = rates[rates.len() - 1];
+        println!("{name:<10} {median:>9.0}  ({min:.0} to {max:.0})");
     }
 }
 
@@ -77,24 +82,24 @@ fn measure(addr: SocketAddr, time: Duration) -> f64 {
     query.extend_from_slice(b"\x03web\x09discoverd\0\0\x01\0\x01");
     let mut buffer = [0; 1500];
     let mut id = 0u16;
-    let mut ask = || {
+    let mut send_query = || {
         id = id.wrapping_add(1);
         query[..2].copy_from_slice(&id.to_be_bytes());
         let _ = socket.send(&query); // refused while the server starts
     };
-    let (mut answers, mut begin) = (0u64, None::<Instant>);
+    let (mut responses, mut started) = (0u64, None::<Instant>);
     loop {
         match socket.recv(&mut buffer) {
             Ok(len) => {
                 assert_eq!(&buffer[len - 4..len], [10, 0, 0, 1], "the answer is the address");
-                answers += 1;
-                ask();
+                responses += 1;
+                send_query();
             }
-            Err(_) => (0..WINDOW).for_each(|_| ask()), // at the start, and after a loss
+            Err(_) => (0..MAX_IN_FLIGHT).for_each(|_| send_query()), // at the start, and after a loss
         }
-        let begin = *begin.get_or_insert_with(Instant::now);
-        if begin.elapsed() >= time {
-            return answers as f64 / begin.elapsed().as_secs_f64();
+        let started = *started.get_or_insert_with(Instant::now);
+        if started.elapsed() >= time {
+            return responses as f64 / started.elapsed().as_secs_f64();
         }
     }
 }
@@ -103,10 +108,10 @@ fn free_port() -> SocketAddr {
     UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|socket| socket.local_addr()).expect("free port")
 }
 
-/// Ends its process when dropped.
-struct Guard(Child);
+/// Kills its process when dropped.
+struct KillOnDrop(Child);
 
-impl Drop for Guard {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();

@@ -1,22 +1,22 @@
-//! What the server needs to know of the registry.
+//! The server's view of the service registry.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The registry as DNS sees it. Called for every query on the thread that answers: it must not block, and a view should
-/// be made when the service changes, not when it is asked for.
+/// The service registry as DNS sees it. It is called for every query on the serving thread, so it must not block. Build
+/// a view when the service changes, not on lookup.
 pub trait Directory: Send + Sync + 'static {
-    /// The service of this name (lower case); `None` when there is none.
+    /// Returns the service with this lower-case name, if it exists.
     fn service(&self, name: &str) -> Option<ServiceView>;
 
-    /// Whether a service that is not found does not exist. False while nothing was heard of the cluster yet: then the
-    /// answer is SERVFAIL, which resolvers do not remember, instead of NXDOMAIN.
+    /// Whether a service that is not found is certain not to exist. False until the first data from the cluster
+    /// arrives. Until then the response is SERVFAIL, which resolvers do not cache, instead of NXDOMAIN.
     fn is_complete(&self) -> bool {
         true
     }
 }
 
-/// A service at one moment.
+/// A snapshot of a service.
 #[derive(Clone, Debug)]
 pub struct ServiceView {
     pub instances: Arc<[Instance]>,

@@ -1,7 +1,7 @@
-//! Names outside the zone: asked of the upstream resolvers, with fail-over and a small cache.
+//! Forwards queries for names outside the zone to the upstream resolvers, with failover and a small cache.
 
 mod cache;
-mod exchange;
+mod upstream;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use self::cache::{Cache, Key};
 use crate::wire::{Query, Response, rcode, scan};
 use crate::zone::Transport;
 
-/// Queries that wait for upstreams at once; more are answered with SERVFAIL.
-const CONCURRENCY: usize = 1024;
+/// Maximum number of queries that wait for upstreams. Further queries get SERVFAIL.
+const MAX_CONCURRENT_QUERIES: usize = 1024;
 /// How long one upstream may take.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Silence after which the next upstream is asked, too.
+/// If no response arrives within this delay, the next upstream is queried as well.
 const STAGGER_DELAY: Duration = Duration::from_millis(500);
-/// How long an upstream that answered in another's place is asked first.
+/// How long the upstream that responded last is queried first.
 const PREFERENCE_TTL: Duration = Duration::from_secs(30);
 
 pub(crate) struct Forwarder {
@@ -47,14 +47,14 @@ impl Forwarder {
         Self {
             upstreams: Mutex::new(Upstreams { addresses: Arc::new([]), preferred: None }),
             own,
-            permits: Semaphore::new(CONCURRENCY),
+            permits: Semaphore::new(MAX_CONCURRENT_QUERIES),
             cache: Mutex::default(),
             failures: AtomicU64::new(0),
             hits: AtomicU64::new(0),
         }
     }
 
-    /// Replaces the upstreams. Our own addresses are left out: they would be asked in a circle.
+    /// Replaces the upstreams. Skips our own addresses, which would cause a forwarding loop.
     pub(crate) fn set_upstreams(&self, addresses: Vec<SocketAddr>) {
         let is_own = |address: &SocketAddr| {
             self.own.iter().any(|own| {
@@ -62,18 +62,18 @@ impl Forwarder {
                 own.port() == address.port() && (own.ip() == address.ip() || reaches_wildcard)
             })
         };
-        let mut kept: Vec<SocketAddr> = Vec::with_capacity(addresses.len());
+        let mut usable: Vec<SocketAddr> = Vec::with_capacity(addresses.len());
         for address in addresses {
             if is_own(&address) {
                 tracing::warn!(%address, "not forwarding DNS queries to ourselves");
-            } else if !kept.contains(&address) {
-                kept.push(address);
+            } else if !usable.contains(&address) {
+                usable.push(address);
             }
         }
         let mut upstreams = self.upstreams.lock();
-        if *upstreams.addresses != *kept {
-            tracing::info!(upstreams = ?kept, "forwarding other DNS names");
-            *upstreams = Upstreams { addresses: kept.into(), preferred: None };
+        if *upstreams.addresses != *usable {
+            tracing::info!(upstreams = ?usable, "forwarding other DNS names");
+            *upstreams = Upstreams { addresses: usable.into(), preferred: None };
         }
     }
 
@@ -85,52 +85,59 @@ impl Forwarder {
         !self.upstreams.lock().addresses.is_empty()
     }
 
-    /// Answers from the cache at once; `false` when it knows nothing.
-    pub(crate) fn cached(&self, query: &Query<'_>, transport: Transport, limit: usize, out: &mut Vec<u8>) -> bool {
+    /// Writes a cached response to `out`. Returns `false` on a cache miss.
+    pub(crate) fn write_cached(
+        &self,
+        query: &Query<'_>,
+        transport: Transport,
+        limit: usize,
+        out: &mut Vec<u8>,
+    ) -> bool {
         let Some(key) = Key::of(query, transport) else { return false };
-        let found = self.cache.lock().find(&key, query, limit, Instant::now(), out);
-        if found {
+        let is_hit = self.cache.lock().find(&key, query, limit, Instant::now(), out);
+        if is_hit {
             self.hits.fetch_add(1, Ordering::Relaxed);
         }
-        found
+        is_hit
     }
 
-    /// Asks the upstreams. An error is the code to answer with.
-    pub(crate) async fn ask(&self, query: &Query<'_>, transport: Transport, limit: usize) -> Result<Vec<u8>, u8> {
-        let _permit = self.permits.try_acquire().map_err(|_| self.failed())?;
+    /// Queries the upstreams. The error is the response code for the client.
+    pub(crate) async fn forward(&self, query: &Query<'_>, transport: Transport, limit: usize) -> Result<Vec<u8>, u8> {
+        let _permit = self.permits.try_acquire().map_err(|_| self.count_failure())?;
         let order = self.order();
-        let (mut waiting, mut rest) = (FuturesUnordered::new(), order.iter());
+        let mut in_flight = FuturesUnordered::new();
+        let mut rest = order.iter();
         let mut refusal = None;
         let mut next_at = Instant::now();
         loop {
             let event = tokio::select! {
-                Some(answered) = waiting.next() => Some(answered),
+                Some(result) = in_flight.next() => Some(result),
                 () = sleep_until(next_at), if rest.len() > 0 => None,
                 else => break,
             };
             match event {
                 None => {
                     if let Some(upstream) = rest.next() {
-                        let exchange = exchange::ask(*upstream, query.packet, query.question_end, transport);
-                        waiting.push(async move { (*upstream, timeout(UPSTREAM_TIMEOUT, exchange).await) });
+                        let exchange = upstream::query(*upstream, query.packet, query.question_end, transport);
+                        in_flight.push(async move { (*upstream, timeout(UPSTREAM_TIMEOUT, exchange).await) });
                     }
                     next_at = Instant::now() + STAGGER_DELAY;
                 }
                 Some((upstream, Ok(Ok((packet, response))))) => {
                     if matches!(response.code, rcode::SERVFAIL | rcode::REFUSED) {
-                        // Another one may know better; if none does, this is the answer.
+                        // Try the other upstreams, and return this response only if they all fail.
                         refusal.get_or_insert(packet);
                         next_at = Instant::now();
                         continue;
                     }
                     self.prefer(upstream);
-                    self.remember(query, transport, &packet, response);
+                    self.cache_response(query, transport, &packet, response);
                     return Ok(packet);
                 }
                 Some((upstream, failure)) => {
                     match failure {
                         Ok(Err(err)) => tracing::debug!(%upstream, %err, "DNS upstream failed"),
-                        _ => tracing::debug!(%upstream, "DNS upstream is silent"),
+                        _ => tracing::debug!(%upstream, "DNS upstream timed out"),
                     }
                     next_at = Instant::now();
                 }
@@ -145,15 +152,15 @@ impl Forwarder {
         {
             return Ok(packet);
         }
-        Err(self.failed())
+        Err(self.count_failure())
     }
 
-    fn failed(&self) -> u8 {
+    fn count_failure(&self) -> u8 {
         self.failures.fetch_add(1, Ordering::Relaxed);
         rcode::SERVFAIL
     }
 
-    /// The upstreams in configured order, but first the one that lately answered in place of another.
+    /// Returns the upstreams in configured order, with the preferred one moved to the front.
     fn order(&self) -> Vec<SocketAddr> {
         let upstreams = self.upstreams.lock();
         let mut order = upstreams.addresses.to_vec();
@@ -176,15 +183,15 @@ impl Forwarder {
         }
     }
 
-    fn remember(&self, query: &Query<'_>, transport: Transport, packet: &[u8], response: Response) {
+    fn cache_response(&self, query: &Query<'_>, transport: Transport, packet: &[u8], response: Response) {
         if let Some(key) = Key::of(query, transport) {
             self.cache.lock().insert(key, packet, response, Instant::now());
         }
     }
 }
 
-/// The response if it answers exactly this question.
-fn matching(query: &[u8], question_end: usize, packet: &[u8]) -> Option<Response> {
+/// Parses `packet` if it is the response to exactly this query.
+fn parse_response_to(query: &[u8], question_end: usize, packet: &[u8]) -> Option<Response> {
     let same_id = packet.get(..2)? == query.get(..2)?;
     let question = |bytes: &[u8]| bytes.get(super::wire::HEADER_LEN..question_end).map(<[u8]>::to_ascii_lowercase);
     if !same_id || question(packet)? != question(query)? {

@@ -1,4 +1,4 @@
-//! The fuzzer's door: a packet is answered as the sockets' loops do, from a registry with one service.
+//! The fuzzer's entry point. Handles a packet as the socket loops do, against a registry with one service.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::directory::{Directory, Instance, ServiceView};
 use crate::forward::Forwarder;
 use crate::server::{Reply, Shared};
-use crate::wire::EDNS_LEN;
+use crate::wire::MAX_EDNS_LEN;
 use crate::zone::{Scratch, Transport};
 
 struct OneService(ServiceView);
@@ -32,10 +32,11 @@ fn server() -> Shared {
     Shared::new("discoverd", Arc::new(OneService(view)), Forwarder::new(own.into_iter().collect()))
 }
 
-/// Panics when the answer breaks a promise of the protocol.
+/// Panics if the response violates the protocol.
 pub fn fuzz_query(packet: &[u8]) {
     SERVER.with_borrow_mut(|(shared, scratch)| {
-        for (transport, limit) in [(Transport::Udp, usize::from(EDNS_LEN)), (Transport::Tcp, usize::from(u16::MAX))] {
+        for (transport, limit) in [(Transport::Udp, usize::from(MAX_EDNS_LEN)), (Transport::Tcp, usize::from(u16::MAX))]
+        {
             let mut out = Vec::new();
             if shared.reply(packet, transport, scratch, &mut out) == Reply::Ready {
                 assert!(out.len() <= limit, "{} bytes", out.len());

@@ -1,18 +1,18 @@
-//! Answers DNS for discoverd names and forwards the rest.
+//! Resolves discoverd names and forwards all other DNS queries.
 //!
 //! ```text
 //!  UDP, TCP 53 ──► wire (parse) ──┬─ name in the zone ──► zone ◄── Directory (the registry's view)
 //!                                 └─ any other ──► forward ──► upstream resolvers, small cache
 //! ```
 //!
-//! [`DnsServer`] is the entry point; a [`Directory`] tells it the services. [`resolv_conf`] finds the host's resolvers.
+//! [`DnsServer`] is the entry point; it looks services up in a [`Directory`]. [`resolv_conf`] finds the host's
+//! resolvers.
 //!
-//! The codec is our own: a discovery answer is the query's bytes plus records that point into them, so the spelling of
-//! the query comes back exactly, and a local answer allocates nothing.
+//! The codec is our own. A response for a discoverd name consists of the query's bytes plus records that point into
+//! them, which preserves the query's letter case and needs no allocation.
 //!
-//! **Invariant:** an answer about a discoverd name never leaves the process to be made, and never waits.
-//! **Invariant:** parsing never panics and never indexes beyond what it checked; `wire` and `zone` are pure but for the
-//! shuffle.
+//! **Invariant:** a discoverd name is resolved inside the process, without waiting.
+//! **Invariant:** parsing never panics and checks every index; `wire` and `zone` are pure except for the shuffle.
 //! **Invariant:** the server never forwards to an address that it listens on.
 
 #![forbid(unsafe_code)]

@@ -6,28 +6,28 @@ use std::path::Path;
 
 /// Where the host's resolvers are configured.
 pub const PATH: &str = "/etc/resolv.conf";
-/// Where systemd-resolved names the resolvers behind its own address on the loopback interface.
-const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
+/// Lists the resolvers behind systemd-resolved's stub on the loopback interface.
+const SYSTEMD_RESOLVED_PATH: &str = "/run/systemd/resolve/resolv.conf";
 const PORT: u16 = 53;
 
-/// The name servers of `/etc/resolv.conf` without those at `own` addresses. When it names only systemd-resolved's stub,
-/// those behind the stub. An unreadable file names none.
+/// Returns the name servers in `/etc/resolv.conf`, except those at `own` addresses. If the file lists only
+/// systemd-resolved's stub, returns the servers behind the stub. An unreadable file counts as empty.
 pub fn upstreams(own: &[IpAddr]) -> Vec<SocketAddr> {
     let read = |path: &str| std::fs::read_to_string(Path::new(path)).unwrap_or_default();
-    let found = name_servers(&read(PATH), own);
-    if found.iter().all(|address| address.ip().is_loopback()) {
-        let behind = name_servers(&read(BEHIND_STUB), own);
-        if !behind.is_empty() {
-            return behind;
+    let servers = name_servers(&read(PATH), own);
+    if servers.iter().all(|address| address.ip().is_loopback()) {
+        let behind_stub = name_servers(&read(SYSTEMD_RESOLVED_PATH), own);
+        if !behind_stub.is_empty() {
+            return behind_stub;
         }
     }
-    found
+    servers
 }
 
-/// The `nameserver` lines of a file in the format of resolv.conf(5), in order, each once. Lines that are none are
-/// passed over. IPv6 zones are not supported.
+/// Parses the `nameserver` lines of a resolv.conf(5) file, in order and without duplicates. Skips invalid lines. IPv6
+/// zones are not supported.
 pub fn name_servers(text: &str, own: &[IpAddr]) -> Vec<SocketAddr> {
-    let mut found = Vec::new();
+    let mut servers = Vec::new();
     for line in text.lines() {
         let mut words = line.split_whitespace();
         if words.next() != Some("nameserver") {
@@ -35,11 +35,11 @@ pub fn name_servers(text: &str, own: &[IpAddr]) -> Vec<SocketAddr> {
         }
         let Some(ip) = words.next().and_then(|word| word.parse::<IpAddr>().ok()) else { continue };
         let address = SocketAddr::new(ip, PORT);
-        if !ip.is_unspecified() && !own.contains(&ip) && !found.contains(&address) {
-            found.push(address);
+        if !ip.is_unspecified() && !own.contains(&ip) && !servers.contains(&address) {
+            servers.push(address);
         }
     }
-    found
+    servers
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,9 +49,9 @@ pub struct UnresolvableUpstream {
     pub err: io::Error,
 }
 
-/// Upstreams as an operator names them: addresses or host names, with or without a port.
+/// Resolves upstreams that an operator configured: addresses or host names, with or without a port.
 pub async fn resolve(entries: &[String]) -> Result<Vec<SocketAddr>, UnresolvableUpstream> {
-    let mut found = Vec::new();
+    let mut servers = Vec::new();
     for entry in entries.iter().map(|entry| entry.trim()).filter(|entry| !entry.is_empty()) {
         let error = |err| UnresolvableUpstream { entry: entry.to_owned(), err };
         let bare = entry.trim_start_matches('[').trim_end_matches(']');
@@ -62,9 +62,9 @@ pub async fn resolve(entries: &[String]) -> Result<Vec<SocketAddr>, Unresolvable
             let mut addresses = tokio::net::lookup_host(with_port).await.map_err(error)?;
             addresses.next().ok_or_else(|| error(io::Error::from(io::ErrorKind::NotFound)))?
         };
-        found.push(address);
+        servers.push(address);
     }
-    Ok(found)
+    Ok(servers)
 }
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resolvers_are_read_without_our_own_and_without_nonsense() {
+    fn own_addresses_and_invalid_lines_are_skipped() {
         let text = "# generated\nsearch a b\nnameserver 10.0.0.1\n nameserver  10.0.0.2 # second\nnameserver\n\
                     nameserver nonsense\nnameserver 100.100.1.1\nnameserver 10.0.0.1\nnameserver ::1\nnameserver 0.0.0.0\n";
         let own = ["100.100.1.1".parse().unwrap()];

@@ -13,23 +13,25 @@ use tokio_util::task::TaskTracker;
 
 use crate::directory::Directory;
 use crate::forward::Forwarder;
-use crate::wire::{Answer, CLASS_ANY, CLASS_IN, EDNS_LEN, Invalid, Query, UDP_LEN, error_reply, rcode};
+use crate::wire::{
+    CLASS_ANY, CLASS_IN, InvalidQuery, MAX_EDNS_LEN, MAX_UDP_LEN, Query, ResponseWriter, error_reply, rcode,
+};
 use crate::zone::{Scratch, Transport, Zone};
 use crate::{tcp, udp};
 
-/// Receive buffer of the UDP socket in bytes: a burst of thousands of queries while the loop is busy.
+/// Receive buffer of the UDP socket in bytes. It holds a burst of thousands of queries while the loop is busy.
 const RECEIVE_BUFFER: usize = 1 << 20;
-/// How long queries that were taken may go on when the server ends.
+/// How long queries in flight may take to finish during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Ports tried until one is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 20;
 
-/// Where to listen and whom to ask.
+/// Listen addresses and upstream resolvers.
 #[derive(Debug)]
 pub struct DnsConfig {
     /// Addresses to bind, for UDP and TCP; others may bind the same ones at the same time (`SO_REUSEPORT`).
     pub listen: Vec<SocketAddr>,
-    /// Sockets that are already bound, as passed over by a predecessor.
+    /// Bound sockets inherited from a predecessor process.
     pub udp: Vec<UdpSocket>,
     pub tcp: Vec<TcpListener>,
     /// Resolvers for names outside the zone, in order of preference. Own addresses are left out.
@@ -59,7 +61,7 @@ pub enum DnsError {
         #[source]
         err: io::Error,
     },
-    #[error("use a DNS socket that was passed over")]
+    #[error("adopt an inherited DNS socket")]
     Adopt(#[source] io::Error),
 }
 
@@ -73,33 +75,33 @@ pub struct Sockets {
 /// Counters since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// Answers about discoverd names.
-    pub answered: u64,
-    /// Queries for other names, those answered from the cache included.
+    /// Queries that were handled locally, mainly for discoverd names.
+    pub local: u64,
+    /// Queries for other names, including cache hits.
     pub forwarded: u64,
     pub cached: u64,
-    /// Forwarded queries that no upstream answered.
+    /// Forwarded queries that no upstream responded to.
     pub failed: u64,
-    /// Packets that were no proper query.
+    /// Packets that were not valid queries.
     pub malformed: u64,
 }
 
-/// A running DNS server. Ends when dropped.
+/// A running DNS server. Stops when dropped.
 pub struct DnsServer {
     shared: Arc<Shared>,
     udp: Vec<Arc<UdpSocket>>,
     tcp: Vec<Arc<tokio::net::TcpListener>>,
-    ends: Ends,
+    shutdown: Shutdown,
     tasks: TaskTracker,
 }
 
-/// How the server's tasks are ended.
+/// The two phases of shutting down the server's tasks.
 #[derive(Clone, Default)]
-pub(crate) struct Ends {
-    /// No new queries are taken.
+pub(crate) struct Shutdown {
+    /// Stops accepting queries.
     pub(crate) stop: CancellationToken,
-    /// Whatever still runs is given up.
-    pub(crate) cut: CancellationToken,
+    /// Aborts the queries still in flight.
+    pub(crate) abort: CancellationToken,
 }
 
 impl std::fmt::Debug for DnsServer {
@@ -124,22 +126,23 @@ impl DnsServer {
         let forwarder = Forwarder::new(own);
         forwarder.set_upstreams(config.upstreams);
         let shared = Arc::new(Shared::new(&config.domain, directory, forwarder));
-        let (ends, tasks) = (Ends::default(), TaskTracker::new());
+        let shutdown = Shutdown::default();
+        let tasks = TaskTracker::new();
         for socket in &udp {
-            tasks.spawn(udp::serve(Arc::clone(&shared), Arc::clone(socket), tasks.clone(), ends.clone()));
+            tasks.spawn(udp::serve(Arc::clone(&shared), Arc::clone(socket), tasks.clone(), shutdown.clone()));
         }
         for listener in &tcp {
-            tasks.spawn(tcp::serve(Arc::clone(&shared), Arc::clone(listener), tasks.clone(), ends.clone()));
+            tasks.spawn(tcp::serve(Arc::clone(&shared), Arc::clone(listener), tasks.clone(), shutdown.clone()));
         }
-        Ok(Self { shared, udp, tcp, ends, tasks })
+        Ok(Self { shared, udp, tcp, shutdown, tasks })
     }
 
-    /// Where UDP is answered.
+    /// Returns the addresses of the UDP sockets.
     pub fn local_addrs(&self) -> Vec<SocketAddr> {
         self.udp.iter().filter_map(|socket| socket.local_addr().ok()).collect()
     }
 
-    /// Duplicates of all sockets. Until this server is shut down, both servers answer.
+    /// Duplicates all sockets for a successor. Both servers handle queries until this one shuts down.
     pub fn sockets(&self) -> io::Result<Sockets> {
         Ok(Sockets {
             udp: self.udp.iter().map(|socket| socket.as_fd().try_clone_to_owned()).collect::<io::Result<_>>()?,
@@ -160,7 +163,7 @@ impl DnsServer {
     pub fn statistics(&self) -> Statistics {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Statistics {
-            answered: count(&self.shared.answered),
+            local: count(&self.shared.local),
             forwarded: count(&self.shared.forwarded),
             cached: count(&self.shared.forwarder.hits),
             failed: count(&self.shared.forwarder.failures),
@@ -168,13 +171,13 @@ impl DnsServer {
         }
     }
 
-    /// Takes no more queries; those that were taken get their answers, within two seconds. Queries that arrive from now
-    /// on wait in the sockets for whoever else has them.
+    /// Stops accepting queries and waits up to two seconds for those in flight. New queries stay queued in the sockets
+    /// for a successor.
     pub async fn shutdown(self) {
-        self.ends.stop.cancel();
+        self.shutdown.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, self.tasks.wait()).await.is_err() {
-            self.ends.cut.cancel();
+            self.shutdown.abort.cancel();
             self.tasks.wait().await;
         }
     }
@@ -182,12 +185,12 @@ impl DnsServer {
 
 impl Drop for DnsServer {
     fn drop(&mut self) {
-        self.ends.stop.cancel();
-        self.ends.cut.cancel();
+        self.shutdown.stop.cancel();
+        self.shutdown.abort.cancel();
     }
 }
 
-/// UDP and TCP on one address; with port 0, on the same free port.
+/// Binds UDP and TCP to one address. With port 0, both get the same free port.
 fn bind(address: SocketAddr) -> Result<(UdpSocket, TcpListener), DnsError> {
     let mut attempt = 0;
     loop {
@@ -234,24 +237,24 @@ fn adopt_tcp(listener: TcpListener) -> io::Result<Arc<tokio::net::TcpListener>> 
     Ok(Arc::new(tokio::net::TcpListener::from_std(listener)?))
 }
 
-/// What all tasks use.
+/// State shared by all tasks.
 pub(crate) struct Shared {
     zone: Zone,
     directory: Arc<dyn Directory>,
     forwarder: Forwarder,
-    answered: AtomicU64,
+    local: AtomicU64,
     forwarded: AtomicU64,
     malformed: AtomicU64,
 }
 
-/// What to do with a packet.
+/// The outcome of handling a packet locally.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
-    /// The answer is in the buffer.
+    /// The response is in the buffer.
     Ready,
-    /// The upstreams have to be asked.
+    /// The query must be forwarded to the upstreams.
     Forward,
-    /// No answer.
+    /// The packet is dropped.
     None,
 }
 
@@ -261,67 +264,67 @@ impl Shared {
             zone: Zone::new(domain),
             directory,
             forwarder,
-            answered: AtomicU64::new(0),
+            local: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             malformed: AtomicU64::new(0),
         }
     }
 
-    /// Answers what can be answered at once.
+    /// Handles a packet as far as possible without waiting.
     pub(crate) fn reply(&self, packet: &[u8], transport: Transport, scratch: &mut Scratch, out: &mut Vec<u8>) -> Reply {
         let query = match Query::parse(packet) {
             Ok(query) => query,
             Err(invalid) => {
                 self.malformed.fetch_add(1, Ordering::Relaxed);
-                let Invalid::Code(code) = invalid else { return Reply::None };
+                let InvalidQuery::Code(code) = invalid else { return Reply::None };
                 error_reply(packet, code, out);
                 return Reply::Ready;
             }
         };
-        let limit = limit(&query, transport);
+        let limit = max_response_len(&query, transport);
         let available = self.forwarder.is_available();
-        let before = query.name.below(&self.zone.labels);
-        if before.is_none() && available {
+        let prefix_labels = query.name.labels_before(&self.zone.labels);
+        if prefix_labels.is_none() && available {
             self.forwarded.fetch_add(1, Ordering::Relaxed);
-            let cached = self.forwarder.cached(&query, transport, limit, out);
+            let cached = self.forwarder.write_cached(&query, transport, limit, out);
             return if cached { Reply::Ready } else { Reply::Forward };
         }
-        let mut answer = Answer::begin(&query, limit, available, out);
-        match before {
-            _ if query.edns.is_some_and(|edns| edns.version != 0) => answer.bad_version(),
-            None => answer.code(rcode::SERVFAIL),
-            Some(_) if !matches!(query.qclass, CLASS_IN | CLASS_ANY) => answer.code(rcode::REFUSED),
-            Some(before) => {
-                self.zone.answer(&query, before, transport, &*self.directory, scratch, &mut answer);
+        let mut response = ResponseWriter::new(&query, limit, available, out);
+        match prefix_labels {
+            _ if query.edns.is_some_and(|edns| edns.version != 0) => response.bad_version(),
+            None => response.code(rcode::SERVFAIL),
+            Some(_) if !matches!(query.qclass, CLASS_IN | CLASS_ANY) => response.code(rcode::REFUSED),
+            Some(prefix_labels) => {
+                self.zone.respond(&query, prefix_labels, transport, &*self.directory, scratch, &mut response);
             }
         }
-        answer.finish();
-        self.answered.fetch_add(1, Ordering::Relaxed);
+        response.finish();
+        self.local.fetch_add(1, Ordering::Relaxed);
         Reply::Ready
     }
 
-    /// The upstreams' answer to a packet that [`Shared::reply`] wants forwarded.
+    /// Forwards a packet for which [`Shared::reply`] returned [`Reply::Forward`], and returns the response.
     pub(crate) async fn forward(&self, packet: &[u8], transport: Transport) -> Vec<u8> {
         let mut out = Vec::new();
         let Ok(query) = Query::parse(packet) else { return out };
-        let limit = limit(&query, transport);
-        match self.forwarder.ask(&query, transport, limit).await {
-            Ok(answer) => answer,
+        let limit = max_response_len(&query, transport);
+        match self.forwarder.forward(&query, transport, limit).await {
+            Ok(response) => response,
             Err(code) => {
-                let mut answer = Answer::begin(&query, limit, true, &mut out);
-                answer.code(code);
-                answer.finish();
+                let mut response = ResponseWriter::new(&query, limit, true, &mut out);
+                response.code(code);
+                response.finish();
                 out
             }
         }
     }
 }
 
-/// Longest answer to a query in bytes.
-fn limit(query: &Query<'_>, transport: Transport) -> usize {
+/// Returns the maximum length of the response to a query, in bytes.
+fn max_response_len(query: &Query<'_>, transport: Transport) -> usize {
     match (transport, query.edns) {
         (Transport::Tcp, _) => usize::from(u16::MAX),
-        (Transport::Udp, None) => UDP_LEN,
-        (Transport::Udp, Some(edns)) => usize::from(edns.payload_len.min(EDNS_LEN)).max(UDP_LEN),
+        (Transport::Udp, None) => MAX_UDP_LEN,
+        (Transport::Udp, Some(edns)) => usize::from(edns.payload_len.min(MAX_EDNS_LEN)).max(MAX_UDP_LEN),
     }
 }

@@ -1,4 +1,4 @@
-//! Queries over connections (RFC 7766): each message after its length, answered in order.
+//! DNS over TCP (RFC 7766): length-prefixed queries, handled in order.
 
 use std::io;
 use std::pin::pin;
@@ -12,34 +12,25 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::server::{Ends, Reply, Shared};
+use crate::server::{Reply, Shared, Shutdown};
 use crate::zone::{Scratch, Transport};
 
-/// Connections at once; more wait in the listener's queue.
-const CONNECTIONS: usize = 256;
-/// Time in which a whole query must arrive, or an answer be taken.
+/// Further connections wait in the listener's backlog.
+const MAX_CONNECTIONS: usize = 256;
+/// Timeout for reading a whole query, and for writing a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an open connection may still bring a query when the server is about to end.
+/// How long an open connection may still send a query once shutdown has started.
 const LAST_QUERY_GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// Pause after a failed accept, for example when descriptors are used up.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-pub(crate) async fn serve(shared: Arc<Shared>, listener: Arc<TcpListener>, tasks: TaskTracker, ends: Ends) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS));
+pub(crate) async fn serve(shared: Arc<Shared>, listener: Arc<TcpListener>, tasks: TaskTracker, shutdown: Shutdown) {
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let accepting = async {
         loop {
             let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-            let stream = match listener.accept().await {
-                Ok((stream, _)) => stream,
-                Err(err) => {
-                    tracing::warn!(%err, "DNS connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                    continue;
-                }
-            };
+            let (stream, _) = flynn_tasks::accept("dns", || listener.accept()).await;
             let shared = Arc::clone(&shared);
-            let Ends { stop, cut } = ends.clone();
-            tasks.spawn(cut.run_until_cancelled_owned(async move {
+            let Shutdown { stop, abort } = shutdown.clone();
+            tasks.spawn(abort.run_until_cancelled_owned(async move {
                 let _permit = permit;
                 if let Err(err) = connection(&shared, stream, &stop).await {
                     tracing::debug!(%err, "DNS connection ended");
@@ -47,13 +38,13 @@ pub(crate) async fn serve(shared: Arc<Shared>, listener: Arc<TcpListener>, tasks
             }));
         }
     };
-    ends.stop.run_until_cancelled(accepting).await;
+    shutdown.stop.run_until_cancelled(accepting).await;
 }
 
 async fn connection(shared: &Shared, stream: TcpStream, stop: &CancellationToken) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::with_capacity(1024, stream);
-    let (mut packet, mut answer) = (Vec::new(), Vec::new());
+    let (mut packet, mut response) = (Vec::new(), Vec::new());
     loop {
         let read = {
             let mut reading = pin!(read(&mut stream, &mut packet));
@@ -69,14 +60,14 @@ async fn connection(shared: &Shared, stream: TcpStream, stop: &CancellationToken
             Ok(Err(err)) => return Err(err),
             Err(_idle) => return Ok(()),
         }
-        match shared.reply(&packet, Transport::Tcp, &mut Scratch::default(), &mut answer) {
-            Reply::None => return Ok(()), // whoever sends this does not speak DNS
+        match shared.reply(&packet, Transport::Tcp, &mut Scratch::default(), &mut response) {
+            Reply::None => return Ok(()), // the client does not speak DNS
             Reply::Ready => {}
-            Reply::Forward => answer = shared.forward(&packet, Transport::Tcp).await,
+            Reply::Forward => response = shared.forward(&packet, Transport::Tcp).await,
         }
-        let length = u16::try_from(answer.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
-        answer.splice(0..0, length.to_be_bytes());
-        timeout(IDLE_TIMEOUT, stream.write_all(&answer)).await??;
+        let length = u16::try_from(response.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
+        response.splice(0..0, length.to_be_bytes());
+        timeout(IDLE_TIMEOUT, stream.write_all(&response)).await??;
     }
 }
 

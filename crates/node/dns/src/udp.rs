@@ -1,5 +1,5 @@
-//! Queries in datagrams, answered on a thread of their own: neither a task nor an allocation is needed for an answer, and
-//! whatever keeps the daemon's other threads busy does not delay it.
+//! DNS over UDP, served on a dedicated thread. A local response needs no task and no allocation, and load on the
+//! daemon's other threads does not delay it.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -10,52 +10,51 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
-use crate::server::{Ends, Reply, Shared};
+use crate::server::{Reply, Shared, Shutdown};
 use crate::zone::{Scratch, Transport};
 
-/// Longest query.
-const QUERY_LEN: usize = 4096;
-/// Queries that wait for upstreams at once; more are dropped, and their clients ask again.
-const FORWARDS: usize = 2048;
+const MAX_QUERY_LEN: usize = 4096;
+/// Maximum number of queries that wait for upstreams. Further queries are dropped, and their clients retry.
+const MAX_PENDING_FORWARDS: usize = 2048;
 
-/// Serves `socket`, which must not block, until the server stops taking queries. Ends with the thread.
-pub(crate) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>, tasks: TaskTracker, ends: Ends) {
+/// Serves the non-blocking `socket` until shutdown. Returns when the thread has exited.
+pub(crate) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>, tasks: TaskTracker, shutdown: Shutdown) {
     let wake = match eventfd(0, EventfdFlags::CLOEXEC) {
         Ok(wake) => Arc::new(wake),
         Err(err) => {
-            tracing::error!(%err, "DNS over UDP is not served");
+            tracing::error!(%err, "cannot serve DNS over UDP");
             return;
         }
     };
-    let (ended_tx, mut ended) = tokio::sync::oneshot::channel();
-    let worker = Worker { shared, socket, tasks, ends: ends.clone(), runtime: Handle::current() };
+    let (exited_tx, mut exited) = tokio::sync::oneshot::channel();
+    let worker = Worker { shared, socket, tasks, shutdown: shutdown.clone(), runtime: Handle::current() };
     let woken = Arc::clone(&wake);
     let thread = std::thread::Builder::new().name("dns-udp".to_owned()).stack_size(256 * 1024).spawn(move || {
         worker.run(&woken);
-        let _ = ended_tx.send(()); // nobody waits when the runtime is gone
+        let _ = exited_tx.send(()); // fails only if the runtime has shut down
     });
     if let Err(err) = thread {
-        tracing::error!(%err, "DNS over UDP is not served");
+        tracing::error!(%err, "cannot serve DNS over UDP");
         return;
     }
-    // Also when this future is dropped with its runtime, the thread is told.
-    let waker = Waker(wake, ends.clone());
+    // The guard also stops the thread if this future is dropped with its runtime.
+    let stop_guard = StopGuard(wake, shutdown.clone());
     tokio::select! {
-        () = ends.stop.cancelled() => {}
-        _ = &mut ended => return,
+        () = shutdown.stop.cancelled() => {}
+        _ = &mut exited => return,
     }
-    drop(waker);
-    let _ = ended.await; // the query in hand is answered
+    drop(stop_guard);
+    let _ = exited.await; // lets the thread finish its current query
 }
 
-/// Tells the thread to end when dropped.
-struct Waker(Arc<OwnedFd>, Ends);
+/// Wakes and stops the thread when dropped.
+struct StopGuard(Arc<OwnedFd>, Shutdown);
 
-impl Drop for Waker {
+impl Drop for StopGuard {
     fn drop(&mut self) {
         self.1.stop.cancel();
         if let Err(err) = rustix::io::write(&*self.0, &1u64.to_ne_bytes()) {
-            tracing::error!(%err, "DNS thread cannot be told to end");
+            tracing::error!(%err, "cannot wake the DNS thread to stop it");
         }
     }
 }
@@ -64,41 +63,42 @@ struct Worker {
     shared: Arc<Shared>,
     socket: Arc<UdpSocket>,
     tasks: TaskTracker,
-    ends: Ends,
+    shutdown: Shutdown,
     runtime: Handle,
 }
 
 impl Worker {
     fn run(&self, wake: &OwnedFd) {
-        let mut packet = vec![0; QUERY_LEN];
-        let mut answer = Vec::with_capacity(QUERY_LEN);
+        let mut packet = vec![0; MAX_QUERY_LEN];
+        let mut response = Vec::with_capacity(MAX_QUERY_LEN);
         let mut scratch = Scratch::default();
-        while !self.ends.stop.is_cancelled() {
+        while !self.shutdown.stop.is_cancelled() {
             match self.socket.recv_from(&mut packet) {
-                Ok((len, client)) => self.handle(&packet[..len], client, &mut scratch, &mut answer),
+                Ok((len, client)) => self.handle(&packet[..len], client, &mut scratch, &mut response),
                 Err(err) if err.kind() == io::ErrorKind::WouldBlock => {
                     let mut fds = [
                         PollFd::from_borrowed_fd(self.socket.as_fd(), PollFlags::IN),
                         PollFd::from_borrowed_fd(wake.as_fd(), PollFlags::IN),
                     ];
-                    let _ = poll(&mut fds, None); // interrupted: looked at again
+                    let _ = poll(&mut fds, None); // the loop retries after an interruption
                 }
-                Err(_) => {} // an earlier answer did not arrive
+                Err(_) => {} // an earlier response could not be delivered
             }
         }
     }
 
-    fn handle(&self, packet: &[u8], client: SocketAddr, scratch: &mut Scratch, answer: &mut Vec<u8>) {
-        match self.shared.reply(packet, Transport::Udp, scratch, answer) {
+    fn handle(&self, packet: &[u8], client: SocketAddr, scratch: &mut Scratch, response: &mut Vec<u8>) {
+        match self.shared.reply(packet, Transport::Udp, scratch, response) {
             Reply::None => {}
-            Reply::Ready => send(&self.socket, answer, client),
-            Reply::Forward if self.tasks.len() >= FORWARDS => {}
+            Reply::Ready => send(&self.socket, response, client),
+            Reply::Forward if self.tasks.len() >= MAX_PENDING_FORWARDS => {}
             Reply::Forward => {
-                let (shared, socket, cut) = (Arc::clone(&self.shared), Arc::clone(&self.socket), self.ends.cut.clone());
+                let (shared, socket, abort) =
+                    (Arc::clone(&self.shared), Arc::clone(&self.socket), self.shutdown.abort.clone());
                 let query = packet.to_vec();
-                let forwarding = cut.run_until_cancelled_owned(async move {
-                    let answer = shared.forward(&query, Transport::Udp).await;
-                    send(&socket, &answer, client);
+                let forwarding = abort.run_until_cancelled_owned(async move {
+                    let response = shared.forward(&query, Transport::Udp).await;
+                    send(&socket, &response, client);
                 });
                 self.tasks.spawn_on(forwarding, &self.runtime);
             }
@@ -106,9 +106,9 @@ impl Worker {
     }
 }
 
-/// A client that is gone is no failure; an answer for which the socket has no room is lost as in any network.
-fn send(socket: &UdpSocket, answer: &[u8], client: SocketAddr) {
-    if let Err(err) = socket.send_to(answer, client) {
-        tracing::debug!(%client, %err, "DNS answer could not be sent");
+/// Send errors count as ordinary packet loss: the client has left, or the socket's buffer is full.
+fn send(socket: &UdpSocket, response: &[u8], client: SocketAddr) {
+    if let Err(err) = socket.send_to(response, client) {
+        tracing::debug!(%client, %err, "cannot send a DNS response");
     }
 }

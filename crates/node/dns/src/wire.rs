@@ -1,20 +1,20 @@
-//! The DNS message format (RFC 1035 section 4, RFC 6891): reading queries and writing answers to them.
+//! The DNS message format (RFC 1035 section 4, RFC 6891): parses queries and writes responses.
 
-mod answer;
 mod query;
+mod response;
 mod scan;
 
-pub(crate) use answer::{Answer, Owner, push_label};
-pub(crate) use query::{Invalid, Query, error_reply};
-pub(crate) use scan::{Kind, Response, scan};
+pub(crate) use query::{InvalidQuery, Query, error_reply};
+pub(crate) use response::{Owner, ResponseWriter, push_label};
+pub(crate) use scan::{Cacheability, Response, scan};
 
 /// Length of the header.
 pub(crate) const HEADER_LEN: usize = 12;
 /// Longest UDP message without EDNS.
-pub(crate) const UDP_LEN: usize = 512;
+pub(crate) const MAX_UDP_LEN: usize = 512;
 /// Longest UDP message that we send with EDNS: passes an overlay of 1450 bytes without fragments
 /// (the value of DNS flag day 2020).
-pub(crate) const EDNS_LEN: u16 = 1232;
+pub(crate) const MAX_EDNS_LEN: u16 = 1232;
 
 pub(crate) mod rcode {
     pub(crate) const NOERROR: u8 = 0;

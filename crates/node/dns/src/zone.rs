@@ -1,4 +1,4 @@
-//! What is answered about discoverd names.
+//! Resolves names in the discoverd zone.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -8,12 +8,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rand::Rng as _;
 
 use crate::directory::{Directory, Instance};
-use crate::wire::{Answer, Owner, Query, push_label, rcode, rtype};
+use crate::wire::{Owner, Query, ResponseWriter, push_label, rcode, rtype};
 
-/// Most instances in an answer over UDP.
-const UDP_INSTANCES: usize = 3;
+/// Maximum number of instances in a UDP response.
+const MAX_UDP_INSTANCES: usize = 3;
 /// Offsets beyond this cannot be pointed to.
-const POINTER_LIMIT: usize = 0x3fff;
+const MAX_POINTER_OFFSET: usize = 0x3fff;
 
 /// The zone's name, `discoverd` by default, as lower-case labels.
 #[derive(Debug)]
@@ -21,14 +21,14 @@ pub(crate) struct Zone {
     pub(crate) labels: Vec<Vec<u8>>,
 }
 
-/// How the query came.
+/// The protocol over which a query arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Transport {
     Udp,
     Tcp,
 }
 
-/// Buffers that are used again for every answer.
+/// Buffers that are reused for every response.
 #[derive(Default)]
 pub(crate) struct Scratch {
     order: Vec<u32>,
@@ -42,35 +42,36 @@ impl Zone {
         Self { labels: labels.map(|label| label.to_ascii_lowercase().into_bytes()).collect() }
     }
 
-    /// Writes the records for `query`, whose name has `before` labels before the zone's.
-    pub(crate) fn answer(
+    /// Writes the records for `query`, whose name has `prefix_labels` labels before the zone's.
+    pub(crate) fn respond(
         &self,
         query: &Query<'_>,
-        before: usize,
+        prefix_labels: usize,
         transport: Transport,
         directory: &dyn Directory,
         scratch: &mut Scratch,
-        answer: &mut Answer<'_>,
+        response: &mut ResponseWriter<'_>,
     ) {
-        answer.authoritative();
-        let zone_at = query.name.offset(before);
-        match find(query, before, directory) {
+        response.authoritative();
+        let zone_at = query.name.offset(prefix_labels);
+        match find(query, prefix_labels, directory) {
             LookupResult::Apex => {}
-            LookupResult::Unknown => {
-                answer.code(rcode::SERVFAIL);
+            LookupResult::NotLoaded => {
+                response.code(rcode::SERVFAIL);
                 return;
             }
-            LookupResult::Nothing => answer.code(rcode::NXDOMAIN),
-            LookupResult::One(instance) => one(query, transport, &instance, answer),
+            LookupResult::NotFound => response.code(rcode::NXDOMAIN),
+            LookupResult::One(instance) => respond_with_instance(query, transport, &instance, response),
             LookupResult::Many { service, instances, proto } => {
                 let many = Many { zone: self, service, transport, instances: &instances, proto };
-                many.answer(query, scratch, answer);
+                many.respond(query, scratch, response);
             }
         }
-        if answer.is_empty() {
-            // The zone's SOA is the answer to who asks for it at a name that exists, else it says who found nothing.
-            let authority = query.qtype != rtype::SOA || answer.is_negative();
-            answer.soa(authority, zone_at, serial());
+        if response.is_empty() {
+            // The SOA goes into the answer section for an SOA query of an existing name, otherwise into the authority
+            // section.
+            let authority = query.qtype != rtype::SOA || response.is_negative();
+            response.soa(authority, zone_at, serial());
         }
     }
 }
@@ -78,9 +79,9 @@ impl Zone {
 enum LookupResult<'a> {
     /// The zone itself.
     Apex,
-    Nothing,
-    /// The registry is not known yet.
-    Unknown,
+    NotFound,
+    /// The registry has not been loaded yet.
+    NotLoaded,
     One(Arc<Instance>),
     Many {
         service: &'a str,
@@ -89,61 +90,66 @@ enum LookupResult<'a> {
     },
 }
 
-fn find<'a>(query: &'a Query<'_>, before: usize, directory: &dyn Directory) -> LookupResult<'a> {
+fn find<'a>(query: &'a Query<'_>, prefix_labels: usize, directory: &dyn Directory) -> LookupResult<'a> {
     let name = &query.name;
-    let (label, proto, part): (&[u8], Option<&[u8]>, Part<'_>) = match before {
+    let (label, proto, selector): (&[u8], Option<&[u8]>, Selector<'_>) = match prefix_labels {
         0 => return LookupResult::Apex,
-        1 => (name.label(0), None, Part::All),
+        1 => (name.label(0), None, Selector::All),
         2 => match (name.label(0), name.label(1)) {
-            ([b'_', service @ ..], [b'_', proto @ ..]) => (service, Some(proto), Part::All),
-            (b"leader", service) => (service, None, Part::Leader),
-            _ => return LookupResult::Nothing,
+            ([b'_', service @ ..], [b'_', proto @ ..]) => (service, Some(proto), Selector::All),
+            (b"leader", service) => (service, None, Selector::Leader),
+            _ => return LookupResult::NotFound,
         },
-        3 if name.label(2) == b"_i" => (name.label(1), None, Part::Instance(name.label(0))),
-        _ => return LookupResult::Nothing,
+        3 if name.label(2) == b"_i" => (name.label(1), None, Selector::Instance(name.label(0))),
+        _ => return LookupResult::NotFound,
     };
     let Some(service) = std::str::from_utf8(label).ok().filter(|name| !name.is_empty()) else {
-        return LookupResult::Nothing;
+        return LookupResult::NotFound;
     };
     let Some(view) = directory.service(service) else {
-        return if directory.is_complete() { LookupResult::Nothing } else { LookupResult::Unknown };
+        return if directory.is_complete() { LookupResult::NotFound } else { LookupResult::NotLoaded };
     };
-    match part {
-        Part::All if view.instances.is_empty() => LookupResult::Nothing,
-        Part::All => LookupResult::Many { service, instances: view.instances, proto },
-        Part::Leader => view.leader.map_or(LookupResult::Nothing, LookupResult::One),
-        Part::Instance(id) => {
+    match selector {
+        Selector::All if view.instances.is_empty() => LookupResult::NotFound,
+        Selector::All => LookupResult::Many { service, instances: view.instances, proto },
+        Selector::Leader => view.leader.map_or(LookupResult::NotFound, LookupResult::One),
+        Selector::Instance(id) => {
             let found = view.instances.iter().find(|instance| instance.id.as_bytes().eq_ignore_ascii_case(id));
-            found.map_or(LookupResult::Nothing, |instance| LookupResult::One(instance.clone().into()))
+            found.map_or(LookupResult::NotFound, |instance| LookupResult::One(instance.clone().into()))
         }
     }
 }
 
-enum Part<'a> {
+enum Selector<'a> {
     All,
     Leader,
     Instance(&'a [u8]),
 }
 
 /// A name that stands for one instance: the target of its service record is the name itself.
-fn one(query: &Query<'_>, transport: Transport, instance: &Instance, answer: &mut Answer<'_>) {
-    let wants = |ip: &IpAddr| match query.qtype {
+fn respond_with_instance(
+    query: &Query<'_>,
+    transport: Transport,
+    instance: &Instance,
+    response: &mut ResponseWriter<'_>,
+) {
+    let matches_type = |ip: &IpAddr| match query.qtype {
         rtype::A => ip.is_ipv4(),
         rtype::AAAA => ip.is_ipv6(),
         rtype::ANY => true,
         _ => false,
     };
-    if let Some(ip) = instance.ip.filter(wants) {
-        answer.address(false, Owner::Question, ip);
+    if let Some(ip) = instance.ip.filter(matches_type) {
+        response.address(false, Owner::Question, ip);
     }
     if matches!(query.qtype, rtype::SRV | rtype::ANY) {
         let name = &query.packet[query.name.offset(0)..query.question_end - 4];
-        answer.service(instance.port, |out| out.extend_from_slice(name));
+        response.service(instance.port, |out| out.extend_from_slice(name));
         if let Some(ip) = instance.ip
             && query.qtype == rtype::SRV
             && transport == Transport::Tcp
         {
-            answer.address(true, Owner::Question, ip);
+            response.address(true, Owner::Question, ip);
         }
     }
 }
@@ -158,7 +164,7 @@ struct Many<'a> {
 }
 
 impl Many<'_> {
-    fn answer(&self, query: &Query<'_>, scratch: &mut Scratch, answer: &mut Answer<'_>) {
+    fn respond(&self, query: &Query<'_>, scratch: &mut Scratch, response: &mut ResponseWriter<'_>) {
         match query.qtype {
             rtype::A => self.pick(scratch, true, |ip| ip.is_some_and(|ip| ip.is_ipv4())),
             rtype::AAAA => self.pick(scratch, true, |ip| ip.is_some_and(|ip| ip.is_ipv6())),
@@ -169,7 +175,7 @@ impl Many<'_> {
         if query.qtype != rtype::SRV {
             for instance in self.picked(scratch) {
                 if let Some(ip) = instance.ip {
-                    answer.address(false, Owner::Question, ip);
+                    response.address(false, Owner::Question, ip);
                 }
             }
         }
@@ -178,8 +184,8 @@ impl Many<'_> {
         }
         let mut targets = Vec::new();
         for instance in self.picked(scratch) {
-            let at = answer.service(instance.port, |out| self.write_target(instance, out));
-            if let (Some(at @ ..=POINTER_LIMIT), Some(ip)) = (at, instance.ip)
+            let at = response.service(instance.port, |out| self.write_target(instance, out));
+            if let (Some(at @ ..=MAX_POINTER_OFFSET), Some(ip)) = (at, instance.ip)
                 && query.qtype == rtype::SRV
                 && self.transport == Transport::Tcp
             {
@@ -187,7 +193,7 @@ impl Many<'_> {
             }
         }
         for (at, ip) in targets {
-            answer.address(true, Owner::At(at), ip);
+            response.address(true, Owner::At(at), ip);
         }
     }
 
@@ -196,9 +202,9 @@ impl Many<'_> {
     }
 
     /// Chooses instances in random order, as many as the transport allows.
-    fn pick(&self, scratch: &mut Scratch, distinct: bool, wanted: impl Fn(Option<IpAddr>) -> bool) {
+    fn pick(&self, scratch: &mut Scratch, distinct: bool, accepts_ip: impl Fn(Option<IpAddr>) -> bool) {
         let Scratch { order, picked, seen } = scratch;
-        let most = if self.transport == Transport::Udp { UDP_INSTANCES } else { usize::MAX };
+        let max_instances = if self.transport == Transport::Udp { MAX_UDP_INSTANCES } else { usize::MAX };
         order.clear();
         order.extend(0..u32::try_from(self.instances.len()).unwrap_or(u32::MAX));
         picked.clear();
@@ -208,10 +214,10 @@ impl Many<'_> {
             let other = rng.random_range(at..order.len());
             order.swap(at, other);
             let Some(instance) = self.instances.get(order[at] as usize) else { continue };
-            let fits = self.proto.is_none_or(|proto| proto == instance.proto.as_bytes()) && wanted(instance.ip);
+            let fits = self.proto.is_none_or(|proto| proto == instance.proto.as_bytes()) && accepts_ip(instance.ip);
             if fits && (!distinct || instance.ip.is_none_or(|ip| seen.insert(ip))) {
                 picked.push(order[at]);
-                if picked.len() == most {
+                if picked.len() == max_instances {
                     break;
                 }
             }

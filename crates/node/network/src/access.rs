@@ -1,24 +1,24 @@
-//! What containers reach of the platform's own APIs. Whoever reaches a host's API is root on that host, and discovery believes
-//! its clients.
+//! Controls which containers can reach the platform's APIs. Access to a host's API means root on that host, and
+//! discoverd trusts its clients.
 //!
-//! The firewall tells containers apart by the second byte of their hardware address: it says the same after any restart of
-//! the daemon, nobody has to keep a list, and without the capabilities `NET_ADMIN` and `NET_RAW` a job cannot change it.
+//! The firewall classifies containers by the second byte of their MAC address. That byte survives daemon restarts,
+//! needs no list, and cannot be changed by a job without the capabilities `NET_ADMIN` and `NET_RAW`.
 
 use crate::{Config, Lease, MacAddr};
 
-/// What a container reaches of the APIs of hosts and of discovery.
+/// A container's access to the host API and to discoverd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Both, on all hosts: a job of the platform.
+    /// Both APIs on all hosts, for jobs of system apps.
     Platform,
-    /// Discovery, at its own host's bridge.
+    /// Only discoverd, at the bridge of the container's own host.
     Discovery,
     /// Neither.
     Nothing,
 }
 
 impl Access {
-    /// Second byte of the hardware address.
+    /// Second byte of the MAC address.
     fn mark(self) -> u8 {
         match self {
             Self::Platform => 1,
@@ -27,21 +27,24 @@ impl Access {
         }
     }
 
-    /// A new hardware address for a container.
+    /// A new MAC address for a container.
     pub(crate) fn mac(self) -> MacAddr {
         MacAddr::random(self.mark())
     }
 
-    /// The containers' hardware addresses, as an nftables expression.
+    /// Returns an nftables expression that matches the MAC addresses of containers with this access.
     fn matches(self) -> String {
         format!("ether saddr & ff:ff:00:00:00:00 == fe:{:02x}:00:00:00:00", self.mark())
     }
 }
 
-/// The chain for packets from this host's containers to the ports of those APIs, wherever they go: hosts have addresses that
-/// nobody here knows. The ports of other containers are open, which are neither the first nor the second address of a subnet.
+/// Returns the chain for packets from this host's containers to the API ports. It covers every destination, because
+/// other hosts may have addresses that we do not know. These ports stay open on containers, which never have the first
+/// or second address of a subnet.
 pub(crate) fn chain(config: &Config, lease: &Lease) -> String {
-    let (gateway, network, discovery) = (lease.gateway(), lease.network, config.discovery_port);
+    let gateway = lease.gateway();
+    let network = lease.network;
+    let discovery = config.discovery_port;
     let number_in_subnet = lease.subnet.host_mask();
     format!(
         r#"    chain platform {{

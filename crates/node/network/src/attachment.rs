@@ -11,7 +11,7 @@ use rtnetlink::{LinkUnspec, LinkVeth};
 use crate::kernel::{Netlink, change, default_route};
 use crate::{Access, KernelError, MacAddr, namespace};
 
-/// A container's place in the network.
+/// The network settings of an attached container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
     pub mac: MacAddr,
@@ -36,8 +36,8 @@ pub enum AttachError {
     NameTaken { job: JobId, name: String },
 }
 
-/// What an attachment is made from.
-pub(crate) struct Plan<'a> {
+/// The inputs for attaching a container.
+pub(crate) struct AttachSpec<'a> {
     pub(crate) job: &'a JobId,
     pub(crate) ip: Ipv4Addr,
     pub(crate) prefix_len: u8,
@@ -48,43 +48,43 @@ pub(crate) struct Plan<'a> {
     pub(crate) netns: &'a Path,
 }
 
-/// The host's end of the pair of the container with this address: unlike a random name it needs no memory. Unique, as
-/// two containers of a host never share the last two bytes (a host's subnet is a /16 at most).
+/// Returns the name of the host's end of a container's veth pair. It is derived from the address, so it need not be
+/// stored. It is unique because two containers of a host never share the last two bytes (a subnet is at most a /16).
 pub(crate) fn veth_name(ip: Ipv4Addr) -> String {
     let [_, _, c, d] = ip.octets();
     format!("veth{c:02x}{d:02x}")
 }
 
-/// Makes namespace and interface. After an error neither is left.
-pub(crate) async fn attach(netlink: &Netlink, plan: &Plan<'_>) -> Result<Attachment, AttachError> {
-    match build(netlink, plan).await {
+/// Creates the namespace and the interface. Removes both on error.
+pub(crate) async fn attach(netlink: &Netlink, spec: &AttachSpec<'_>) -> Result<Attachment, AttachError> {
+    match build(netlink, spec).await {
         Ok(attachment) => Ok(attachment),
         Err(err) if matches!(err, AttachError::NameTaken { .. }) => {
-            let _ = namespace::remove_pin(plan.netns);
+            let _ = namespace::remove_pin(spec.netns);
             Err(err)
         }
         Err(err) => {
-            // The first error says more than what the removal may add.
-            let _ = detach(netlink, plan.job, Some(plan.ip), plan.netns).await;
+            // The first error is more useful than a clean-up error.
+            let _ = detach(netlink, spec.job, Some(spec.ip), spec.netns).await;
             Err(err)
         }
     }
 }
 
-async fn build(netlink: &Netlink, plan: &Plan<'_>) -> Result<Attachment, AttachError> {
-    let kernel = |source| AttachError::Kernel { job: plan.job.clone(), source };
-    let name = veth_name(plan.ip);
-    let inside = namespace::create(plan.netns).await.map_err(kernel)?;
-    let mac = plan.access.mac();
+async fn build(netlink: &Netlink, spec: &AttachSpec<'_>) -> Result<Attachment, AttachError> {
+    let kernel = |source| AttachError::Kernel { job: spec.job.clone(), source };
+    let name = veth_name(spec.ip);
+    let inside = namespace::create(spec.netns).await.map_err(kernel)?;
+    let mac = spec.access.mac();
     // One request makes both ends complete: nothing has to be moved or renamed.
-    let pair = || veth_pair(&name, plan, mac, inside.file.as_raw_fd());
+    let pair = || veth_pair(&name, spec, mac, inside.file.as_raw_fd());
     match netlink.add_link(&name, pair()).await {
-        Err(err) if err.is_present_already() => {
-            // Left by a job that had the address before and was not taken down.
+        Err(err) if err.is_already_exists() => {
+            // A job that had this address before was not detached.
             let old = netlink.link(&name).await.map_err(kernel)?;
             if let Some(old) = old {
-                if old.kind != Some(InfoKind::Veth) || (old.alias.is_none() && old.controller != Some(plan.bridge)) {
-                    return Err(AttachError::NameTaken { job: plan.job.clone(), name });
+                if old.kind != Some(InfoKind::Veth) || (old.alias.is_none() && old.controller != Some(spec.bridge)) {
+                    return Err(AttachError::NameTaken { job: spec.job.clone(), name });
                 }
                 netlink.delete_link(old.index).await.map_err(kernel)?;
             }
@@ -96,14 +96,14 @@ async fn build(netlink: &Netlink, plan: &Plan<'_>) -> Result<Attachment, AttachE
         let loopback = inside.netlink.set_link("loopback", change(1).up().build());
         let eth0 = async {
             let link = inside.netlink.link("eth0").await?.ok_or_else(|| crate::bridge::missing("eth0"))?;
-            inside.netlink.add_address(link.index, plan.ip, plan.prefix_len).await?;
+            inside.netlink.add_address(link.index, spec.ip, spec.prefix_len).await?;
             inside.netlink.set_link("eth0", change(link.index).up().build()).await?;
-            let route = default_route(plan.gateway, link.index);
+            let route = default_route(spec.gateway, link.index);
             inside.netlink.add_default_route(route).await
         };
-        // The creation of an interface takes no alias.
+        // An alias cannot be set while creating an interface.
         let alias = async {
-            let message = LinkUnspec::new_with_name(&name).alias(plan.job.as_str()).build();
+            let message = LinkUnspec::new_with_name(&name).alias(spec.job.as_str()).build();
             netlink.set_link(&name, message).await
         };
         tokio::try_join!(loopback, eth0, alias)
@@ -111,23 +111,23 @@ async fn build(netlink: &Netlink, plan: &Plan<'_>) -> Result<Attachment, AttachE
     configured.await.map_err(kernel)?;
     Ok(Attachment {
         mac,
-        ip: plan.ip,
-        prefix_len: plan.prefix_len,
-        gateway: plan.gateway,
-        mtu: plan.mtu,
+        ip: spec.ip,
+        prefix_len: spec.prefix_len,
+        gateway: spec.gateway,
+        mtu: spec.mtu,
         veth_host: name,
     })
 }
 
-fn veth_pair(name: &str, plan: &Plan<'_>, mac: MacAddr, netns: i32) -> LinkMessage {
+fn veth_pair(name: &str, spec: &AttachSpec<'_>, mac: MacAddr, netns: i32) -> LinkMessage {
     let mut peer = LinkMessage::default();
     peer.attributes = vec![
         LinkAttribute::IfName("eth0".to_owned()),
         LinkAttribute::Address(mac.0.to_vec()),
-        LinkAttribute::Mtu(plan.mtu),
+        LinkAttribute::Mtu(spec.mtu),
         LinkAttribute::NetNsFd(netns),
     ];
-    let mut message = LinkVeth::new(name, "eth0").mtu(plan.mtu).controller(plan.bridge).up().build();
+    let mut message = LinkVeth::new(name, "eth0").mtu(spec.mtu).controller(spec.bridge).up().build();
     for attribute in &mut message.attributes {
         if let LinkAttribute::LinkInfo(infos) = attribute {
             infos.retain(|info| !matches!(info, LinkInfo::Data(_)));
@@ -137,7 +137,7 @@ fn veth_pair(name: &str, plan: &Plan<'_>, mac: MacAddr, netns: i32) -> LinkMessa
     message
 }
 
-/// Removes interface and namespace; what is absent is fine. `ip` is the job's address if it is known.
+/// Removes the interface and the namespace if they exist. `ip` is the job's address, if known.
 pub(crate) async fn detach(
     netlink: &Netlink,
     job: &JobId,
@@ -148,7 +148,7 @@ pub(crate) async fn detach(
         Some(ip) => netlink.link(&veth_name(ip)).await?,
         None => netlink.links().await?.into_iter().find(|link| link.alias.as_deref() == Some(job.as_str())),
     };
-    // An interface without alias was left half-made by ourselves; one with another alias is another job's.
+    // An interface without an alias is from an unfinished attach. One with a different alias belongs to another job.
     if let Some(link) = link
         && link.kind == Some(InfoKind::Veth)
         && link.alias.as_deref().is_none_or(|alias| alias == job.as_str())

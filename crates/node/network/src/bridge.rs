@@ -6,7 +6,7 @@ use rtnetlink::packet_route::link::InfoKind;
 use crate::kernel::{Link, Netlink, change};
 use crate::{KernelError, Lease, MacAddr, proc_sys};
 
-/// Brings the bridge into being; what is right already is not touched. Returns the bridge and whether anything changed.
+/// Creates or repairs the bridge, changing only what differs. Returns the bridge and whether anything changed.
 pub(crate) async fn ensure(
     netlink: &Netlink,
     name: &str,
@@ -22,8 +22,8 @@ pub(crate) async fn ensure(
             if let Some(other) = existing {
                 netlink.delete_link(other.index).await?;
             }
-            // Without an address of its own, a bridge takes the lowest of its ports, which come and go. The same after
-            // somebody removed the bridge: containers go on with the neighbour that they know.
+            // Without a fixed MAC address, a bridge uses the lowest one among its ports, which change. A recreated
+            // bridge gets the same address, so the containers' neighbour entries stay valid.
             let message = LinkBridge::new(name).address(mac(lease).0.to_vec()).mtu(mtu).build();
             netlink.add_link(&what, message).await?;
             proc_sys::disable_ipv6(name);
@@ -48,7 +48,7 @@ pub(crate) fn missing(what: &str) -> KernelError {
     KernelError::new(format!("find {what}, which was just created"), nix::errno::Errno::ENODEV)
 }
 
-/// The bridge's hardware address, from its IP address. Not more than this host's containers ever see it.
+/// Derives the bridge's MAC address from its IP address. Only this host's containers see it.
 fn mac(lease: &Lease) -> MacAddr {
     let [a, b, c, d] = lease.gateway().octets();
     MacAddr([0xfe, 0x42, a, b, c, d])

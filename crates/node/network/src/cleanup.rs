@@ -20,14 +20,14 @@ pub enum CleanUpError {
 }
 
 impl Network {
-    /// Removes bridge, containers' interfaces, VXLAN device (with it routes, neighbours and forwarding entries),
-    /// firewall table, and pinned namespaces. The lease stays in the cluster, and forwarding stays on: others may rely
-    /// on it. Does all it can; the first error is given.
+    /// Removes the bridge, the containers' interfaces, the VXLAN device (with its routes, neighbours and forwarding
+    /// entries), the firewall table and the pinned namespaces. The lease remains, and IP forwarding stays enabled
+    /// because other programs may rely on it. Continues after errors and returns the first one.
     pub async fn clean_up(config: &Config) -> Result<(), CleanUpError> {
-        let mut first: Option<CleanUpError> = None;
-        let mut note = |result: Result<(), CleanUpError>| {
+        let mut first_error: Option<CleanUpError> = None;
+        let mut record = |result: Result<(), CleanUpError>| {
             if let Err(err) = result {
-                first.get_or_insert(err);
+                first_error.get_or_insert(err);
             }
         };
         let netlink = Netlink::open()?;
@@ -39,34 +39,34 @@ impl Network {
             .filter(|link| link.kind == Some(InfoKind::Veth) && bridge.is_some() && link.controller == bridge);
         let indexes = ports.map(|port| port.index).chain(bridge).chain(named(&config.vxlan_name));
         for index in indexes {
-            note(netlink.delete_link(index).await.map_err(Into::into));
+            record(netlink.delete_link(index).await.map_err(Into::into));
         }
-        note(firewall::remove(&config.nft_table).await.map_err(Into::into));
+        record(firewall::remove(&config.nft_table).await.map_err(Into::into));
         match namespace::pins_below(&config.pins_dir) {
-            Ok(pins) => pins.iter().for_each(|pin| note(namespace::remove_pin(pin).map_err(Into::into))),
-            Err(err) => note(Err(err.into())),
+            Ok(pins) => pins.iter().for_each(|pin| record(namespace::remove_pin(pin).map_err(Into::into))),
+            Err(err) => record(Err(err.into())),
         }
-        first.map_or(Ok(()), Err)
+        first_error.map_or(Ok(()), Err)
     }
 
-    /// Removes interfaces and pinned namespaces of jobs that are not in `live`, as a killed daemon may leave them, and
-    /// gives the number of things removed. A pin is the job's whose id is the name of the directory around it.
+    /// Removes the interfaces and pinned namespaces of jobs that are not in `live`, which a killed daemon may leave
+    /// behind. Returns how many it removed. A pin belongs to the job that its parent directory is named after.
     pub async fn leftovers(&self, live: &BTreeSet<JobId>) -> usize {
-        match self.remove_leftovers(live).await {
+        match self.try_remove_leftovers(live).await {
             Ok(removed) => {
                 if removed > 0 {
-                    info!(removed, "removed interfaces and namespaces of jobs that are gone");
+                    info!(removed, "removed interfaces and namespaces of exited jobs");
                 }
                 removed
             }
             Err(err) => {
-                warn!(err = %with_causes(&err), "cannot remove what jobs that are gone left in the network");
+                warn!(err = %with_causes(&err), "cannot remove interfaces and namespaces of exited jobs");
                 0
             }
         }
     }
 
-    async fn remove_leftovers(&self, live: &BTreeSet<JobId>) -> Result<usize, KernelError> {
+    async fn try_remove_leftovers(&self, live: &BTreeSet<JobId>) -> Result<usize, KernelError> {
         let netlink = &self.shared.netlink;
         let bridge = self.shared.state().bridge;
         let is_live = |text: &str| live.iter().any(|job| job.as_str() == text);
@@ -78,11 +78,11 @@ impl Network {
                 removed += 1;
             }
         }
-        let gone = |pin: &PathBuf| {
+        let is_orphaned = |pin: &PathBuf| {
             let job = pin.parent().and_then(|dir| dir.file_name()).and_then(|name| name.to_str());
             job.is_some_and(|job| job.parse::<JobId>().is_ok() && !is_live(job))
         };
-        for pin in namespace::pins_below(&self.shared.config.pins_dir)?.iter().filter(|pin| gone(pin)) {
+        for pin in namespace::pins_below(&self.shared.config.pins_dir)?.iter().filter(|pin| is_orphaned(pin)) {
             namespace::remove_pin(pin)?;
             removed += 1;
         }

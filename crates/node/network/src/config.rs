@@ -15,16 +15,16 @@ pub struct Config {
     /// Address that the other hosts reach this one by. Its interface carries the overlay.
     pub external_ip: Ipv4Addr,
     pub bridge_name: String,
-    /// At most 15 bytes, the kernel's limit, as the bridge's.
+    /// At most 15 bytes, the kernel's limit for interface names.
     pub vxlan_name: String,
-    /// Network of all containers of the cluster. Counts only on the cluster's first host; later ones use what the
-    /// lease document says.
+    /// Network of all containers in the cluster. Only the first host uses this value; later hosts read the lease
+    /// document.
     pub network: Ipv4Net,
-    /// Prefix length of a host's part; counts only on the first host.
+    /// Prefix length of a host's subnet; used only by the first host.
     pub subnet_len: u8,
-    /// UDP port of the overlay; counts only on the first host.
+    /// UDP port of the overlay; used only by the first host.
     pub vxlan_port: u16,
-    /// VXLAN network identifier; counts only on the first host.
+    /// VXLAN network identifier; used only by the first host.
     pub vni: u32,
     /// TCP port where [`crate::Network::serve_status`] listens, published to the other hosts.
     pub status_port: u16,
@@ -58,7 +58,7 @@ impl Config {
         }
     }
 
-    /// What this host writes into the document if it is the cluster's first.
+    /// Returns the settings that this host writes to the lease document if it is the first host.
     pub(crate) fn settings(&self) -> Settings {
         Settings::new(self.network, self.subnet_len, self.vni, self.vxlan_port)
     }

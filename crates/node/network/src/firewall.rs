@@ -1,4 +1,4 @@
-//! Our nftables table: masquerading of what leaves the cluster, forwarding, and who reaches the platform's APIs.
+//! Our nftables table: masquerading of outbound traffic, forwarding, and access to the platform's APIs.
 
 use std::io;
 use std::process::{Output, Stdio};
@@ -16,16 +16,17 @@ pub enum FirewallError {
     Refused { table: String, message: String },
 }
 
-/// The table as one transaction that makes it or replaces it, without a moment in between.
+/// Returns a script that creates or replaces the table atomically.
 pub(crate) fn rules(config: &Config, lease: &Lease) -> String {
     let Config { nft_table: table, bridge_name: bridge, vxlan_name: vxlan, discovery_port, host_port, .. } = config;
-    let (network, platform) = (lease.network, access::chain(config, lease));
+    let network = lease.network;
+    let platform = access::chain(config, lease);
     let subnets: Vec<_> = lease.subnets().map(|subnet| subnet.to_string()).collect();
     let subnets = subnets.join(", ");
     let guarded = format!(r#"iifname "{bridge}" tcp dport {{ {discovery_port}, {host_port} }} jump platform"#);
-    // Traffic between containers of the cluster keeps its addresses: services see who calls. Packets of the overlay are
-    // kept to its size even where a neighbour's underlay is wider (maxseg). Containers of two subnets of this host talk through
-    // it; a redirect would let them go past what follows their connections.
+    // Traffic between containers is not masqueraded, so services see their callers' addresses. TCP segments are clamped
+    // to the overlay's MTU (maxseg), even if a peer's underlay has a larger one. This host routes between its own
+    // subnets; an ICMP redirect would let that traffic bypass connection tracking.
     format!(
         r#"add table ip {table}
 flush table ip {table}
@@ -56,26 +57,26 @@ table ip {table} {{
     )
 }
 
-/// The table as the kernel has it, in nft's spelling; `None` if there is none.
-pub(crate) async fn present(table: &str) -> Result<Option<String>, FirewallError> {
+/// Returns the table as nft lists it, or `None` if it does not exist.
+pub(crate) async fn list(table: &str) -> Result<Option<String>, FirewallError> {
     let output = nft(&["-s", "list", "table", "ip", table], None).await?;
     Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
-/// Replaces the table and gives it in nft's spelling, for comparison with [`present`].
+/// Replaces the table and returns its listing, for later comparison with [`list`].
 pub(crate) async fn apply(config: &Config, lease: &Lease) -> Result<Option<String>, FirewallError> {
     let output = nft(&["-f", "-"], Some(rules(config, lease))).await?;
-    refused(&config.nft_table, &output)?;
-    present(&config.nft_table).await
+    check_status(&config.nft_table, &output)?;
+    list(&config.nft_table).await
 }
 
-/// Removes the table; absence is success.
+/// Removes the table if it exists.
 pub(crate) async fn remove(table: &str) -> Result<(), FirewallError> {
     let output = nft(&["-f", "-"], Some(format!("add table ip {table}\ndelete table ip {table}\n"))).await?;
-    refused(table, &output)
+    check_status(table, &output)
 }
 
-fn refused(table: &str, output: &Output) -> Result<(), FirewallError> {
+fn check_status(table: &str, output: &Output) -> Result<(), FirewallError> {
     if output.status.success() {
         return Ok(());
     }
@@ -83,8 +84,8 @@ fn refused(table: &str, output: &Output) -> Result<(), FirewallError> {
     Err(FirewallError::Refused { table: table.to_owned(), message })
 }
 
-/// Chains of others that drop forwarded packets unless one of their rules accepts them, as container engines make them.
-/// Our own accept does not help: any drop wins.
+/// Returns other programs' forward chains with a drop policy, such as container engines create. Our accept rules cannot
+/// override them, because a drop in any chain is final.
 pub(crate) async fn foreign_drops(own_table: &str) -> Result<Vec<String>, FirewallError> {
     let output = nft(&["-j", "list", "chains"], None).await?;
     Ok(drops_in(&output.stdout, own_table))
@@ -113,7 +114,7 @@ async fn nft(arguments: &[&str], input: Option<String>) -> Result<Output, Firewa
         .spawn()
         .map_err(FirewallError::Run)?;
     if let (Some(input), Some(mut stdin)) = (input, child.stdin.take()) {
-        // An nft that ends early says why in its output.
+        // If nft exits early, its output has the reason.
         let _ = stdin.write_all(input.as_bytes()).await;
     }
     child.wait_with_output().await.map_err(FirewallError::Run)

@@ -1,4 +1,4 @@
-//! Netlink requests, as few and small as the rest of the crate needs them.
+//! The netlink requests that this crate needs.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 
 use crate::{Ipv4Net, MacAddr};
 
-/// The kernel refused a change, or could not be asked.
+/// A request to the kernel failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{attempt}")]
 pub struct KernelError {
@@ -39,8 +39,8 @@ impl KernelError {
         self.source.raw_os_error().map(Errno::from_raw)
     }
 
-    /// Whether the thing that was to be read or changed is not there.
-    pub(crate) fn is_absent(&self) -> bool {
+    /// Whether the object to read or change does not exist.
+    pub(crate) fn is_not_found(&self) -> bool {
         matches!(self.errno(), Some(Errno::ENODEV | Errno::ENOENT | Errno::ESRCH | Errno::EADDRNOTAVAIL))
     }
 
@@ -48,13 +48,13 @@ impl KernelError {
         self.errno() == Some(Errno::EBUSY)
     }
 
-    pub(crate) fn is_present_already(&self) -> bool {
+    pub(crate) fn is_already_exists(&self) -> bool {
         self.errno() == Some(Errno::EEXIST)
     }
 }
 
-/// How often in a row a listing is asked for again.
-const LIST_TRIES: u32 = 100;
+/// Maximum number of attempts at an interrupted dump.
+const MAX_DUMP_ATTEMPTS: u32 = 100;
 
 /// A netlink socket in one network namespace. Works from any thread.
 pub(crate) struct Netlink {
@@ -68,7 +68,7 @@ impl Drop for Netlink {
     }
 }
 
-/// A network interface as far as we look at it.
+/// The attributes of a network interface that this crate uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) index: u32,
@@ -121,22 +121,22 @@ impl From<LinkMessage> for Link {
     }
 }
 
-/// What a change of an interface starts from.
+/// Starts a message that changes an interface.
 pub(crate) fn change(index: u32) -> LinkMessageBuilder<LinkUnspec> {
     LinkUnspec::new_with_index(index)
 }
 
-/// A whole listing. The kernel breaks one off with EBUSY when what it lists changes meanwhile; then it is asked again.
-pub(crate) async fn listed<T, L: Stream<Item = Result<T, rtnetlink::Error>>>(
+/// Collects a netlink dump. Retries on EBUSY, which the kernel returns if the objects change during the dump.
+pub(crate) async fn dump<T, L: Stream<Item = Result<T, rtnetlink::Error>>>(
     what: &str,
     list: impl Fn() -> L,
 ) -> Result<Vec<T>, KernelError> {
-    let mut tries = 1;
+    let mut attempts = 1;
     loop {
-        let listed: Result<Vec<T>, _> = list().try_collect().await;
-        match listed.map_err(|err| KernelError::from_netlink(format!("list {what}"), err)) {
-            Err(err) if err.is_busy() && tries < LIST_TRIES => tries += 1,
-            listed => return listed,
+        let result: Result<Vec<T>, _> = list().try_collect().await;
+        match result.map_err(|err| KernelError::from_netlink(format!("list {what}"), err)) {
+            Err(err) if err.is_busy() && attempts < MAX_DUMP_ATTEMPTS => attempts += 1,
+            result => return result,
         }
     }
 }
@@ -151,14 +151,14 @@ impl Netlink {
 
     /// All interfaces.
     pub(crate) async fn links(&self) -> Result<Vec<Link>, KernelError> {
-        let links = listed("interfaces", || self.handle.link().get().execute()).await?;
+        let links = dump("interfaces", || self.handle.link().get().execute()).await?;
         Ok(links.into_iter().map(Link::from).collect())
     }
 
     pub(crate) async fn link(&self, name: &str) -> Result<Option<Link>, KernelError> {
         let found = self.handle.link().get().match_name(name).execute().try_next().await;
         match found.map_err(|err| KernelError::from_netlink(format!("look up interface {name}"), err)) {
-            Err(err) if err.is_absent() => Ok(None),
+            Err(err) if err.is_not_found() => Ok(None),
             found => Ok(found?.map(Link::from)),
         }
     }
@@ -173,11 +173,11 @@ impl Netlink {
         set.map_err(|err| KernelError::from_netlink(format!("change {what}"), err))
     }
 
-    /// Absence is success.
+    /// Succeeds if the interface does not exist.
     pub(crate) async fn delete_link(&self, index: u32) -> Result<(), KernelError> {
         let deleted = self.handle.link().del(index).execute().await;
         match deleted.map_err(|err| KernelError::from_netlink(format!("delete interface {index}"), err)) {
-            Err(err) if !err.is_absent() => Err(err),
+            Err(err) if !err.is_not_found() => Err(err),
             _ => Ok(()),
         }
     }
@@ -187,7 +187,7 @@ impl Netlink {
         &self,
         index: Option<u32>,
     ) -> Result<Vec<(Ipv4Addr, u8, AddressMessage)>, KernelError> {
-        let all = listed("addresses", || self.handle.address().get().execute()).await?;
+        let all = dump("addresses", || self.handle.address().get().execute()).await?;
         let of_interface = all.into_iter().filter(|message| index.is_none_or(|index| message.header.index == index));
         Ok(of_interface
             .filter_map(|message| {
@@ -202,25 +202,25 @@ impl Netlink {
 
     pub(crate) async fn add_address(&self, index: u32, address: Ipv4Addr, len: u8) -> Result<(), KernelError> {
         let added = self.handle.address().add(index, IpAddr::V4(address), len).replace().execute().await;
-        added.map_err(|err| KernelError::from_netlink(format!("give address {address}/{len}"), err))
+        added.map_err(|err| KernelError::from_netlink(format!("add address {address}/{len}"), err))
     }
 
-    /// Gives an interface these IPv4 addresses and takes away all others. Touches nothing that is right.
-    pub(crate) async fn set_addresses(&self, link: &Link, wanted: &[(Ipv4Addr, u8)]) -> Result<bool, KernelError> {
-        let present = self.addresses(Some(link.index)).await?;
+    /// Adds the missing IPv4 addresses to an interface and removes all others. Returns whether anything changed.
+    pub(crate) async fn set_addresses(&self, link: &Link, desired: &[(Ipv4Addr, u8)]) -> Result<bool, KernelError> {
+        let current = self.addresses(Some(link.index)).await?;
         let mut changed = false;
-        for (address, len) in wanted {
-            if !present.iter().any(|(have, have_len, _)| (have, have_len) == (address, len)) {
+        for (address, len) in desired {
+            if !current.iter().any(|(actual, actual_len, _)| (actual, actual_len) == (address, len)) {
                 self.add_address(link.index, *address, *len).await?;
                 changed = true;
             }
         }
-        for (have, have_len, message) in present {
-            if !wanted.contains(&(have, have_len)) {
+        for (actual, actual_len, message) in current {
+            if !desired.contains(&(actual, actual_len)) {
                 let removed = self.handle.address().del(message).execute().await;
-                let attempt = || format!("take address {have}/{have_len} from {}", link.name);
+                let attempt = || format!("remove address {actual}/{actual_len} from {}", link.name);
                 match removed.map_err(|err| KernelError::from_netlink(attempt(), err)) {
-                    Err(err) if !err.is_absent() => return Err(err),
+                    Err(err) if !err.is_not_found() => return Err(err),
                     _ => changed = true,
                 }
             }
@@ -228,10 +228,10 @@ impl Netlink {
         Ok(changed)
     }
 
-    /// IPv4 routes of the main table that an administrator's program or we have made.
+    /// Returns the IPv4 routes of the main table, except those that the kernel created itself.
     pub(crate) async fn routes(&self) -> Result<Vec<RouteMessage>, KernelError> {
         let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        let mut routes = listed("routes", || self.handle.route().get(query.clone()).execute()).await?;
+        let mut routes = dump("routes", || self.handle.route().get(query.clone()).execute()).await?;
         routes.retain(|route| route.header.protocol != RouteProtocol::Kernel && route.header.table == 254);
         Ok(routes)
     }
@@ -246,11 +246,11 @@ impl Netlink {
         added.map_err(|err| KernelError::from_netlink("set the default route", err))
     }
 
-    /// Absence is success.
+    /// Succeeds if the route does not exist.
     pub(crate) async fn delete_route(&self, message: RouteMessage) -> Result<(), KernelError> {
         let deleted = self.handle.route().del(message).execute().await;
         match deleted.map_err(|err| KernelError::from_netlink("delete a route", err)) {
-            Err(err) if !err.is_absent() => Err(err),
+            Err(err) if !err.is_not_found() => Err(err),
             _ => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! Network namespaces of containers: made on a thread that ends at once, kept alive by a bind mount.
+//! Network namespaces of containers. Each is created on a short-lived thread and pinned by a bind mount.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +14,7 @@ use crate::kernel::Netlink;
 use crate::proc_sys;
 
 /// The calling thread's network namespace.
-const OWN: &str = "/proc/thread-self/ns/net";
+const THREAD_NETNS: &str = "/proc/thread-self/ns/net";
 
 /// A network namespace and a netlink socket in it.
 pub(crate) struct Namespace {
@@ -22,14 +22,14 @@ pub(crate) struct Namespace {
     pub(crate) file: File,
 }
 
-/// Makes a namespace and pins it at `path`. What was at `path` is replaced.
+/// Creates a namespace and pins it at `path`, replacing any existing pin.
 pub(crate) async fn create(path: &Path) -> Result<Namespace, KernelError> {
     let path = path.to_owned();
-    let given_up = path.clone();
-    // The job may have been given up, and cleaned up after, before the namespace is made.
+    let undo_path = path.clone();
+    // The job may be cancelled and cleaned up before the namespace exists.
     let undo = move || {
-        let _ = remove_pin(&given_up); // nobody is left to tell
-        let _ = given_up.parent().map(fs::remove_dir); // holds other things
+        let _ = remove_pin(&undo_path); // there is no caller to report to
+        let _ = undo_path.parent().map(fs::remove_dir); // fails if it is not empty
     };
     on_own_thread(undo, move || {
         remove_pin(&path)?;
@@ -42,14 +42,14 @@ pub(crate) async fn create(path: &Path) -> Result<Namespace, KernelError> {
         }
         File::create(&path).map_err(failed("create", &path))?;
         unshare(CloneFlags::CLONE_NEWNET).map_err(|err| KernelError::new("create a network namespace", err))?;
-        mount(Some(OWN), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+        mount(Some(THREAD_NETNS), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
             .map_err(|err| failed("pin the network namespace at", &path)(err.into()))?;
         proc_sys::disable_ipv6("default"); // loopback exists already and keeps `::1`
         let opened = File::open(&path).map_err(failed("open network namespace", &path));
         match opened.and_then(|file| Ok(Namespace { netlink: Netlink::open()?, file })) {
             Ok(namespace) => Ok(namespace),
             Err(err) => {
-                let _ = remove_pin(&path); // the first error says more
+                let _ = remove_pin(&path); // the first error is more useful
                 Err(err)
             }
         }
@@ -57,8 +57,8 @@ pub(crate) async fn create(path: &Path) -> Result<Namespace, KernelError> {
     .await
 }
 
-/// Runs `job` on a thread of its own, whose namespaces it may change, with the current runtime at hand; and `undo` after
-/// it when nobody waits for it any more.
+/// Runs `job` in the current runtime's context on a new thread, whose namespaces it may change. Runs `undo` afterwards
+/// if the caller was cancelled.
 async fn on_own_thread<T: Send + 'static>(
     undo: impl FnOnce() + Send + 'static,
     job: impl FnOnce() -> Result<T, KernelError> + Send + 'static,
@@ -79,7 +79,7 @@ async fn on_own_thread<T: Send + 'static>(
         .unwrap_or_else(|_| Err(KernelError::new("make a network namespace", io::Error::other("its thread panicked"))))
 }
 
-/// Removes a pin; absence is success. The namespace itself lives as long as a process in it.
+/// Removes a pin if it exists. The namespace lives on until its last process exits.
 pub(crate) fn remove_pin(path: &Path) -> Result<(), KernelError> {
     loop {
         match umount2(path, MntFlags::MNT_DETACH) {
@@ -107,7 +107,8 @@ pub(crate) fn pins_below(dir: &Path) -> Result<Vec<PathBuf>, KernelError> {
 fn pinned_at(line: &str) -> Option<PathBuf> {
     let (mount, rest) = line.split_once(" - ")?;
     let mut fields = mount.split(' ');
-    let (root, point) = (fields.nth(3)?, fields.next()?);
+    let root = fields.nth(3)?;
+    let point = fields.next()?;
     (rest.starts_with("nsfs ") && root.starts_with("net:")).then(|| unescaped(point))
 }
 

@@ -1,4 +1,4 @@
-//! The network of this host: what the daemon holds.
+//! The daemon's handle to this host's network.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use flynn_types::error::with_causes;
 use flynn_types::id::{HostId, JobId};
 use parking_lot::{Mutex, MutexGuard};
@@ -16,18 +16,18 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument as _, error, info, info_span, warn};
 
-use crate::attachment::{self, AttachError, Attachment, Plan};
+use crate::attachment::{self, AttachError, AttachSpec, Attachment};
 use crate::kernel::Netlink;
 use crate::lease::{self, Claim, Decision, InvalidSettings, Lease, Leases, Peer};
-use crate::maintain::{Maintainer, ReconcileError};
 use crate::pool::{AllocateError, Pool};
+use crate::reconciler::{ReconcileError, Reconciler};
 use crate::store::{CasError, LeaseStore, LeaseStoreError};
 use crate::{Access, Config, Ipv4Net, KernelError};
 
-/// How long a machine may take to answer that it is there.
+/// Timeout for checking whether a departed host's machine is still up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// This host's part of the containers' network. Dropping it ends its upkeep and leaves all in place.
+/// This host's part of the container network. Dropping it stops the reconciler and leaves the kernel's state in place.
 #[derive(Debug)]
 pub struct Network {
     pub(crate) shared: Arc<Shared>,
@@ -37,7 +37,7 @@ pub struct Network {
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the network's users and its upkeep share.
+/// State shared by the [`Network`] and its reconciler.
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) netlink: Netlink,
@@ -51,7 +51,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-/// What is known now.
+/// The current state of the network.
 pub(crate) struct State {
     pub(crate) lease: Lease,
     pub(crate) pool: Pool,
@@ -62,14 +62,14 @@ pub(crate) struct State {
     pub(crate) peers: Option<Vec<Peer>>,
     /// The document as last read, for status.
     pub(crate) leases: Leases,
-    /// Another daemon claims our host id: its address.
+    /// The address of another daemon that claims our host id.
     pub(crate) conflict: Option<Ipv4Addr>,
-    /// What the last attempts failed at.
+    /// The errors of the latest attempts.
     pub(crate) store_error: Option<String>,
     pub(crate) kernel_error: Option<String>,
-    /// Chains of others that may drop containers' packets.
+    /// Other programs' chains that may drop containers' packets.
     pub(crate) foreign_drops: Vec<String>,
-    /// Times that something had to be put right after the start.
+    /// Number of repairs since the start.
     pub(crate) repairs: u64,
 }
 
@@ -90,25 +90,21 @@ impl Shared {
 }
 
 impl Network {
-    /// Brings the network up. With a remembered lease at once, without the store; otherwise as soon as the store gives
-    /// one, trying for as long as it takes (no subnet left included; that is logged).
+    /// Brings the network up. With a saved lease, it does not wait for the store. Otherwise it logs and retries until
+    /// it gets a lease, even if the network is out of subnets.
     ///
     /// Call from the network namespace where the bridge belongs; then [`Self::reserve`] the addresses of containers
     /// that run, before the first [`Self::allocate`].
-    pub async fn start(
-        config: Config,
-        store: Arc<dyn LeaseStore>,
-        remembered: Option<Lease>,
-    ) -> Result<Self, StartError> {
-        let remembered = remembered.filter(|lease| {
+    pub async fn start(config: Config, store: Arc<dyn LeaseStore>, saved: Option<Lease>) -> Result<Self, StartError> {
+        let saved = saved.filter(|lease| {
             let ours = lease.host_id == config.host_id;
             if !ours {
-                warn!(remembered = %lease.host_id, host_id = %config.host_id, "the remembered lease is another host's");
+                warn!(saved = %lease.host_id, host_id = %config.host_id, "ignoring the saved lease of another host");
             }
             ours
         });
         let netlink = Netlink::open()?;
-        let (lease, leases) = match remembered {
+        let (lease, leases) = match saved {
             Some(lease) => (lease, None),
             None => {
                 let (lease, leases) = acquire(&config, store.as_ref()).await?;
@@ -131,17 +127,17 @@ impl Network {
         };
         let shared = Arc::new(Shared { config, netlink, store, state: Mutex::new(state) });
         let (lease_sender, lease) = watch::channel(Some(lease));
-        let (requests, inbox) = mpsc::channel(16); // full: callers wait, each is answered by the next pass
-        let mut maintainer = Maintainer::new(Arc::clone(&shared), lease_sender)?;
-        maintainer.reconcile(true).await?;
+        let (requests, inbox) = mpsc::channel(16); // full: callers wait for the next pass
+        let mut reconciler = Reconciler::new(Arc::clone(&shared), lease_sender)?;
+        reconciler.reconcile(true).await?;
         let stop = CancellationToken::new();
         let span = info_span!("network", host_id = %shared.config.host_id);
-        let task = tokio::spawn(maintainer.run(inbox, stop.clone()).instrument(span));
+        let task = tokio::spawn(reconciler.run(inbox, stop.clone()).instrument(span));
         Ok(Self { shared, lease, requests, stop: Mutex::new(Some(stop.drop_guard())), task: Mutex::new(Some(task)) })
     }
 
-    /// The lease, to be remembered on disk. It is there from the beginning and changes only if the cluster's document
-    /// was lost or restored.
+    /// Watches the lease, which the caller should save on disk. It is always set, and changes only if the host leases
+    /// an additional subnet or the cluster's document was lost or restored.
     pub fn lease(&self) -> watch::Receiver<Option<Lease>> {
         self.lease.clone()
     }
@@ -156,7 +152,7 @@ impl Network {
         self.shared.state().lease.subnet
     }
 
-    /// Whether an address is of one of this host's subnets.
+    /// Whether an address is in one of this host's subnets.
     pub fn contains(&self, ip: Ipv4Addr) -> bool {
         self.shared.state().lease.subnets().any(|subnet| subnet.contains(ip))
     }
@@ -171,39 +167,39 @@ impl Network {
         self.shared.state().mtu
     }
 
-    /// An address for a job, which stays the job's until [`Self::release`]. A job that has one gets the same again.
+    /// Allocates an address to a job until [`Self::release`]. If the job already has one, returns that.
     pub fn allocate(&self, job: &JobId, requested: Option<Ipv4Addr>) -> Result<Ipv4Addr, AllocateError> {
         self.shared.state().pool.allocate(job, requested)
     }
 
-    /// Like [`Self::allocate`] without a wish; when all addresses are taken, after leasing a further subnet.
+    /// Allocates any free address, leasing an additional subnet if all are in use.
     pub async fn allocate_or_extend(&self, job: &JobId) -> Result<Ipv4Addr, AllocateError> {
         match self.allocate(job, None) {
             Err(AllocateError::Exhausted) => {
                 if let Err(err) = self.reconcile().await {
-                    warn!(%job, err = %with_causes(&err), "a further subnet is not in use yet");
+                    warn!(%job, err = %with_causes(&err), "cannot set up an additional subnet");
                 }
                 self.allocate(job, None)
             }
-            done => done,
+            result => result,
         }
     }
 
-    /// Notes the address of a container that runs since an earlier daemon.
+    /// Records the address of a running container that an earlier daemon started.
     pub fn reserve(&self, job: &JobId, ip: Ipv4Addr) {
         let reserved = self.shared.state().pool.reserve(job, ip);
         if let Err(err) = reserved {
-            warn!(%job, %ip, %err, "running container has an address that is not this host's to give");
+            warn!(%job, %ip, %err, "cannot reserve the address of a running container");
         }
     }
 
-    /// Gives a job's address back. Call after [`Self::detach`].
+    /// Releases a job's address. Call after [`Self::detach`].
     pub fn release(&self, job: &JobId) {
         self.shared.state().pool.release(job);
     }
 
-    /// Connects a job with the address it was given: a network namespace, pinned at `netns_path`, with `lo` and `eth0`
-    /// up and a default route. After an error nothing is left of it.
+    /// Connects a job at its allocated address: creates a network namespace, pinned at `netns_path`, with `lo` and
+    /// `eth0` up and a default route. Leaves nothing behind on error.
     pub async fn attach(
         &self,
         job: &JobId,
@@ -211,9 +207,9 @@ impl Network {
         access: Access,
         netns_path: &Path,
     ) -> Result<Attachment, AttachError> {
-        let plan = |shared: &Shared| {
+        let spec = |shared: &Shared| {
             let state = shared.state();
-            Plan {
+            AttachSpec {
                 job,
                 ip,
                 prefix_len: state.lease.subnet_of(ip).prefix_len(),
@@ -225,18 +221,18 @@ impl Network {
             }
         };
         let netlink = &self.shared.netlink;
-        let first = attachment::attach(netlink, &plan(&self.shared)).await;
+        let first = attachment::attach(netlink, &spec(&self.shared)).await;
         match first {
-            // Somebody may have removed the bridge just now: put it right and try once more.
+            // The bridge may just have been deleted: reconcile and retry once.
             Err(err @ AttachError::Kernel { .. }) => match self.reconcile().await {
-                Ok(()) => attachment::attach(netlink, &plan(&self.shared)).await,
+                Ok(()) => attachment::attach(netlink, &spec(&self.shared)).await,
                 Err(_) => Err(err),
             },
-            done => done,
+            result => result,
         }
     }
 
-    /// Removes a job's interface and namespace. Works also for what an earlier daemon made; what is absent is fine.
+    /// Removes a job's interface and namespace if they exist, even if an earlier daemon created them.
     pub async fn detach(&self, job: &JobId, netns_path: &Path) {
         let ip = self.shared.state().pool.jobs().find(|(id, _)| *id == job).map(|(_, ip)| ip);
         if let Err(err) = attachment::detach(&self.shared.netlink, job, ip, netns_path).await {
@@ -244,41 +240,41 @@ impl Network {
         }
     }
 
-    /// Puts everything right that is not, now instead of at the next occasion.
+    /// Triggers a reconciliation and waits for its result.
     pub async fn reconcile(&self) -> Result<(), ReconcileError> {
-        let (answer, result) = oneshot::channel();
-        self.requests.send(answer).await.map_err(|_| ReconcileError::Stopped)?;
+        let (reply, result) = oneshot::channel();
+        self.requests.send(reply).await.map_err(|_| ReconcileError::Stopped)?;
         result.await.unwrap_or(Err(ReconcileError::Stopped))
     }
 
-    /// Ends the upkeep. All in the kernel stays as it is, for the next daemon.
+    /// Stops the reconciler. The kernel's state stays in place for the next daemon.
     pub async fn shutdown(&self) {
         drop(self.stop.lock().take());
         let task = self.task.lock().take();
         if let Some(task) = task
             && let Err(err) = task.await
         {
-            error!(%err, "the network's upkeep ended early");
+            error!(%err, "the network reconciler failed");
         }
     }
 }
 
-/// A host that the cluster has forgotten, and whose machine answers no more: one whose daemon alone is away may still have
-/// containers that others talk to.
+/// Finds a host that has left the cluster and whose machine is unreachable. If only its daemon is down, its containers
+/// may still be in use.
 async fn departed(config: &Config, store: &dyn LeaseStore, leases: &Leases) -> Option<HostId> {
-    for gone in lease::departed(leases, &store.hosts()?, config.external_ip) {
-        let answers = match gone.last_seen_at {
+    for host in lease::departed(leases, &store.hosts()?, config.external_ip) {
+        let is_up = match host.last_seen_at {
             Some(ip) => is_alive((ip, config.discovery_port).into()).await,
             None => false,
         };
-        if !answers {
-            return Some(gone.host_id);
+        if !is_up {
+            return Some(host.host_id);
         }
     }
     None
 }
 
-/// Whether there is a machine at an address: it says at least that nobody listens.
+/// Whether a machine responds at an address, if only by refusing the connection.
 async fn is_alive(address: SocketAddr) -> bool {
     match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Err(err)) => err.kind() == io::ErrorKind::ConnectionRefused,
@@ -287,23 +283,23 @@ async fn is_alive(address: SocketAddr) -> bool {
     }
 }
 
-/// Picks one of this many subnets.
+/// Picks a random index below `count`.
 fn choose(count: usize) -> usize {
     rand::random_range(0..count)
 }
 
-/// Pauses between attempts that lost against another host's.
-fn conflict_pause() -> Backoff {
+/// Returns the back-off for retrying after a write conflict with another host.
+fn conflict_backoff() -> Backoff {
     Backoff::new(Duration::from_millis(5), Duration::from_millis(250))
 }
 
-/// Gets a lease for a host that remembers none.
+/// Retries until it gets a lease for a host that has no saved one.
 async fn acquire(config: &Config, store: &dyn LeaseStore) -> Result<(Lease, Leases), InvalidSettings> {
-    let mut pause = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     let mut last_message = String::new();
     loop {
         let message = match claim(config, store, None, false).await {
-            Ok(done) => return Ok(done),
+            Ok(result) => return Ok(result),
             Err(ClaimFailure::Settings(err)) => return Err(err),
             Err(err) => with_causes(&err),
         };
@@ -311,7 +307,7 @@ async fn acquire(config: &Config, store: &dyn LeaseStore) -> Result<(Lease, Leas
             warn!(err = %message, "no subnet for this host yet");
             last_message = message;
         }
-        tokio::time::sleep(pause.pause()).await;
+        tokio::time::sleep(backoff.pause()).await;
     }
 }
 
@@ -325,33 +321,34 @@ pub(crate) enum ClaimFailure {
     Store(#[from] LeaseStoreError),
 }
 
-/// Sees to it that the document says which subnets are this host's: the remembered ones, and one more if it `grows`. Returns the
-/// lease and the document. Conflicts with other hosts are tried again: each means that another host got on.
+/// Records this host's subnets in the document: the saved ones, and one more if `needs_subnet` is set. Returns the
+/// lease and the document. Retries write conflicts without limit, because each one means that another host made
+/// progress.
 pub(crate) async fn claim(
     config: &Config,
     store: &dyn LeaseStore,
-    remembered: Option<&Lease>,
-    grows: bool,
+    saved: Option<&Lease>,
+    needs_subnet: bool,
 ) -> Result<(Lease, Leases), ClaimFailure> {
     let settings = config.settings();
     let claim = Claim {
         host_id: &config.host_id,
         external_ip: config.external_ip,
         status_port: config.status_port,
-        preferred: remembered.map(|lease| lease.subnet),
-        additional: remembered.map_or(&[], |lease| &lease.additional),
-        grows,
+        preferred: saved.map(|lease| lease.subnet),
+        additional: saved.map_or(&[], |lease| &lease.additional),
+        needs_subnet,
         settings: &settings,
     };
-    let mut pause = conflict_pause();
+    let mut backoff = conflict_backoff();
     loop {
         let (mut leases, index) = store.read().await?;
         let mut decision = lease::decide(&leases, &claim, choose);
         if let Err(lease::ClaimError::OutOfSubnets(_)) = decision
-            && let Some(gone) = departed(config, store, &leases).await
+            && let Some(host) = departed(config, store, &leases).await
         {
-            warn!(host = %gone, "no subnet is free but that of a host which is gone");
-            leases.forget(&gone);
+            warn!(%host, "no subnet is free; reclaiming that of a host that left the cluster");
+            leases.forget(&host);
             decision = lease::decide(&leases, &claim, choose);
         }
         let (lease, leases) = match decision {
@@ -362,7 +359,7 @@ pub(crate) async fn claim(
         };
         match store.compare_and_set(&leases, index).await {
             Ok(()) => return Ok((lease, leases)),
-            Err(CasError::Conflict) => tokio::time::sleep(pause.pause()).await,
+            Err(CasError::Conflict) => tokio::time::sleep(backoff.pause()).await,
             Err(CasError::Store(err)) => return Err(err.into()),
         }
     }

@@ -13,7 +13,7 @@ use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteFlags, R
 use rtnetlink::{LinkVxlan, RouteMessageBuilder};
 
 use crate::bridge::missing;
-use crate::kernel::{Link, Netlink, change, listed, netlink_error};
+use crate::kernel::{Link, Netlink, change, dump, netlink_error};
 use crate::lease::Peer;
 use crate::{Config, Ipv4Net, KernelError, Lease, MacAddr, proc_sys};
 
@@ -23,7 +23,7 @@ const OVERHEAD: u32 = 50;
 /// The interface that carries the overlay's packets.
 pub(crate) struct Underlay {
     pub(crate) index: u32,
-    /// What is left of its packets for containers.
+    /// The interface's MTU minus the VXLAN overhead.
     pub(crate) overlay_mtu: u32,
 }
 
@@ -39,19 +39,20 @@ pub(crate) async fn underlay(netlink: &Netlink, external_ip: Ipv4Addr) -> Result
         let attempt = format!("find the interface with the external address {external_ip} (see --external-ip)");
         KernelError::new(attempt, Errno::EADDRNOTAVAIL)
     })?;
-    // Loopback's 64 KiB are more than a VXLAN device takes.
+    // The loopback MTU of 64 KiB exceeds the maximum of a VXLAN device.
     Ok(Underlay { index: link.index, overlay_mtu: link.mtu.saturating_sub(OVERHEAD).clamp(576, 65_000) })
 }
 
-/// Brings the VXLAN device into being. An existing one stays if it is the same in everything that cannot be changed.
+/// Creates or repairs the VXLAN device. An existing one is replaced only if an immutable attribute differs.
 pub(crate) async fn ensure_device(
     netlink: &Netlink,
     config: &Config,
     lease: &Lease,
     underlay: &Underlay,
 ) -> Result<(Link, bool), KernelError> {
-    let (name, what) = (&config.vxlan_name, format!("VXLAN device {}", config.vxlan_name));
-    let wanted = [
+    let name = &config.vxlan_name;
+    let what = format!("VXLAN device {}", config.vxlan_name);
+    let desired = [
         InfoVxlan::Id(lease.vni),
         InfoVxlan::Link(underlay.index),
         InfoVxlan::Local(config.external_ip),
@@ -60,12 +61,12 @@ pub(crate) async fn ensure_device(
     ];
     let mut changed = false;
     let device = match netlink.link(name).await? {
-        Some(link) if is_same(&link, &wanted) => link,
+        Some(link) if is_same(&link, &desired) => link,
         existing => {
             if let Some(other) = existing {
                 netlink.delete_link(other.index).await?;
             }
-            // The hardware address from the beginning: udev gives devices without one another (addr_assign_type).
+            // Set the MAC address at creation, or udev assigns a different one (addr_assign_type).
             let message = LinkVxlan::new(name, lease.vni)
                 .dev(underlay.index)
                 .local(config.external_ip)
@@ -99,21 +100,21 @@ pub(crate) async fn ensure_device(
     Ok((device, changed))
 }
 
-fn is_same(link: &Link, wanted: &[InfoVxlan]) -> bool {
+fn is_same(link: &Link, desired: &[InfoVxlan]) -> bool {
     match (&link.kind, &link.data) {
-        (Some(InfoKind::Vxlan), Some(InfoData::Vxlan(have))) => wanted.iter().all(|info| have.contains(info)),
+        (Some(InfoKind::Vxlan), Some(InfoData::Vxlan(actual))) => desired.iter().all(|info| actual.contains(info)),
         _ => false,
     }
 }
 
-/// Makes the entries for all peers and removes those of others; returns the number of changes. Only what differs is
-/// written, so that packets under way meet no gap.
+/// Adds the entries for all peers and removes stale ones. Returns the number of changes. Writes only what differs, so
+/// that no packets are dropped.
 pub(crate) async fn apply_peers(netlink: &Netlink, device: &Link, peers: &[Peer]) -> Result<usize, KernelError> {
     let forwarding: BTreeMap<MacAddr, Ipv4Addr> = peers.iter().map(|peer| (peer.vtep_mac, peer.public_ip)).collect();
     let neighbours: BTreeMap<Ipv4Addr, MacAddr> =
         peers.iter().map(|peer| (peer.subnet.address(), peer.vtep_mac)).collect();
     let routes: BTreeMap<Ipv4Net, Ipv4Addr> = peers.iter().map(|peer| (peer.subnet, peer.subnet.address())).collect();
-    // In this order a route never leads to a neighbour that is not known.
+    // This order ensures that a route never points to a missing neighbour.
     let mut changes = apply_forwarding(netlink, device, &forwarding).await?;
     changes += apply_neighbours(netlink, device, &neighbours).await?;
     changes += apply_routes(netlink, device, &routes).await?;
@@ -123,21 +124,21 @@ pub(crate) async fn apply_peers(netlink: &Netlink, device: &Link, peers: &[Peer]
 async fn apply_forwarding(
     netlink: &Netlink,
     device: &Link,
-    wanted: &BTreeMap<MacAddr, Ipv4Addr>,
+    desired: &BTreeMap<MacAddr, Ipv4Addr>,
 ) -> Result<usize, KernelError> {
-    let mut right = BTreeMap::new();
+    let mut up_to_date = BTreeMap::new();
     let mut changes = 0;
     for entry in entries(netlink, device, AddressFamily::Bridge).await? {
         let (Some(mac), Some(destination)) = (hardware_address(&entry), destination(&entry)) else { continue };
         let is_permanent = entry.header.state == NeighbourState::Permanent;
-        if wanted.get(&mac) == Some(&destination) && is_permanent {
-            right.insert(mac, destination);
-        } else if wanted.get(&mac).is_none() {
+        if desired.get(&mac) == Some(&destination) && is_permanent {
+            up_to_date.insert(mac, destination);
+        } else if desired.get(&mac).is_none() {
             delete_entry(netlink, entry).await?;
             changes += 1;
         }
     }
-    for (mac, destination) in wanted.iter().filter(|(mac, _)| !right.contains_key(mac)) {
+    for (mac, destination) in desired.iter().filter(|(mac, _)| !up_to_date.contains_key(mac)) {
         netlink
             .handle
             .neighbours()
@@ -157,15 +158,15 @@ async fn apply_forwarding(
 async fn apply_neighbours(
     netlink: &Netlink,
     device: &Link,
-    wanted: &BTreeMap<Ipv4Addr, MacAddr>,
+    desired: &BTreeMap<Ipv4Addr, MacAddr>,
 ) -> Result<usize, KernelError> {
-    let mut right = BTreeMap::new();
+    let mut up_to_date = BTreeMap::new();
     let mut changes = 0;
     for entry in entries(netlink, device, AddressFamily::Inet).await? {
         let (Some(address), mac) = (destination(&entry), hardware_address(&entry)) else { continue };
         let is_permanent = entry.header.state == NeighbourState::Permanent;
-        match (wanted.get(&address), mac) {
-            (Some(wanted), Some(mac)) if *wanted == mac && is_permanent => _ = right.insert(address, mac),
+        match (desired.get(&address), mac) {
+            (Some(desired), Some(mac)) if *desired == mac && is_permanent => _ = up_to_date.insert(address, mac),
             (None, _) if is_permanent => {
                 delete_entry(netlink, entry).await?;
                 changes += 1;
@@ -173,7 +174,7 @@ async fn apply_neighbours(
             _ => {} // replaced below, or the kernel's own
         }
     }
-    for (address, mac) in wanted.iter().filter(|(address, _)| !right.contains_key(address)) {
+    for (address, mac) in desired.iter().filter(|(address, _)| !up_to_date.contains_key(address)) {
         netlink
             .handle
             .neighbours()
@@ -192,23 +193,23 @@ async fn apply_neighbours(
 async fn apply_routes(
     netlink: &Netlink,
     device: &Link,
-    wanted: &BTreeMap<Ipv4Net, Ipv4Addr>,
+    desired: &BTreeMap<Ipv4Net, Ipv4Addr>,
 ) -> Result<usize, KernelError> {
-    let mut right = BTreeMap::new();
+    let mut up_to_date = BTreeMap::new();
     let mut changes = 0;
     for route in netlink.routes().await? {
         let Some((to, via, index)) = route_parts(&route) else { continue };
         if index != device.index {
             continue;
         }
-        if via.is_some() && wanted.get(&to) == via.as_ref() {
-            right.insert(to, via);
-        } else if !wanted.contains_key(&to) {
+        if via.is_some() && desired.get(&to) == via.as_ref() {
+            up_to_date.insert(to, via);
+        } else if !desired.contains_key(&to) {
             netlink.delete_route(route).await?;
             changes += 1;
         }
     }
-    for (to, via) in wanted.iter().filter(|(to, _)| !right.contains_key(to)) {
+    for (to, via) in desired.iter().filter(|(to, _)| !up_to_date.contains_key(to)) {
         let mut message = RouteMessageBuilder::<Ipv4Addr>::new()
             .destination_prefix(to.address(), to.prefix_len())
             .gateway(*via)
@@ -240,7 +241,7 @@ async fn entries(
     family: AddressFamily,
 ) -> Result<Vec<NeighbourMessage>, KernelError> {
     let list = || netlink.handle.neighbours().get().set_address_family(family).execute();
-    let mut entries = listed("neighbours", list).await?;
+    let mut entries = dump("neighbours", list).await?;
     entries.retain(|entry| entry.header.ifindex == device.index);
     Ok(entries)
 }
@@ -249,7 +250,7 @@ async fn delete_entry(netlink: &Netlink, entry: NeighbourMessage) -> Result<(), 
     match netlink.handle.neighbours().del(entry).execute().await {
         Ok(()) => Ok(()),
         Err(err) => match netlink_error("delete a neighbour", err) {
-            err if err.is_absent() => Ok(()),
+            err if err.is_not_found() => Ok(()),
             err => Err(err),
         },
     }

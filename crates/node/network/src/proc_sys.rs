@@ -7,7 +7,7 @@ use tracing::debug;
 
 use crate::KernelError;
 
-/// Lets the host forward packets between containers and the rest; whether it had to be switched on.
+/// Enables IP forwarding. Returns whether it was disabled.
 pub(crate) fn enable_forwarding() -> Result<bool, KernelError> {
     let path = "/proc/sys/net/ipv4/ip_forward";
     let failed = |err| KernelError::new(format!("enable forwarding in {path}"), err);
@@ -18,11 +18,11 @@ pub(crate) fn enable_forwarding() -> Result<bool, KernelError> {
     Ok(true)
 }
 
-/// Keeps an interface (or `default`: those to come) free of IPv6, which the overlay does not carry: no address
-/// detection, no router solicitations. A kernel without IPv6 is as good.
+/// Disables IPv6, which the overlay does not carry, on an interface (`default` means future ones). This avoids
+/// duplicate address detection and router solicitations. A kernel without IPv6 is fine.
 pub(crate) fn disable_ipv6(interface: &str) {
     let path = PathBuf::from("/proc/sys/net/ipv6/conf").join(interface).join("disable_ipv6");
     if let Err(err) = fs::write(&path, "1") {
-        debug!(path = %path.display(), %err, "IPv6 stays as it is");
+        debug!(path = %path.display(), %err, "cannot disable IPv6");
     }
 }

@@ -1,4 +1,4 @@
-//! What operators and the other hosts see: status as an object, and `/ping` and `/.well-known/status` over HTTP.
+//! The network's status for operators and other hosts: a struct, and `/ping` and `/.well-known/status` over HTTP.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,15 +21,14 @@ use crate::lease::Peer;
 use crate::network::Shared;
 use crate::{Ipv4Net, Network};
 
-/// Hosts asked at once, and the time each has.
-const PROBES: usize = 5;
+const MAX_CONCURRENT_PROBES: usize = 5;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The network's condition, for people and metrics.
+/// The network's status, for operators and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Status {
     pub subnet: Ipv4Net,
-    /// Further subnets, of hosts with many jobs.
+    /// Hosts with many jobs lease additional subnets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub additional_subnets: Vec<Ipv4Net>,
     pub network: Ipv4Net,
@@ -52,7 +51,7 @@ pub struct Status {
     /// Chains of other programs' firewalls that may drop containers' packets.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub foreign_drops: Vec<String>,
-    /// Times that something had to be put right since the start.
+    /// Number of repairs since the start.
     pub repairs: u64,
 }
 
@@ -67,7 +66,8 @@ pub struct PeerStatus {
 
 impl Network {
     pub fn status(&self) -> Status {
-        let (config, state) = (&self.shared.config, self.shared.state());
+        let config = &self.shared.config;
+        let state = self.shared.state();
         let owner =
             |subnet| state.leases.iter().find(|(other, _)| *other == subnet).and_then(|(_, entry)| entry.host_id);
         let peer =
@@ -91,8 +91,8 @@ impl Network {
         }
     }
 
-    /// Serves `/ping` and `/.well-known/status` until `stop` is cancelled. The other hosts ask at the overlay's address
-    /// of this host (the subnet's base), so the listener must cover it: bind `0.0.0.0` with the configured port.
+    /// Serves `/ping` and `/.well-known/status` until `stop` is cancelled. Other hosts connect to this host's overlay
+    /// address (the subnet's base), so bind the listener to `0.0.0.0` and the configured port.
     pub fn serve_status(
         &self,
         listener: TcpListener,
@@ -110,8 +110,8 @@ impl Network {
 async fn well_known_status(State(shared): State<Arc<Shared>>) -> Response {
     let peers = shared.state().peers.clone().unwrap_or_default();
     let alone = peers.is_empty();
-    let answers = stream::iter(peers).map(answers_ping).buffer_unordered(PROBES);
-    let healthy = alone || answers.any(|answer| async move { answer }).await;
+    let pings = stream::iter(peers).map(responds_to_ping).buffer_unordered(MAX_CONCURRENT_PROBES);
+    let healthy = alone || pings.any(|responded| async move { responded }).await;
     let (code, status) =
         if healthy { (StatusCode::OK, "healthy") } else { (StatusCode::INTERNAL_SERVER_ERROR, "unhealthy") };
     let version = env!("CARGO_PKG_VERSION");
@@ -119,7 +119,7 @@ async fn well_known_status(State(shared): State<Arc<Shared>>) -> Response {
     (code, [(header::CONTENT_TYPE, "application/json")], format!("{body:#}\n")).into_response()
 }
 
-async fn answers_ping(peer: Peer) -> bool {
+async fn responds_to_ping(peer: Peer) -> bool {
     let address = SocketAddr::from((peer.subnet.address(), peer.status_port));
     let ping = async {
         let mut stream = TcpStream::connect(address).await?;

@@ -1,4 +1,4 @@
-//! Where the lease document is kept.
+//! Storage of the lease document.
 
 use std::collections::BTreeSet;
 
@@ -8,23 +8,23 @@ use tokio::sync::watch;
 
 use crate::Leases;
 
-/// The cluster's lease document, kept where a compare-and-set is one step for all hosts (the metadata of the service
-/// `flannel` in discoverd).
+/// Stores the cluster's lease document with a compare-and-set that is atomic across hosts. In production it is the
+/// metadata of the discoverd service `flannel`.
 #[async_trait]
 pub trait LeaseStore: Send + Sync + 'static {
-    /// The document and its index; `(Leases::default(), 0)` while there is none. The answer must not be older than
-    /// any [`Self::compare_and_set`] that this host was told has succeeded.
+    /// Returns the document and its index, or `(Leases::default(), 0)` if it does not exist. The result must reflect
+    /// every [`Self::compare_and_set`] that returned success on this host.
     async fn read(&self) -> Result<(Leases, u64), LeaseStoreError>;
 
     /// Replaces the document if its index is still `index`; 0 creates it.
     async fn compare_and_set(&self, leases: &Leases, index: u64) -> Result<(), CasError>;
 
-    /// The hosts of the cluster, also those that are away, but not those of which it has heard nothing for a day; `None`
-    /// when that is not known. As new as what [`Self::read`] gave before, at least.
+    /// Returns the cluster's hosts, including those that have been unreachable for less than a day, or `None` if they
+    /// are unknown. The result is at least as recent as the previous [`Self::read`].
     fn hosts(&self) -> Option<BTreeSet<HostId>>;
 
-    /// Its value changes whenever the document may have changed; the value itself (the newest index seen) is not used.
-    /// It may miss changes: the document is read from time to time anyway.
+    /// Notifies when the document may have changed; the value (the newest index) is not used. It may miss changes,
+    /// because the document is also polled.
     fn watch(&self) -> watch::Receiver<u64>;
 }
 

@@ -7,6 +7,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use flynn_http::{Failure, with_text_fallbacks};
 use flynn_types::error::{ApiError, with_causes};
+use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use super::provision::{Credentials, ResourceId, create, remove};
@@ -34,11 +35,11 @@ struct Env {
     #[serde(rename = "PGUSER")]
     user: String,
     #[serde(rename = "PGPASSWORD")]
-    password: String,
+    password: Secret,
     #[serde(rename = "PGDATABASE")]
     database: String,
     #[serde(rename = "DATABASE_URL")]
-    url: String,
+    url: Secret,
 }
 
 impl Resource {
@@ -46,13 +47,13 @@ impl Resource {
         let id = credentials.id().to_string();
         let Credentials { user, password, database } = credentials;
         let host = format!("leader.{service}.discoverd");
-        let url = format!("postgres://{user}:{password}@{host}:5432/{database}");
+        let url = format!("postgres://{user}:{}@{host}:5432/{database}", password.expose()).into();
         Self { id, env: Env { service: service.to_owned(), host, user, password, database, url } }
     }
 }
 
 async fn provision(State(database): State<Arc<Database>>) -> Result<Json<Resource>, Failure> {
-    // In a task of its own: a client that hangs up must not leave half a resource.
+    // Run in a separate task, so that a client disconnect cannot leave a half-created resource.
     let resource = tokio::spawn(async move {
         let mut sql = database.connect().await?;
         let credentials = Credentials::random();
@@ -64,13 +65,16 @@ async fn provision(State(database): State<Arc<Database>>) -> Result<Json<Resourc
 }
 
 #[derive(Deserialize)]
-struct Which {
+struct DeprovisionQuery {
     #[serde(default)]
     id: String,
 }
 
-async fn deprovision(State(database): State<Arc<Database>>, Query(which): Query<Which>) -> Result<(), Failure> {
-    let id = ResourceId::parse(&which.id).ok_or_else(|| ApiError::validation("id", "is invalid"))?;
+async fn deprovision(
+    State(database): State<Arc<Database>>,
+    Query(query): Query<DeprovisionQuery>,
+) -> Result<(), Failure> {
+    let id = ResourceId::parse(&query.id).ok_or_else(|| ApiError::validation("id", "is invalid"))?;
     let removal = tokio::spawn(async move {
         let mut sql = database.connect().await?;
         remove(&mut sql, &id).await?;
@@ -91,7 +95,7 @@ fn failure(text: &str) -> Failure {
     ApiError::internal(text).into()
 }
 
-/// A database that is being taken over, or a lost answer, is worth another request.
+/// Errors during a failover, and connection timeouts, are reported as retryable.
 impl From<ProviderError> for Failure {
     fn from(err: ProviderError) -> Self {
         let text = with_causes(&err);
@@ -99,7 +103,7 @@ impl From<ProviderError> for Failure {
             ProviderError::NoLeader(_) | ProviderError::ReadOnly | ProviderError::Discovery(_) => {
                 ApiError::unavailable(text).into()
             }
-            ProviderError::Sql(SqlError::Late) => ApiError::unavailable(text).into(),
+            ProviderError::Sql(SqlError::ConnectTimeout) => ApiError::unavailable(text).into(),
             ProviderError::Sql(_) | ProviderError::Address(_) => failure(&text),
         }
     }

@@ -1,15 +1,16 @@
-//! A database with its own role: made, and removed.
+//! Creates and removes a database together with its role.
 
+use flynn_types::secret::Secret;
 use rand::Rng as _;
 use tracing::warn;
 
 use crate::sql::{Sql, SqlError};
 
-/// What an app connects with. All parts are 32 hexadecimal digits: safe in SQL and in URLs.
+/// An app's credentials. Each part has 32 hexadecimal digits, so it is safe in SQL and URLs.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Credentials {
     pub(super) user: String,
-    pub(super) password: String,
+    pub(super) password: Secret,
     pub(super) database: String,
 }
 
@@ -23,7 +24,7 @@ pub(super) struct ResourceId {
 impl Credentials {
     pub(super) fn random() -> Self {
         let name = || hex::encode(rand::rng().random::<[u8; 16]>());
-        Self { user: name(), password: name(), database: name() }
+        Self { user: name(), password: name().into(), database: name() }
     }
 
     pub(super) fn id(&self) -> ResourceId {
@@ -38,7 +39,7 @@ impl std::fmt::Display for ResourceId {
 }
 
 impl ResourceId {
-    /// Existing clusters made names of other lengths too, but only of these characters.
+    /// Existing clusters have names of other lengths, but only with these characters.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (user, database) = text.strip_prefix("/databases/").unwrap_or(text).split_once(':')?;
         let name = |text: &str| {
@@ -49,19 +50,19 @@ impl ResourceId {
     }
 }
 
-/// Makes role and database. What was made before a step that fails is removed again.
+/// Creates the role and the database. Rolls back if a step fails.
 pub(super) async fn create(sql: &mut Sql, credentials: &Credentials) -> Result<(), SqlError> {
     let Credentials { user, password, database } = credentials;
     let steps = [
-        format!("CREATE ROLE \"{user}\" LOGIN PASSWORD '{password}'"),
+        format!("CREATE ROLE \"{user}\" LOGIN PASSWORD '{}'", password.expose()),
         format!("CREATE DATABASE \"{database}\" OWNER \"{user}\""),
         format!("REVOKE CONNECT ON DATABASE \"{database}\" FROM PUBLIC"),
         format!("GRANT ALL ON DATABASE \"{database}\" TO \"{user}\""),
     ];
     for step in steps {
         if let Err(err) = sql.execute(step).await {
-            if let Err(left) = remove(sql, &credentials.id()).await {
-                warn!(id = %credentials.id(), err = &left as &dyn std::error::Error, "left behind");
+            if let Err(cause) = remove(sql, &credentials.id()).await {
+                warn!(id = %credentials.id(), err = &cause as &dyn std::error::Error, "cannot roll back a new database");
             }
             return Err(err);
         }
@@ -69,8 +70,8 @@ pub(super) async fn create(sql: &mut Sql, credentials: &Credentials) -> Result<(
     Ok(())
 }
 
-/// Removes database and role, with the connections to it. What is gone already is no error: the answer to an earlier
-/// request may have been lost.
+/// Removes the database and the role, closing their connections. Idempotent, because the response to an earlier request
+/// may have been lost.
 pub(super) async fn remove(sql: &mut Sql, id: &ResourceId) -> Result<(), SqlError> {
     let ResourceId { user, database } = id;
     sql.execute(format!("DROP DATABASE IF EXISTS \"{database}\" WITH (FORCE)")).await?;
@@ -87,7 +88,9 @@ mod tests {
         let id = credentials.id().to_string();
         assert_eq!(ResourceId::parse(&id), Some(credentials.id()));
         let digits = |text: &str| text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-        assert!([&credentials.user, &credentials.password, &credentials.database].iter().all(|text| digits(text)));
+        assert!(
+            [&credentials.user, credentials.password.expose(), &credentials.database].iter().all(|text| digits(text))
+        );
         for wrong in ["", "x", "/databases/x", "/databases/x:", ":y", "a:b:c", "a\"b:c", "a:b c", "/other/a:b"] {
             assert_eq!(ResourceId::parse(wrong), None, "{wrong:?}");
         }

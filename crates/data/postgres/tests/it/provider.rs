@@ -9,7 +9,7 @@ use sqlx::{Connection as _, Executor as _, PgConnection};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::rig::{Cluster, PASSWORD, SERVICE, address, limit};
+use crate::rig::{Cluster, PASSWORD, SERVICE, address, wait_timeout};
 
 /// The URL that an app is given, with the leader's name resolved.
 fn options(env: &Value) -> PgConnectOptions {
@@ -49,7 +49,7 @@ async fn apps_get_databases_of_their_own() {
     assert!(early.to_string().contains("no leader"), "{early}");
 
     let node = cluster.start(1, 1, true).await;
-    let registered = cluster.client.wait_for_instances("postgres-api", 1, limit()).await.unwrap();
+    let registered = cluster.client.wait_for_instances("postgres-api", 1, wait_timeout()).await.unwrap();
     assert_eq!(registered[0].addr, addr.to_string());
     http.send(Method::GET, "/ping").await.unwrap();
     let one: Value = http.send_json(Method::POST, "/databases", &Value::Null).await.unwrap();
@@ -74,7 +74,7 @@ async fn apps_get_databases_of_their_own() {
         let invalid = delete(invalid).await.unwrap_err();
         assert_eq!((invalid.status(), invalid.to_string().as_str()), (Some(400), "id is invalid"));
     }
-    // With a connection to it; and again, as after an answer that was lost.
+    // Delete with an open connection, then again, as after a lost response.
     delete(id).await.unwrap();
     delete(id).await.unwrap();
     assert!(app.execute("SELECT 1").await.is_err());

@@ -1,4 +1,4 @@
-//! A discoverd, and peers as they come, go and are killed.
+//! A discoverd, and peers that tests start, stop and kill.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -18,13 +18,12 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const SERVICE: &str = "postgres";
-/// With what a careless quotation would break on.
+/// Contains characters that break careless quoting.
 pub(crate) const PASSWORD: &str = r"pass'word\ x";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// What a peer waits that was taken out of its cluster.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(crate) fn limit() -> Duration {
+pub(crate) fn wait_timeout() -> Duration {
     flynn_test_support::timeout::seconds(60)
 }
 
@@ -39,7 +38,7 @@ pub(crate) struct Cluster {
 pub(crate) struct SmallVolume(PathBuf);
 
 impl SmallVolume {
-    /// Leaves so much space free, until the file is removed.
+    /// Writes a file that leaves only `left_mb` free, and returns its path.
     pub(crate) fn fill(&self, left_mb: u64) -> PathBuf {
         let space = nix::sys::statvfs::statvfs(&self.0).unwrap();
         let free = space.blocks_available() * space.fragment_size();
@@ -63,7 +62,7 @@ pub(crate) struct Node {
     task: JoinHandle<Result<(), RunError>>,
 }
 
-/// An address that no other test of this moment uses; `last` from 1.
+/// Returns a loopback address unique to this test process; `last` starts at 1.
 pub(crate) fn address(last: u8) -> Ipv4Addr {
     let [.., high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 16 + high % 128, low, last)
@@ -84,12 +83,12 @@ impl Cluster {
 
     /// A volume of limited size, until the guard is dropped.
     pub(crate) fn small_volume(&self, number: u8, size_mb: u32) -> SmallVolume {
-        let folder = self.volume(number);
-        std::fs::create_dir(&folder).unwrap();
+        let dir = self.volume(number);
+        std::fs::create_dir(&dir).unwrap();
         let options = format!("size={size_mb}m,mode=0755");
-        nix::mount::mount(Some("tmpfs"), &folder, Some("tmpfs"), nix::mount::MsFlags::empty(), Some(options.as_str()))
+        nix::mount::mount(Some("tmpfs"), &dir, Some("tmpfs"), nix::mount::MsFlags::empty(), Some(options.as_str()))
             .expect("mount a file system, as root");
-        SmallVolume(folder)
+        SmallVolume(dir)
     }
 
     pub(crate) fn volume(&self, number: u8) -> PathBuf {
@@ -125,15 +124,15 @@ impl Cluster {
 }
 
 /// How the platform's user connects.
-pub(crate) fn user(host: &str, port: u16) -> PgConnectOptions {
+pub(crate) fn connect_options(host: &str, port: u16) -> PgConnectOptions {
     let options = PgConnectOptions::new_without_pgpass().host(host).port(port).ssl_mode(PgSslMode::Disable);
     options.username("flynn").password(PASSWORD).database("postgres")
 }
 
 /// The server's user has to get to its volume.
-pub(crate) fn open_to_all(folder: &Path) {
+pub(crate) fn open_to_all(dir: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o755)).unwrap();
 }
 
 impl Node {
@@ -141,42 +140,43 @@ impl Node {
         flynn_sirenia_client::Client::of(&self.instance).unwrap().status().await.ok()
     }
 
-    /// Waits until the status is as wanted.
-    pub(crate) async fn until(&self, what: &str, wanted: impl Fn(&Status) -> bool) -> Status {
+    /// Waits until the status satisfies `condition`.
+    pub(crate) async fn wait_until(&self, what: &str, condition: impl Fn(&Status) -> bool) -> Status {
         let mut last = None;
         let waiting = async {
             loop {
                 last = self.status().await;
-                if let Some(status) = last.as_ref().filter(|status| wanted(status)) {
+                if let Some(status) = last.as_ref().filter(|status| condition(status)) {
                     return status.clone();
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        match tokio::time::timeout(limit(), waiting).await {
+        match tokio::time::timeout(wait_timeout(), waiting).await {
             Ok(status) => status,
-            Err(_) => panic!("waited in vain until {what}; the last status was {last:#?}"),
+            Err(_) => panic!("timed out waiting until {what}; the last status was {last:#?}"),
         }
     }
 
-    pub(crate) async fn until_writable(&self) -> Status {
-        self.until("the peer takes writes", |status| status.database.as_ref().is_some_and(|info| info.read_write)).await
+    pub(crate) async fn wait_until_writable(&self) -> Status {
+        self.wait_until("the peer takes writes", |status| status.database.as_ref().is_some_and(|info| info.read_write))
+            .await
     }
 
     /// As the platform's user.
     pub(crate) fn options(&self) -> PgConnectOptions {
         let (host, port) = self.instance.host_port().unwrap();
-        user(host, port)
+        connect_options(host, port)
     }
 
     pub(crate) async fn connect(&self) -> PgConnection {
         PgConnection::connect_with(&self.options()).await.unwrap()
     }
 
-    /// Ends it as a stopped job does.
+    /// Shuts the peer down gracefully.
     pub(crate) async fn stop(self) {
         self.stop.cancel();
-        tokio::time::timeout(limit(), self.task).await.expect("it ends").unwrap().unwrap();
+        tokio::time::timeout(wait_timeout(), self.task).await.expect("it ends").unwrap().unwrap();
     }
 
     /// The server's process.
@@ -189,12 +189,12 @@ impl Node {
         kill(self.pid(), Signal::SIGKILL).unwrap();
     }
 
-    /// Waits for an end that nobody asked for.
-    pub(crate) async fn failed(self) -> RunError {
-        tokio::time::timeout(limit(), self.task).await.expect("it ends").unwrap().unwrap_err()
+    /// Waits until the peer exits with an error.
+    pub(crate) async fn wait_until_failed(self) -> RunError {
+        tokio::time::timeout(wait_timeout(), self.task).await.expect("it ends").unwrap().unwrap_err()
     }
 
-    /// Ends peer and server as a power cut does.
+    /// Kills the peer and its server, as a power cut does.
     pub(crate) async fn kill(self) {
         self.task.abort();
         let pid = self.pid();

@@ -10,12 +10,11 @@ async fn state(cluster: &Cluster) -> ClusterState {
     ClusterState::from_meta(&cluster.client.meta(SERVICE).await.unwrap().unwrap()).unwrap().unwrap()
 }
 
-/// Also with the volume at another address
 #[tokio::test(flavor = "multi_thread")]
 async fn a_singleton_keeps_its_databases_and_its_place_under_another_address() {
     let cluster = Cluster::new().await;
     let node = cluster.start(1, 1, true).await;
-    let status = node.until_writable().await;
+    let status = node.wait_until_writable().await;
     let (peer, database) = (status.peer.unwrap(), status.database.unwrap());
     assert_eq!((peer.role, database.user_exists, database.running), (Role::Primary, true, true));
     assert!(database.xlog.starts_with("1@0/"), "in the log's first generation: {}", database.xlog);
@@ -29,17 +28,17 @@ async fn a_singleton_keeps_its_databases_and_its_place_under_another_address() {
     assert_eq!(cluster.client.instances(SERVICE).await.unwrap(), [], "withdrawn");
 
     let node = cluster.start(1, 2, true).await;
-    let status = node.until_writable().await;
+    let status = node.wait_until_writable().await;
     assert_eq!(status.peer.unwrap().id, peer.id);
     let after = state(&cluster).await;
     assert_eq!((after.generation, after.singleton), (1, true));
     assert_eq!(after.primary.unwrap().addr, node.instance.addr);
     assert_eq!(cluster.client.leader(SERVICE).await.unwrap().unwrap().id, node.instance.id);
-    let kept: bool = sqlx::query_scalar("SELECT EXISTS (SELECT FROM pg_database WHERE datname = 'kept')")
+    let exists: bool = sqlx::query_scalar("SELECT EXISTS (SELECT FROM pg_database WHERE datname = 'kept')")
         .fetch_one(&mut node.connect().await)
         .await
         .unwrap();
-    assert!(kept);
+    assert!(exists);
     node.stop().await;
 }
 
@@ -47,49 +46,49 @@ async fn a_singleton_keeps_its_databases_and_its_place_under_another_address() {
 async fn a_crash_of_the_server_ends_the_peer_and_its_registration_and_a_new_one_recovers() {
     let cluster = Cluster::new().await;
     let node = cluster.start(1, 1, true).await;
-    node.until_writable().await;
+    node.wait_until_writable().await;
     node.connect().await.execute("CREATE TABLE t AS SELECT 7 AS n").await.unwrap();
     node.kill_server();
-    assert!(matches!(node.failed().await, RunError::Crashed(_)));
+    assert!(matches!(node.wait_until_failed().await, RunError::Crashed(_)));
     assert_eq!(cluster.client.instances(SERVICE).await.unwrap(), []);
     let node = cluster.start(1, 1, true).await;
-    node.until_writable().await;
+    node.wait_until_writable().await;
     let n: i32 = sqlx::query_scalar("SELECT n FROM t").fetch_one(&mut node.connect().await).await.unwrap();
     assert_eq!(n, 7);
     node.stop().await;
 }
 
-/// A blank database must never take the place of one that was.
+/// An empty database must never replace a lost one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_volume_that_lost_its_database_does_not_begin_anew() {
+async fn a_lost_database_is_not_recreated() {
     let cluster = Cluster::new().await;
     let node = cluster.start(1, 1, true).await;
-    node.until_writable().await;
+    node.wait_until_writable().await;
     let volume = node.volume.clone();
     node.stop().await;
     std::fs::remove_dir_all(volume.join("db")).unwrap();
     let node = cluster.start(1, 1, true).await;
-    let status = node.until("it says why", |status| status.peer.as_ref().unwrap().retry_pending.is_some()).await;
+    let status = node.wait_until("it says why", |status| status.peer.as_ref().unwrap().retry_pending.is_some()).await;
     let reason = status.peer.unwrap().waiting_for.unwrap();
     assert!(reason.contains("lost its database"), "{reason}");
     assert!(!volume.join("db").exists());
     node.stop().await;
 
-    // The same with all that the volume had: another peer's empty volume is no heir either.
+    // A new peer with an empty volume does not take over either.
     let node = cluster.start(2, 1, true).await;
-    let status = node.until("it waits", |status| status.peer.as_ref().unwrap().waiting_for.is_some()).await;
+    let status = node.wait_until("it waits", |status| status.peer.as_ref().unwrap().waiting_for.is_some()).await;
     let reason = status.peer.unwrap().waiting_for.unwrap();
     assert!(reason.contains("no other has the data"), "{reason}");
     node.stop().await;
 }
 
-/// Whoever took it out to replace it may be gone.
+/// The deployment that removed the peer may have died.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_was_taken_out_of_its_cluster_ends_its_job_after_a_while() {
+async fn a_peer_that_was_removed_from_its_cluster_exits_after_a_timeout() {
     let cluster = Cluster::new().await;
     let node = cluster.start(1, 1, true).await;
-    node.until_writable().await;
+    node.wait_until_writable().await;
     flynn_sirenia_client::Client::of(&node.instance).unwrap().stop().await.unwrap();
     assert_eq!(cluster.client.instances(SERVICE).await.unwrap(), []);
-    assert!(matches!(node.failed().await, RunError::Left));
+    assert!(matches!(node.wait_until_failed().await, RunError::Left));
 }

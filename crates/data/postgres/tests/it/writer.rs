@@ -1,4 +1,4 @@
-//! A client that writes all the time and remembers what was acknowledged.
+//! A client that writes continuously and records the acknowledged rows.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -7,9 +7,9 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, PgConnection};
 use tokio::task::JoinHandle;
 
-use crate::rig::limit;
+use crate::rig::wait_timeout;
 
-/// Longest time for one commit; after it, the connection is given up, and whether it happened is unknown.
+/// After this timeout the connection is dropped, and the commit's outcome is unknown.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Writer {
@@ -30,18 +30,18 @@ impl Writer {
     }
 
     /// Waits until this many more are acknowledged.
-    pub(crate) async fn until_more(&self, count: usize) {
-        let wanted = self.count() + count;
+    pub(crate) async fn wait_for_commits(&self, count: usize) {
+        let expected = self.count() + count;
         let waiting = async {
-            while self.count() < wanted {
+            while self.count() < expected {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let waited = tokio::time::timeout(limit(), waiting).await;
-        assert!(waited.is_ok(), "the writer stays at {} of {wanted}", self.count());
+        let waited = tokio::time::timeout(wait_timeout(), waiting).await;
+        assert!(waited.is_ok(), "the writer stays at {} of {expected}", self.count());
     }
 
-    /// Stops, and gives what was acknowledged.
+    /// Stops and returns the acknowledged rows.
     pub(crate) async fn stop(self) -> Vec<i64> {
         self.task.abort();
         let _ = self.task.await;

@@ -1,21 +1,21 @@
-//! Answers of upstreams, as long as they hold, and a while longer for when no upstream answers.
+//! Caches upstream responses for their TTL, and keeps stale ones in case no upstream responds.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::wire::{Kind, Query, Response};
+use crate::wire::{Cacheability, Query, Response};
 use crate::zone::Transport;
 
-const ENTRIES: usize = 4096;
-/// Longest answer that is kept.
-const ANSWER_LEN: usize = 4096;
-/// An answer is never kept longer, whatever it says.
-const LIFE_MAX: u32 = 3600;
-/// How long an outdated answer may still be given when no upstream answers (RFC 8767).
+const MAX_ENTRIES: usize = 4096;
+/// Longer responses are not cached.
+const MAX_RESPONSE_LEN: usize = 4096;
+/// Upper bound for the TTL of a cache entry, in seconds.
+const MAX_TTL: u32 = 3600;
+/// How long a stale response may be served when no upstream responds (RFC 8767).
 const MAX_STALE_AGE: Duration = Duration::from_secs(24 * 3600);
-/// Time to live of an outdated answer, in seconds (RFC 8767 section 4).
+/// TTL of a stale response, in seconds (RFC 8767 section 4).
 const STALE_TTL: u32 = 30;
 
 #[derive(Default)]
@@ -23,14 +23,14 @@ pub(super) struct Cache {
     entries: HashMap<Key, Entry>,
 }
 
-/// All that an answer depends on.
+/// Everything that a response depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     name: Box<[u8]>,
     qtype: u16,
     qclass: u16,
     transport: Transport,
-    /// Recursion desired, checking disabled, EDNS present, DNSSEC wanted.
+    /// Recursion desired, checking disabled, EDNS present, DNSSEC OK.
     flags: [bool; 4],
 }
 
@@ -38,11 +38,11 @@ struct Entry {
     packet: Box<[u8]>,
     ttls: Vec<(usize, u32)>,
     stored: Instant,
-    life: Duration,
+    lifetime: Duration,
 }
 
 impl Key {
-    /// `None` when the query carries EDNS options, whose answer is for this client alone.
+    /// Returns `None` if the query has EDNS options, because the response is then specific to this client.
     pub(super) fn of(query: &Query<'_>, transport: Transport) -> Option<Self> {
         if query.edns.is_some_and(|edns| edns.has_options || edns.version != 0) {
             return None;
@@ -64,21 +64,21 @@ impl Key {
 
 impl Cache {
     pub(super) fn insert(&mut self, key: Key, packet: &[u8], response: Response, now: Instant) {
-        let Kind::Lasting(seconds) = response.kind else { return };
-        if packet.len() > ANSWER_LEN {
+        let Cacheability::Cacheable(seconds) = response.cacheability else { return };
+        if packet.len() > MAX_RESPONSE_LEN {
             return;
         }
-        if self.entries.len() >= ENTRIES && !self.entries.contains_key(&key) {
-            self.make_room(now);
+        if self.entries.len() >= MAX_ENTRIES && !self.entries.contains_key(&key) {
+            self.evict(now);
         }
-        let life = Duration::from_secs(seconds.min(LIFE_MAX).into());
-        self.entries.insert(key, Entry { packet: packet.into(), ttls: response.ttls, stored: now, life });
+        let lifetime = Duration::from_secs(seconds.min(MAX_TTL).into());
+        self.entries.insert(key, Entry { packet: packet.into(), ttls: response.ttls, stored: now, lifetime });
     }
 
-    /// Drops what is outdated, or else any eighth.
-    fn make_room(&mut self, now: Instant) {
-        self.entries.retain(|_, entry| now.duration_since(entry.stored) < entry.life);
-        if self.entries.len() >= ENTRIES {
+    /// Evicts stale entries or, if the cache is still full, an arbitrary eighth of all entries.
+    fn evict(&mut self, now: Instant) {
+        self.entries.retain(|_, entry| now.duration_since(entry.stored) < entry.lifetime);
+        if self.entries.len() >= MAX_ENTRIES {
             let mut count = 0;
             self.entries.retain(|_, _| {
                 count += 1;
@@ -90,7 +90,7 @@ impl Cache {
     pub(super) fn find(&self, key: &Key, query: &Query<'_>, limit: usize, now: Instant, out: &mut Vec<u8>) -> bool {
         let Some(entry) = self.entries.get(key) else { return false };
         let age = now.duration_since(entry.stored);
-        if age >= entry.life {
+        if age >= entry.lifetime {
             return false;
         }
         let age = u32::try_from(age.as_secs()).unwrap_or(u32::MAX);
@@ -106,13 +106,13 @@ impl Cache {
         out: &mut Vec<u8>,
     ) -> bool {
         let Some(entry) = self.entries.get(key) else { return false };
-        now.duration_since(entry.stored) < entry.life + MAX_STALE_AGE
+        now.duration_since(entry.stored) < entry.lifetime + MAX_STALE_AGE
             && entry.write(query, limit, out, |ttl| ttl.min(STALE_TTL))
     }
 }
 
 impl Entry {
-    /// Writes the answer with the query's id and spelling; `false` when it is longer than the client takes.
+    /// Writes the response with the query's id and letter case. Returns `false` if it is longer than `limit`.
     fn write(&self, query: &Query<'_>, limit: usize, out: &mut Vec<u8>, age: impl Fn(u32) -> u32) -> bool {
         if self.packet.len() > limit {
             return false;

@@ -1,13 +1,13 @@
-//! Reading a query.
+//! Parses queries.
 
 use super::{HEADER_LEN, flags, rcode, rtype, scan, u16_at};
 
-/// Why a packet is no query that can be answered.
+/// How to handle a packet that is not a valid query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Invalid {
-    /// Not a query, or too short to answer.
+pub(crate) enum InvalidQuery {
+    /// Not a query, or too short to respond to.
     Ignore,
-    /// Answered with this code.
+    /// Respond with this error code.
     Code(u8),
 }
 
@@ -18,7 +18,7 @@ pub(crate) struct Query<'a> {
     pub(crate) name: Name,
     pub(crate) qtype: u16,
     pub(crate) qclass: u16,
-    /// Offset behind the question.
+    /// Offset of the first byte after the question.
     pub(crate) question_end: usize,
     pub(crate) edns: Option<Edns>,
 }
@@ -57,8 +57,8 @@ impl Name {
         }
     }
 
-    /// Whether the last labels are `zone` (lower case). Returns the number of labels before it.
-    pub(crate) fn below(&self, zone: &[Vec<u8>]) -> Option<usize> {
+    /// If the name ends in `zone` (lower case), returns the number of labels before it.
+    pub(crate) fn labels_before(&self, zone: &[Vec<u8>]) -> Option<usize> {
         let before = self.count.checked_sub(zone.len())?;
         (0..zone.len()).all(|i| self.label(before + i) == zone[i]).then_some(before)
     }
@@ -80,7 +80,8 @@ impl Name {
                 1..=63 => {}
                 _ => return None,
             }
-            let (start, end) = (name.len, name.len + usize::from(length));
+            let start = name.len;
+            let end = name.len + usize::from(length);
             let from = packet.get(HEADER_LEN + start..HEADER_LEN + end)?;
             let to = name.bytes.get_mut(start..end)?;
             to.copy_from_slice(from);
@@ -93,15 +94,15 @@ impl Name {
 }
 
 impl<'a> Query<'a> {
-    pub(crate) fn parse(packet: &'a [u8]) -> Result<Self, Invalid> {
-        let Some(header) = packet.get(..HEADER_LEN) else { return Err(Invalid::Ignore) };
+    pub(crate) fn parse(packet: &'a [u8]) -> Result<Self, InvalidQuery> {
+        let Some(header) = packet.get(..HEADER_LEN) else { return Err(InvalidQuery::Ignore) };
         if header[2] & flags::RESPONSE != 0 {
-            return Err(Invalid::Ignore); // answering answers would start a loop
+            return Err(InvalidQuery::Ignore); // responding to responses would start a loop
         }
         if header[2] & flags::OPCODE != 0 {
-            return Err(Invalid::Code(rcode::NOTIMP));
+            return Err(InvalidQuery::Code(rcode::NOTIMP));
         }
-        Self::body(packet).ok_or(Invalid::Code(rcode::FORMERR))
+        Self::body(packet).ok_or(InvalidQuery::Code(rcode::FORMERR))
     }
 
     fn body(packet: &'a [u8]) -> Option<Self> {
@@ -143,7 +144,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// An answer of a header alone, for what could not be read.
+/// Writes a header-only error response to a packet that could not be parsed.
 pub(crate) fn error_reply(packet: &[u8], code: u8, out: &mut Vec<u8>) {
     out.clear();
     let Some(header) = packet.get(..HEADER_LEN) else { return };

@@ -13,7 +13,7 @@ pub(crate) struct Record {
     pub(crate) data_len: usize,
 }
 
-/// The record at `at`, and where the next begins.
+/// Returns the record at offset `at`, and the offset of the next one.
 pub(crate) fn record(packet: &[u8], at: usize) -> Option<(Record, usize)> {
     let at = skip_name(packet, at)?;
     let data_len = usize::from(u16_at(packet, at + 8)?);
@@ -41,24 +41,23 @@ fn skip_name(packet: &[u8], mut at: usize) -> Option<usize> {
     }
 }
 
-/// What a forwarded answer says.
+/// The parts of an upstream response that matter for failover and caching.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Response {
     pub(crate) code: u8,
-    pub(crate) kind: Kind,
+    pub(crate) cacheability: Cacheability,
     /// Offsets of the times to live, OPT excepted.
     pub(crate) ttls: Vec<(usize, u32)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// Holds for this many seconds.
-    Lasting(u32),
-    /// Not to be remembered.
-    Momentary,
+pub(crate) enum Cacheability {
+    /// May be cached for this many seconds.
+    Cacheable(u32),
+    Uncacheable,
 }
 
-/// Reads an upstream's answer to a question that ended at `question_end`; `None` when it is none.
+/// Parses an upstream response whose question ends at `question_end`. Returns `None` if it is malformed.
 pub(crate) fn scan(packet: &[u8], question_end: usize) -> Option<Response> {
     let header = packet.get(..HEADER_LEN)?;
     if header[2] & flags::RESPONSE == 0 || u16_at(packet, 4)? != 1 {
@@ -66,8 +65,9 @@ pub(crate) fn scan(packet: &[u8], question_end: usize) -> Option<Response> {
     }
     let code = header[3] & 0x0f;
     let counts = [u16_at(packet, 6)?, u16_at(packet, 8)?, u16_at(packet, 10)?];
-    let (mut at, mut ttls) = (question_end, Vec::new());
-    let (mut answers, mut negative) = (u32::MAX, None);
+    let mut at = question_end;
+    let mut ttls = Vec::new();
+    let (mut answer_ttl, mut negative_ttl) = (u32::MAX, None);
     for (section, count) in counts.iter().enumerate() {
         for _ in 0..*count {
             let (record, next) = record(packet, at)?;
@@ -75,11 +75,11 @@ pub(crate) fn scan(packet: &[u8], question_end: usize) -> Option<Response> {
                 ttls.push((record.ttl_at, record.ttl));
             }
             match section {
-                0 => answers = answers.min(record.ttl),
-                // RFC 2308 section 5: the last field of the SOA bounds how long a negative answer holds.
+                0 => answer_ttl = answer_ttl.min(record.ttl),
+                // RFC 2308 section 5: the last field of the SOA limits the TTL of a negative response.
                 1 if record.rtype == rtype::SOA => {
                     let minimum = record.data_len.checked_sub(4).and_then(|skip| u32_at(packet, record.data_at + skip));
-                    negative = minimum.map(|minimum| minimum.min(record.ttl));
+                    negative_ttl = minimum.map(|minimum| minimum.min(record.ttl));
                 }
                 _ => {}
             }
@@ -89,10 +89,11 @@ pub(crate) fn scan(packet: &[u8], question_end: usize) -> Option<Response> {
     let truncated = header[2] & flags::TRUNCATED != 0;
     let seconds = match (code, counts[0]) {
         _ if truncated => None,
-        (rcode::NOERROR, 1..) => Some(answers),
-        (rcode::NOERROR | rcode::NXDOMAIN, _) => negative,
+        (rcode::NOERROR, 1..) => Some(answer_ttl),
+        (rcode::NOERROR | rcode::NXDOMAIN, _) => negative_ttl,
         _ => None,
     };
-    let kind = seconds.filter(|seconds| *seconds > 0).map_or(Kind::Momentary, Kind::Lasting);
-    Some(Response { code, kind, ttls })
+    let cacheability =
+        seconds.filter(|seconds| *seconds > 0).map_or(Cacheability::Uncacheable, Cacheability::Cacheable);
+    Some(Response { code, cacheability, ttls })
 }

@@ -1,4 +1,4 @@
-//! Other names.
+//! Forwarding of names outside the zone.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -16,81 +16,87 @@ async fn queries_go_to_the_first_upstream_over_the_clients_transport() {
     let first = Upstream::start(FIRST, 0, ResponseCode::NoError).await;
     let second = Upstream::start(SECOND, 0, ResponseCode::NoError).await;
     let (server, addr) = start(Registry::default(), vec![first.addr, second.addr]);
-    let answer = udp(addr, &query("Example.com.", RecordType::A)).await;
-    assert_eq!(texts(&answer.answers), ["Example.com. 192.0.2.1"]);
-    assert!(!answer.metadata.authoritative && answer.metadata.recursion_available);
+    let response = udp(addr, &query("Example.com.", RecordType::A)).await;
+    assert_eq!(texts(&response.answers), ["Example.com. 192.0.2.1"]);
+    assert!(!response.metadata.authoritative && response.metadata.recursion_available);
     tcp(addr, &query("example.com.", RecordType::A)).await;
-    assert_eq!(first.asked(), ["udp", "tcp"]);
-    assert!(second.asked().is_empty());
+    assert_eq!(first.transports(), ["udp", "tcp"]);
+    assert!(second.transports().is_empty());
     assert_eq!(server.statistics().forwarded, 2);
     server.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_dead_a_silent_and_a_failing_upstream_are_passed_over() {
+async fn dead_silent_and_failing_upstreams_are_skipped() {
     let dead = Upstream::start(FIRST, 0, ResponseCode::NoError).await.stop().await;
     let (_socket, silent) = silent().await;
     let failing = Upstream::start(FIRST, 0, ResponseCode::ServFail).await;
     let good = Upstream::start(SECOND, 0, ResponseCode::NoError).await;
     for before in [vec![dead], vec![silent], vec![failing.addr], vec![dead, silent, failing.addr]] {
         let (_server, addr) = start(Registry::default(), [before.clone(), vec![good.addr]].concat());
-        let begin = Instant::now();
-        let answer = udp(addr, &query("example.com.", RecordType::A)).await;
-        assert_eq!(texts(&answer.answers), ["example.com. 192.0.2.2"], "{before:?}");
-        assert!(begin.elapsed() < Duration::from_millis(1900), "{before:?}: {:?}", begin.elapsed());
-        // The one that answered is asked first from now on.
-        let begin = Instant::now();
+        let started = Instant::now();
+        let response = udp(addr, &query("example.com.", RecordType::A)).await;
+        assert_eq!(texts(&response.answers), ["example.com. 192.0.2.2"], "{before:?}");
+        assert!(started.elapsed() < Duration::from_millis(1900), "{before:?}: {:?}", started.elapsed());
+        // The upstream that responded is now queried first.
+        let started = Instant::now();
         udp(addr, &query("example.org.", RecordType::A)).await;
-        assert!(begin.elapsed() < Duration::from_millis(400), "{before:?}: {:?}", begin.elapsed());
+        assert!(started.elapsed() < Duration::from_millis(400), "{before:?}: {:?}", started.elapsed());
     }
 }
 
 #[tokio::test]
-async fn without_a_living_upstream_the_answer_is_servfail() {
+async fn the_response_is_servfail_without_a_reachable_upstream() {
     let dead = Upstream::start(FIRST, 0, ResponseCode::NoError).await.stop().await;
     let (server, addr) = start(Registry::default(), vec![dead]);
-    let answer = udp(addr, &query("example.com.", RecordType::A)).await;
-    assert_eq!((answer.metadata.response_code, answer.metadata.recursion_available), (ResponseCode::ServFail, true));
+    let response = udp(addr, &query("example.com.", RecordType::A)).await;
+    assert_eq!(
+        (response.metadata.response_code, response.metadata.recursion_available),
+        (ResponseCode::ServFail, true)
+    );
     let over_tcp = tcp(addr, &query("example.com.", RecordType::A)).await;
     assert_eq!(over_tcp.metadata.response_code, ResponseCode::ServFail);
     assert_eq!(server.statistics().failed, 2);
 
     server.set_upstreams(vec![]);
-    let answer = udp(addr, &query("example.com.", RecordType::A)).await;
-    assert_eq!((answer.metadata.response_code, answer.metadata.recursion_available), (ResponseCode::ServFail, false));
+    let response = udp(addr, &query("example.com.", RecordType::A)).await;
+    assert_eq!(
+        (response.metadata.response_code, response.metadata.recursion_available),
+        (ResponseCode::ServFail, false)
+    );
 }
 
 #[tokio::test]
-async fn a_refusal_is_passed_on_when_nobody_knows_better() {
+async fn a_refusal_is_returned_only_if_no_upstream_succeeds() {
     let refusing = Upstream::start(FIRST, 0, ResponseCode::Refused).await;
     let missing = Upstream::start(FIRST, 0, ResponseCode::NXDomain).await;
     let (server, addr) = start(Registry::default(), vec![refusing.addr]);
     assert_eq!(udp(addr, &query("a.b.", RecordType::A)).await.metadata.response_code, ResponseCode::Refused);
     server.set_upstreams(vec![missing.addr, refusing.addr]);
     assert_eq!(udp(addr, &query("a.b.", RecordType::A)).await.metadata.response_code, ResponseCode::NXDomain);
-    assert_eq!(refusing.asked().len(), 1, "NXDOMAIN is an answer");
+    assert_eq!(refusing.transports().len(), 1, "NXDOMAIN is an answer");
 }
 
 #[tokio::test]
-async fn answers_are_remembered_as_long_as_they_hold_and_when_all_upstreams_are_away() {
+async fn responses_are_cached_and_served_stale_when_upstreams_are_down() {
     let upstream = Upstream::start(FIRST, 1, ResponseCode::NoError).await;
     let (server, addr) = start(Registry::default(), vec![upstream.addr]);
     let question = with_edns(query("example.com.", RecordType::A), 1232);
     assert_eq!(udp(addr, &question).await.answers[0].ttl, 1);
     let mut again = with_edns(query("EXAMPLE.com.", RecordType::A), 1232);
     again.metadata.id = question.metadata.id.wrapping_add(1);
-    let remembered = udp(addr, &again).await;
-    assert_eq!(remembered.queries[0].name().to_ascii(), "EXAMPLE.com.");
-    assert_eq!((upstream.asked().len(), server.statistics().cached), (1, 1));
-    // Another EDNS state is another answer.
+    let cached = udp(addr, &again).await;
+    assert_eq!(cached.queries[0].name().to_ascii(), "EXAMPLE.com.");
+    assert_eq!((upstream.transports().len(), server.statistics().cached), (1, 1));
+    // The EDNS state is part of the cache key.
     udp(addr, &query("example.com.", RecordType::A)).await;
-    assert_eq!(upstream.asked().len(), 2);
+    assert_eq!(upstream.transports().len(), 2);
 
     upstream.stop().await;
-    // The time to live is what passes here, not a task.
+    // A fixed sleep, because this waits for the TTL to expire.
     tokio::time::sleep(Duration::from_millis(1100)).await;
-    let outdated = udp(addr, &question).await;
-    assert_eq!(texts(&outdated.answers), ["example.com. 192.0.2.1"], "better outdated than none");
+    let stale = udp(addr, &question).await;
+    assert_eq!(texts(&stale.answers), ["example.com. 192.0.2.1"], "better outdated than none");
     let unknown = udp(addr, &query("example.net.", RecordType::A)).await;
     assert_eq!(unknown.metadata.response_code, ResponseCode::ServFail);
 }

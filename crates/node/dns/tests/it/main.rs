@@ -1,7 +1,7 @@
 //! The server over real sockets.
 
-mod answers;
 mod forwarding;
 mod malformed;
 mod support;
 mod takeover;
+mod zone;

@@ -1,4 +1,4 @@
-//! Packets that are no proper queries.
+//! Packets that are not valid queries.
 
 use std::net::SocketAddr;
 
@@ -9,15 +9,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use crate::support::{Registry, patience, query, raw_udp, start, texts, udp, with_edns};
+use crate::support::{Registry, query, raw_udp, response_timeout, start, texts, udp, with_edns};
 
 async fn assert_alive(addr: SocketAddr) {
-    let answer = udp(addr, &query("web.discoverd.", RecordType::A)).await;
-    assert_eq!(texts(&answer.answers), ["web.discoverd. 10.0.0.1"]);
+    let response = udp(addr, &query("web.discoverd.", RecordType::A)).await;
+    assert_eq!(texts(&response.answers), ["web.discoverd. 10.0.0.1"]);
 }
 
 #[tokio::test]
-async fn wrong_queries_get_the_code_that_says_so() {
+async fn invalid_queries_get_the_matching_error_code() {
     let (server, addr) = start(Registry::default().with("web", &["10.0.0.1:80"]), vec![]);
     let good = with_edns(query("web.discoverd.", RecordType::A), 1232).to_vec().unwrap();
     let question_end = 12 + 15 + 4;
@@ -46,9 +46,9 @@ async fn wrong_queries_get_the_code_that_says_so() {
         ("notify", changed(&|p| p[2] = 0x20), ResponseCode::NotImp),
         ("class chaos", changed(&|p| p[question_end - 1] = 3), ResponseCode::Refused),
     ] {
-        let answer = Message::from_vec(&raw_udp(addr, &packet).await).unwrap();
-        assert_eq!(answer.metadata.response_code, code, "{name}");
-        assert_eq!(answer.metadata.id.to_be_bytes(), packet[..2], "{name}");
+        let response = Message::from_vec(&raw_udp(addr, &packet).await).unwrap();
+        assert_eq!(response.metadata.response_code, code, "{name}");
+        assert_eq!(response.metadata.id.to_be_bytes(), packet[..2], "{name}");
     }
     assert_eq!(server.statistics().malformed, 10);
 }
@@ -78,10 +78,10 @@ async fn connections_that_stall_or_lie_do_not_disturb_others() {
     let mut empty = TcpStream::connect(addr).await.unwrap();
     empty.write_all(&[0, 0]).await.unwrap();
     for stream in [&mut cut, &mut empty] {
-        let closed = timeout(patience(), stream.read(&mut [0; 10])).await.expect("closed in time");
+        let closed = timeout(response_timeout(), stream.read(&mut [0; 10])).await.expect("closed in time");
         assert_eq!(closed.unwrap_or(0), 0);
     }
-    // Several queries in one write are answered in order.
+    // Several queries in one write get their responses in order.
     let mut stream = TcpStream::connect(addr).await.unwrap();
     let mut packets = Vec::new();
     for id in 1..=50u16 {
@@ -93,7 +93,7 @@ async fn connections_that_stall_or_lie_do_not_disturb_others() {
     }
     stream.write_all(&packets).await.unwrap();
     for id in 1..=50u16 {
-        let len = timeout(patience(), stream.read_u16()).await.unwrap().unwrap();
+        let len = timeout(response_timeout(), stream.read_u16()).await.unwrap().unwrap();
         let mut packet = vec![0; len.into()];
         stream.read_exact(&mut packet).await.unwrap();
         assert_eq!(Message::from_vec(&packet).unwrap().metadata.id, id);
@@ -107,7 +107,7 @@ async fn connections_that_stall_or_lie_do_not_disturb_others() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Valid queries with bytes changed and cut anywhere: each case is a hundred packets to a living server.
+    /// Mutates and truncates valid queries. Each case sends a hundred packets to a running server.
     #[test]
     fn no_packet_harms_the_server(
         packets in prop::collection::vec(
@@ -132,14 +132,14 @@ proptest! {
                 packet.extend(tail);
                 socket.send_to(&packet, addr).await.unwrap();
                 tokio::task::yield_now().await;
-                // Whatever comes back is a message.
+                // Every response must parse.
                 while let Ok(len) = socket.try_recv(&mut buffer) {
                     assert!(len <= 1232);
                     Message::from_vec(&buffer[..len]).unwrap();
                 }
             }
-            let answer = udp(addr, &query("leader.web.discoverd.", RecordType::A)).await;
-            assert_eq!(texts(&answer.answers), ["leader.web.discoverd. 10.0.0.1"]);
+            let response = udp(addr, &query("leader.web.discoverd.", RecordType::A)).await;
+            assert_eq!(texts(&response.answers), ["leader.web.discoverd. 10.0.0.1"]);
         });
     }
 }

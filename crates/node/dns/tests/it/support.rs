@@ -1,4 +1,4 @@
-//! A server, a registry to fill, upstreams that count, and clients.
+//! Test fixtures: a server, a fake registry, fake upstreams and clients.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-pub(crate) fn patience() -> Duration {
+pub(crate) fn response_timeout() -> Duration {
     flynn_test_support::timeout::seconds(20)
 }
 
@@ -47,8 +47,8 @@ pub(crate) fn instance(proto: &str, addr: &str) -> Instance {
     Instance::from(&flynn_types::discoverd::Instance::new(proto, addr, BTreeMap::new()))
 }
 
-/// Starts a server at a port that is this test's alone. Servers share their port with others that want it, so two tests that
-/// ask the kernel for any port may get the same one.
+/// Starts a server on a port reserved for this test. Servers set `SO_REUSEPORT`, so two tests that bind port 0 could
+/// get the same port.
 pub(crate) fn start(registry: Registry, upstreams: Vec<SocketAddr>) -> (DnsServer, SocketAddr) {
     let registry = Arc::new(registry);
     let started = (0..10).find_map(|_| {
@@ -79,15 +79,15 @@ pub(crate) async fn raw_udp(server: SocketAddr, packet: &[u8]) -> Vec<u8> {
     socket.connect(server).await.unwrap();
     socket.send(packet).await.unwrap();
     let mut buffer = vec![0; 65535];
-    let len = timeout(patience(), socket.recv(&mut buffer)).await.expect("answer in time").unwrap();
+    let len = timeout(response_timeout(), socket.recv(&mut buffer)).await.expect("answer in time").unwrap();
     buffer.truncate(len);
     buffer
 }
 
 pub(crate) async fn udp(server: SocketAddr, message: &Message) -> Message {
-    let answer = Message::from_vec(&raw_udp(server, &message.to_vec().unwrap()).await).unwrap();
-    assert_eq!(answer.metadata.id, message.metadata.id);
-    answer
+    let response = Message::from_vec(&raw_udp(server, &message.to_vec().unwrap()).await).unwrap();
+    assert_eq!(response.metadata.id, message.metadata.id);
+    response
 }
 
 pub(crate) async fn tcp(server: SocketAddr, message: &Message) -> Message {
@@ -95,10 +95,10 @@ pub(crate) async fn tcp(server: SocketAddr, message: &Message) -> Message {
     let packet = message.to_vec().unwrap();
     stream.write_u16(packet.len() as u16).await.unwrap();
     stream.write_all(&packet).await.unwrap();
-    let len = timeout(patience(), stream.read_u16()).await.expect("answer in time").unwrap();
-    let mut answer = vec![0; len.into()];
-    stream.read_exact(&mut answer).await.unwrap();
-    Message::from_vec(&answer).unwrap()
+    let len = timeout(response_timeout(), stream.read_u16()).await.expect("answer in time").unwrap();
+    let mut response = vec![0; len.into()];
+    stream.read_exact(&mut response).await.unwrap();
+    Message::from_vec(&response).unwrap()
 }
 
 pub(crate) fn texts(records: &[Record]) -> Vec<String> {
@@ -107,15 +107,15 @@ pub(crate) fn texts(records: &[Record]) -> Vec<String> {
     texts
 }
 
-/// A resolver that answers every question with its own address, and remembers how it was asked.
+/// A fake resolver that resolves every name to one address and records the transport of each query.
 pub(crate) struct Upstream {
     pub(crate) addr: SocketAddr,
-    pub(crate) asked: Arc<Mutex<Vec<&'static str>>>,
+    pub(crate) transports: Arc<Mutex<Vec<&'static str>>>,
     tasks: tokio::task::JoinSet<()>,
 }
 
 impl Upstream {
-    pub(crate) async fn start(answer: Ipv4Addr, ttl: u32, code: hickory_proto::op::ResponseCode) -> Self {
+    pub(crate) async fn start(ip: Ipv4Addr, ttl: u32, code: hickory_proto::op::ResponseCode) -> Self {
         let (socket, listener) = loop {
             let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
             if let Ok(listener) = TcpListener::bind(socket.local_addr().unwrap()).await {
@@ -123,7 +123,7 @@ impl Upstream {
             }
         };
         let addr = socket.local_addr().unwrap();
-        let asked = Arc::new(Mutex::new(Vec::new()));
+        let transports = Arc::new(Mutex::new(Vec::new()));
         let respond = move |packet: &[u8]| {
             let query = Message::from_vec(packet).unwrap();
             let mut message = Message::response(query.metadata.id, query.metadata.op_code);
@@ -132,13 +132,13 @@ impl Upstream {
             message.edns = query.edns.clone();
             let question = query.queries[0].clone();
             if code == hickory_proto::op::ResponseCode::NoError {
-                message.add_answer(Record::from_rdata(question.name().clone(), ttl, RData::A(A(answer))));
+                message.add_answer(Record::from_rdata(question.name().clone(), ttl, RData::A(A(ip))));
             }
             message.add_query(question);
             message.to_vec().unwrap()
         };
         let mut tasks = tokio::task::JoinSet::new();
-        let log = Arc::clone(&asked);
+        let log = Arc::clone(&transports);
         tasks.spawn(async move {
             let mut buffer = vec![0; 4096];
             while let Ok((len, client)) = socket.recv_from(&mut buffer).await {
@@ -146,23 +146,23 @@ impl Upstream {
                 let _ = socket.send_to(&respond(&buffer[..len]), client).await;
             }
         });
-        let log = Arc::clone(&asked);
+        let log = Arc::clone(&transports);
         tasks.spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 log.lock().unwrap().push("tcp");
                 let len = stream.read_u16().await.unwrap();
                 let mut packet = vec![0; len.into()];
                 stream.read_exact(&mut packet).await.unwrap();
-                let answer = respond(&packet);
-                stream.write_u16(answer.len() as u16).await.unwrap();
-                stream.write_all(&answer).await.unwrap();
+                let response = respond(&packet);
+                stream.write_u16(response.len() as u16).await.unwrap();
+                stream.write_all(&response).await.unwrap();
             }
         });
-        Self { addr, asked, tasks }
+        Self { addr, transports, tasks }
     }
 
-    pub(crate) fn asked(&self) -> Vec<&'static str> {
-        self.asked.lock().unwrap().clone()
+    pub(crate) fn transports(&self) -> Vec<&'static str> {
+        self.transports.lock().unwrap().clone()
     }
 
     pub(crate) async fn stop(mut self) -> SocketAddr {
@@ -171,7 +171,7 @@ impl Upstream {
     }
 }
 
-/// An address that swallows what it gets.
+/// Binds a socket that never responds.
 pub(crate) async fn silent() -> (UdpSocket, SocketAddr) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let addr = socket.local_addr().unwrap();

@@ -16,11 +16,11 @@ async fn two_servers_bind_the_same_address() {
     let second = DnsServer::start(config, Arc::new(Registry::default().with("web", &["10.0.0.1:80"]))).unwrap();
     first.shutdown().await;
     assert_eq!(texts(&udp(addr, &query("web.discoverd.", RecordType::A)).await.answers), ["web.discoverd. 10.0.0.1"]);
-    assert_eq!(second.statistics().answered, 1);
+    assert_eq!(second.statistics().local, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_query_is_lost_when_sockets_are_passed_over() {
+async fn no_query_is_lost_during_socket_handover() {
     let (first, addr) = start(Registry::default().with("web", &["10.0.0.1:80"]), vec![]);
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);

@@ -17,7 +17,8 @@ pub struct Leases {
     /// Settings of the network, written by the cluster's first host; empty in a new document.
     #[serde(deserialize_with = "null_as_default")]
     pub config: Map<String, Value>,
-    /// By subnet, spelled `100.100.28.0-24`. What does not parse belongs to somebody else and is left alone.
+    /// Keyed by subnet, such as `100.100.28.0-24`. Entries that do not parse belong to another program and are
+    /// preserved.
     #[serde(deserialize_with = "null_as_default")]
     subnets: BTreeMap<String, Value>,
     #[serde(flatten)]
@@ -30,7 +31,7 @@ pub struct LeaseEntry {
     /// Where the host receives the overlay's packets.
     #[serde(rename = "PublicIP")]
     pub public_ip: Ipv4Addr,
-    /// Port of the host's status, as text.
+    /// Port of the host's status server, as text.
     #[serde(rename = "HTTPPort", default)]
     pub http_port: String,
     #[serde(rename = "BackendType", default)]
@@ -40,7 +41,7 @@ pub struct LeaseEntry {
     /// The owner; absent in leases of the Go implementation.
     #[serde(rename = "HostID", default, skip_serializing_if = "Option::is_none")]
     pub host_id: Option<HostId>,
-    /// Whether the host has another lease, which is its first.
+    /// Whether this lease is in addition to the host's first one.
     #[serde(rename = "Additional", default, skip_serializing_if = "std::ops::Not::not")]
     pub additional: bool,
     #[serde(flatten)]
@@ -62,13 +63,13 @@ impl LeaseEntry {
         }
     }
 
-    /// The same for a further subnet of the host: packets to it go to the same overlay device.
+    /// Marks the entry as an additional subnet of the host. Its packets go to the same overlay device.
     pub(super) fn additional(mut self) -> Self {
         self.additional = true;
         self
     }
 
-    /// Hardware address of the host's overlay device.
+    /// MAC address of the host's overlay device.
     pub fn vtep_mac(&self) -> Option<MacAddr> {
         self.backend_data.get("VtepMAC")?.as_str()?.parse().ok()
     }
@@ -79,7 +80,7 @@ impl LeaseEntry {
 }
 
 impl Leases {
-    /// The valid leases in the order of their subnets' spelling.
+    /// Returns the valid leases in the lexical order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = (Ipv4Net, LeaseEntry)> + '_ {
         self.subnets.iter().filter_map(|(key, entry)| Some((parse_key(key)?, LeaseEntry::deserialize(entry).ok()?)))
     }
@@ -90,10 +91,10 @@ impl Leases {
         self.iter().find(|(_, entry)| is_first(entry)).map(|(subnet, _)| subnet)
     }
 
-    /// The further subnets of a host.
+    /// The additional subnets of a host.
     pub fn additional_of_host(&self, host_id: &HostId) -> Vec<Ipv4Net> {
-        let is_further = |entry: &LeaseEntry| entry.host_id.as_ref() == Some(host_id) && entry.additional;
-        self.iter().filter(|(_, entry)| is_further(entry)).map(|(subnet, _)| subnet).collect()
+        let is_additional = |entry: &LeaseEntry| entry.host_id.as_ref() == Some(host_id) && entry.additional;
+        self.iter().filter(|(_, entry)| is_additional(entry)).map(|(subnet, _)| subnet).collect()
     }
 
     pub(super) fn is_free(&self, subnet: Ipv4Net) -> bool {
@@ -101,11 +102,11 @@ impl Leases {
     }
 
     /// The subnet of a host of the Go implementation, which knows hosts by address only.
-    pub(super) fn of_unnamed_host(&self, public_ip: Ipv4Addr) -> Option<Ipv4Net> {
+    pub(super) fn of_legacy_host(&self, public_ip: Ipv4Addr) -> Option<Ipv4Net> {
         self.iter().find(|(_, entry)| entry.host_id.is_none() && entry.public_ip == public_ip).map(|(subnet, _)| subnet)
     }
 
-    /// Ends the lease of a host that is gone for good; whether there was one.
+    /// Removes the leases of a host that has left the cluster permanently. Returns whether it had any.
     pub fn forget(&mut self, host_id: &HostId) -> bool {
         let before = self.subnets.len();
         self.retain(|_, entry| entry.host_id.as_ref() != Some(host_id));
@@ -171,10 +172,10 @@ pub enum InvalidSettings {
     UnknownBackend(String),
 }
 
-/// UDP port of an overlay whose settings name none: the kernel's own, which hosts of the Go implementation use.
-const UNNAMED_PORT: u16 = 8472;
+/// The overlay's UDP port if the settings have none. Hosts of the Go implementation use it.
+const KERNEL_VXLAN_PORT: u16 = 8472;
 /// Smallest subnet with room for base, bridge, one container and broadcast address.
-const LONGEST_SUBNET: u8 = 30;
+const MAX_SUBNET_LEN: u8 = 30;
 
 impl Default for Settings {
     /// The default network, `100.100.0.0/16`, in parts of 254 addresses, on the default port.
@@ -227,7 +228,7 @@ impl Settings {
         if self.vni != 1 {
             backend["VNI"] = json!(self.vni);
         }
-        if self.vxlan_port != UNNAMED_PORT {
+        if self.vxlan_port != KERNEL_VXLAN_PORT {
             backend["Port"] = json!(self.vxlan_port);
         }
         config.insert("Backend".to_owned(), backend);
@@ -245,7 +246,7 @@ impl Settings {
         if subnet_len < network.prefix_len() {
             return Err(InvalidSettings::SubnetTooLarge);
         }
-        if subnet_len > LONGEST_SUBNET {
+        if subnet_len > MAX_SUBNET_LEN {
             let value = json!(subnet_len);
             return Err(InvalidSettings::Field { field: "SubnetLen", value, expected: "at most 30" });
         }
@@ -263,7 +264,7 @@ impl Settings {
             return Err(InvalidSettings::UnknownBackend(kind));
         }
         let vni = field(&backend, "VNI", "a VXLAN identifier")?.unwrap_or(1);
-        let vxlan_port = field(&backend, "Port", "a port")?.filter(|port| *port != 0).unwrap_or(UNNAMED_PORT);
+        let vxlan_port = field(&backend, "Port", "a port")?.filter(|port| *port != 0).unwrap_or(KERNEL_VXLAN_PORT);
         Ok(Self { network, subnet_len, subnet_min, subnet_max, vni, vxlan_port })
     }
 }
@@ -272,7 +273,7 @@ fn default_subnet_len(network: Ipv4Net) -> u8 {
     if network.prefix_len() < 24 { 24 } else { network.prefix_len() + 1 }
 }
 
-/// A field by its name in any case, as Go matches it.
+/// Looks up a field case-insensitively, as Go does.
 fn field<T: for<'de> Deserialize<'de>>(
     object: &Map<String, Value>,
     field: &'static str,

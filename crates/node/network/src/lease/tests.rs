@@ -21,21 +21,22 @@ fn document(value: Value) -> Leases {
     serde_json::from_value(value).unwrap()
 }
 
-/// The claim of a host at an address; the first free subnet is taken.
+/// Claims a lease for a host at an address, picking the first free subnet.
 fn claim_at(
     leases: &Leases,
     host_id: u8,
     at: u8,
     preferred: Option<&str>,
 ) -> Result<(Lease, Option<Leases>), ClaimError> {
-    let (host_id, settings) = (host(host_id), Settings::default());
+    let host_id = host(host_id);
+    let settings = Settings::default();
     let claim = Claim {
         host_id: &host_id,
         external_ip: address(at),
         status_port: 5002,
         preferred: preferred.map(net),
         additional: &[],
-        grows: false,
+        needs_subnet: false,
         settings: &settings,
     };
     Ok(match decide(leases, &claim, |_| 0)? {
@@ -114,7 +115,7 @@ fn a_lost_document_is_written_again_with_the_remembered_subnet() {
 }
 
 #[test]
-fn a_lease_of_the_go_implementation_becomes_the_hosts_at_its_address() {
+fn a_host_adopts_the_go_lease_with_its_address() {
     let leases = document(json!({"config": {"Network": "100.100.0.0/16", "Backend": {"Type": "vxlan"}}, "subnets": {
         "100.100.28.0-24": {"PublicIP": "10.0.0.1", "HTTPPort": "5002", "BackendType": "vxlan",
             "BackendData": {"VtepMAC": "0a:00:00:00:00:01"}, "Extra": [1]},
@@ -134,16 +135,16 @@ fn a_lease_of_the_go_implementation_becomes_the_hosts_at_its_address() {
     assert_eq!(peers[0].vtep_mac.to_string(), "0a:00:00:00:00:02", "the Go host keeps its own");
 }
 
-/// The first host's claim with what it remembers.
-fn claim_again(leases: &Leases, remembered: &Lease, grows: bool) -> (Lease, Leases) {
+/// Repeats the first host's claim with its saved lease.
+fn claim_again(leases: &Leases, saved: &Lease, needs_subnet: bool) -> (Lease, Leases) {
     let settings = Settings::default();
     let claim = Claim {
-        host_id: &remembered.host_id,
+        host_id: &saved.host_id,
         external_ip: address(1),
         status_port: 5002,
-        preferred: Some(remembered.subnet),
-        additional: &remembered.additional,
-        grows,
+        preferred: Some(saved.subnet),
+        additional: &saved.additional,
+        needs_subnet,
         settings: &settings,
     };
     match decide(leases, &claim, |_| 0).unwrap() {
@@ -163,7 +164,7 @@ fn a_full_host_gets_a_further_subnet_and_keeps_it() {
     let device = first.vtep_mac();
     assert_eq!(seen, [(first.subnet, device), (net("100.100.3.0/24"), device)], "both lead to one device");
     assert_eq!(peers(&leases, &more, address(9)).len(), 1, "a host with a new address is no peer of itself");
-    // The document is lost, and another host has the further subnet before this one writes its own again.
+    // The document is lost, and another host leases the additional subnet before this one restores its lease.
     assert_eq!(claim_again(&Leases::default(), &more, false).0, more);
     let (_, taken) = claim_at(&Leases::default(), 3, 3, Some("100.100.3.0/24")).unwrap();
     assert_eq!(claim_again(&taken.unwrap(), &more, false).0, first);
@@ -181,7 +182,7 @@ fn an_earlier_version_finds_the_first_subnet_before_the_further_ones() {
 }
 
 #[test]
-fn a_host_that_needs_more_than_there_is_keeps_what_it_has() {
+fn a_host_keeps_its_lease_when_no_additional_subnet_is_free() {
     let small = document(json!({"config": {"Network": "10.1.0.0/24", "SubnetLen": 25}}));
     let (lease, leases) = claim_at(&small, 1, 1, None).unwrap();
     let leases = leases.unwrap();
@@ -189,7 +190,7 @@ fn a_host_that_needs_more_than_there_is_keeps_what_it_has() {
 }
 
 #[test]
-fn a_second_lease_of_one_host_is_given_up() {
+fn a_duplicate_lease_is_removed() {
     let (_, one) = claim_at(&Leases::default(), 1, 1, Some("100.100.5.0/24")).unwrap();
     let mut text = serde_json::to_value(one.unwrap()).unwrap();
     text["subnets"]["100.100.9.0-24"] = text["subnets"]["100.100.5.0-24"].clone();
@@ -212,22 +213,25 @@ fn only_forgetting_a_host_frees_its_subnet() {
 }
 
 #[test]
-fn who_is_not_of_the_cluster_any_more_has_departed() {
+fn lease_holders_outside_the_cluster_have_departed() {
     let mut leases = Leases::default();
     for (number, at) in [(1, 1), (2, 2), (3, 3), (4, 2), (5, 5)] {
         leases = claim_at(&leases, number, at, None).unwrap().1.unwrap();
     }
-    let gone_if_only = |present: &[u8]| -> Vec<(HostId, Option<Ipv4Addr>)> {
+    let departed_with_members = |present: &[u8]| -> Vec<(HostId, Option<Ipv4Addr>)> {
         let hosts = present.iter().map(|number| host(*number)).collect();
-        departed(&leases, &hosts, address(5)).into_iter().map(|gone| (gone.host_id, gone.last_seen_at)).collect()
+        departed(&leases, &hosts, address(5))
+            .into_iter()
+            .map(|departed| (departed.host_id, departed.last_seen_at))
+            .collect()
     };
-    assert!(gone_if_only(&[1, 2, 3, 4, 5]).is_empty());
-    // Somebody else is at the address of the second, and we are at that of the fifth.
-    assert_eq!(gone_if_only(&[1, 4]), [(host(2), None), (host(3), Some(address(3))), (host(5), None)]);
+    assert!(departed_with_members(&[1, 2, 3, 4, 5]).is_empty());
+    // Host 4 now has the address of host 2, and we have that of host 5.
+    assert_eq!(departed_with_members(&[1, 4]), [(host(2), None), (host(3), Some(address(3))), (host(5), None)]);
 }
 
 #[test]
-fn settings_that_make_no_sense_are_refused() {
+fn invalid_settings_are_refused() {
     for (config, message) in [
         (json!({"Network": "10.0.0.0/40"}), "which is not an IPv4 network"),
         (json!({"x": 1}), "which is not an IPv4 network"),
@@ -259,7 +263,7 @@ fn leases_of_other_overlays_and_networks_are_no_peers() {
 }
 
 #[test]
-fn a_remembered_lease_is_read_back() {
+fn a_saved_lease_is_read_back() {
     let (lease, _) = claim_at(&Leases::default(), 1, 1, None).unwrap();
     let text = serde_json::to_string(&lease).unwrap();
     let golden =
@@ -279,11 +283,12 @@ proptest! {
     ) {
         let mut versions = vec![Leases::default()];
         let mut first: BTreeMap<u8, Ipv4Net> = BTreeMap::new();
-        for (number, at, chance, stale) in steps {
-            let (host_id, settings) = (host(number), Settings::default());
-            let claim = Claim { host_id: &host_id, external_ip: address(at), status_port: 1, preferred: None, additional: &[], grows: false, settings: &settings };
-            let index = if stale { chance % versions.len() } else { versions.len() - 1 };
-            if let Decision::Write(_, leases) = decide(&versions[index], &claim, |count| chance % count).unwrap()
+        for (number, at, random, stale) in steps {
+            let host_id = host(number);
+            let settings = Settings::default();
+            let claim = Claim { host_id: &host_id, external_ip: address(at), status_port: 1, preferred: None, additional: &[], needs_subnet: false, settings: &settings };
+            let index = if stale { random % versions.len() } else { versions.len() - 1 };
+            if let Decision::Write(_, leases) = decide(&versions[index], &claim, |count| random % count).unwrap()
                 && index == versions.len() - 1
             {
                 versions.push(leases);

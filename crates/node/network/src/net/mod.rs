@@ -1,4 +1,4 @@
-//! IPv4 networks and hardware addresses.
+//! IPv4 networks and MAC addresses.
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// An IPv4 network: an address whose bits behind the prefix are zero, for example `100.100.28.0/24`.
+/// An IPv4 network: an address whose host bits are zero, for example `100.100.28.0/24`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Ipv4Net {
@@ -19,7 +19,7 @@ pub struct Ipv4Net {
 pub struct InvalidNet(pub String);
 
 impl Ipv4Net {
-    /// The network of `address`; bits behind the prefix are dropped. `None` if the prefix is longer than 32.
+    /// Returns the network that contains `address`, or `None` if the prefix is longer than 32.
     pub fn containing(address: Ipv4Addr, prefix_len: u8) -> Option<Self> {
         (prefix_len <= 32).then(|| Self { base: address.to_bits() & mask(prefix_len), prefix_len })
     }
@@ -44,7 +44,7 @@ impl Ipv4Net {
         self.contains_net(other) || other.contains_net(self)
     }
 
-    /// The bits behind the prefix, all set.
+    /// Returns the address with only the host bits set.
     pub(crate) fn host_mask(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(!mask(self.prefix_len))
     }
@@ -108,12 +108,12 @@ impl From<Ipv4Net> for String {
     }
 }
 
-/// A hardware address, shown as `02:42:64:64:1c:00`.
+/// A MAC address, shown as `02:42:64:64:1c:00`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MacAddr(pub [u8; 6]);
 
 impl MacAddr {
-    /// Random bytes behind `fe:` and one more, the form of containers.
+    /// Returns an address for a container: `fe`, `second`, and four random bytes.
     pub(crate) fn random(second: u8) -> Self {
         let [a, b, c, d] = rand::random::<[u8; 4]>();
         Self([0xfe, second, a, b, c, d])

@@ -25,7 +25,7 @@ fn a_network_is_divided_in_order() {
 }
 
 #[test]
-fn what_is_no_network_or_hardware_address_is_refused() {
+fn invalid_networks_and_mac_addresses_are_refused() {
     for text in ["", "10.0.0.0", "10.0.0.0/33", "10.0.0/8", "10.0.0.0/", "10.0.0.0/-1", "::/0"] {
         assert!(text.parse::<Ipv4Net>().is_err(), "{text}");
     }

@@ -10,17 +10,17 @@ use crate::Ipv4Net;
 /// Ports of a bridge: `BR_MAX_PORTS` of the kernel, of which it does not use the first.
 pub(crate) const MAX_CONTAINERS: usize = 1023;
 
-/// Which container has which address. Addresses are handed out in order, so that a released one rests until the range
-/// has wrapped: packets on their way to its last owner do not reach the next.
+/// Tracks which container has which address. Allocation is round-robin, so a released address is not reused until the
+/// range wraps, and late packets for its previous owner do not reach the next one.
 #[derive(Debug)]
 pub(crate) struct Pool {
     subnets: Vec<Ipv4Net>,
     by_job: BTreeMap<JobId, Ipv4Addr>,
-    taken: BTreeSet<Ipv4Addr>,
+    allocated: BTreeSet<Ipv4Addr>,
     last: Ipv4Addr,
 }
 
-/// The texts of the first three are what people see as their job's error.
+/// Users see the first three messages as their job's error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AllocateError {
     #[error("no available ip addresses on network")]
@@ -36,16 +36,16 @@ pub enum AllocateError {
 impl Pool {
     pub(crate) fn new(subnets: impl IntoIterator<Item = Ipv4Net>) -> Self {
         let subnets = subnets.into_iter().collect();
-        Self { subnets, by_job: BTreeMap::new(), taken: BTreeSet::new(), last: Ipv4Addr::UNSPECIFIED }
+        Self { subnets, by_job: BTreeMap::new(), allocated: BTreeSet::new(), last: Ipv4Addr::UNSPECIFIED }
     }
 
-    /// Base, bridge and broadcast address are nobody's.
+    /// The base, bridge and broadcast addresses are reserved.
     fn is_for_containers(&self, ip: Ipv4Addr) -> bool {
         let is_in = |subnet: &Ipv4Net| ip > subnet.first_host() && ip < subnet.broadcast();
         self.subnets.iter().any(is_in)
     }
 
-    /// An address for a job; the one it has already, if any.
+    /// Allocates an address to a job, or returns the one it already has.
     pub(crate) fn allocate(&mut self, job: &JobId, requested: Option<Ipv4Addr>) -> Result<Ipv4Addr, AllocateError> {
         if let Some(ip) = self.by_job.get(job)
             && requested.is_none_or(|requested| requested == *ip)
@@ -54,7 +54,7 @@ impl Pool {
         }
         let ip = match requested {
             Some(ip) if !self.is_for_containers(ip) => return Err(AllocateError::OutOfRange(ip)),
-            Some(ip) if self.taken.contains(&ip) => return Err(AllocateError::Taken(ip)),
+            Some(ip) if self.allocated.contains(&ip) => return Err(AllocateError::Taken(ip)),
             _ if self.used() >= MAX_CONTAINERS => return Err(AllocateError::TooMany),
             Some(ip) => ip,
             None => {
@@ -62,13 +62,13 @@ impl Pool {
                 self.last
             }
         };
-        self.give(job, ip);
+        self.assign(job, ip);
         Ok(ip)
     }
 
     fn next_free(&self) -> Option<Ipv4Addr> {
         let all = |subnet: &Ipv4Net| subnet.first_host().to_bits() + 1..subnet.broadcast().to_bits();
-        // The subnet of the last address comes first, from there on, and again at the end.
+        // Search the rest of the last address's subnet, then the other subnets, then that subnet from its start.
         let at = self.subnets.iter().position(|subnet| subnet.contains(self.last)).unwrap_or(0);
         let (before, from) = self.subnets.split_at(at);
         let rest = from.first().map_or(0..0, |subnet| {
@@ -76,31 +76,31 @@ impl Pool {
             (self.last.to_bits() + 1).clamp(all.start, all.end)..all.end
         });
         let others = from.iter().skip(1).chain(before).chain(from.first()).flat_map(all);
-        rest.chain(others).map(Ipv4Addr::from_bits).find(|ip| !self.taken.contains(ip))
+        rest.chain(others).map(Ipv4Addr::from_bits).find(|ip| !self.allocated.contains(ip))
     }
 
-    /// Notes the address of a container that outlived the last daemon, inside the subnet or not.
+    /// Records the address of a container that outlived the last daemon, even if it is outside our subnets.
     pub(crate) fn reserve(&mut self, job: &JobId, ip: Ipv4Addr) -> Result<(), AllocateError> {
         match self.by_job.get(job) {
             Some(own) if *own == ip => Ok(()),
-            _ if self.taken.contains(&ip) => Err(AllocateError::Taken(ip)),
+            _ if self.allocated.contains(&ip) => Err(AllocateError::Taken(ip)),
             _ => {
-                self.give(job, ip);
+                self.assign(job, ip);
                 if self.is_for_containers(ip) { Ok(()) } else { Err(AllocateError::OutOfRange(ip)) }
             }
         }
     }
 
-    fn give(&mut self, job: &JobId, ip: Ipv4Addr) {
+    fn assign(&mut self, job: &JobId, ip: Ipv4Addr) {
         if let Some(old) = self.by_job.insert(job.clone(), ip) {
-            self.taken.remove(&old);
+            self.allocated.remove(&old);
         }
-        self.taken.insert(ip);
+        self.allocated.insert(ip);
     }
 
     pub(crate) fn release(&mut self, job: &JobId) {
         if let Some(ip) = self.by_job.remove(job) {
-            self.taken.remove(&ip);
+            self.allocated.remove(&ip);
         }
     }
 
@@ -112,21 +112,22 @@ impl Pool {
         self.by_job.len()
     }
 
-    /// Containers that can have addresses here, with those that have one.
+    /// Returns the maximum number of containers, including the current ones.
     pub(crate) fn capacity(&self) -> usize {
         let count = |subnet: &Ipv4Net| subnet.broadcast().to_bits() - subnet.first_host().to_bits() - 1;
         let count: u32 = self.subnets.iter().map(count).sum();
         usize::try_from(count).unwrap_or(usize::MAX).min(MAX_CONTAINERS)
     }
 
-    /// Whether a further subnet should be leased: seven of eight addresses are taken, and the bridge has ports for more.
+    /// Whether to lease an additional subnet: seven eighths of the addresses are in use, and the bridge has ports for
+    /// more.
     pub(crate) fn is_nearly_full(&self) -> bool {
         let capacity = self.capacity();
         capacity < MAX_CONTAINERS && self.used() * 8 >= capacity * 7
     }
 
-    /// Goes on in these subnets. Containers keep their addresses of others.
-    pub(crate) fn move_to(&mut self, subnets: impl IntoIterator<Item = Ipv4Net>) {
+    /// Allocates from these subnets from now on. Existing containers keep their addresses.
+    pub(crate) fn set_subnets(&mut self, subnets: impl IntoIterator<Item = Ipv4Net>) {
         self.subnets = subnets.into_iter().collect();
     }
 }

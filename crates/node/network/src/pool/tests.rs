@@ -29,7 +29,7 @@ fn addresses_are_consecutive_from_the_second_and_253_fit() {
 }
 
 #[test]
-fn a_released_address_rests_until_the_range_has_wrapped() {
+fn a_released_address_is_not_reused_until_the_range_wraps() {
     let mut pool = pool();
     pool.allocate(&job(0), None).unwrap();
     pool.release(&job(0));
@@ -49,13 +49,13 @@ fn a_job_keeps_its_address() {
 }
 
 #[test]
-fn wishes_are_granted_unless_taken_or_out_of_range() {
+fn a_requested_address_must_be_free_and_in_range() {
     let mut pool = pool();
     assert_eq!(pool.allocate(&job(0), Some(ip(9))), Ok(ip(9)));
-    let refused = |pool: &mut Pool, wish| pool.allocate(&job(1), Some(wish)).unwrap_err().to_string();
+    let refused = |pool: &mut Pool, requested| pool.allocate(&job(1), Some(requested)).unwrap_err().to_string();
     assert_eq!(refused(&mut pool, ip(9)), "ip already allocated");
-    for wish in [ip(0), ip(1), ip(255), Ipv4Addr::new(10, 0, 0, 1)] {
-        assert_eq!(refused(&mut pool, wish), "requested ip is out of range", "{wish}");
+    for requested in [ip(0), ip(1), ip(255), Ipv4Addr::new(10, 0, 0, 1)] {
+        assert_eq!(refused(&mut pool, requested), "requested ip is out of range", "{requested}");
     }
 }
 
@@ -78,14 +78,15 @@ fn the_smallest_subnet_holds_one_container() {
 }
 
 #[test]
-fn a_further_subnet_is_wanted_before_the_last_address_is_taken_and_then_used() {
+fn an_additional_subnet_is_requested_before_the_pool_is_full() {
     let subnets = ["100.100.28.0/24", "100.100.90.0/24", "100.100.3.0/24", "100.100.4.0/24", "100.100.5.0/24"];
     let subnets = subnets.map(|subnet| subnet.parse::<Ipv4Net>().unwrap());
-    let (mut pool, mut leased) = (Pool::new([subnets[0]]), 1);
+    let mut pool = Pool::new([subnets[0]]);
+    let mut leased = 1;
     for number in 0..MAX_CONTAINERS {
         if pool.is_nearly_full() {
             leased += 1;
-            pool.move_to(subnets[..leased].iter().copied());
+            pool.set_subnets(subnets[..leased].iter().copied());
         }
         let ip = pool.allocate(&job(number), None).unwrap();
         assert!(subnets[..leased].iter().any(|subnet| subnet.contains(ip)), "{ip}");
@@ -104,7 +105,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        3 => (0..40_usize, proptest::option::of(any::<u8>())).prop_map(|(job, wish)| Step::Allocate(job, wish)),
+        3 => (0..40_usize, proptest::option::of(any::<u8>())).prop_map(|(job, requested)| Step::Allocate(job, requested)),
         1 => (0..40_usize, any::<u8>()).prop_map(|(job, last)| Step::Reserve(job, last)),
         2 => (0..40_usize).prop_map(Step::Release),
     ]
@@ -116,13 +117,13 @@ proptest! {
         let mut pool = pool();
         for step in steps {
             match step {
-                Step::Allocate(number, wish) => _ = pool.allocate(&job(number), wish.map(ip)),
+                Step::Allocate(number, requested) => _ = pool.allocate(&job(number), requested.map(ip)),
                 Step::Reserve(number, last) => _ = pool.reserve(&job(number), ip(last)),
                 Step::Release(number) => pool.release(&job(number)),
             }
             let owners: BTreeMap<Ipv4Addr, &JobId> = pool.jobs().map(|(job, ip)| (ip, job)).collect();
             prop_assert_eq!(owners.len(), pool.used());
-            prop_assert!(owners.keys().eq(&pool.taken));
+            prop_assert!(owners.keys().eq(&pool.allocated));
         }
     }
 }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use flynn_network::Access;
 use tokio::task::JoinSet;
 
-use crate::world::{Echo, World, exists, inside, interfaces, job, reaches, run};
+use crate::lan::{Echo, Lan, exists, inside, interfaces, job, run, wait_until_reachable};
 
 #[test]
-fn a_container_gets_its_interface_and_nothing_of_it_stays() {
-    let world = World::new();
-    let one = world.started(1);
+fn attach_creates_an_interface_and_detach_removes_it() {
+    let lan = Lan::new();
+    let one = lan.start_host(1);
     let before = interfaces(&one);
     let a = one.container("a");
     let [first, second, third, _] = one.network().subnet().address().octets();
@@ -25,9 +25,11 @@ fn a_container_gets_its_interface_and_nothing_of_it_stays() {
     assert!(run(&a.namespace, "ip addr show lo").contains("127.0.0.1/8"));
     assert!(run(&a.namespace, "ip route").contains(&format!("default via {} dev eth0", one.network().gateway())));
     let gateway = Echo::start(&one.namespace, one.network().gateway());
-    assert_eq!(reaches(&a.client(), gateway.address), a.ip());
+    assert_eq!(wait_until_reachable(&a.client(), gateway.address), a.ip());
     for round in ["first", "again"] {
-        let (network, id, pin) = (one.network(), a.job.clone(), one.pin(&a.job));
+        let network = one.network();
+        let id = a.job.clone();
+        let pin = one.pin(&a.job);
         one.run(async move {
             network.detach(&id, &pin).await;
             network.release(&id);
@@ -39,10 +41,10 @@ fn a_container_gets_its_interface_and_nothing_of_it_stays() {
 
 #[test]
 fn the_apis_of_hosts_and_of_discovery_are_for_the_platform() {
-    let world = World::new();
-    let (one, two) = (world.started(1), world.started(2));
+    let lan = Lan::new();
+    let (one, two) = (lan.start_host(1), lan.start_host(2));
     let (near, far) = (one.container("near"), two.container("far"));
-    reaches(&near.client(), far.echo().address); // from now on the hosts know each other
+    wait_until_reachable(&near.client(), far.echo().address); // from now on the hosts know each other
     let both = |ip: &Ipv4Addr| [1111, 1113].map(|port| SocketAddr::from((*ip, port)));
     let everywhere = [&one.namespace, &two.namespace, &near.namespace, &far.namespace];
     let listeners =
@@ -71,10 +73,11 @@ fn the_apis_of_hosts_and_of_discovery_are_for_the_platform() {
 
 #[test]
 fn a_failed_attachment_leaves_nothing() {
-    let world = World::new();
-    let one = world.started(1);
+    let lan = Lan::new();
+    let one = lan.start_host(1);
     let before = interfaces(&one);
-    let (network, id) = (one.network(), job("a"));
+    let network = one.network();
+    let id = job("a");
     std::fs::write(one.config.pins_dir.join("file"), "").unwrap();
     let pin = one.config.pins_dir.join("file").join("netns");
     let failed = one.run(async move {
@@ -86,11 +89,13 @@ fn a_failed_attachment_leaves_nothing() {
 }
 
 #[test]
-fn an_interface_that_a_killed_daemon_left_is_replaced_and_a_strangers_is_not() {
-    let world = World::new();
-    let one = world.started(1);
+fn a_stale_interface_is_replaced_and_a_foreign_one_is_not() {
+    let lan = Lan::new();
+    let one = lan.start_host(1);
     let a = one.container("a");
-    let (network, old, pin) = (one.network(), a.job.clone(), one.pin(&job("b")));
+    let network = one.network();
+    let old = a.job.clone();
+    let pin = one.pin(&job("b"));
     let ip = a.ip();
     one.run(async move {
         network.release(&old); // without `detach`
@@ -98,7 +103,8 @@ fn an_interface_that_a_killed_daemon_left_is_replaced_and_a_strangers_is_not() {
         network.attach(&job("b"), ip, Access::Discovery, &pin).await.unwrap();
     });
     run(&one.namespace, &format!("ip link add veth{:02x}09 type bridge", ip.octets()[2]));
-    let (network, pin) = (one.network(), one.pin(&job("c")));
+    let network = one.network();
+    let pin = one.pin(&job("c"));
     let failed = one.run(async move {
         let [a, b, c, _] = ip.octets();
         let ip = network.allocate(&job("c"), Some(Ipv4Addr::new(a, b, c, 9))).unwrap();
@@ -110,9 +116,10 @@ fn an_interface_that_a_killed_daemon_left_is_replaced_and_a_strangers_is_not() {
 
 #[test]
 fn two_hundred_containers_at_once_have_two_hundred_addresses() {
-    let world = World::new();
-    let one = world.started(1);
-    let (network, pins) = (one.network(), one.config.pins_dir.clone());
+    let lan = Lan::new();
+    let one = lan.start_host(1);
+    let network = one.network();
+    let pins = one.config.pins_dir.clone();
     let (addresses, names) = one.run(async move {
         let mut jobs = JoinSet::new();
         for number in 0..200 {

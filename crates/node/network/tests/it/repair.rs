@@ -1,18 +1,19 @@
-//! What others break is put right; what is told to go, goes.
+//! Repair of external changes, and clean-up.
 
 use std::collections::BTreeSet;
 
 use flynn_network::Network;
 
-use crate::world::{Echo, Host, World, ask, exists, interfaces, reaches, run, until};
+use crate::lan::{Echo, Host, Lan, exists, interfaces, ping, run, wait_until, wait_until_reachable};
 
 #[test]
-fn what_others_break_is_put_right() {
-    let world = World::new();
-    let (one, two) = (world.started(1), world.started(2));
+fn external_changes_are_repaired() {
+    let lan = Lan::new();
+    let (one, two) = (lan.start_host(1), lan.start_host(2));
     let (a, b) = (one.container("a"), two.container("b"));
-    let (echo, socket) = (b.echo(), a.client());
-    reaches(&socket, echo.address);
+    let echo = b.echo();
+    let socket = a.client();
+    wait_until_reachable(&socket, echo.address);
     let other = two.network().subnet();
     let other_mac = format!(
         "02:42:{:02x}:{:02x}:{:02x}:00",
@@ -38,10 +39,10 @@ fn what_others_break_is_put_right() {
         "sysctl -w net.ipv4.ip_forward=0".to_owned(),
     ] {
         run(&one.namespace, &command);
-        // The kernel's signs may come first; asking makes the test quick for what gives none.
+        // Reconcile explicitly, to avoid waiting for the interval after changes that send no notification.
         let network = one.network();
         one.run(async move { network.reconcile().await }).unwrap();
-        until(&format!("repaired after: {command}"), || ask(&socket, echo.address, b"again").is_some());
+        wait_until(&format!("repaired after: {command}"), || ping(&socket, echo.address, b"again").is_some());
     }
     assert!(one.network().status().repairs > 0);
     let mtu = run(&one.namespace, "ip link show flannel.1");
@@ -49,32 +50,32 @@ fn what_others_break_is_put_right() {
 }
 
 #[test]
-fn changes_of_devices_are_put_right_without_being_asked() {
-    let world = World::new();
-    let one = world.started(1);
+fn device_changes_are_repaired_automatically() {
+    let lan = Lan::new();
+    let one = lan.start_host(1);
     let a = one.container("a");
     run(&one.namespace, &format!("ip link set {} nomaster", a.attachment.veth_host));
     let echo = Echo::start(&one.namespace, one.network().gateway());
-    reaches(&a.client(), echo.address);
+    wait_until_reachable(&a.client(), echo.address);
 }
 
 #[test]
-fn a_flushed_firewall_is_put_right_without_being_asked() {
-    let world = World::new();
-    let one = world.started(1);
+fn a_flushed_firewall_is_repaired_automatically() {
+    let lan = Lan::new();
+    let one = lan.start_host(1);
     let table = || run(&one.namespace, "nft -s list ruleset");
     let before = table();
     assert!(before.contains("masquerade"), "{before}");
     for command in ["nft flush ruleset", "nft flush table ip flynn", "nft add rule ip flynn forward drop"] {
         run(&one.namespace, command);
-        until(&format!("repaired after: {command}"), || table() == before);
+        wait_until(&format!("repaired after: {command}"), || table() == before);
     }
 }
 
 #[test]
 fn another_firewall_that_drops_is_reported() {
-    let world = World::new();
-    let one = world.started(1);
+    let lan = Lan::new();
+    let one = lan.start_host(1);
     run(&one.namespace, "nft add table ip filter");
     run(&one.namespace, "nft add chain ip filter FORWARD { type filter hook forward priority 0 ; policy drop ; }");
     let network = one.network();
@@ -82,8 +83,8 @@ fn another_firewall_that_drops_is_reported() {
     assert_eq!(one.network().status().foreign_drops, ["ip filter FORWARD"]);
 }
 
-/// All that a network could leave in a host.
-fn everything(host: &Host) -> String {
+/// Describes all kernel state that a network could leave on a host.
+fn kernel_state(host: &Host) -> String {
     let links = interfaces(host);
     let routes = run(&host.namespace, "ip route");
     let rules = run(&host.namespace, "nft list ruleset");
@@ -95,51 +96,52 @@ fn everything(host: &Host) -> String {
 
 #[test]
 fn after_clean_up_nothing_is_left() {
-    let world = World::new();
-    let mut one = world.host(1);
-    let before = everything(&one);
+    let lan = Lan::new();
+    let mut one = lan.host(1);
+    let before = kernel_state(&one);
     one.start(None);
-    let _two = world.started(2);
+    let _two = lan.start_host(2);
     let (a, _b) = (one.container("a"), one.container("b"));
     let network = one.network();
-    until("the other host is known", || network.status().peers.is_some_and(|peers| !peers.is_empty()));
-    assert_ne!(everything(&one), before);
+    wait_until("the other host is known", || network.status().peers.is_some_and(|peers| !peers.is_empty()));
+    assert_ne!(kernel_state(&one), before);
     drop(network);
     one.stop();
     for round in ["first", "again"] {
         let config = one.config.clone();
         one.run(async move { Network::clean_up(&config).await }).unwrap();
-        assert_eq!(everything(&one), before, "{round}");
+        assert_eq!(kernel_state(&one), before, "{round}");
         assert!(!exists(&one.pin(&a.job)));
     }
 }
 
 #[test]
 fn leftovers_of_jobs_that_are_gone_are_removed() {
-    let world = World::new();
-    let one = world.started(1);
+    let lan = Lan::new();
+    let one = lan.start_host(1);
     let (a, b) = (one.container("a"), one.container("b"));
-    let (network, live) = (one.network(), BTreeSet::from([a.job.clone()]));
+    let network = one.network();
+    let live = BTreeSet::from([a.job.clone()]);
     let removed = one.run(async move { (network.leftovers(&live).await, network.leftovers(&live).await) });
     assert_eq!(removed, (2, 0), "interface and pin, once");
     assert!(exists(&one.pin(&a.job)) && !exists(&one.pin(&b.job)));
     let echo = Echo::start(&one.namespace, one.network().gateway());
-    reaches(&a.client(), echo.address);
+    wait_until_reachable(&a.client(), echo.address);
     assert!(!run(&one.namespace, "ip -br link").contains(&b.attachment.veth_host));
 }
 
 #[test]
 fn a_removed_lease_takes_its_route_along() {
-    let world = World::new();
-    let (one, mut two) = (world.started(1), world.started(2));
+    let lan = Lan::new();
+    let (one, mut two) = (lan.start_host(1), lan.start_host(2));
     let other = two.network().subnet();
     let has_route = || run(&one.namespace, "ip route").contains(&other.to_string());
-    until("the route is there", has_route);
+    wait_until("the route is there", has_route);
     two.stop();
-    let mut leases = world.store.leases();
+    let mut leases = lan.store.leases();
     assert!(leases.forget(&two.config.host_id));
-    world.store.overwrite(leases);
-    until("the route is gone", || !has_route());
+    lan.store.overwrite(leases);
+    wait_until("the route is gone", || !has_route());
     let entries =
         run(&one.namespace, "bridge fdb show dev flannel.1") + &run(&one.namespace, "ip neigh show dev flannel.1");
     assert!(!entries.contains("02:42"), "{entries}");

@@ -1,4 +1,5 @@
-//! Hosts and containers for the tests. Everything lives in namespaces that only this process holds: it vanishes with it.
+//! Hosts and containers for the tests. Everything lives in namespaces that only this process holds: it vanishes with
+//! it.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,8 +20,8 @@ use nix::sched::{CloneFlags, setns, unshare};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-/// Longest wait for anything.
-fn limit() -> Duration {
+/// Timeout for every wait.
+fn wait_timeout() -> Duration {
     flynn_test_support::timeout::seconds(20)
 }
 
@@ -28,11 +29,11 @@ fn limit() -> Duration {
 pub(crate) struct MemoryStore {
     document: Mutex<(Leases, u64)>,
     changed: watch::Sender<u64>,
-    pub(crate) away: AtomicBool,
-    /// What the cluster says of its hosts.
+    pub(crate) unreachable: AtomicBool,
+    /// The cluster's members.
     pub(crate) hosts: Mutex<Option<BTreeSet<HostId>>>,
-    /// How often it was asked.
-    pub(crate) asked: AtomicU64,
+    /// Number of calls to `hosts`.
+    pub(crate) hosts_calls: AtomicU64,
 }
 
 impl MemoryStore {
@@ -40,9 +41,9 @@ impl MemoryStore {
         Arc::new(Self {
             document: Mutex::default(),
             changed: watch::Sender::new(0),
-            away: AtomicBool::new(false),
+            unreachable: AtomicBool::new(false),
             hosts: Mutex::default(),
-            asked: AtomicU64::new(0),
+            hosts_calls: AtomicU64::new(0),
         })
     }
 
@@ -56,21 +57,21 @@ impl MemoryStore {
         self.changed.send_replace(document.1);
     }
 
-    fn reach(&self) -> Result<(), LeaseStoreError> {
-        if self.away.load(Ordering::SeqCst) { Err(LeaseStoreError("no leader".into())) } else { Ok(()) }
+    fn check_reachable(&self) -> Result<(), LeaseStoreError> {
+        if self.unreachable.load(Ordering::SeqCst) { Err(LeaseStoreError("no leader".into())) } else { Ok(()) }
     }
 }
 
 #[async_trait]
 impl LeaseStore for MemoryStore {
     async fn read(&self) -> Result<(Leases, u64), LeaseStoreError> {
-        self.reach()?;
-        tokio::task::yield_now().await; // lets others come between
+        self.check_reachable()?;
+        tokio::task::yield_now().await; // lets other hosts interleave
         Ok(self.document.lock().unwrap().clone())
     }
 
     async fn compare_and_set(&self, leases: &Leases, index: u64) -> Result<(), CasError> {
-        self.reach()?;
+        self.check_reachable()?;
         let mut document = self.document.lock().unwrap();
         if document.1 != index {
             return Err(CasError::Conflict);
@@ -81,7 +82,7 @@ impl LeaseStore for MemoryStore {
     }
 
     fn hosts(&self) -> Option<BTreeSet<HostId>> {
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.hosts_calls.fetch_add(1, Ordering::SeqCst);
         self.hosts.lock().unwrap().clone()
     }
 
@@ -91,15 +92,15 @@ impl LeaseStore for MemoryStore {
 }
 
 /// A switch and hosts on it: host N has 10.99.0.N, the switch itself 10.99.0.254.
-pub(crate) struct World {
+pub(crate) struct Lan {
     pub(crate) switch: Arc<File>,
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) dir: tempfile::TempDir,
 }
 
-impl World {
+impl Lan {
     pub(crate) fn new() -> Self {
-        // Mounts of this test are nobody else's, and go with it.
+        // A private mount namespace isolates this test's mounts and removes them when it exits.
         unshare(CloneFlags::CLONE_NEWNS).unwrap();
         mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
         let switch = new_namespace();
@@ -131,7 +132,7 @@ impl World {
         Host { namespace, runtime, config, store: Arc::clone(&self.store), network: None }
     }
 
-    pub(crate) fn started(&self, number: u8) -> Host {
+    pub(crate) fn start_host(&self, number: u8) -> Host {
         let mut host = self.host(number);
         host.start(None);
         host
@@ -149,7 +150,7 @@ pub(crate) struct Host {
 impl Host {
     /// Runs a future on a thread in the host's namespace.
     pub(crate) fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
-        let limited = async { tokio::time::timeout(limit(), future).await.expect("done in time") };
+        let limited = async { tokio::time::timeout(wait_timeout(), future).await.expect("done in time") };
         self.runtime.block_on(self.runtime.spawn(limited)).unwrap()
     }
 
@@ -157,9 +158,9 @@ impl Host {
         drop(self.runtime.spawn(future));
     }
 
-    pub(crate) fn start(&mut self, remembered: Option<flynn_network::Lease>) {
+    pub(crate) fn start(&mut self, saved: Option<flynn_network::Lease>) {
         let (config, store) = (self.config.clone(), Arc::clone(&self.store));
-        let network = self.run(async move { Network::start(config, store, remembered).await }).unwrap();
+        let network = self.run(async move { Network::start(config, store, saved).await }).unwrap();
         self.network = Some(Arc::new(network));
     }
 
@@ -167,7 +168,7 @@ impl Host {
         Arc::clone(self.network.as_ref().unwrap())
     }
 
-    /// The daemon ends and gives what it remembers.
+    /// Shuts the network down and returns the lease to save.
     pub(crate) fn stop(&mut self) -> flynn_network::Lease {
         let network = self.network.take().unwrap();
         let lease = network.lease().borrow().clone().unwrap();
@@ -186,7 +187,8 @@ impl Host {
 
     pub(crate) fn container_with(&self, name: &str, access: Access) -> Container {
         let job = job(name);
-        let (network, pin) = (self.network(), self.pin(&job));
+        let network = self.network();
+        let pin = self.pin(&job);
         let (id, path) = (job.clone(), pin.clone());
         let attachment = self.run(async move {
             let ip = network.allocate_or_extend(&id).await.unwrap();
@@ -227,7 +229,7 @@ pub(crate) fn client(namespace: &File) -> UdpSocket {
     socket
 }
 
-/// Answers each datagram with the sender's address and the datagram.
+/// Responds to each datagram with the sender's address and the datagram.
 pub(crate) struct Echo {
     pub(crate) address: SocketAddr,
     stop: Arc<AtomicBool>,
@@ -237,15 +239,16 @@ impl Echo {
     pub(crate) fn start(namespace: &File, ip: Ipv4Addr) -> Self {
         let socket = inside(namespace, || UdpSocket::bind((ip, 0)).unwrap());
         socket.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
-        let (address, stop) = (socket.local_addr().unwrap(), Arc::new(AtomicBool::new(false)));
+        let address = socket.local_addr().unwrap();
+        let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         std::thread::spawn(move || {
             let mut buffer = [0; 65536];
             while !stopped.load(Ordering::SeqCst) {
                 if let Ok((len, from)) = socket.recv_from(&mut buffer) {
-                    let mut answer = format!("{}|", from.ip()).into_bytes();
-                    answer.extend(&buffer[..len.min(64)]);
-                    let _ = socket.send_to(&answer, from);
+                    let mut response = format!("{}|", from.ip()).into_bytes();
+                    response.extend(&buffer[..len.min(64)]);
+                    let _ = socket.send_to(&response, from);
                 }
             }
         });
@@ -259,39 +262,39 @@ impl Drop for Echo {
     }
 }
 
-/// Sends once and gives who the other side saw, or `None` if no answer came. Answers to other messages, which may come
-/// late, do not count.
-pub(crate) fn ask(client: &UdpSocket, to: SocketAddr, message: &[u8]) -> Option<Ipv4Addr> {
+/// Sends one datagram and returns the source address that the server saw, or `None` on timeout. Ignores late responses
+/// to other messages.
+pub(crate) fn ping(client: &UdpSocket, to: SocketAddr, message: &[u8]) -> Option<Ipv4Addr> {
     client.send_to(message, to).ok()?;
     let mut buffer = [0; 2048];
     loop {
         let len = client.recv(&mut buffer).ok()?;
         let mut parts = buffer[..len].splitn(2, |byte| *byte == b'|');
-        let (seen, echoed) = (parts.next()?, parts.next()?);
+        let (source, echoed) = (parts.next()?, parts.next()?);
         if message.starts_with(echoed) {
-            return std::str::from_utf8(seen).ok()?.parse().ok();
+            return std::str::from_utf8(source).ok()?.parse().ok();
         }
     }
 }
 
-pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + limit();
+pub(crate) fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
+    let end = Instant::now() + wait_timeout();
     while !done() {
-        assert!(Instant::now() < end, "still not so: {what}");
+        assert!(Instant::now() < end, "timed out waiting until: {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Waits until the one reaches the other, and gives the address that the other saw.
-pub(crate) fn reaches(from: &UdpSocket, to: SocketAddr) -> Ipv4Addr {
-    static ASKED: AtomicU64 = AtomicU64::new(0);
-    let mut seen = None;
-    until(&format!("{to} answers"), || {
-        let message = format!("hello {}.", ASKED.fetch_add(1, Ordering::Relaxed));
-        seen = ask(from, to, message.as_bytes());
-        seen.is_some()
+/// Waits until `from` reaches `to`, and returns the source address that the server saw.
+pub(crate) fn wait_until_reachable(from: &UdpSocket, to: SocketAddr) -> Ipv4Addr {
+    static SEQUENCE: AtomicU64 = AtomicU64::new(0);
+    let mut source = None;
+    wait_until(&format!("{to} answers"), || {
+        let message = format!("hello {}.", SEQUENCE.fetch_add(1, Ordering::Relaxed));
+        source = ping(from, to, message.as_bytes());
+        source.is_some()
     });
-    seen.unwrap()
+    source.unwrap()
 }
 
 fn new_namespace() -> Arc<File> {
@@ -314,7 +317,7 @@ pub(crate) fn inside<T: Send>(namespace: &File, job: impl FnOnce() -> T + Send) 
     })
 }
 
-/// Runs a command in a namespace and gives its output.
+/// Runs a command in a namespace and returns its output.
 pub(crate) fn run(namespace: &File, command: &str) -> String {
     let output = inside(namespace, || {
         let mut words = command.split(' ');

@@ -17,18 +17,20 @@ fn addresses(message: &hickory_proto::op::Message) -> BTreeSet<std::net::IpAddr>
 }
 
 #[tokio::test]
-async fn udp_gives_three_of_many_instances_in_changing_order_and_tcp_all() {
+async fn udp_returns_three_random_instances_and_tcp_returns_all() {
     let (_server, addr) = start(Registry::default().with("web", &FIVE), vec![]);
     let mut seen = BTreeSet::new();
     let mut orders = BTreeSet::new();
     for _ in 0..200 {
-        let answer = udp(addr, &query("web.discoverd.", RecordType::A)).await;
-        assert!(!answer.metadata.truncation && answer.metadata.authoritative && answer.metadata.recursion_desired);
-        assert!(!answer.metadata.recursion_available, "there are no upstreams");
-        assert_eq!((answer.answers.len(), addresses(&answer).len()), (3, 3));
-        assert!(answer.answers.iter().all(|record| record.ttl == 0));
-        seen.extend(addresses(&answer));
-        orders.insert(format!("{:?}", answer.answers));
+        let response = udp(addr, &query("web.discoverd.", RecordType::A)).await;
+        assert!(
+            !response.metadata.truncation && response.metadata.authoritative && response.metadata.recursion_desired
+        );
+        assert!(!response.metadata.recursion_available, "there are no upstreams");
+        assert_eq!((response.answers.len(), addresses(&response).len()), (3, 3));
+        assert!(response.answers.iter().all(|record| record.ttl == 0));
+        seen.extend(addresses(&response));
+        orders.insert(format!("{:?}", response.answers));
     }
     assert_eq!(seen.len(), 5, "every instance appears over time");
     assert!(orders.len() > 20, "{} orders", orders.len());
@@ -39,11 +41,11 @@ async fn udp_gives_three_of_many_instances_in_changing_order_and_tcp_all() {
 async fn instances_on_one_address_are_one_a_record_and_two_services() {
     let (_server, addr) = start(Registry::default().with("web", &["10.0.0.1:80", "10.0.0.1:81"]), vec![]);
     for (rtype, expected) in [(RecordType::A, (1, 0)), (RecordType::SRV, (0, 2)), (RecordType::ANY, (1, 1))] {
-        let answer = udp(addr, &query("web.discoverd.", rtype)).await;
-        let services = answer.answers.iter().filter(|record| record.record_type() == RecordType::SRV).count();
-        assert_eq!((answer.answers.len() - services, services), expected, "{rtype}");
+        let response = udp(addr, &query("web.discoverd.", rtype)).await;
+        let services = response.answers.iter().filter(|record| record.record_type() == RecordType::SRV).count();
+        assert_eq!((response.answers.len() - services, services), expected, "{rtype}");
         if rtype == RecordType::ANY {
-            assert_eq!(answer.answers[0].record_type(), RecordType::A, "addresses come first");
+            assert_eq!(response.answers[0].record_type(), RecordType::A, "addresses come first");
         }
     }
 }
@@ -67,14 +69,14 @@ async fn service_records_lead_to_their_instances() {
     assert_eq!(texts(&over_tcp.additionals), targets);
 
     let name = format!("{v4}.web._i.discoverd.");
-    let answer = tcp(addr, &query(&name, RecordType::SRV)).await;
-    assert_eq!(texts(&answer.answers), [format!("{name} 1 1 8080 {name}")]);
-    assert_eq!(texts(&answer.additionals), [format!("{name} 10.0.0.1")]);
+    let response = tcp(addr, &query(&name, RecordType::SRV)).await;
+    assert_eq!(texts(&response.answers), [format!("{name} 1 1 8080 {name}")]);
+    assert_eq!(texts(&response.additionals), [format!("{name} 10.0.0.1")]);
     assert_eq!(addresses(&udp(addr, &query(&name, RecordType::A)).await), BTreeSet::from([ip("10.0.0.1")]));
 }
 
 #[tokio::test]
-async fn names_answer_as_the_table_says() {
+async fn each_kind_of_name_resolves() {
     let registry = Registry::default().with("web", &["10.0.0.1:80", "10.0.0.2:80"]).with("six", &["[fd00::1]:80"]);
     let registry = registry.with("empty", &[]).with("named", &["db.example.com:80"]);
     let mixed: Vec<_> = [instance("tcp", "10.0.0.3:53"), instance("udp", "10.0.0.4:53")].into();
@@ -106,11 +108,11 @@ async fn names_answer_as_the_table_says() {
     ] {
         for transport in ["udp", "tcp"] {
             let question = query(name, rtype);
-            let answer = if transport == "udp" { udp(addr, &question).await } else { tcp(addr, &question).await };
-            assert_eq!(answer.metadata.response_code, code, "{name} {rtype} {transport}");
-            assert_eq!(texts(&answer.answers), answers, "{name} {rtype} {transport}");
-            assert_eq!(answer.queries[0].name().to_ascii(), name, "the spelling comes back");
-            let authority = answer.authorities.iter().filter(|record| matches!(record.data, RData::SOA(_))).count();
+            let response = if transport == "udp" { udp(addr, &question).await } else { tcp(addr, &question).await };
+            assert_eq!(response.metadata.response_code, code, "{name} {rtype} {transport}");
+            assert_eq!(texts(&response.answers), answers, "{name} {rtype} {transport}");
+            assert_eq!(response.queries[0].name().to_ascii(), name, "the spelling comes back");
+            let authority = response.authorities.iter().filter(|record| matches!(record.data, RData::SOA(_))).count();
             assert_eq!(authority, usize::from(answers.is_empty()), "SOA of {name} {rtype} {transport}");
         }
     }
@@ -120,8 +122,8 @@ async fn names_answer_as_the_table_says() {
 async fn the_zone_has_its_soa() {
     let (_server, addr) = start(Registry::default().with("web", &["10.0.0.1:80"]), vec![]);
     for name in ["web.discoverd.", "leader.web.discoverd.", "discoverd."] {
-        let answer = udp(addr, &query(name, RecordType::SOA)).await;
-        let [record] = answer.answers.as_slice() else { panic!("{name}: {answer:?}") };
+        let response = udp(addr, &query(name, RecordType::SOA)).await;
+        let [record] = response.answers.as_slice() else { panic!("{name}: {response:?}") };
         let RData::SOA(soa) = &record.data else { panic!("{record}") };
         assert_eq!((record.name.to_ascii().as_str(), record.ttl), ("discoverd.", 0));
         assert_eq!(
@@ -129,12 +131,12 @@ async fn the_zone_has_its_soa() {
             ("ns.discoverd.".into(), "postmaster.discoverd.".into())
         );
         assert_eq!((soa.refresh, soa.retry, soa.expire, soa.minimum), (3600, 600, 86400, 0));
-        assert!(soa.serial > 1_700_000_000 && answer.authorities.is_empty());
+        assert!(soa.serial > 1_700_000_000 && response.authorities.is_empty());
     }
 }
 
 #[tokio::test]
-async fn what_does_not_fit_a_datagram_is_cut_at_a_record_and_marked() {
+async fn long_udp_responses_are_truncated_at_a_record() {
     let service = "s".repeat(63);
     let registry = Registry::default().with(&service, &["10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3"]);
     let (_server, addr) = start(registry, vec![]);
@@ -165,13 +167,13 @@ async fn thousands_of_instances_are_answered() {
 }
 
 #[tokio::test]
-async fn nothing_is_denied_while_the_registry_is_unknown() {
+async fn missing_names_get_servfail_until_the_registry_is_loaded() {
     let (_server, addr) =
         start(Registry { incomplete: true, ..Registry::default() }.with("web", &["10.0.0.1:80"]), vec![]);
     let unknown = udp(addr, &query("other.discoverd.", RecordType::A)).await;
     assert_eq!(unknown.metadata.response_code, ResponseCode::ServFail);
-    let known = udp(addr, &query("web.discoverd.", RecordType::A)).await;
-    assert_eq!(texts(&known.answers), ["web.discoverd. 10.0.0.1"]);
+    let existing = udp(addr, &query("web.discoverd.", RecordType::A)).await;
+    assert_eq!(texts(&existing.answers), ["web.discoverd. 10.0.0.1"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

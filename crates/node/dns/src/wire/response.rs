@@ -1,21 +1,21 @@
-//! Writing the answer to a query.
+//! Writes the response to a query.
 
 use std::net::IpAddr;
 
-use super::{CLASS_IN, EDNS_LEN, HEADER_LEN, Query, flags, rcode, rtype};
+use super::{CLASS_IN, HEADER_LEN, MAX_EDNS_LEN, Query, flags, rcode, rtype};
 
 /// Where a record's owner name is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Owner {
-    /// The name asked for.
+    /// The name in the question.
     Question,
     /// At this offset of the message.
     At(usize),
 }
 
-/// An answer being written: header and question are there from the start. A record that does not fit any more is left
-/// out whole and marks the answer as truncated.
-pub(crate) struct Answer<'a> {
+/// Appends records to the header and question of a response. A record that does not fit is omitted entirely and marks
+/// the response as truncated.
+pub(crate) struct ResponseWriter<'a> {
     out: &'a mut Vec<u8>,
     limit: usize,
     counts: [u16; 3],
@@ -26,9 +26,9 @@ pub(crate) struct Answer<'a> {
 
 const OPT_LEN: usize = 11;
 
-impl<'a> Answer<'a> {
-    /// Begins the answer to `query` in at most `limit` bytes. Recursion is `available` when there is somebody to ask.
-    pub(crate) fn begin(query: &Query<'_>, limit: usize, available: bool, out: &'a mut Vec<u8>) -> Self {
+impl<'a> ResponseWriter<'a> {
+    /// Starts a response to `query` of at most `limit` bytes. Recursion is `available` if there are upstreams.
+    pub(crate) fn new(query: &Query<'_>, limit: usize, available: bool, out: &'a mut Vec<u8>) -> Self {
         out.clear();
         out.extend_from_slice(&query.packet[..query.question_end]);
         out[2] = flags::RESPONSE | query.packet[2] & (flags::OPCODE | flags::RECURSION_DESIRED);
@@ -50,7 +50,7 @@ impl<'a> Answer<'a> {
         self.out[3] = self.out[3] & 0xf0 | code;
     }
 
-    /// The requester speaks an EDNS version that we do not.
+    /// Reports that the client's EDNS version is not supported.
     pub(crate) fn bad_version(&mut self) {
         self.extended = rcode::BADVERS_HIGH;
     }
@@ -60,7 +60,7 @@ impl<'a> Answer<'a> {
         self.counts[0] == 0 && !self.truncated
     }
 
-    /// Whether the code says that something is wrong with the name.
+    /// Whether the response code is an error.
     pub(crate) fn is_negative(&self) -> bool {
         self.out[3] & 0x0f != rcode::NOERROR
     }
@@ -72,8 +72,8 @@ impl<'a> Answer<'a> {
         };
     }
 
-    /// A service record for the name asked for; `target` writes an uncompressed name (RFC 2782). Returns the offset of the
-    /// target if the record fitted.
+    /// Adds an SRV record for the queried name; `target` writes an uncompressed name (RFC 2782). Returns the offset of
+    /// the target if the record fits.
     pub(crate) fn service(&mut self, port: u16, target: impl FnOnce(&mut Vec<u8>)) -> Option<usize> {
         let start = self.record(false, Owner::Question, rtype::SRV, |out| {
             for number in [1, 1, port] {
@@ -105,7 +105,7 @@ impl<'a> Answer<'a> {
         if edns {
             out.push(0);
             out.extend_from_slice(&rtype::OPT.to_be_bytes());
-            out.extend_from_slice(&EDNS_LEN.to_be_bytes());
+            out.extend_from_slice(&MAX_EDNS_LEN.to_be_bytes());
             out.extend_from_slice(&[extended, 0, 0, 0, 0, 0]);
             counts[2] += 1;
         }
@@ -136,7 +136,7 @@ impl<'a> Answer<'a> {
         );
         self.out.extend_from_slice(&rtype.to_be_bytes());
         self.out.extend_from_slice(&CLASS_IN.to_be_bytes());
-        self.out.extend_from_slice(&[0; 4]); // time to live: never to be remembered
+        self.out.extend_from_slice(&[0; 4]); // TTL 0: must not be cached
         self.out.extend_from_slice(&[0; 2]);
         let data_at = self.out.len();
         data(self.out);
@@ -145,7 +145,7 @@ impl<'a> Answer<'a> {
             Ok(len) if fits => self.out[data_at - 2..data_at].copy_from_slice(&len.to_be_bytes()),
             _ => {
                 self.out.truncate(start);
-                // Additional records are a courtesy; leaving them out truncates nothing (RFC 2181 section 9).
+                // Additional records are optional, so omitting them is not truncation (RFC 2181 section 9).
                 self.truncated = section != 2;
                 return None;
             }

@@ -1,4 +1,4 @@
-//! Whether firewall rules were changed, by the kernel's word: reading them takes a process.
+//! Detects firewall changes through netlink, which is cheaper than running nft to list the rules.
 
 use std::io::{self, ErrorKind};
 
@@ -7,13 +7,13 @@ use rtnetlink::sys::{Socket, SocketAddr};
 
 use crate::KernelError;
 
-/// The group that is told of every change by nftables (`NFNLGRP_NFTABLES` in linux/netfilter/nfnetlink.h), as a bit.
+/// Bit mask of the multicast group for nftables changes (`NFNLGRP_NFTABLES` in linux/netfilter/nfnetlink.h).
 const GROUP: u32 = 1 << (7 - 1);
 
-/// Hears of changes in the network namespace in which it was made.
-pub(crate) struct Ruleset(Socket);
+/// Receives the changes in the network namespace where it was created.
+pub(crate) struct FirewallEvents(Socket);
 
-impl Ruleset {
+impl FirewallEvents {
     pub(crate) fn listen() -> Result<Self, KernelError> {
         let listen = || -> io::Result<_> {
             let mut socket = Socket::new(NETLINK_NETFILTER)?;
@@ -24,14 +24,14 @@ impl Ruleset {
         listen().map(Self).map_err(|err| KernelError::new("listen to changes of the firewall", err))
     }
 
-    /// Whether anybody, ourselves included, changed any rule since the last call.
+    /// Whether any process, including this one, changed a rule since the last call.
     pub(crate) fn has_changed(&self) -> bool {
         let (mut message, mut changed) = ([0; 4096], false);
         loop {
             match self.0.recv(&mut &mut message[..], 0) {
                 Err(err) if err.kind() == ErrorKind::WouldBlock => return changed,
                 Err(err) if err.kind() == ErrorKind::Interrupted => {}
-                // There were more than could wait; what it is does not matter.
+                // The content does not matter. An error means that the queue overflowed.
                 Ok(_) | Err(_) => changed = true,
             }
         }

@@ -1,5 +1,5 @@
-//! The upkeep: brings kernel and lease document to what they should be, at every sign of a change and from time to
-//! time. It remembers nothing that it could not find out again.
+//! Reconciles the kernel and the lease document with the desired state, on every change notification and periodically.
+//! It keeps no state that it cannot rebuild.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,23 +15,24 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::attachment::veth_name;
+use crate::firewall_events::FirewallEvents;
 use crate::kernel::{Link, change};
 use crate::lease::{self, Lease, Leases, Peer};
 use crate::network::{ClaimFailure, Shared, claim};
-use crate::ruleset::Ruleset;
 use crate::{FirewallError, KernelError, bridge, firewall, overlay, proc_sys};
 
-/// Time between looks at things that give no sign: the firewall, forwarding entries, the lease document.
-const PERIOD: Duration = Duration::from_secs(5);
-/// After a sign from the kernel: more are on their way.
+/// How often to check state whose changes may not wake the reconciler: the firewall, forwarding entries, the lease
+/// document.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
+/// Kernel notifications arrive in bursts.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
-/// Longest attempt at the lease document.
+/// Timeout for reading and updating the lease document.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Rules that the kernel says nobody has changed are looked at rarely: that costs a process.
-const PASSES_BETWEEN_RULE_LOOKS: u32 = 11;
-/// Periods before a lease that another daemon with our host id took is taken back. Slow: two daemons with one id are
-/// for an operator to sort out, but a document restored from a backup heals.
-const PERIODS_BEFORE_TAKING_BACK: u32 = 12;
+/// Listing the firewall rules spawns a process, so it is done rarely unless the kernel reports a change.
+const PASSES_BETWEEN_FIREWALL_CHECKS: u32 = 11;
+/// Number of lease syncs before we reclaim a lease from another daemon with our host id. It is high because only an
+/// operator can fix duplicate ids; reclaiming still repairs a document restored from a backup.
+const SYNCS_BEFORE_RECLAIM: u32 = 12;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
@@ -43,70 +44,71 @@ pub enum ReconcileError {
     Stopped,
 }
 
-/// Signs that interfaces, addresses or routes changed.
-struct Signs {
+/// Netlink notifications about changed interfaces, addresses and routes.
+struct LinkEvents {
     changed: mpsc::Receiver<()>,
     connection: AbortHandle,
     forwarder: AbortHandle,
 }
 
-impl Drop for Signs {
+impl Drop for LinkEvents {
     fn drop(&mut self) {
         self.connection.abort();
         self.forwarder.abort();
     }
 }
 
-impl Signs {
+impl LinkEvents {
     fn subscribe() -> Result<Self, KernelError> {
         use futures_util::StreamExt as _;
         let groups = [MulticastGroup::Link, MulticastGroup::Ipv4Ifaddr, MulticastGroup::Ipv4Route];
         let (connection, _, mut messages) = rtnetlink::new_multicast_connection(&groups)
             .map_err(|err| KernelError::new("listen to changes of the network", err))?;
         let connection = tokio::spawn(connection).abort_handle();
-        let (sign, changed) = mpsc::channel(1); // full: a sign waits already
+        let (notify, changed) = mpsc::channel(1); // full: a notification is already pending
         let forwarder = tokio::spawn(async move {
             while messages.next().await.is_some() {
-                let _ = sign.try_send(());
+                let _ = notify.try_send(());
             }
         });
         Ok(Self { changed, connection, forwarder: forwarder.abort_handle() })
     }
 }
 
-pub(crate) struct Maintainer {
+pub(crate) struct Reconciler {
     shared: Arc<Shared>,
     lease: watch::Sender<Option<Lease>>,
-    signs: Signs,
-    /// The firewall table in nft's spelling after we wrote it, and what it was written for.
+    link_events: LinkEvents,
+    /// The lease for which we wrote the firewall table, and nft's listing of the result.
     firewall: Option<(Lease, String)>,
-    /// What was read after the table was last put right, if that was something else.
-    other_spelling: Option<String>,
+    /// The listing after the last repair, if it differed from the one in `firewall`.
+    divergent_listing: Option<String>,
     started: bool,
-    /// The other hosts as last brought into the kernel.
+    /// The peers last applied to the kernel.
     applied: Option<Vec<Peer>>,
-    rules: Ruleset,
-    /// Passes until the firewall is looked at although nothing was heard of it.
-    until_rule_look: u32,
-    periods_in_conflict: u32,
+    firewall_events: FirewallEvents,
+    /// Passes until the firewall is checked even without a change notification.
+    passes_until_firewall_check: u32,
+    syncs_in_conflict: u32,
 }
 
-type Answers = Vec<oneshot::Sender<Result<(), ReconcileError>>>;
+type Waiters = Vec<oneshot::Sender<Result<(), ReconcileError>>>;
 
-impl Maintainer {
+impl Reconciler {
     pub(crate) fn new(shared: Arc<Shared>, lease: watch::Sender<Option<Lease>>) -> Result<Self, KernelError> {
-        let (signs, rules) = (Signs::subscribe()?, Ruleset::listen()?);
+        let link_events = LinkEvents::subscribe()?;
+        let firewall_events = FirewallEvents::listen()?;
         Ok(Self {
             shared,
             lease,
-            signs,
+            link_events,
             firewall: None,
-            other_spelling: None,
+            divergent_listing: None,
             started: false,
             applied: None,
-            rules,
-            until_rule_look: 0,
-            periods_in_conflict: 0,
+            firewall_events,
+            passes_until_firewall_check: 0,
+            syncs_in_conflict: 0,
         })
     }
 
@@ -115,30 +117,30 @@ impl Maintainer {
         mut inbox: mpsc::Receiver<oneshot::Sender<Result<(), ReconcileError>>>,
         stop: CancellationToken,
     ) {
-        let mut period = tokio::time::interval(PERIOD);
+        let mut period = tokio::time::interval(RECONCILE_INTERVAL);
         period.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut document = self.shared.store.watch();
         let mut store_watched = true;
         let work = async {
             loop {
-                let mut answers = Answers::new();
+                let mut waiters = Waiters::new();
                 let (mut read_document, mut full) = (false, true);
                 tokio::select! {
                     _ = period.tick() => read_document = true,
                     changed = document.changed(), if store_watched => {
-                        // A store that ended its signs is still asked from time to time.
+                        // If the watch has closed, the store is still polled.
                         store_watched = changed.is_ok();
                         read_document = true;
                     }
-                    Some(()) = self.signs.changed.recv() => {
+                    Some(()) = self.link_events.changed.recv() => {
                         tokio::time::sleep(DEBOUNCE_DELAY).await;
-                        let _ = self.signs.changed.try_recv();
+                        let _ = self.link_events.changed.try_recv();
                         full = false;
                     }
-                    Some(answer) = inbox.recv() => {
-                        answers.push(answer);
-                        while let Ok(answer) = inbox.try_recv() {
-                            answers.push(answer);
+                    Some(waiter) = inbox.recv() => {
+                        waiters.push(waiter);
+                        while let Ok(waiter) = inbox.try_recv() {
+                            waiters.push(waiter);
                         }
                         read_document = self.shared.state().pool.is_nearly_full();
                     }
@@ -146,47 +148,47 @@ impl Maintainer {
                 if read_document {
                     self.sync_lease().await;
                 }
-                self.pass(answers, full).await;
+                self.run_pass(waiters, full).await;
             }
         };
         stop.run_until_cancelled(work).await;
     }
 
-    /// One pass over the kernel's state, with its outcome told to all who want to know.
-    async fn pass(&mut self, answers: Answers, full: bool) {
-        let outcome = if full { self.reconcile(!answers.is_empty()).await } else { self.reconcile_links().await };
+    /// Reconciles the kernel's state once and sends the result to all waiters.
+    async fn run_pass(&mut self, waiters: Waiters, full: bool) {
+        let outcome = if full { self.reconcile(!waiters.is_empty()).await } else { self.reconcile_links().await };
         let message = outcome.as_ref().err().map(|err| with_causes(err));
-        let news = {
+        let is_new = {
             let mut state = self.shared.state();
-            let news = message.is_some() && state.kernel_error != message;
+            let is_new = message.is_some() && state.kernel_error != message;
             state.kernel_error.clone_from(&message);
-            news
+            is_new
         };
-        if news && let Some(message) = &message {
-            error!(err = %message, "cannot put the network right; trying again");
+        if is_new && let Some(message) = &message {
+            error!(err = %message, "cannot reconcile the network; retrying");
         }
-        // An error is not `Clone`; every asker but the last gets a fresh attempt's answer later or the same words.
+        // The error is not `Clone`: the first waiter gets the original, and the others get its message.
         let mut outcome = Some(outcome);
-        for answer in answers {
+        for waiter in waiters {
             let own = match (&message, outcome.take()) {
                 (_, Some(first)) => first,
                 (None, None) => Ok(()),
                 (Some(message), None) => {
                     let same = std::io::Error::other(message.clone());
-                    Err(KernelError::new("put the network right", same).into())
+                    Err(KernelError::new("reconcile the network", same).into())
                 }
             };
-            let _ = answer.send(own); // who left does not need it
+            let _ = waiter.send(own); // the caller may have been cancelled
         }
     }
 
-    /// Everything; `asked`: also what is looked at rarely.
-    pub(crate) async fn reconcile(&mut self, asked: bool) -> Result<(), ReconcileError> {
+    /// Reconciles links and firewall. `force` checks the firewall even if no change was reported.
+    pub(crate) async fn reconcile(&mut self, force: bool) -> Result<(), ReconcileError> {
         self.reconcile_links().await?;
-        self.reconcile_firewall(asked).await
+        self.reconcile_firewall(force).await
     }
 
-    /// Devices, addresses, routes and entries.
+    /// Reconciles devices, addresses, routes, neighbours and forwarding entries.
     async fn reconcile_links(&mut self) -> Result<(), ReconcileError> {
         let shared = Arc::clone(&self.shared);
         let (config, netlink) = (&shared.config, &shared.netlink);
@@ -218,7 +220,7 @@ impl Maintainer {
         self.applied = peers;
         repairs += u64::from(proc_sys::enable_forwarding()?);
         if self.started && repairs > 0 {
-            warn!(repairs, "the network was not as we left it and was put right");
+            warn!(repairs, "repaired external changes to the network");
             shared.state().repairs += repairs;
         }
         self.started = true;
@@ -227,23 +229,23 @@ impl Maintainer {
 
     /// Puts containers' interfaces that lost their bridge back on it.
     async fn reconcile_ports(&self, bridge: &Link) -> Result<u64, KernelError> {
-        let wanted: HashMap<String, String> = {
+        let desired: HashMap<String, String> = {
             let state = self.shared.state();
             state.pool.jobs().map(|(job, ip)| (veth_name(ip), job.to_string())).collect()
         };
-        if wanted.is_empty() {
+        if desired.is_empty() {
             return Ok(0);
         }
         let mut repairs = 0;
         let netlink = &self.shared.netlink;
         for link in netlink.links().await? {
             let ours = link.kind == Some(InfoKind::Veth)
-                && wanted.get(&link.name).is_some_and(|job| link.alias.as_deref() == Some(job));
+                && desired.get(&link.name).is_some_and(|job| link.alias.as_deref() == Some(job));
             if ours && (link.controller != Some(bridge.index) || !link.is_up) {
                 let message = change(link.index).controller(bridge.index).up().build();
                 match netlink.set_link(&link.name, message).await {
                     Ok(()) => repairs += 1,
-                    Err(err) if err.is_absent() => {} // its container just ended
+                    Err(err) if err.is_not_found() => {} // its container just exited
                     Err(err) => return Err(err),
                 }
             }
@@ -251,57 +253,56 @@ impl Maintainer {
         Ok(repairs)
     }
 
-    async fn reconcile_firewall(&mut self, asked: bool) -> Result<(), ReconcileError> {
+    async fn reconcile_firewall(&mut self, force: bool) -> Result<(), ReconcileError> {
         let shared = Arc::clone(&self.shared);
         let lease = shared.state().lease.clone();
         let table = &shared.config.nft_table;
         let written = self.firewall.as_ref().is_some_and(|(written_for, _)| *written_for == lease);
-        if self.rules.has_changed() || asked || !written {
-            self.until_rule_look = 0;
+        if self.firewall_events.has_changed() || force || !written {
+            self.passes_until_firewall_check = 0;
         }
-        if let Some(left) = self.until_rule_look.checked_sub(1) {
-            self.until_rule_look = left;
+        if let Some(left) = self.passes_until_firewall_check.checked_sub(1) {
+            self.passes_until_firewall_check = left;
             return Ok(());
         }
-        let right = match &self.firewall {
-            Some((written_for, text)) if *written_for == lease => {
-                firewall::present(table).await?.as_ref() == Some(text)
-            }
+        let is_intact = match &self.firewall {
+            Some((written_for, text)) if *written_for == lease => firewall::list(table).await?.as_ref() == Some(text),
             _ => false,
         };
-        if !right {
+        if !is_intact {
             if self.firewall.is_some() {
-                warn!(table, "the firewall table was not as we left it and was put right");
+                warn!(table, "the firewall table differs from the desired rules; replacing it");
                 shared.state().repairs += 1;
             }
             let text = firewall::apply(&shared.config, &lease).await?;
             match (&self.firewall, text) {
-                // Read back a moment after it was written, a text may hold what somebody added in between. What we
-                // read at the start stays the measure, unless nft itself (after an upgrade) spells ours differently.
-                (Some((written_for, known)), Some(text)) if *written_for == lease && *known != text => {
-                    if self.other_spelling.as_ref() == Some(&text) {
+                // Another program may add rules between our write and the listing. So the first listing stays the
+                // reference, unless the same new one appears twice, as when an upgraded nft formats our rules
+                // differently.
+                (Some((written_for, expected)), Some(text)) if *written_for == lease && *expected != text => {
+                    if self.divergent_listing.as_ref() == Some(&text) {
                         self.firewall = Some((lease, text));
                     } else {
-                        self.other_spelling = Some(text);
+                        self.divergent_listing = Some(text);
                     }
                 }
                 (_, text) => self.firewall = text.map(|text| (lease, text)),
             }
         }
         let drops = firewall::foreign_drops(table).await?;
-        let news = shared.state().foreign_drops != drops;
-        if news {
+        let is_new = shared.state().foreign_drops != drops;
+        if is_new {
             if !drops.is_empty() {
                 warn!(chains = ?drops, "another program's firewall drops forwarded packets: containers may be cut off");
             }
             shared.state().foreign_drops = drops;
         }
-        // Not before all went well: else the next pass tries again.
-        self.until_rule_look = PASSES_BETWEEN_RULE_LOOKS;
+        // Reset only on success, so that the next pass retries after an error.
+        self.passes_until_firewall_check = PASSES_BETWEEN_FIREWALL_CHECKS;
         Ok(())
     }
 
-    /// Reads the document, renews our lease there if need be, and learns the other hosts.
+    /// Reads the document, renews our lease if necessary, and updates the peers.
     async fn sync_lease(&mut self) {
         let shared = Arc::clone(&self.shared);
         let outcome = tokio::time::timeout(STORE_TIMEOUT, self.read_or_claim()).await;
@@ -311,50 +312,51 @@ impl Maintainer {
                 None
             }
             Ok(Err(err)) => Some(with_causes(&err)),
-            Err(_) => Some(format!("the lease document did not answer within {} s", STORE_TIMEOUT.as_secs())),
+            Err(_) => Some(format!("the lease store did not respond within {} s", STORE_TIMEOUT.as_secs())),
         };
-        let news = {
+        let is_new = {
             let mut state = shared.state();
-            let news = state.store_error != message;
+            let is_new = state.store_error != message;
             state.store_error.clone_from(&message);
-            news
+            is_new
         };
         match message {
-            Some(err) if news => warn!(%err, "cannot renew this host's subnet; keeping it, and the known hosts"),
+            Some(err) if is_new => warn!(%err, "cannot renew this host's subnet; keeping the current lease and peers"),
             _ => {}
         }
     }
 
     async fn read_or_claim(&mut self) -> Result<(Lease, Leases), ClaimFailure> {
         let shared = Arc::clone(&self.shared);
-        let (config, store) = (&shared.config, shared.store.as_ref());
-        let (mine, known_before, grows) = {
+        let config = &shared.config;
+        let store = shared.store.as_ref();
+        let (own_lease, has_synced, needs_subnet) = {
             let state = shared.state();
             (state.lease.clone(), state.peers.is_some(), state.pool.is_nearly_full())
         };
-        // On the first look an old address is our own, from before it changed. Later it is another daemon's doing.
-        if known_before {
+        // On the first read, a different address is our own previous one. After that, another daemon wrote it.
+        if has_synced {
             let (leases, _) = store.read().await?;
             let entry = leases.iter().find(|(_, entry)| entry.host_id.as_ref() == Some(&config.host_id));
-            let usurper = entry.map(|(_, entry)| entry.public_ip).filter(|ip| *ip != config.external_ip);
-            let news = {
+            let conflicting_ip = entry.map(|(_, entry)| entry.public_ip).filter(|ip| *ip != config.external_ip);
+            let is_new = {
                 let mut state = shared.state();
-                let news = usurper.is_some() && state.conflict != usurper;
-                state.conflict = usurper;
-                news
+                let is_new = conflicting_ip.is_some() && state.conflict != conflicting_ip;
+                state.conflict = conflicting_ip;
+                is_new
             };
-            if let Some(ip) = usurper {
-                if news {
+            if let Some(ip) = conflicting_ip {
+                if is_new {
                     error!(%ip, "another daemon uses this host's id; give every host an id of its own (--id)");
                 }
-                self.periods_in_conflict += 1;
-                if self.periods_in_conflict < PERIODS_BEFORE_TAKING_BACK {
-                    return Ok((mine, leases));
+                self.syncs_in_conflict += 1;
+                if self.syncs_in_conflict < SYNCS_BEFORE_RECLAIM {
+                    return Ok((own_lease, leases));
                 }
             }
-            self.periods_in_conflict = 0;
+            self.syncs_in_conflict = 0;
         }
-        claim(config, store, Some(&mine), grows).await
+        claim(config, store, Some(&own_lease), needs_subnet).await
     }
 
     fn adopt(&self, lease: Lease, leases: Leases) {
@@ -366,7 +368,7 @@ impl Maintainer {
             state.leases = leases;
             let old = state.lease.clone();
             if old != lease {
-                state.pool.move_to(lease.subnets());
+                state.pool.set_subnets(lease.subnets());
                 state.lease = lease.clone();
             }
             (old != lease).then_some(old)
@@ -375,11 +377,11 @@ impl Maintainer {
             for lost in old.subnets().filter(|old| !lease.subnets().any(|subnet| subnet == *old)) {
                 error!(
                     old = %lost, new = %lease.subnet,
-                    "this host's subnet is another's now; containers with old addresses are cut off until restarted"
+                    "another host leased this host's subnet; restart the jobs with old addresses to reconnect them"
                 );
             }
-            for further in lease.subnets().filter(|subnet| !old.subnets().any(|old| old == *subnet)) {
-                info!(subnet = %further, "this host has a further subnet");
+            for added in lease.subnets().filter(|subnet| !old.subnets().any(|old| old == *subnet)) {
+                info!(subnet = %added, "leased an additional subnet");
             }
             self.lease.send_replace(Some(lease));
         }

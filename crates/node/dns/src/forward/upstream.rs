@@ -1,4 +1,4 @@
-//! One query to one upstream.
+//! Sends one query to one upstream.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -6,15 +6,15 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
-use super::matching;
+use super::parse_response_to;
 use crate::wire::Response;
 use crate::zone::Transport;
 
-/// Longest UDP answer that we pass on.
+/// Maximum length of a forwarded UDP response.
 const UDP_BUFFER: usize = 8192;
 
 /// Sends the query as it is, over the transport that the client used.
-pub(super) async fn ask(
+pub(super) async fn query(
     upstream: SocketAddr,
     query: &[u8],
     question_end: usize,
@@ -26,7 +26,7 @@ pub(super) async fn ask(
     }
 }
 
-/// A socket of its own for every query: the kernel's choice of port is what makes an answer hard to forge.
+/// Opens a new socket for every query, because the random source port makes responses hard to forge.
 async fn over_udp(upstream: SocketAddr, query: &[u8], question_end: usize) -> io::Result<(Vec<u8>, Response)> {
     let any: SocketAddr =
         if upstream.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
@@ -36,8 +36,8 @@ async fn over_udp(upstream: SocketAddr, query: &[u8], question_end: usize) -> io
     let mut buffer = vec![0; UDP_BUFFER];
     loop {
         let len = socket.recv(&mut buffer).await?;
-        // Anything else is late, foreign or forged.
-        if let Some(response) = matching(query, question_end, &buffer[..len]) {
+        // Ignore other packets: they are late, misdirected or forged.
+        if let Some(response) = parse_response_to(query, question_end, &buffer[..len]) {
             buffer.truncate(len);
             return Ok((buffer, response));
         }
@@ -54,8 +54,8 @@ async fn over_tcp(upstream: SocketAddr, query: &[u8], question_end: usize) -> io
     let length = stream.read_u16().await?;
     let mut packet = vec![0; usize::from(length)];
     stream.read_exact(&mut packet).await?;
-    match matching(query, question_end, &packet) {
+    match parse_response_to(query, question_end, &packet) {
         Some(response) => Ok((packet, response)),
-        None => Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is not for the question")),
+        None => Err(io::Error::new(io::ErrorKind::InvalidData, "the response does not match the query")),
     }
 }

@@ -1,0 +1,248 @@
+//! Runs the server as the primary: promotion, enabling writes, and fencing.
+
+use std::time::Duration;
+
+use flynn_sirenia::FenceFailure;
+use flynn_types::error::with_causes;
+use flynn_types::sirenia::{ClusterState, Config};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::configuration::{AckPolicy, Mode};
+use crate::database::{POLL_INTERVAL, Postgres, ServerState};
+use crate::error::PostgresError;
+use crate::lsn::WalPosition;
+use crate::programs::ProgramError;
+use crate::setup;
+use crate::sql::{Sql, SqlError};
+
+/// How often to check the downstream's position.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to retry until a probe commit blocks, which proves that the fence holds.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Postgres {
+    pub(crate) async fn run_as_primary(&self, state: &mut ServerState, config: &Config) -> Result<(), PostgresError> {
+        let cluster = config.state.as_ref().ok_or(PostgresError::NoState)?;
+        let initial = initial_position(cluster)?;
+        let ack_policy = match &config.downstream {
+            Some(sync) => AckPolicy::Sync(self.key.peer(sync)),
+            None if cluster.singleton => AckPolicy::Local,
+            None => return Err(PostgresError::MissingDownstream),
+        };
+        if self.is_already_primary(state, cluster, &ack_policy) {
+            return Ok(());
+        }
+        state.applied = None;
+        self.prepare_primary(state, cluster, &initial, &ack_policy).await?;
+        let mut sql = self.sql().await?;
+        // Record the generation first, so that all later writes belong to it.
+        sql.record_generation(cluster.generation, initial.offset).await?;
+        setup::create_roles(&mut sql, &self.settings.password).await?;
+        sql.close().await;
+        setup::prepare_template(&mut self.sql_in("template1").await?).await?;
+        self.ensure_downstream_slot(config).await?;
+        let writable = state.mode.as_ref() == Some(&Mode::Primary { ack_policy: ack_policy.clone(), writable: true });
+        self.run_as(state, &Mode::Primary { ack_policy, writable }).await?;
+        info!(generation = cluster.generation, "leading");
+        Ok(())
+    }
+
+    /// Whether nothing needs to change: the same generation, with the same sync.
+    fn is_already_primary(&self, state: &ServerState, cluster: &ClusterState, ack_policy: &AckPolicy) -> bool {
+        let same_generation = state.applied.as_ref().is_some_and(|applied| {
+            applied.role == flynn_types::sirenia::Role::Primary
+                && applied.state.as_ref().is_some_and(|previous| previous.generation == cluster.generation)
+        });
+        let same_sync = matches!(&state.mode, Some(Mode::Primary { ack_policy: current, .. }) if current == ack_policy);
+        self.running().is_some() && same_generation && same_sync
+    }
+
+    /// Makes the server a primary that acknowledges no commit that the sync lacks. Fails if its WAL ends before the
+    /// start of the generation.
+    async fn prepare_primary(
+        &self,
+        state: &mut ServerState,
+        cluster: &ClusterState,
+        initial: &WalPosition,
+        ack_policy: &AckPolicy,
+    ) -> Result<(), PostgresError> {
+        if !self.volume_dir.has_database() {
+            self.create_database(cluster, initial).await?;
+        }
+        if self.running().is_none() && self.volume_dir.is_standby() {
+            self.run_as(state, &Mode::Standby { source: None }).await?;
+        }
+        // If only the tunables changed, the primary keeps accepting writes.
+        let unchanged = matches!(&state.mode, Some(Mode::Primary { ack_policy: current, .. }) if current == ack_policy);
+        let initial_policy = match ack_policy {
+            AckPolicy::Local => AckPolicy::Local,
+            _ => AckPolicy::Never,
+        };
+        let read_only = Mode::Primary { ack_policy: initial_policy, writable: false };
+        if self.running().is_none() {
+            self.run_as(state, &read_only).await?;
+        }
+        let mut sql = self.sql().await?;
+        if sql.in_recovery().await? {
+            let own = self.fence_standby(state, &mut sql).await?;
+            check_position(&own, initial)?;
+            self.run_as(state, &read_only).await?;
+            info!("promoting the server");
+            if !sql.query_bool("SELECT pg_promote(true, 100)").await? {
+                return Err(PostgresError::NotPromoted);
+            }
+        } else if !unchanged {
+            self.run_as(state, &read_only).await?;
+        }
+        let own = sql.position().await?;
+        sql.close().await;
+        if let Err(behind) = check_position(&own, initial) {
+            self.stop_server().await?;
+            return Err(behind);
+        }
+        Ok(())
+    }
+
+    /// Creates the first database of a new cluster.
+    async fn create_database(&self, cluster: &ClusterState, initial: &WalPosition) -> Result<(), PostgresError> {
+        if self.volume_dir.had_database() {
+            return Err(PostgresError::DatabaseLost);
+        }
+        if cluster.generation > 1 || *initial != WalPosition::default() {
+            return Err(PostgresError::EmptyVolume);
+        }
+        info!("making a new database");
+        self.volume_dir.remove_staging_dir()?;
+        let result = match self.initdb("en_US.UTF-8").await {
+            Err(ProgramError::Failed { stderr, .. }) if stderr.contains("invalid locale name") => {
+                warn!("there is no locale en_US.UTF-8: databases sort by bytes");
+                self.volume_dir.remove_staging_dir()?;
+                self.initdb("C.UTF-8").await
+            }
+            other => other,
+        };
+        result?;
+        Ok(self.volume_dir.install(false)?)
+    }
+
+    async fn initdb(&self, locale: &str) -> Result<String, ProgramError> {
+        let staging_dir = self.volume_dir.staging_dir();
+        let initdb = self.programs.run("initdb", |command| {
+            command.arg("--pgdata").arg(&staging_dir).args([
+                "--username=postgres",
+                "--encoding=UTF8",
+                "--no-instructions",
+            ]);
+            command.arg("--locale").arg(locale).args(["--auth=trust", "--data-checksums"]);
+        });
+        initdb.await
+    }
+
+    pub(crate) async fn accept_writes(&self) -> Result<(), PostgresError> {
+        let mut state = self.lock_state().await;
+        match state.mode.clone() {
+            Some(Mode::Primary { writable: true, .. }) => Ok(()),
+            Some(Mode::Primary { ack_policy, .. }) if ack_policy != AckPolicy::Never => {
+                self.run_as(&mut state, &Mode::Primary { ack_policy, writable: true }).await?;
+                info!("taking writes");
+                Ok(())
+            }
+            _ => Err(PostgresError::NotPrimary),
+        }
+    }
+
+    /// Waits until the downstream has flushed the WAL up to the server's current position.
+    pub(crate) async fn wait_until_downstream_caught_up(&self, config: &Config) -> Result<(), PostgresError> {
+        let Some(downstream) = &config.downstream else { return Ok(()) };
+        let id = self.key.peer(downstream);
+        let mut sql = self.sql().await?;
+        let target = sql.end().await?;
+        let name = sql.quote_literal(&id.0).await?;
+        let reached = format!(
+            "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE application_name = {name} AND state = 'streaming' \
+             AND flush_lsn >= '{target}')"
+        );
+        while !sql.query_bool(&reached).await? {
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+        sql.close().await;
+        Ok(())
+    }
+
+    /// Stops a primary from acknowledging commits, or a standby from receiving WAL. See
+    /// [`flynn_sirenia::Effect::Fence`].
+    pub(crate) async fn fence_server(&self, at_least: &WalPosition) -> Result<WalPosition, FenceFailure<WalPosition>> {
+        let mut state = self.lock_state().await;
+        let failed = |err: PostgresError| FenceFailure::Failed(with_causes(&err));
+        let mut sql = self.sql().await.map_err(failed)?;
+        let position = sql.position().await.map_err(|err| failed(err.into()))?;
+        if position < *at_least {
+            return Err(FenceFailure::Behind(position));
+        }
+        state.applied = None;
+        let standby = sql.in_recovery().await.map_err(|err| failed(err.into()))?;
+        let position = match standby {
+            true => self.fence_standby(&mut state, &mut sql).await,
+            false => self.fence_primary(&mut state, &mut sql).await,
+        };
+        let position = position.map_err(failed)?;
+        sql.close().await;
+        Ok(position)
+    }
+
+    async fn fence_primary(&self, state: &mut ServerState, sql: &mut Sql) -> Result<WalPosition, PostgresError> {
+        self.reload_all_processes(state, &Mode::Primary { ack_policy: AckPolicy::Never, writable: false }).await?;
+        // Existing WAL senders may not have loaded the new configuration yet; new ones do when they start.
+        let senders = sql.query_texts("SELECT pid::text FROM pg_stat_replication").await?;
+        for pid in &senders {
+            sql.execute(format!("SELECT pg_terminate_backend({pid}, 10000)")).await?;
+        }
+        self.verify_fence(sql).await?;
+        Ok(sql.position().await?)
+    }
+
+    /// Waits until a new probe commit blocks. Until the server's processes have loaded the new configuration, commits
+    /// may still be acknowledged.
+    async fn verify_fence(&self, sql: &mut Sql) -> Result<(), PostgresError> {
+        let deadline = Instant::now() + PROBE_TIMEOUT;
+        while Instant::now() < deadline {
+            let mut probe = self.sql().await?;
+            probe.execute("SET synchronous_commit = on").await?;
+            let pid = probe.query_text("SELECT pg_backend_pid()::text").await?.unwrap_or_default();
+            let waits =
+                format!("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = {pid} AND wait_event = 'SyncRep')");
+            let commit = probe.execute("SELECT pg_logical_emit_message(true, 'flynn', 'fence')");
+            let waiting = async {
+                while !sql.query_bool(&waits).await? {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                Ok::<_, SqlError>(())
+            };
+            let is_blocked = tokio::select! {
+                committed = commit => committed.map(|()| false)?,
+                waited = waiting => waited.map(|()| true)?,
+            };
+            sql.execute(format!("SELECT pg_terminate_backend({pid}, 10000)")).await?;
+            if is_blocked {
+                return Ok(());
+            }
+        }
+        Err(PostgresError::NotFenced)
+    }
+}
+
+fn check_position(own: &WalPosition, initial: &WalPosition) -> Result<(), PostgresError> {
+    if own < initial {
+        return Err(PostgresError::Behind { own: own.clone(), needed: initial.clone() });
+    }
+    Ok(())
+}
+
+/// Returns the position where the generation starts.
+fn initial_position(cluster: &ClusterState) -> Result<WalPosition, PostgresError> {
+    if cluster.init_wal.is_empty() {
+        return Ok(WalPosition::default());
+    }
+    Ok(cluster.init_wal.parse()?)
+}
