@@ -20,7 +20,7 @@ Bundler::LockfileParser.new(File.read("Gemfile.lock")).specs.each do |locked|
         FileUtils.cp_r("/usr/lib/ruby/vendor_ruby/#{path}", "#{folder}/lib/#{path}")
       end
     end
-    # What was compiled goes with the libraries, so that nothing is left to compile.
+    # Compiled extensions go with the libraries, so that nothing is left to compile.
     FileUtils.cp_r("#{spec.extension_dir}/.", "#{folder}/lib") if Dir.exist?(spec.extension_dir)
     Dir.chdir(folder) do
       spec.extensions = spec.extra_rdoc_files = spec.test_files = []

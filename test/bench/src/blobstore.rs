@@ -1,7 +1,6 @@
-//! The blob store beside nginx from Debian with its module for uploads: a large file there and back, on one disk.
+//! Compares the blob store with Debian's nginx and its WebDAV module: upload and download of a large file, on one disk.
 //!
-//! nginx answers before a file is on the disk, which the blob store never does: the time until it is there counts for
-//! both.
+//! Unlike the blob store, nginx responds before the file is on disk. So the time to sync the file counts for both.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -15,7 +14,7 @@ use flynn_harness::wait_until;
 use flynn_test_postgres::Database;
 
 use crate::fixture::runtime;
-use crate::router::peers::{Running, free_port, nginx, program, start};
+use crate::router::testbed::{ChildGuard, free_port, nginx, program, start};
 use crate::table::{Series, Table};
 
 const MIB: usize = 1024 * 1024;
@@ -27,32 +26,32 @@ const GOAL: f64 = 1.0;
 const GOAL_OF_TWO: f64 = 0.5;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Something that takes files.
+/// A file server under test.
 struct Server {
     port: u16,
-    /// Where the file is when it answers before it is on the disk.
-    early: Option<PathBuf>,
+    /// The stored file, if the server responds before syncing it.
+    unsynced_file: Option<PathBuf>,
     put: Series,
     get: Series,
-    _running: Running,
+    _running: ChildGuard,
 }
 
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    // Beside this program: elsewhere there may be no disk.
-    let folder = tempfile::tempdir_in(program("")?)?;
-    let file = folder.path().join("file");
+    // Use this program's directory, because the temporary directory may be in memory.
+    let dir = tempfile::tempdir_in(program("")?)?;
+    let file = dir.path().join("file");
     write_noise(&file)?;
     let database = || runtime().block_on(Database::empty());
     let (alone, pair) = (database(), database());
     let mut servers = [
-        peer(folder.path())?,
-        ours(folder.path(), "volumes", "alone", &alone)?,
-        ours(folder.path(), "volumes", "first", &pair)?,
-        ours(folder.path(), "local", "local", &database())?,
-        ours(folder.path(), "postgres", "postgres", &database())?,
+        peer(dir.path())?,
+        ours(dir.path(), "volumes", "alone", &alone)?,
+        ours(dir.path(), "volumes", "first", &pair)?,
+        ours(dir.path(), "local", "local", &database())?,
+        ours(dir.path(), "postgres", "postgres", &database())?,
     ];
     // Each volume counts as a host.
-    let _second = ours(folder.path(), "volumes", "second", &pair)?;
+    let _second = ours(dir.path(), "volumes", "second", &pair)?;
     for round in 0..rounds.min(ROUNDS) {
         for (number, server) in servers.iter_mut().enumerate() {
             // The last two are shown, and not compared: twice is enough.
@@ -64,7 +63,7 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let [nginx, one, two, local, postgres] = &servers;
     table.compare_rate("blob store, one copy: PUT of 1 GiB, MB/s", &one.put, "nginx", &nginx.put, Some(GOAL));
     table.compare_rate("blob store, one copy: GET of 1 GiB, MB/s", &one.get, "nginx", &nginx.get, Some(GOAL));
-    // Both on the disk that nginx has for one.
+    // Both copies go to the disk on which nginx writes one.
     table.compare_rate("blob store, two copies: PUT of 1 GiB, MB/s", &two.put, "nginx", &nginx.put, Some(GOAL_OF_TWO));
     table.compare_rate("blob store, two copies: GET of 1 GiB, MB/s", &two.get, "nginx", &nginx.get, Some(GOAL));
     table.compare_rate("blob store, folder: PUT of 1 GiB, MB/s", &local.put, "nginx", &nginx.put, None);
@@ -77,24 +76,25 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
 impl Server {
     fn round(&mut self, file: &Path) -> anyhow::Result<()> {
         let url = format!("http://127.0.0.1:{}/file", self.port);
-        let (begin, upload) = (Instant::now(), ["--upload-file", file.to_str().context("a path of ours")?]);
+        let started_at = Instant::now();
+        let upload = ["--upload-file", file.to_str().context("a path of ours")?];
         curl(&upload, &url)?;
-        if let Some(stored) = &self.early {
+        if let Some(stored) = &self.unsynced_file {
             File::open(stored)?.sync_all()?;
         }
-        self.put.push(rate(begin));
-        let begin = Instant::now();
+        self.put.push(rate(started_at));
+        let started_at = Instant::now();
         curl(&["--output", "/dev/null"], &url)?;
-        self.get.push(rate(begin));
+        self.get.push(rate(started_at));
         curl(&["--request", "DELETE"], &url)
     }
 }
 
 /// MB per second since then.
-fn rate(begin: Instant) -> f64 {
+fn rate(started_at: Instant) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "a small number")]
     let megabytes = (SIZE_MIB * MIB) as f64 / 1e6;
-    megabytes / begin.elapsed().as_secs_f64()
+    megabytes / started_at.elapsed().as_secs_f64()
 }
 
 fn curl(options: &[&str], url: &str) -> anyhow::Result<()> {
@@ -103,9 +103,11 @@ fn curl(options: &[&str], url: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Nothing could be made shorter or found twice in it.
+/// Writes random data, which cannot be compressed or deduplicated.
 fn write_noise(path: &Path) -> anyhow::Result<()> {
-    let (mut random, mut file, mut piece) = (File::open("/dev/urandom")?, File::create(path)?, vec![0; MIB]);
+    let mut random = File::open("/dev/urandom")?;
+    let mut file = File::create(path)?;
+    let mut piece = vec![0; MIB];
     for _ in 0..SIZE_MIB {
         random.read_exact(&mut piece)?;
         file.write_all(&piece)?;
@@ -113,37 +115,37 @@ fn write_noise(path: &Path) -> anyhow::Result<()> {
     Ok(file.sync_all()?)
 }
 
-fn peer(folder: &Path) -> anyhow::Result<Server> {
-    let (port, files) = (free_port()?, folder.join("www"));
+fn peer(dir: &Path) -> anyhow::Result<Server> {
+    let port = free_port()?;
+    let files = dir.join("www");
     std::fs::create_dir(&files)?;
     let inside = format!(
         "sendfile on; client_max_body_size 0;
         server {{ listen 127.0.0.1:{port}; root {}; location / {{ dav_methods PUT DELETE; }} }}",
         files.display()
     );
-    let running = nginx(folder, "nginx", &inside)?;
+    let running = nginx(dir, "nginx", &inside)?;
     Server::ready(port, Some(files.join("file")), running)
 }
 
-fn ours(folder: &Path, backend: &str, name: &str, database: &Database) -> anyhow::Result<Server> {
-    let (port, database) = (free_port()?, database.options());
+fn ours(dir: &Path, backend: &str, name: &str, database: &Database) -> anyhow::Result<Server> {
+    let port = free_port()?;
+    let database = database.options();
     let mut command = Command::new(program("flynn-system")?);
     for kind in ["local", "volumes"] {
         let variable = format!("BACKEND_{}", kind.to_uppercase());
-        command
-            .env(&variable, format!("backend={kind}"))
-            .env(variable + "_PATH", folder.join(format!("{name}-{kind}")));
+        command.env(&variable, format!("backend={kind}")).env(variable + "_PATH", dir.join(format!("{name}-{kind}")));
     }
     command.arg("blobstore");
     command.env("DEFAULT_BACKEND", backend).env("PORT", port.to_string()).env("PGUSER", "flynn");
     command.env("PGHOST", database.get_socket().context("a socket")?);
     command.env("PGDATABASE", database.get_database().context("a name")?);
-    Server::ready(port, None, start(folder, &mut command)?)
+    Server::ready(port, None, start(dir, &mut command)?)
 }
 
 impl Server {
-    fn ready(port: u16, early: Option<PathBuf>, running: Running) -> anyhow::Result<Self> {
+    fn ready(port: u16, unsynced_file: Option<PathBuf>, running: ChildGuard) -> anyhow::Result<Self> {
         wait_until(START_TIMEOUT, &format!("port {port} is open"), || TcpStream::connect(("127.0.0.1", port)))?;
-        Ok(Self { port, early, put: Series::default(), get: Series::default(), _running: running })
+        Ok(Self { port, unsynced_file, put: Series::default(), get: Series::default(), _running: running })
     }
 }

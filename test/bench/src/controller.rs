@@ -26,7 +26,7 @@ const KEY: &str = "bench-key";
 const SECONDS: u32 = 4;
 /// Clients that follow events.
 const STREAMS: u32 = 200;
-/// Events one after the other, and as fast as this many writers make them.
+/// Numbers of events sent one at a time, and in a burst from concurrent writers.
 const SINGLE: u32 = 200;
 const BURST: u32 = 800;
 const WRITERS: u32 = 8;
@@ -53,7 +53,7 @@ impl Controller {
         command.arg("controller").env("AUTH_KEY", KEY).env("PORT", port.to_string());
         command.env("PGHOST", database.get_socket().context("the database has a folder")?);
         command.env("PGUSER", database.get_username()).env("PGDATABASE", database.get_database().unwrap_or_default());
-        // Each request is a line.
+        // The controller logs every request.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let process = command.spawn().context("start the controller")?;
         let controller = Self { process, url: format!("http://127.0.0.1:{port}") };
@@ -71,7 +71,7 @@ impl Controller {
 
 impl Drop for Controller {
     fn drop(&mut self) {
-        let _ = self.process.kill(); // it may have ended
+        let _ = self.process.kill(); // it may have exited
         let _ = self.process.wait();
     }
 }
@@ -118,15 +118,15 @@ async fn fan_out(client: &Client, app: &App, table: &mut Table) -> anyhow::Resul
     };
     let mut times = Series::default();
     for number in 0..SINGLE {
-        let begin = Instant::now();
+        let started_at = Instant::now();
         change(number).await?;
         all_have(1).await?;
-        times.push_ms(begin.elapsed());
+        times.push_ms(started_at.elapsed());
     }
     let text = format!("{:.2} / {:.2} ms", times.median(), times.quantile(0.99));
     table.note("controller: a change until 200 streams have it, p50 / p99", &text, "-");
 
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let writers = (0..WRITERS).map(async |writer| {
         for number in 0..BURST / WRITERS {
             change(writer * BURST + number).await?;
@@ -135,7 +135,7 @@ async fn fan_out(client: &Client, app: &App, table: &mut Table) -> anyhow::Resul
     });
     futures_util::future::try_join_all(writers).await?;
     all_have(BURST).await?;
-    let second = Duration::from_secs(1).div_duration_f64(begin.elapsed());
+    let second = Duration::from_secs(1).div_duration_f64(started_at.elapsed());
     let text = format!("{:.0}", f64::from(BURST * STREAMS) * second);
     table.note("controller: events per second to 200 streams together", &text, "-");
     Ok(())

@@ -14,7 +14,7 @@ use crate::table::{Series, Table};
 const REGISTRATIONS: usize = 500;
 const INSTANCES: usize = 10_000;
 /// Clients of each host between which its instances are divided.
-const BEATERS: usize = 50;
+const HEARTBEAT_CLIENTS: usize = 50;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(20);
 
@@ -32,7 +32,8 @@ fn client(cluster: &Cluster, host: usize) -> anyhow::Result<Client> {
     Ok(Client::from_list(&cluster.host(host).url(1111)?)?)
 }
 
-/// Index of the consensus leader: others would send a writer from outside on to an address that is only known inside.
+/// Returns the index of the Raft leader. Other hosts would redirect writes to an address that is unreachable from
+/// outside.
 async fn leader(cluster: &Cluster) -> anyhow::Result<usize> {
     let address = client(cluster, 0)?.raft_leader().await?;
     let found = cluster.hosts().position(|host| address.contains(&format!("{}:", host.ip())));
@@ -46,19 +47,20 @@ fn instance(number: usize) -> Instance {
 
 async fn delays(cluster: &Cluster) -> anyhow::Result<Series> {
     let leader = leader(cluster).await?;
-    let (writer, reader) = (client(cluster, leader)?, client(cluster, (leader + 1) % cluster.len())?);
+    let writer = client(cluster, leader)?;
+    let reader = client(cluster, (leader + 1) % cluster.len())?;
     writer.add_service("bench", &ServiceConfig::default()).await?;
     let mut watch = reader.watch("bench");
     while watch.next().await.kind != EventKind::Current {}
     let mut delays = Series::default();
     for number in 0..REGISTRATIONS {
         let instance = instance(number);
-        let begin = Instant::now();
+        let started_at = Instant::now();
         let seen = async {
             loop {
                 let event = watch.next().await;
                 if event.kind == EventKind::Up && event.instance.is_some_and(|up| up.id == instance.id) {
-                    return begin.elapsed();
+                    return started_at.elapsed();
                 }
             }
         };
@@ -72,12 +74,12 @@ async fn delays(cluster: &Cluster) -> anyhow::Result<Series> {
     Ok(delays)
 }
 
-/// Most of one core that any of the daemons takes, in percent. The instances are divided between the hosts; as containers
-/// do, they beat at their own node's address in the cluster network, from inside of the host.
+/// Returns the highest CPU usage of any daemon, in percent of a core. The instances are spread over the hosts and, like
+/// containers, send heartbeats to their own host's bridge address.
 async fn cost(cluster: &Cluster) -> anyhow::Result<f64> {
     let writer = client(cluster, leader(cluster).await?)?;
     writer.add_service("many", &ServiceConfig::default()).await?;
-    let mut beating = Vec::new();
+    let mut heartbeaters = Vec::new();
     for (index, host) in cluster.hosts().enumerate() {
         let status = fixture::client(host)?.status().await?;
         let subnet = status.network.context("the host has no network")?.subnet;
@@ -85,36 +87,38 @@ async fn cost(cluster: &Cluster) -> anyhow::Result<f64> {
         let mut command = host.command_in(std::env::current_exe()?)?;
         command.arg(format!("--beat=http://{gateway}:1111")).arg(format!("--first={index}"));
         command.arg(format!("--step={}", cluster.len()));
-        beating.push(tokio::process::Command::from(command).kill_on_drop(true).spawn()?);
+        heartbeaters.push(tokio::process::Command::from(command).kill_on_drop(true).spawn()?);
     }
     let all = async {
         loop {
-            let known = writer.instances("many").await.map_or(0, |instances| instances.len());
-            if known == INSTANCES {
+            let registered = writer.instances("many").await.map_or(0, |instances| instances.len());
+            if registered == INSTANCES {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(120), all).await.context("not all instances are registered in time")?;
-    let (before, begin) = (processor_times(cluster)?, Instant::now());
+    let before = cpu_times(cluster)?;
+    let started_at = Instant::now();
     tokio::time::sleep(MEASUREMENT_DURATION).await; // the span that is measured: twice as long as a lease
-    let elapsed = begin.elapsed().as_secs_f64();
-    let after = processor_times(cluster)?;
+    let elapsed = started_at.elapsed().as_secs_f64();
+    let after = cpu_times(cluster)?;
     let left = writer.instances("many").await?.len();
     anyhow::ensure!(left == INSTANCES, "{left} of {INSTANCES} instances are left");
-    drop(beating);
+    drop(heartbeaters);
     let shares = before.iter().zip(&after).map(|(before, after)| (after - before) / elapsed * 100.0);
     Ok(shares.fold(0.0, f64::max))
 }
 
-/// Keeps a share of the instances alive until it is killed: those from the first on, in steps.
+/// Sends heartbeats for every `step`th instance from `first` on, until it is killed.
 pub(crate) async fn beat(url: &str, first: usize, step: usize) -> anyhow::Result<()> {
-    let mut beaters = tokio::task::JoinSet::new();
-    for beater in 0..BEATERS {
+    let mut clients = tokio::task::JoinSet::new();
+    for index in 0..HEARTBEAT_CLIENTS {
         let client = Client::from_list(url)?;
-        let own: Vec<_> = (first..INSTANCES).step_by(step).skip(beater).step_by(BEATERS).map(instance).collect();
-        beaters.spawn(async move {
+        let own: Vec<_> =
+            (first..INSTANCES).step_by(step).skip(index).step_by(HEARTBEAT_CLIENTS).map(instance).collect();
+        clients.spawn(async move {
             let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL / u32::try_from(own.len()).unwrap_or(u32::MAX));
             loop {
                 for instance in &own {
@@ -124,12 +128,12 @@ pub(crate) async fn beat(url: &str, first: usize, step: usize) -> anyhow::Result
             }
         });
     }
-    beaters.join_next().await;
+    clients.join_next().await;
     anyhow::bail!("a client ended")
 }
 
 /// Seconds of processor time of each host's daemon.
-fn processor_times(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
+fn cpu_times(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
     let hosts = cluster.hosts().map(|host| {
         let HostState::Running(pids) = host.state() else { anyhow::bail!("{} has no daemon", host.id()) };
         let mut ticks = 0.0;

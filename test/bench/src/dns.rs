@@ -1,4 +1,4 @@
-//! DNS beside dnsmasq: the example of the DNS crate, which asks both in turn.
+//! Compares DNS with dnsmasq by running the DNS crate's benchmark example.
 
 use std::process::Command;
 

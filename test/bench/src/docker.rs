@@ -1,4 +1,4 @@
-//! Taking a container image in, beside `podman pull` of the same archive: 500 MB of this machine's own programs, in five
+//! Compares importing a container image with `podman pull` of the same archive: 500 MB of this machine's files, in five
 //! layers.
 //!
 //! We make a compressed file of each layer, which all hosts mount; podman unpacks it for this machine alone.
@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::fixture::runtime;
-use crate::router::peers::program;
+use crate::router::testbed::program;
 use crate::table::{Series, Table};
 
 /// Where the files are from.
@@ -26,32 +26,32 @@ const LAYER_BYTES: u64 = 100_000_000;
 /// Each takes some seconds.
 const ROUNDS: usize = 3;
 /// As many layers as `flynn-system docker-receive` converts at a time.
-const AT_ONCE: usize = 2;
+const CONCURRENCY: usize = 2;
 
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    // Beside this program: elsewhere there may be no disk.
-    let folder = tempfile::tempdir_in(program("")?)?;
-    let archive = archive(folder.path())?;
+    // Use this program's directory, because the temporary directory may be in memory.
+    let dir = tempfile::tempdir_in(program("")?)?;
+    let archive = archive(dir.path())?;
     let (mut ours, mut theirs) = (Series::default(), Series::default());
     for _ in 0..rounds.clamp(1, ROUNDS) {
-        let out = tempfile::tempdir_in(folder.path())?;
-        let begin = Instant::now();
-        runtime().block_on(take_in(&archive, out.path()))?;
-        ours.push(begin.elapsed().as_secs_f64());
-        let begin = Instant::now();
+        let out = tempfile::tempdir_in(dir.path())?;
+        let started_at = Instant::now();
+        runtime().block_on(import(&archive, out.path()))?;
+        ours.push(started_at.elapsed().as_secs_f64());
+        let started_at = Instant::now();
         pull(&archive, out.path())?;
-        theirs.push(begin.elapsed().as_secs_f64());
+        theirs.push(started_at.elapsed().as_secs_f64());
     }
     table.compare("image archive of 500 MB taken in, s", &ours, "podman pull", &theirs, 1.0);
     Ok(())
 }
 
 /// Writes an image as `docker save` does.
-fn archive(folder: &Path) -> anyhow::Result<PathBuf> {
+fn archive(dir: &Path) -> anyhow::Result<PathBuf> {
     let (mut files, mut ids, mut names) = (Files::new(), Vec::new(), Vec::new());
     for number in 0..LAYERS {
         let name = format!("{number}.tar");
-        let path = folder.join(&name);
+        let path = dir.join(&name);
         let mut tar = tar::Builder::new(File::create(&path)?);
         tar.follow_symlinks(false);
         let mut bytes = 0;
@@ -66,13 +66,13 @@ fn archive(folder: &Path) -> anyhow::Result<PathBuf> {
     }
     let config = json!({ "architecture": "amd64", "os": "linux", "config": { "Cmd": ["/bin/true"] },
         "rootfs": { "type": "layers", "diff_ids": ids } });
-    std::fs::write(folder.join("config.json"), config.to_string())?;
+    std::fs::write(dir.join("config.json"), config.to_string())?;
     let manifest = json!([{ "Config": "config.json", "RepoTags": ["localhost/bench:latest"], "Layers": names }]);
-    std::fs::write(folder.join("manifest.json"), manifest.to_string())?;
-    let archive = folder.join("image.tar");
+    std::fs::write(dir.join("manifest.json"), manifest.to_string())?;
+    let archive = dir.join("image.tar");
     run(Command::new("tar")
         .arg("-C")
-        .arg(folder)
+        .arg(dir)
         .arg("-cf")
         .arg(&archive)
         .args(["manifest.json", "config.json"])
@@ -80,7 +80,7 @@ fn archive(folder: &Path) -> anyhow::Result<PathBuf> {
     Ok(archive)
 }
 
-/// Regular files, folder after folder, with their lengths.
+/// Regular files, directory after directory, with their lengths.
 struct Files(Vec<PathBuf>);
 
 impl Files {
@@ -95,11 +95,11 @@ impl Iterator for Files {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let path = self.0.pop()?;
-            let Ok(about) = path.symlink_metadata() else { continue };
-            if about.is_file() {
-                return Some((path, about.len()));
+            let Ok(metadata) = path.symlink_metadata() else { continue };
+            if metadata.is_file() {
+                return Some((path, metadata.len()));
             }
-            if about.is_dir() {
+            if metadata.is_dir() {
                 let mut inside: Vec<_> = std::fs::read_dir(path).ok()?.flatten().map(|entry| entry.path()).collect();
                 inside.sort();
                 self.0.extend(inside.into_iter().rev());
@@ -108,34 +108,35 @@ impl Iterator for Files {
     }
 }
 
-async fn take_in(archive: &Path, folder: &Path) -> anyhow::Result<()> {
+async fn import(archive: &Path, dir: &Path) -> anyhow::Result<()> {
     let image = Image::from_archive(archive, "amd64")?;
-    let layers = stream::iter(&image.layers).map(|layer| convert(&image, layer, folder));
-    layers.buffer_unordered(AT_ONCE).try_collect().await
+    let layers = stream::iter(&image.layers).map(|layer| convert(&image, layer, dir));
+    layers.buffer_unordered(CONCURRENCY).try_collect().await
 }
 
-async fn convert(image: &Image, layer: &Layer, folder: &Path) -> anyhow::Result<()> {
+async fn convert(image: &Image, layer: &Layer, dir: &Path) -> anyhow::Result<()> {
     let source = SyncIoBridge::new(StreamReader::new(image.open(layer).await?));
-    let (folder, id) = (folder.to_owned(), layer.id);
-    tokio::task::spawn_blocking(move || {
-        let mut tar = Tar::receive(source, &folder)?;
+    let dir = dir.to_owned();
+    let id = layer.id;
+    flynn_tasks::blocking(move || {
+        let mut tar = Tar::receive(source, &dir)?;
         ensure!(tar.id == id, "layer {id} has changed");
-        tar.convert(&folder.join(id.hex()))?;
+        tar.convert(&dir.join(id.hex()))?;
         Ok(())
     })
     .await?
 }
 
-fn pull(archive: &Path, folder: &Path) -> anyhow::Result<()> {
+fn pull(archive: &Path, dir: &Path) -> anyhow::Result<()> {
     // In a mount namespace of its own: podman leaves a mount of its storage.
     let mut podman = Command::new("unshare");
     podman.args(["--mount", "podman", "--events-backend=none", "--storage-driver=overlay"]);
     for (flag, name) in [("--root", "root"), ("--tmpdir", "tmp")] {
-        podman.arg(flag).arg(folder.join(name));
+        podman.arg(flag).arg(dir.join(name));
     }
-    // It takes no path there of more than 50 characters.
-    let run_folder = tempfile::tempdir()?;
-    podman.arg("--runroot").arg(run_folder.path());
+    // podman limits this path to 50 characters.
+    let run_dir = tempfile::tempdir()?;
+    podman.arg("--runroot").arg(run_dir.path());
     run(podman.args(["pull", "--quiet"]).arg(format!("docker-archive:{}", archive.display())))
 }
 

@@ -1,4 +1,4 @@
-//! What the measurements share: the image, jobs of it, the clients.
+//! Fixtures of the benchmarks: the image, jobs and clients.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,7 +21,7 @@ pub(crate) fn busybox() -> anyhow::Result<Artifact> {
     Ok(builder.build("busybox", &flynn_image::Silent)?)
 }
 
-/// The image's files in a plain folder, as peers want them.
+/// Unpacks the image into a directory, for runc and podman.
 pub(crate) fn unpack(artifact: &Artifact, to: &Path) -> anyhow::Result<PathBuf> {
     let root = to.join("rootfs");
     for spec in artifact.mountspecs() {
@@ -40,7 +40,7 @@ fn layer_file(spec: &Mountspec) -> anyhow::Result<PathBuf> {
     spec.url.strip_prefix("file://").map(PathBuf::from).with_context(|| format!("layer {} is no file", spec.url))
 }
 
-/// A job that does nothing for long.
+/// A job that only sleeps.
 pub(crate) fn idle_job(host: &str, artifact: &Artifact) -> anyhow::Result<Job> {
     let id = JobId::new(&host.parse::<HostId>()?, uuid::Uuid::new_v4());
     let config =

@@ -1,4 +1,4 @@
-//! What the processes of an idle platform cost, by what they are.
+//! Memory and CPU usage of an idle platform, by component.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use crate::table::Table;
 /// How long the idle platform is watched.
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(30);
 
-/// A process is known by its id and when it started: ids are used again.
+/// Keyed by pid and start time, because pids are reused.
 type Processes = BTreeMap<(i32, u64), Process>;
 
 #[derive(Clone, Debug, Default)]
 struct Process {
     name: String,
-    /// KiB of memory, its share of what it shares.
+    /// Proportional set size in KiB.
     pss: f64,
-    /// Clock ticks of CPU so far: its own, and those of children that have ended.
+    /// Clock ticks of CPU so far: its own, and those of children that have exited.
     own: f64,
-    ended: f64,
+    exited: f64,
 }
 
 /// Rows of the table: for each kind how many there are, their memory in MB, and their ticks in between.
@@ -51,8 +51,8 @@ pub(crate) fn measure(platform: &Platform, table: &mut Table) -> anyhow::Result<
     Ok(())
 }
 
-/// What a process used is told of it as long as it lives, and then of its parent, together with all that it used before.
-/// So the rows are of those that live, and what is missing from the sum of all was used by some that have ended.
+/// When a process exits, the kernel adds all its CPU time to its parent's. So the rows cover the live processes, and
+/// the rest of the total is attributed to exited ones.
 fn rows(before: &Processes, after: &Processes) -> BTreeMap<String, Row> {
     let mut rows = BTreeMap::<String, Row>::new();
     for (id, process) in after {
@@ -61,12 +61,12 @@ fn rows(before: &Processes, after: &Processes) -> BTreeMap<String, Row> {
         row.memory += process.pss / 1024.0;
         row.ticks += process.own - before.get(id).map_or(0.0, |before| before.own);
     }
-    let all = |processes: &Processes| processes.values().map(|process| process.own + process.ended).sum::<f64>();
-    let told: f64 = rows.values().map(|row| row.ticks).sum();
-    let ended = all(after) - all(before) - told;
-    // Less than nothing, when a parent is none of ours.
-    if ended > 0.0 {
-        rows.insert("processes that have ended".to_owned(), Row { ticks: ended, ..Row::default() });
+    let all = |processes: &Processes| processes.values().map(|process| process.own + process.exited).sum::<f64>();
+    let attributed: f64 = rows.values().map(|row| row.ticks).sum();
+    let exited = all(after) - all(before) - attributed;
+    // This is negative if the parent of an exited process is not one of ours.
+    if exited > 0.0 {
+        rows.insert("processes that have ended".to_owned(), Row { ticks: exited, ..Row::default() });
     }
     rows
 }
@@ -82,7 +82,7 @@ fn processes(platform: &Platform) -> anyhow::Result<Processes> {
         if !daemons.contains(&pid) && !read("cgroup").contains(&host.cgroup()) {
             continue;
         }
-        // It may be gone since.
+        // The process may have exited.
         let (Ok(pss), stat) = (rollup(pid, "Pss:"), read("stat")) else { continue };
         // Fields of proc(5) from the third on: the name before them may hold anything.
         let fields: Vec<f64> = stat
@@ -92,13 +92,13 @@ fn processes(platform: &Platform) -> anyhow::Result<Processes> {
         let field = |number: usize| fields.get(number - 3).copied().unwrap_or_default();
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "ticks since the machine started")]
         let started = field(22) as u64;
-        let (own, ended) = (field(14) + field(15), field(16) + field(17));
-        found.insert((pid, started), Process { name: name(&read("cmdline")), pss, own, ended });
+        let (own, exited) = (field(14) + field(15), field(16) + field(17));
+        found.insert((pid, started), Process { name: name(&read("cmdline")), pss, own, exited });
     }
     Ok(found)
 }
 
-/// What a process is, by its command line.
+/// Derives a component name from a command line.
 fn name(command: &str) -> String {
     let mut words = command.split(['\0', ' ']).filter(|word| !word.is_empty());
     let program = words.next().unwrap_or_default().rsplit('/').next().unwrap_or_default().trim_end_matches(':');
@@ -113,8 +113,8 @@ fn name(command: &str) -> String {
 mod tests {
     use super::*;
 
-    fn process(name: &str, own: f64, ended: f64) -> Process {
-        Process { name: name.to_owned(), pss: 1024.0, own, ended }
+    fn process(name: &str, own: f64, exited: f64) -> Process {
+        Process { name: name.to_owned(), pss: 1024.0, own, exited }
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
             ((2, 1), process("server", 100.0, 0.0)),
             ((3, 1), process("other", 7.0, 0.0)),
         ]);
-        // The second one used 4 more until its end; a new one has its id.
+        // Process 2 used 4 more ticks before it exited, and a new process reuses its pid.
         let after = Processes::from([
             ((1, 1), process("server", 11.0, 109.0)),
             ((2, 9), process("server", 2.0, 0.0)),

@@ -1,4 +1,4 @@
-//! Starting jobs, beside runc and podman with the same files.
+//! Starting jobs, compared with runc and podman with the same files.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -18,11 +18,11 @@ use crate::table::{Series, Table};
 const MANY: usize = 50;
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// From `PUT /host/jobs` to *running*, beside `runc run --detach` of the same root file system.
+/// From `PUT /host/jobs` to *running*, compared with `runc run --detach` of the same root file system.
 pub(crate) fn one_at_a_time(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let artifact = busybox()?;
-    let folder = tempfile::tempdir()?;
-    let bundle = Bundle::new(&artifact, folder.path())?;
+    let dir = tempfile::tempdir()?;
+    let bundle = Bundle::new(&artifact, dir.path())?;
     let cluster = cluster(1)?;
     let client = client(cluster.host(0))?;
     let host = cluster.host(0).id();
@@ -42,7 +42,7 @@ pub(crate) fn one_at_a_time(rounds: usize, table: &mut Table) -> anyhow::Result<
     cluster.down()
 }
 
-/// 50 jobs at once, beside 50 of podman.
+/// 50 jobs at once, compared with 50 of podman.
 pub(crate) fn many_at_once(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let artifact = busybox()?;
     let cluster = cluster(1)?;
@@ -67,7 +67,7 @@ pub(crate) fn many_at_once(rounds: usize, table: &mut Table) -> anyhow::Result<(
 /// Time until all jobs run.
 async fn start(client: &Client, jobs: &[Job]) -> anyhow::Result<Duration> {
     let mut events = client.events(None).await?;
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let puts = future::try_join_all(jobs.iter().map(|job| client.add_job(job)));
     let running = async {
         let mut waiting: Vec<&str> = jobs.iter().map(|job| job.id.as_str()).collect();
@@ -81,7 +81,7 @@ async fn start(client: &Client, jobs: &[Job]) -> anyhow::Result<Duration> {
                 _ => {}
             }
         }
-        anyhow::Ok(begin.elapsed())
+        anyhow::Ok(started_at.elapsed())
     };
     let both = async {
         let (put, running) = tokio::join!(puts, running);
@@ -93,33 +93,33 @@ async fn start(client: &Client, jobs: &[Job]) -> anyhow::Result<Duration> {
 
 /// A runc bundle.
 struct Bundle<'a> {
-    folder: &'a Path,
+    dir: &'a Path,
 }
 
 impl<'a> Bundle<'a> {
-    fn new(artifact: &Artifact, folder: &'a Path) -> anyhow::Result<Self> {
-        unpack(artifact, folder)?;
-        run(Command::new("runc").arg("spec").current_dir(folder))?;
-        let file = folder.join("config.json");
+    fn new(artifact: &Artifact, dir: &'a Path) -> anyhow::Result<Self> {
+        unpack(artifact, dir)?;
+        run(Command::new("runc").arg("spec").current_dir(dir))?;
+        let file = dir.join("config.json");
         let mut config: serde_json::Value = serde_json::from_slice(&std::fs::read(&file)?)?;
         config["process"]["terminal"] = false.into();
         config["process"]["args"] = serde_json::json!(["/bin/sleep", "100000"]);
         config["linux"]["cgroupsPath"] = format!("/flynn-bench-{}/runc", std::process::id()).into();
         std::fs::write(&file, serde_json::to_vec(&config)?)?;
-        Ok(Self { folder })
+        Ok(Self { dir })
     }
 
     fn start(&self) -> anyhow::Result<Duration> {
         let id = format!("flynn-bench-{}", std::process::id());
-        let root = self.folder.join("state");
-        let begin = Instant::now();
+        let root = self.dir.join("state");
+        let started_at = Instant::now();
         run(Command::new("runc")
             .arg("--root")
             .arg(&root)
             .args(["run", "--detach", "--bundle"])
-            .arg(self.folder)
+            .arg(self.dir)
             .arg(&id))?;
-        let time = begin.elapsed();
+        let time = started_at.elapsed();
         run(Command::new("runc").arg("--root").arg(&root).args(["delete", "--force"]).arg(&id))?;
         Ok(time)
     }
@@ -136,7 +136,7 @@ impl Drop for Bundle<'_> {
     }
 }
 
-/// podman in a host without a daemon, with folders of its own.
+/// podman in a host without a daemon, with directories of its own.
 struct Podman<'a> {
     cluster: &'a Cluster,
     rootfs: String,
@@ -144,17 +144,17 @@ struct Podman<'a> {
 
 impl<'a> Podman<'a> {
     fn new(artifact: &Artifact, cluster: &'a Cluster) -> anyhow::Result<Self> {
-        let folder = cluster.host(0).dir().join("podman");
-        std::fs::create_dir_all(&folder)?;
-        let rootfs = unpack(artifact, &folder)?.to_string_lossy().into_owned();
+        let dir = cluster.host(0).dir().join("podman");
+        std::fs::create_dir_all(&dir)?;
+        let rootfs = unpack(artifact, &dir)?.to_string_lossy().into_owned();
         Ok(Self { cluster, rootfs })
     }
 
     fn command(&self) -> anyhow::Result<Command> {
         let host = self.cluster.host(0);
         let mut command = host.command_in("podman")?;
-        for (flag, folder) in [("--root", "podman/root"), ("--runroot", "podman/run"), ("--tmpdir", "podman/tmp")] {
-            command.arg(flag).arg(host.dir().join(folder));
+        for (flag, dir) in [("--root", "podman/root"), ("--runroot", "podman/run"), ("--tmpdir", "podman/tmp")] {
+            command.arg(flag).arg(host.dir().join(dir));
         }
         command.args(["--cgroup-manager=cgroupfs", "--runtime=runc", "--events-backend=none"]);
         Ok(command)
@@ -163,7 +163,7 @@ impl<'a> Podman<'a> {
     /// Without a network: its bridge would cost podman more.
     fn start_many(&self) -> anyhow::Result<Duration> {
         let cgroup = format!("--cgroup-parent=/{}", self.cluster.host(0).cgroup());
-        let begin = Instant::now();
+        let started_at = Instant::now();
         let mut children = Vec::new();
         for _ in 0..MANY {
             let mut command = self.command()?;
@@ -175,7 +175,7 @@ impl<'a> Podman<'a> {
             let output = child.wait_with_output()?;
             anyhow::ensure!(output.status.success(), "podman run: {}", String::from_utf8_lossy(&output.stderr));
         }
-        Ok(begin.elapsed())
+        Ok(started_at.elapsed())
     }
 
     fn remove_all(&self) -> anyhow::Result<()> {

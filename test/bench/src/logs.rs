@@ -1,4 +1,4 @@
-//! The way of a log line: from a job's output over the host's log and the log aggregator to a client that follows.
+//! Log throughput from a job's output, through the host's log and the log aggregator, to a following client.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -10,7 +10,7 @@ use flynn_harness::{Host, wait_until};
 use flynn_types::host::{ContainerConfig, Job};
 
 use crate::fixture::{busybox, client, cluster, idle_job, runtime};
-use crate::router::peers::program;
+use crate::router::testbed::program;
 use crate::table::{Series, Table};
 
 /// Lines of a job, each of 100 bytes.
@@ -19,7 +19,8 @@ const ROUNDS: usize = 5;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    let (artifact, cluster) = (busybox()?, cluster(1)?);
+    let artifact = busybox()?;
+    let cluster = cluster(1)?;
     let host = cluster.host(0);
     let ip = host.ip().to_string();
     let vars = BTreeMap::from([
@@ -33,12 +34,14 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
         Ok(200) => Ok(()),
         other => Err(other),
     })?;
-    let (mut rates, mut missing) = (Series::default(), 0);
+    let mut rates = Series::default();
+    let mut missing = 0;
     for round in 0..rounds.min(ROUNDS) {
         let app = format!("bench{round}");
         // Written at once, as fast as the host takes them.
-        let (lines, begin) = ("/tmp/lines", "0".repeat(99 - LINES.to_string().len()));
-        let command = format!("seq -w 1 {LINES} | sed s/^/{begin}/ > {lines}; exec cat {lines}");
+        let lines = "/tmp/lines";
+        let padding = "0".repeat(99 - LINES.to_string().len());
+        let command = format!("seq -w 1 {LINES} | sed s/^/{padding}/ > {lines}; exec cat {lines}");
         let job = Job {
             config: ContainerConfig {
                 args: ["/bin/sh", "-c", &command].map(str::to_owned).into(),
@@ -47,26 +50,26 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
             metadata: BTreeMap::from([("flynn-controller.app".to_owned(), app.clone())]),
             ..idle_job(&host.id(), &artifact)?
         };
-        let (rate, came) = follow(host, &app, || Ok(runtime().block_on(client(host)?.add_job(&job))?))?;
+        let (rate, received) = follow(host, &app, || Ok(runtime().block_on(client(host)?.add_job(&job))?))?;
         rates.push(rate);
-        missing += LINES - came;
+        missing += LINES - received;
     }
     let figures = format!("{:.0} ({:.0} to {:.0})", rates.median(), rates.quantile(0.0), rates.quantile(1.0));
     table.note("log lines of 100 B per second, from a job to who follows", &figures, &format!("{missing} missed"));
     cluster.down()
 }
 
-/// Follows an app's log while a job writes it; returns lines per second, and how many came.
-fn follow(host: Host<'_>, app: &str, begin: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<(f64, usize)> {
+/// Follows an app's log while a job writes it. Returns lines per second, and the number of lines received.
+fn follow(host: Host<'_>, app: &str, start_job: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<(f64, usize)> {
     let url = format!("{}/log/{app}?follow=true", host.url(80)?);
     let mut curl = Command::new("curl").args(["-sSN", &url]).stdout(Stdio::piped()).spawn().context("run curl")?;
     let mut lines = BufReader::new(curl.stdout.take().context("it was asked for")?).lines();
-    begin()?;
+    start_job()?;
     let last = format!("{LINES:06}\"");
-    let (mut came, mut since) = (0, None);
+    let (mut received, mut since) = (0, None);
     for line in lines.by_ref().map_while(Result::ok) {
         since.get_or_insert_with(Instant::now);
-        came += 1;
+        received += 1;
         if line.contains(&last) {
             break;
         }
@@ -74,6 +77,6 @@ fn follow(host: Host<'_>, app: &str, begin: impl FnOnce() -> anyhow::Result<()>)
     let _ = curl.kill();
     curl.wait()?;
     #[expect(clippy::cast_precision_loss, reason = "a small number")]
-    let rate = came as f64 / since.context("no line came")?.elapsed().as_secs_f64();
-    Ok((rate, came))
+    let rate = received as f64 / since.context("no line came")?.elapsed().as_secs_f64();
+    Ok((rate, received))
 }

@@ -1,11 +1,10 @@
-//! Our figures beside those of named peers, measured on the same machine in one run. See `script/bench`.
+//! Benchmarks Flynn against comparable programs, on the same machine in one run. See `script/bench`.
 //!
-//! Every comparison alternates between us and the peer, round by round, so that whatever else the machine does meets
-//! both. Figures are medians with the least and the most.
+//! Every comparison alternates between the two programs in each round, so that background load affects both. Figures
+//! are medians with minimum and maximum.
 
 #![forbid(unsafe_code)]
 
-mod answers;
 mod blobstore;
 mod client;
 mod controller;
@@ -16,10 +15,11 @@ mod fixture;
 mod idle;
 mod jobs;
 mod logs;
+mod many_jobs;
 mod memory;
-mod numbers;
 mod page;
 mod platform;
+mod poll;
 mod push;
 mod recovery;
 mod router;
@@ -49,9 +49,9 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, platform, recovery, cold-start, thousand, push, controller, scheduler,
-    /// blobstore, docker, logs, client, router, or parts of the router: router-memory, router-http, router-tls, router-http2, router-changes,
-    /// router-thousands
+    /// Only these: start, many, memory, discovery, dns, platform, recovery, cold-start, thousand, push, controller,
+    /// scheduler, blobstore, docker, logs, client, router, or parts of the router: router-memory, router-http,
+    /// router-tls, router-http2, router-changes, router-thousands
     only: Vec<String>,
 }
 
@@ -65,8 +65,8 @@ const ALL: &[(&str, Measurement)] = &[
     ("dns", dns::compare),
     ("platform", platform::measure),
     ("recovery", recovery::measure),
-    ("cold-start", numbers::cold_start),
-    ("thousand", numbers::thousand),
+    ("cold-start", many_jobs::cold_start),
+    ("thousand", many_jobs::thousand),
     ("push", push::measure),
     ("controller", controller::measure),
     ("scheduler", scheduler::measure),
@@ -93,12 +93,12 @@ fn main() -> ExitCode {
     }
     let mut table = Table::default();
     let mut failed = false;
-    let is_wished = |name: &str| {
-        let is_it =
-            |wish: &String| name.strip_prefix(&**wish).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
-        cli.only.is_empty() || cli.only.iter().any(is_it)
+    let is_selected = |name: &str| {
+        let matches =
+            |filter: &String| name.strip_prefix(&**filter).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
+        cli.only.is_empty() || cli.only.iter().any(matches)
     };
-    for (name, measure) in ALL.iter().filter(|(name, _)| is_wished(name)) {
+    for (name, measure) in ALL.iter().filter(|(name, _)| is_selected(name)) {
         let _ = writeln!(std::io::stderr(), "── {name}");
         let mut part = Table::default();
         let mut result = measure(cli.rounds, &mut part);

@@ -1,4 +1,4 @@
-//! Memory of the daemon and of what stands beside each job.
+//! Memory usage of the daemon, and of each job's monitor and init.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A whole cluster of one node: how soon it is made, what it costs when it is idle, how soon apps run.
+//! A single-host cluster: bootstrap time, idle cost, and the time to scale and deploy.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use http::Method;
 use serde_json::json;
 
 use crate::table::{Series, Table};
-use crate::{answers, idle};
+use crate::{idle, poll};
 
 /// Clusters that are made. Each takes a while.
 const CLUSTERS: usize = 3;
@@ -23,10 +23,10 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     for _ in 0..CLUSTERS.min(rounds) {
         drop(last.take());
         let platform = Platform::hosts(ClusterOptions::default())?;
-        let begin = Instant::now();
+        let started_at = Instant::now();
         platform.bootstrap()?;
-        platform.wait_healthy(CHANGE_TIMEOUT)?;
-        bootstraps.push(begin.elapsed().as_secs_f64());
+        platform.wait_until_healthy(CHANGE_TIMEOUT)?;
+        bootstraps.push(started_at.elapsed().as_secs_f64());
         last = Some(platform);
     }
     let platform = last.context("at least one round")?;
@@ -49,12 +49,12 @@ fn scale(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Resul
     let formation = format!("/apps/{}/formations/{}", app.id, release.id);
     let mut times = Series::default();
     for round in 0..=rounds.min(10) {
-        let begin = Instant::now();
+        let started_at = Instant::now();
         platform.call(Method::PUT, &formation, json!({"processes": {"web": 1}}))?;
-        answers::wait(platform, "scaled", "0")?;
+        poll::wait_for_response(platform, "scaled", "0")?;
         // The first one mounts the image's layers.
         if round > 0 {
-            times.push(begin.elapsed().as_secs_f64());
+            times.push(started_at.elapsed().as_secs_f64());
         }
         platform.scale(&app, &release, "web", 0)?;
     }
@@ -68,11 +68,11 @@ fn deploy(platform: &Platform, rounds: usize, table: &mut Table) -> anyhow::Resu
     let mut times = Series::default();
     for round in 1..=rounds.min(10) {
         let next = platform.release(&app, &server(&round.to_string()))?;
-        let begin = Instant::now();
-        let deployment = platform.begin_deploy(&app, &next)?;
-        let status = platform.wait_deployed(&deployment, CHANGE_TIMEOUT)?;
+        let started_at = Instant::now();
+        let deployment = platform.start_deploy(&app, &next)?;
+        let status = platform.wait_until_deployed(&deployment, CHANGE_TIMEOUT)?;
         anyhow::ensure!(status == "complete", "the deployment ended as {status}");
-        times.push(begin.elapsed().as_secs_f64());
+        times.push(started_at.elapsed().as_secs_f64());
     }
     table.bound("deploy of a new release, one instance, s", times.median(), 3.0);
     Ok(())

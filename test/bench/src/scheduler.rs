@@ -1,4 +1,4 @@
-//! What a decision costs in a large cluster: the example of the scheduler's crate, which plans for 1,000 hosts.
+//! Measures planning time for 1,000 hosts by running the scheduler crate's benchmark example.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use anyhow::Context as _;
 
 use crate::table::Table;
 
-/// How figures of the example end, and how many milliseconds each may take at most.
+/// Labels in the example's output, and their goals in milliseconds.
 const GOALS: [(&str, f64); 2] = [("full plan", 100.0), ("one event", 1.0)];
 
 pub(crate) fn measure(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {

@@ -1,49 +1,49 @@
-//! Packages of other languages' registries, of versions that are known to work, in the user's cache.
+//! Installs pinned Python and npm packages into the user's cache.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The folder of moto, for Python.
+/// The directory of moto, for Python.
 pub(crate) fn moto() -> PathBuf {
-    installed("moto-5.1.22", |folder| {
+    ensure_installed("moto-5.1.22", |dir| {
         let mut pip = Command::new("python3");
         pip.args(["-m", "pip", "install", "--quiet", "--no-input", "--disable-pip-version-check", "--target"]);
-        pip.arg(folder).arg("moto[server,s3]==5.1.22");
+        pip.arg(dir).arg("moto[server,s3]==5.1.22");
         pip
     })
 }
 
-/// The folder of Azurite, for Node.js; later versions need a Node.js that Debian 12 does not have.
+/// The directory of Azurite, for Node.js; later versions need a Node.js that Debian 12 does not have.
 pub(crate) fn azurite() -> PathBuf {
-    installed("azurite-3.35.0", |folder| {
+    ensure_installed("azurite-3.35.0", |dir| {
         let mut npm = Command::new("npm");
         npm.args(["install", "--no-audit", "--no-fund", "--ignore-scripts", "--loglevel=error", "--prefix"]);
-        npm.arg(folder).arg("azurite@3.35.0");
+        npm.arg(dir).arg("azurite@3.35.0");
         npm
     })
 }
 
-/// A folder of the cache, which a command makes when it is not there. One process does that, the others wait.
-fn installed(name: &str, install: impl FnOnce(&Path) -> Command) -> PathBuf {
+/// Returns a directory in the cache, running `install` if it is missing. Other processes wait for the installation.
+fn ensure_installed(name: &str, install: impl FnOnce(&Path) -> Command) -> PathBuf {
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).expect("HOME is set").join("flynn");
-    let folder = cache.join(name);
-    if folder.is_dir() {
-        return folder;
+    let dir = cache.join(name);
+    if dir.is_dir() {
+        return dir;
     }
     fs::create_dir_all(&cache).expect("make the cache");
     let lock = File::create(cache.join(format!("{name}.lock"))).expect("the cache is ours");
     lock.lock().expect("lock the cache");
-    if !folder.is_dir() {
-        // Renamed when it is whole; on the same file system.
+    if !dir.is_dir() {
+        // Install on the same file system, and rename when complete.
         let unfinished = tempfile::Builder::new().prefix("unfinished-").tempdir_in(&cache).expect("the cache is ours");
         let into = unfinished.path().join("packages");
         fs::create_dir(&into).expect("the cache is ours");
-        let done = install(&into).output().expect("pip and npm start: script/setup installs them");
-        let told = String::from_utf8_lossy(&done.stderr);
-        assert!(done.status.success(), "{name} cannot be installed:\n{told}");
-        fs::rename(&into, &folder).expect("the cache is ours");
+        let output = install(&into).output().expect("pip and npm start: script/setup installs them");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{name} cannot be installed:\n{stderr}");
+        fs::rename(&into, &dir).expect("the cache is ours");
     }
-    folder
+    dir
 }

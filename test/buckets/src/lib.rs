@@ -1,13 +1,12 @@
 //! Object stores for tests: buckets of S3, of Google Cloud Storage and of Azure, each for one test.
 //!
-//! The servers are moto, from the registry of Python packages, and Azurite, from that of npm. The first test that needs one
-//! installs it into the user's cache (`install`), which takes a minute; from then on no network is needed. All is in
-//! their memory.
+//! The servers are moto (PyPI) and Azurite (npm). The first test that needs one installs it into the user's cache
+//! (`install`), which takes a minute; later tests need no network. They keep all data in memory.
 //!
-//! What is weak about them: moto does not check who signs requests of S3. It does not know Google's language either, which
-//! `serve.py` translates, checking signatures; so an error that S3 and Google tell in different words is S3's here.
+//! Limits: moto does not verify S3 signatures. It does not implement Google's API either; `serve.py` translates that
+//! and verifies its signatures. So errors have S3's wording even where Google's differs.
 //!
-//! **Invariant:** nothing stays: a server ends when its standard input does, which is with the test's process.
+//! **Invariant:** no server outlives the test process: each exits when its stdin closes.
 
 #![forbid(unsafe_code)]
 
@@ -18,7 +17,7 @@ use std::process::Command;
 
 use self::server::{AZURITE, Azurite, Moto};
 
-/// What a store speaks.
+/// An object store's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     S3,
@@ -38,10 +37,10 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Makes an empty bucket at the server of this process. Takes a while when it is the first one.
+    /// Creates an empty bucket on this process's server. The first call starts the server, which takes a while.
     ///
     /// # Panics
-    /// Says what is missing when the server cannot be started.
+    /// If the server cannot be started.
     pub fn make(language: Language, test: &str) -> Self {
         // Google's buckets are those of S3.
         let name = format!("{test}-{language:?}").to_lowercase();
@@ -59,18 +58,19 @@ impl Bucket {
         }
     }
 
-    /// The port at 127.0.0.1 of a machine's metadata: it gives out keys of a role for S3, and tokens for Google's storage.
+    /// Returns the port on 127.0.0.1 of the fake metadata service, which issues role credentials for S3 and tokens for
+    /// Google.
     pub fn metadata_port() -> u16 {
         Moto::shared().metadata
     }
 
-    /// The server's address for clients that reach it at this port: its own, or that of something in between.
+    /// Returns the endpoint URL for clients that connect to `port`, which is the server's or a proxy's.
     pub fn endpoint(&self, port: u16) -> String {
         let account = if self.language == Language::Azure { format!("/{}", AZURITE.account) } else { String::new() };
         format!("http://127.0.0.1:{port}{account}")
     }
 
-    /// Who may use it: name and secret; for Google the key file of an account.
+    /// Returns the key id and the secret. For Google, the secret is a service account's key file.
     pub fn keys(&self) -> (&'static str, &'static str) {
         match self.language {
             Language::S3 => ("id", "secret"),
@@ -90,19 +90,19 @@ impl Bucket {
         list.matches("<Key>").count() + list.matches("<Blob>").count()
     }
 
-    /// Uploads that have begun and not ended; Azure lists none, and forgets them after a week.
+    /// Counts unfinished multipart uploads. Azure does not list them, and drops them after a week.
     pub fn uploads(&self) -> usize {
         if self.language == Language::Azure { 0 } else { self.curl(&[], "?uploads", "").matches("<UploadId>").count() }
     }
 
-    /// Asks the server as one who may do everything; with other words when it is Azure's.
-    fn curl(&self, options: &[&str], query: &str, azures: &str) -> String {
+    /// Sends a request with full permissions. Azure gets `azure_query` instead of `query`.
+    fn curl(&self, options: &[&str], query: &str, azure_query: &str) -> String {
         let name = &self.name;
         let url = match self.language {
             Language::Azure => {
-                format!("{}/{name}?restype=container&{azures}{}", self.endpoint(self.port()), AZURITE.token)
+                format!("{}/{name}?restype=container&{azure_query}{}", self.endpoint(self.port()), AZURITE.token)
             }
-            // Google's buckets are the same, and here nobody checks signatures.
+            // The S3 port serves Google's buckets too, and needs no signature.
             Language::S3 | Language::Gcs => format!("http://127.0.0.1:{}/{name}{query}", Moto::shared().s3),
         };
         let mut command = Command::new("curl");

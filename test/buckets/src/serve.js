@@ -1,5 +1,5 @@
-// Serves Azure's blob storage from the packages in the folder argv[1], at a free port, which it prints in a line; until its
-// standard input ends. All is in its memory.
+// Serves Azure's blob storage from memory until stdin closes, on a free port that it prints. argv[1] is the directory
+// of the packages.
 const { join } = require("path");
 
 process.stdin.resume().on("end", () => process.exit(0));

@@ -1,8 +1,8 @@
-# Serves S3, and the same buckets in the language of Google Cloud Storage, from the packages in the folder argv[1], each at
-# a free port, and what machines of both find in their metadata; until its standard input ends. The first line that it prints
-# says where, with the key of a service account.
+# Serves S3, the same buckets through the Google Cloud Storage API, and a fake metadata service, each on a free port,
+# until stdin closes. argv[1] is the directory of the packages. The first line of output has the ports and the key of a
+# service account.
 #
-# The languages differ in names of headers and in how requests are signed. Google's signatures are checked here: moto
+# The APIs differ in names of headers and in how requests are signed. Google's signatures are checked here: moto
 # checks none.
 import base64
 import hashlib
@@ -39,13 +39,13 @@ def unpadded(text):
     return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
 
 
-# What the metadata of a machine gives out.
+# The credentials that the fake metadata service issues.
 TOKEN = "machine-token"
 ROLE = {"AccessKeyId": "machine-id", "SecretAccessKey": "s", "Token": "t", "Expiration": "2099-01-01T00:00:00Z"}
 
 
 def metadata(environ, start):
-    """Those of Amazon and of Google. They answer only who sends their header."""
+    """Fakes the metadata services of Amazon and Google. Each requires its own header."""
     method, path = environ["REQUEST_METHOD"], environ["PATH_INFO"]
     role = "/latest/meta-data/iam/security-credentials/"
     amazon = environ.get("HTTP_X_AWS_EC2_METADATA_TOKEN") == "session"
@@ -102,7 +102,7 @@ class Google:
         if not holds:
             start("403 Forbidden", [("Content-Type", "application/xml")])
             return [b"<Error><Code>AccessDenied</Code></Error>"]
-        # What moto does not check, it must see.
+        # moto requires this header, although it does not verify it.
         environ["HTTP_AUTHORIZATION"] = "AWS4-HMAC-SHA256 Credential=id/20260101/us-east-1/s3/aws4_request"
         for name in [name for name in environ if name.startswith("HTTP_X_GOOG_")]:
             environ[name.replace("GOOG", "AMZ")] = environ.pop(name)

@@ -7,11 +7,11 @@ use std::sync::OnceLock;
 
 use crate::install;
 
-/// A script that serves until its standard input ends, which is never written.
+/// A script that serves until its stdin closes.
 struct Server {
-    /// What it prints. Open to the end, or it could not print.
+    /// Its stdout, held open so that its writes succeed.
     lines: Lines<BufReader<ChildStdout>>,
-    /// With its standard input.
+    /// Holds its stdin open.
     _process: Child,
 }
 
@@ -19,9 +19,9 @@ struct Server {
 pub(crate) struct Moto {
     pub(crate) s3: u16,
     pub(crate) gcs: u16,
-    /// What machines of Amazon and Google find in their metadata.
+    /// Port of the fake metadata service for Amazon and Google.
     pub(crate) metadata: u16,
-    /// The key file of the one account that Google's language lets in.
+    /// The key file of the only account that the Google API accepts.
     pub(crate) account: String,
     _server: Server,
 }
@@ -52,10 +52,10 @@ impl Moto {
         SERVER.get_or_init(|| {
             let mut server = Server::start("python3", "-c", include_str!("serve.py"), &install::moto());
             let line = server.lines.next().and_then(Result::ok).unwrap_or_default();
-            let told: serde_json::Value =
+            let info: serde_json::Value =
                 serde_json::from_str(&line).expect("moto starts: else remove it from the cache");
-            let port = |name: &str| told[name].as_u64().and_then(|port| u16::try_from(port).ok()).expect("a port");
-            let account = told["key"].to_string();
+            let port = |name: &str| info[name].as_u64().and_then(|port| u16::try_from(port).ok()).expect("a port");
+            let account = info["key"].to_string();
             Self { s3: port("s3"), gcs: port("gcs"), metadata: port("metadata"), account, _server: server }
         })
     }
@@ -66,17 +66,17 @@ impl Azurite {
         static SERVER: OnceLock<Azurite> = OnceLock::new();
         SERVER.get_or_init(|| {
             let mut server = Server::start("node", "-e", include_str!("serve.js"), &install::azurite());
-            let told = server.lines.by_ref().map_while(Result::ok).find_map(|line| {
+            let port = server.lines.by_ref().map_while(Result::ok).find_map(|line| {
                 let (_, address) = line.split_once("successfully listens on ")?;
                 address.trim().rsplit_once(':')?.1.parse().ok()
             });
-            Self { port: told.expect("azurite starts: else remove it from the cache"), _server: server }
+            Self { port: port.expect("azurite starts: else remove it from the cache"), _server: server }
         })
     }
 }
 
 impl Server {
-    /// Starts a script with the folder of its packages.
+    /// Starts a script with the directory of its packages.
     fn start(program: &str, option: &str, script: &str, packages: &Path) -> Self {
         let mut command = Command::new(program);
         command.args([option, script]).arg(packages);

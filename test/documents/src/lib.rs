@@ -1,40 +1,40 @@
-//! What the documentation tells people to type, for tests that try it.
+//! Extracts commands from the documentation, so that tests can run them.
 //!
-//! [`told`] finds the command lines of a program: in the shell blocks of README and `docs/`, and between backquotes there
-//! and in the sources of programs, which print them as advice. [`blocks`] gives a page's shell blocks as they are, [`shown`]
-//! the commands that it shows with what they print, and [`Names`] compares that with what they print here.
+//! [`told`] finds a program's command lines: in the shell blocks of the README and `docs/`, and between backticks there
+//! and in source files, which print them as hints. [`blocks`] returns a page's shell blocks, [`shown`] returns its
+//! console examples with their output, and [`IdMap`] compares that output with the actual one.
 
 #![forbid(unsafe_code)]
 
-mod names;
+mod console;
+mod id_map;
 mod shell;
-mod shown;
 
 use std::path::{Path, PathBuf};
 
-pub use names::Names;
-pub use shown::{Shown, corrected, shown};
+pub use console::{ConsoleExample, shown, with_output};
+pub use id_map::IdMap;
 
-/// Pages that show every command of the `flynn` client with what it prints: those for people, and what they need not know.
-/// Names and texts.
+/// Paths and contents of the pages that show every `flynn` command with its output: the manual, and the commands it
+/// omits.
 pub const CLIENT: [(&str, &str); 2] = [
     ("docs/commands.md", include_str!("../../../docs/commands.md")),
     ("test/documents/client.md", include_str!("../client.md")),
 ];
 
-/// A command line that people read.
+/// A command line in the documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DocumentedCommand {
     /// File and line.
     pub place: String,
-    /// What stands behind the program's name.
+    /// The arguments after the program's name.
     pub words: Vec<String>,
-    /// The end of the command may be left out: it is part of a sentence, or says so.
+    /// The command may be incomplete: it is part of a sentence, or ends in an ellipsis.
     pub mentioned: bool,
 }
 
 impl DocumentedCommand {
-    /// Dots stand for what is left out.
+    /// Cuts the arguments off at an ellipsis.
     fn new(place: String, mut words: Vec<String>, mentioned: bool) -> Self {
         let end = words.iter().position(|word| word == "…" || word == "...");
         words.truncate(end.unwrap_or(words.len()));
@@ -42,35 +42,35 @@ impl DocumentedCommand {
     }
 }
 
-/// A part of a page that is to be typed.
+/// A shell block of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The line before the first one, from 1.
+    /// The line of the opening fence, counted from 1.
     pub line: usize,
     pub text: String,
 }
 
-/// All command lines of a program.
+/// Returns all documented command lines of a program.
 ///
 /// # Panics
 /// When the repository cannot be read.
 pub fn told(program: &str) -> Vec<DocumentedCommand> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is two folders deep");
     let mut files = vec![root.join("README.md")];
-    for folder in ["docs", "bin", "crates"] {
-        collect(&root.join(folder), &mut files);
+    for dir in ["docs", "bin", "crates"] {
+        collect(&root.join(dir), &mut files);
     }
     files.sort();
-    let mut told = Vec::new();
+    let mut commands = Vec::new();
     for file in files {
         let text = std::fs::read_to_string(&file).unwrap_or_else(|err| panic!("read {}: {err}", file.display()));
         let name = file.strip_prefix(root).unwrap_or(&file).display().to_string();
-        told.extend(of_text(program, &name, &text));
+        commands.extend(of_text(program, &name, &text));
     }
-    told
+    commands
 }
 
-/// How a shell's line calls a program: the words behind its name, for each time.
+/// Returns the arguments of each call of `program` in a shell line.
 pub fn calls(program: &str, line: &str) -> Vec<Vec<String>> {
     shell::commands(line).iter().filter_map(|(_, command)| shell::words_of(program, command)).collect()
 }
@@ -83,7 +83,7 @@ pub fn blocks(text: &str) -> Vec<Block> {
         let fence = line.trim_start().strip_prefix("```");
         match (&mut open, fence) {
             (None, Some("sh" | "")) => open = Some(Block { line: at + 1, text: String::new() }),
-            // Another language: its end must not begin a block.
+            // Track blocks of other languages too, so that their closing fence does not open a block.
             (None, Some(_)) => open = Some(Block { line: 0, text: String::new() }),
             (None, None) => {}
             (Some(_), Some(_)) => blocks.extend(open.take().filter(|block| block.line > 0)),
@@ -96,8 +96,8 @@ pub fn blocks(text: &str) -> Vec<Block> {
     blocks
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    let entries = std::fs::read_dir(folder).unwrap_or_else(|err| panic!("read {}: {err}", folder.display()));
+fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
+    let entries = std::fs::read_dir(dir).unwrap_or_else(|err| panic!("read {}: {err}", dir.display()));
     for entry in entries {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
@@ -109,29 +109,29 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
 }
 
 fn of_text(program: &str, name: &str, text: &str) -> Vec<DocumentedCommand> {
-    let (mut told, mut in_blocks) = (Vec::new(), Vec::new());
+    let (mut commands, mut in_blocks) = (Vec::new(), Vec::new());
     for block in blocks(text).iter().filter(|_| name.ends_with(".md")) {
         in_blocks.extend(block.line..=block.line + block.text.lines().count());
         for (line, command) in shell::commands(&block.text) {
-            // Arguments of a function are whatever it is called with.
+            // Skip calls that only forward a shell function's arguments.
             if let Some(words) = shell::words_of(program, &command).filter(|words| !words.contains(&"$@".to_owned())) {
-                told.push(DocumentedCommand::new(format!("{name}:{}", block.line + line), words, false));
+                commands.push(DocumentedCommand::new(format!("{name}:{}", block.line + line), words, false));
             }
         }
     }
-    for shown in shown(text).iter().filter(|_| name.ends_with(".md")) {
-        let calls = calls(program, &shown.command).into_iter();
-        told.extend(calls.map(|words| DocumentedCommand::new(format!("{name}:{}", shown.line), words, false)));
+    for example in shown(text).iter().filter(|_| name.ends_with(".md")) {
+        let calls = calls(program, &example.command).into_iter();
+        commands.extend(calls.map(|words| DocumentedCommand::new(format!("{name}:{}", example.line), words, false)));
     }
     for (at, line) in text.lines().enumerate().filter(|(at, _)| !in_blocks.contains(at)) {
         for span in line.split('`').skip(1).step_by(2).filter(|span| span.starts_with(&format!("{program} "))) {
             for (_, command) in shell::commands(&span.replace("\\\"", "\"")) {
                 let Some(words) = shell::words_of(program, &command) else { continue };
-                told.push(DocumentedCommand::new(format!("{name}:{}", at + 1), words, true));
+                commands.push(DocumentedCommand::new(format!("{name}:{}", at + 1), words, true));
             }
         }
     }
-    told
+    commands
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! As much of a shell's language as documentation uses.
+//! Parses the subset of shell syntax that the documentation uses.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// Simple commands, each with the line that it begins on, from 1; those within others before them.
+/// Returns the simple commands, each with its first line, counted from 1. Nested commands come before the enclosing
+/// one.
 pub(crate) fn commands(text: &str) -> Vec<(usize, Vec<String>)> {
     let mut reader = Reader { rest: text.chars().peekable(), line: 1, found: Vec::new() };
     while reader.rest.peek().is_some() {
@@ -12,19 +13,19 @@ pub(crate) fn commands(text: &str) -> Vec<(usize, Vec<String>)> {
     reader.found
 }
 
-/// The words behind a program where a command runs it, itself or by another program.
+/// Returns the arguments of `program` if the command runs it, directly or after another program's `--`.
 pub(crate) fn words_of(program: &str, command: &[String]) -> Option<Vec<String>> {
-    let begin = command.iter().position(|word| !is_before(word))?;
-    let command = &command[begin..];
+    let start = command.iter().position(|word| !is_prefix(word))?;
+    let command = &command[start..];
     if command[0] == program {
         return Some(command[1..].to_vec());
     }
-    let behind = command.iter().position(|word| word == "--")? + 1;
-    words_of(program, &command[behind..])
+    let after_dashes = command.iter().position(|word| word == "--")? + 1;
+    words_of(program, &command[after_dashes..])
 }
 
-/// What may stand before a command: keywords, variables, times of cron.
-fn is_before(word: &str) -> bool {
+/// Whether a word may precede a command: a keyword, an assignment or a cron field.
+fn is_prefix(word: &str) -> bool {
     let is_variable =
         word.split_once('=').is_some_and(|(name, _)| name.chars().all(|c| c.is_alphanumeric() || c == '_'));
     let is_time = word.chars().all(|c| c.is_ascii_digit() || "*/,-".contains(c)) && word != "--";
@@ -37,40 +38,40 @@ struct Reader<'a> {
     found: Vec<(usize, Vec<String>)>,
 }
 
-/// What the next word is for.
+/// The role of the next word.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum WordRole {
     Command,
     File,
-    /// Ends a text that follows the line.
-    End,
+    /// The delimiter of a here-document.
+    HeredocDelimiter,
 }
 
 impl Reader<'_> {
-    /// Reads commands up to a closing parenthesis that none has opened.
+    /// Reads commands up to an unmatched closing parenthesis.
     fn list(&mut self) {
         let mut command = Vec::new();
-        let mut begin = self.line;
-        let mut next = Next::Command;
-        let mut text_end: Option<String> = None;
+        let mut start = self.line;
+        let mut next = WordRole::Command;
+        let mut heredoc_end: Option<String> = None;
         loop {
             match self.rest.peek().copied() {
                 None | Some(')') => {
                     self.rest.next();
-                    self.end(begin, &mut command);
+                    self.end(start, &mut command);
                     return;
                 }
                 Some('\n') => {
                     self.rest.next();
                     self.line += 1;
-                    self.end(begin, &mut command);
-                    if let Some(end) = text_end.take() {
-                        self.skip_text(&end);
+                    self.end(start, &mut command);
+                    if let Some(end) = heredoc_end.take() {
+                        self.skip_heredoc(&end);
                     }
                 }
                 Some(';' | '|' | '&') => {
                     self.rest.next();
-                    self.end(begin, &mut command);
+                    self.end(start, &mut command);
                 }
                 Some('(') => {
                     self.rest.next();
@@ -83,26 +84,26 @@ impl Reader<'_> {
                 Some(c) if c.is_whitespace() => drop(self.rest.next()),
                 Some(_) => {
                     if command.is_empty() {
-                        begin = self.line;
+                        start = self.line;
                     }
                     let word = self.word();
-                    match std::mem::replace(&mut next, Next::Command) {
-                        Next::Command => command.extend(word),
-                        Next::File => {}
-                        Next::End => text_end = word,
+                    match std::mem::replace(&mut next, WordRole::Command) {
+                        WordRole::Command => command.extend(word),
+                        WordRole::File => {}
+                        WordRole::HeredocDelimiter => heredoc_end = word,
                     }
                 }
             }
         }
     }
 
-    fn end(&mut self, begin: usize, command: &mut Vec<String>) {
+    fn end(&mut self, start: usize, command: &mut Vec<String>) {
         if !command.is_empty() {
-            self.found.push((begin, std::mem::take(command)));
+            self.found.push((start, std::mem::take(command)));
         }
     }
 
-    fn skip_text(&mut self, end: &str) {
+    fn skip_heredoc(&mut self, end: &str) {
         while self.rest.peek().is_some() {
             let line: String = std::iter::from_fn(|| self.rest.next_if(|c| *c != '\n')).collect();
             self.rest.next();
@@ -113,21 +114,22 @@ impl Reader<'_> {
         }
     }
 
-    fn redirection(&mut self, command: &mut Vec<String>) -> Next {
+    fn redirection(&mut self, command: &mut Vec<String>) -> WordRole {
         let sign: String = std::iter::from_fn(|| self.rest.next_if(|c| "<>&".contains(*c))).collect();
-        // Which output it is about was read as a word.
+        // The descriptor number was read as a word.
         command.pop_if(|word| *word == "2");
         if self.rest.next_if_eq(&'(').is_some() {
             self.list();
             command.push("<(…)".to_owned());
-            return Next::Command;
+            return WordRole::Command;
         }
-        if sign == "<<" { Next::End } else { Next::File }
+        if sign == "<<" { WordRole::HeredocDelimiter } else { WordRole::File }
     }
 
-    /// `None` where a line goes on behind a backslash.
+    /// Returns `None` for a line continuation.
     fn word(&mut self) -> Option<String> {
-        let (mut word, mut is_one) = (String::new(), false);
+        let mut word = String::new();
+        let mut has_word = false;
         while let Some(c) = self.rest.next_if(|c| !c.is_whitespace() && !";|&()<>".contains(*c)) {
             match c {
                 '\\' => match self.rest.next() {
@@ -142,9 +144,9 @@ impl Reader<'_> {
                 '$' => self.variable(&mut word),
                 c => word.push(c),
             }
-            is_one = true;
+            has_word = true;
         }
-        is_one.then_some(word)
+        has_word.then_some(word)
     }
 
     fn quoted(&mut self, word: &mut String) {

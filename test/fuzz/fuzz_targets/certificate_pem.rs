@@ -6,7 +6,7 @@ use flynn_router::DefaultCertificate;
 libfuzzer_sys::fuzz_target!(|input: (&str, &str)| {
     let (chain, key) = input;
     let _ = DefaultCertificate::from_pem(chain, key);
-    // Most find their way deeper with one text for both.
+    // Most inputs reach deeper code when one text serves as both.
     let both = format!("{chain}\n{key}");
     let _ = DefaultCertificate::from_pem(&both, &both);
 });

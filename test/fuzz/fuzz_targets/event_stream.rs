@@ -12,7 +12,8 @@ libfuzzer_sys::fuzz_target!(|input: (u8, &[u8])| {
 
 /// All events, and whether they ended with an error.
 fn events<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<String>, bool) {
-    let (mut parser, mut found) = (EventParser::default(), Vec::new());
+    let mut parser = EventParser::default();
+    let mut found = Vec::new();
     for piece in pieces {
         parser.push(piece);
         loop {

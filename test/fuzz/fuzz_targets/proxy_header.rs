@@ -1,4 +1,4 @@
-//! PROXY headers of both versions: no panic, a header is told from its first bytes on, and what we write is what we read.
+//! PROXY headers of both versions: no panic, every prefix of a header is incomplete, and our own headers round-trip.
 #![no_main]
 
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Hosts, domains and paths: no panic, a canonical name stays as it is, what is mounted is found under its own name, and
-//! nothing is left of what was removed.
+//! Hosts, domains and paths: no panic, a canonical name stays as it is, what is mounted is found under its own name,
+//! and nothing is left of what was removed.
 #![no_main]
 
 use std::sync::Arc;
@@ -12,7 +12,8 @@ libfuzzer_sys::fuzz_target!(|input: (Vec<(&str, &str)>, &str, &str)| {
     let _ = canonical(&name);
     let mut table = Table::default();
     for (index, (domain, path)) in mounts.iter().take(50).enumerate() {
-        let (domain, path) = (canonical(domain), format!("/{path}/"));
+        let domain = canonical(domain);
+        let path = format!("/{path}/");
         assert!(domain.bytes().all(|byte| !byte.is_ascii_uppercase()));
         let id: Arc<str> = index.to_string().into();
         let mount = |path: &str| Mount { port: DEFAULT_PORTS, domain: (*domain).into(), path: path.into() };

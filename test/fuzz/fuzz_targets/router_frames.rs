@@ -1,4 +1,4 @@
-//! What clients send over HTTP/2: no panic, and the same is a flood however the bytes are cut into pieces.
+//! HTTP/2 frames from clients: no panic, and flood detection does not depend on how the bytes are split.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: (u8, &[u8])| {

@@ -1,4 +1,4 @@
-//! What clients send over HTTP/1: no panic, and the same is refused however the bytes are cut into pieces.
+//! HTTP/1 requests: no panic, and rejection does not depend on how the bytes are split.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: (u8, &[u8])| {

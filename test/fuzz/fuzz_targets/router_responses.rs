@@ -1,4 +1,4 @@
-//! What backends answer over HTTP/1: no panic, and the same is read however the bytes are cut into pieces.
+//! HTTP/1 responses from backends: no panic, and the result does not depend on how the bytes are split.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|input: (u8, &[u8])| {

@@ -1,4 +1,4 @@
-//! Bodies of the host API, of discoverd and of the router: no panic, and what was read is written and read again as the same.
+//! JSON bodies of the host API, discoverd and the router: no panic, and parsed values round-trip.
 #![no_main]
 
 use flynn_types::{discoverd, host, image, router};

@@ -1,4 +1,4 @@
-//! A cluster as a whole.
+//! Creates, controls and removes a cluster.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -31,14 +31,14 @@ pub struct Cluster {
     pub(crate) record: Mutex<Record>,
     pub(crate) proxy: Proxy,
     pub(crate) handles: Vec<Handle>,
-    /// The hub while this process owns it: its input is what tells it that we are alive.
+    /// The hub, if this process owns it. The hub detects our exit when its stdin closes.
     hub: Mutex<Option<Child>>,
     detached: bool,
     pub(crate) hub_id: ProcessId,
 }
 
 impl Cluster {
-    /// Makes the hosts and, unless told otherwise, starts their daemons all at once and waits until they are ready.
+    /// Creates the hosts. By default, also starts all daemons and waits until they are ready.
     pub fn up(options: ClusterOptions) -> anyhow::Result<Self> {
         anyhow::ensure!(nix::unistd::geteuid().is_root(), "a cluster needs namespaces: run as root");
         let name = match options.name {
@@ -98,18 +98,19 @@ impl Cluster {
         let record = Record::load(dir)?;
         let hub = record.hub.filter(|hub| hub.is_alive());
         let Some(hub) = hub else {
-            bail!("cluster {} is not up (the machine was restarted?): `down` removes its rest", record.name)
+            bail!("cluster {} is not up (the machine was restarted?): `down` removes what is left", record.name)
         };
         Self::of(record, hub, None)
     }
 
     fn of(record: Record, hub_id: ProcessId, hub: Option<Child>) -> anyhow::Result<Self> {
         let handles = record.hosts.iter().map(Handle::of).collect();
-        let (proxy, detached) = (Proxy::start()?, record.detached);
+        let proxy = Proxy::start()?;
+        let detached = record.detached;
         Ok(Self { record: Mutex::new(record), proxy, handles, hub: Mutex::new(hub), detached, hub_id })
     }
 
-    /// `unshare` becomes the hub; until then it is still in the machine's network.
+    /// Waits until `unshare`, which becomes the hub, has left the machine's network namespace.
     fn wait_for_hub(&self) -> anyhow::Result<()> {
         let own = crate::process::namespace(i32::try_from(std::process::id())?, "net");
         wait_until(Duration::from_secs(10), "the hub has a network namespace", || {
@@ -124,7 +125,7 @@ impl Cluster {
         self.record.lock()
     }
 
-    /// The folder of everything the cluster writes.
+    /// The directory of everything the cluster writes.
     pub fn dir(&self) -> std::path::PathBuf {
         self.record().dir.clone()
     }
@@ -138,7 +139,7 @@ impl Cluster {
     /// The host of that id.
     pub fn host_named(&self, id: &str) -> anyhow::Result<Host<'_>> {
         let ids: Vec<_> = self.record().hosts.iter().map(|host| host.id.clone()).collect();
-        match ids.iter().position(|known| known == id) {
+        match ids.iter().position(|candidate| candidate == id) {
             Some(index) => Ok(self.host(index)),
             None => bail!("there is no host {id}: the cluster has {}", ids.join(", ")),
         }
@@ -166,11 +167,11 @@ impl Cluster {
         for host in self.hosts().filter(Host::is_up) {
             host.launch_daemon()?;
         }
-        self.hosts().filter(Host::is_up).try_for_each(|host| host.wait_ready())
+        self.hosts().filter(Host::is_up).try_for_each(|host| host.wait_until_ready())
     }
 
     /// Waits until every host that is up sees all hosts that are up in discovery. For clusters of `flynn-host`.
-    pub fn wait_united(&self, limit: Duration) -> anyhow::Result<()> {
+    pub fn wait_until_joined(&self, limit: Duration) -> anyhow::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let up: Vec<_> = self.hosts().filter(Host::is_up).collect();
         for host in &up {
@@ -198,10 +199,10 @@ impl Cluster {
             self.host(*index).boot()?;
             self.host(*index).launch_daemon()?;
         }
-        order.iter().try_for_each(|index| self.host(*index).wait_ready())
+        order.iter().try_for_each(|index| self.host(*index).wait_until_ready())
     }
 
-    /// Separates groups of hosts: nothing passes between hosts of different groups. Hosts in no group keep hearing all.
+    /// Drops all traffic between hosts of different groups. Hosts in no group are not affected.
     pub fn partition(&self, groups: &[&[usize]]) -> anyhow::Result<()> {
         let mut pairs = Vec::new();
         for (number, group) in groups.iter().enumerate() {
@@ -213,12 +214,12 @@ impl Cluster {
         network::cut(self.hub_id, &pairs)
     }
 
-    /// Drops what goes `from` one host `to` another, but not the other way.
+    /// Drops traffic `from` one host `to` another, but not in the other direction.
     pub fn cut_one_way(&self, from: usize, to: usize) -> anyhow::Result<()> {
         network::cut(self.hub_id, &[(from, to)])
     }
 
-    /// Ends all partitions.
+    /// Removes all partitions.
     pub fn heal(&self) -> anyhow::Result<()> {
         network::heal_all(self.hub_id)
     }
@@ -228,7 +229,7 @@ impl Cluster {
         self.hosts().zip(new).try_for_each(|(host, address)| host.change_ip(*address))
     }
 
-    /// Ends and removes everything, and fails naming what is left on the machine.
+    /// Stops and removes everything. Fails with a list of leaked resources, if there are any.
     pub fn down(self) -> anyhow::Result<()> {
         self.remove()
     }
@@ -238,10 +239,10 @@ impl Cluster {
         let mut record = self.record().clone();
         let result = tear_down(&mut record);
         if let Some(mut hub) = hub {
-            // It was killed just now; this collects it.
+            // Reap the hub, which was just killed.
             let _ = hub.wait();
         }
-        self.hosts().for_each(|host| host.collect());
+        self.hosts().for_each(|host| host.reap());
         result
     }
 
@@ -265,7 +266,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    #[expect(clippy::print_stderr, reason = "a failing test has nobody else to tell")]
+    #[expect(clippy::print_stderr, reason = "prints the logs of a failing test")]
     fn drop(&mut self) {
         if self.detached || self.hub.lock().is_none() {
             return;
@@ -291,30 +292,30 @@ fn start_hub(record: &Record) -> anyhow::Result<Child> {
     }
     let input = if record.detached { Stdio::null() } else { Stdio::piped() };
     if record.detached {
-        // Whoever reads our output must not wait for the hub's end.
+        // Otherwise a reader of our stderr would block until the hub exits.
         command.stderr(Stdio::null());
     }
     command.stdin(input).stdout(Stdio::null()).spawn().context("start the hub")
 }
 
-/// `unshare`, as a process in a session of its own: an interrupt from the keyboard, or the end of the terminal, does not reach it.
+/// Builds an `unshare` command in a new session, so that Ctrl-C or a terminal hangup does not reach it.
 pub(crate) fn unshare() -> Command {
     let mut command = Command::new("setsid");
     command.arg("unshare");
     command
 }
 
-/// Removes a cluster, however little of it is left, and fails naming what cannot be removed.
+/// Removes what remains of a cluster. Fails with a list of the resources that it cannot remove.
 pub(crate) fn tear_down(record: &mut Record) -> anyhow::Result<()> {
     record.inits.iter().try_for_each(|init| init.signal(Signal::SIGKILL))?;
-    record.inits.iter().try_for_each(|init| init.wait_gone())?;
+    record.inits.iter().try_for_each(|init| init.wait_until_exited())?;
     for process in [record.uplink, record.hub].into_iter().flatten() {
         process.signal(Signal::SIGKILL)?;
-        process.wait_gone()?;
+        process.wait_until_exited()?;
     }
-    record.hosts.iter().for_each(|host| pool::let_go(&record.pool(&host.id)));
+    record.hosts.iter().for_each(|host| pool::export(&record.pool(&host.id)));
     leaks::remove_cgroups(&record.cgroup());
-    let left = leaks::after_end(record);
+    let left = leaks::find_leaks(record);
     if !left.is_empty() {
         bail!("left on the machine by cluster {}:\n  {}", record.name, left.join("\n  "));
     }
@@ -324,7 +325,7 @@ pub(crate) fn tear_down(record: &mut Record) -> anyhow::Result<()> {
     std::fs::remove_dir_all(&record.dir).with_context(|| format!("remove {}", record.dir.display()))
 }
 
-/// Removes the cluster of a folder, also after the machine was restarted.
+/// Removes the cluster of a directory, also after the machine was restarted.
 impl Cluster {
     pub fn remove_at(dir: &Path) -> anyhow::Result<()> {
         tear_down(&mut Record::load(dir)?)

@@ -1,4 +1,4 @@
-//! What the harness asks the process 1 of a host: one JSON line each way over a socket in the host's `/run`.
+//! The protocol between the harness and a host's process 1: one JSON line each way, over a socket in the host's `/run`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -25,33 +25,33 @@ pub(crate) enum Request {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Daemon(DaemonState),
     Failed(String),
 }
 
-/// Of the daemon that was started last.
+/// The state of the most recently started daemon.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DaemonState {
     #[default]
     NeverStarted,
     /// With its id inside the host.
     Running(i32),
-    /// How it ended, in words.
+    /// Describes how it exited.
     Ended(String),
 }
 
-/// Asks the process 1 of a host.
-pub(crate) fn ask(init: ProcessId, request: &Request) -> anyhow::Result<DaemonState> {
+/// Sends a request to a host's process 1.
+pub(crate) fn send_request(init: ProcessId, request: &Request) -> anyhow::Result<DaemonState> {
     let socket = init.proc("root").join(SOCKET.trim_start_matches('/'));
     let mut stream = UnixStream::connect(&socket).with_context(|| format!("connect to {}", socket.display()))?;
     let mut line = serde_json::to_vec(request)?;
     line.push(b'\n');
-    stream.write_all(&line).context("ask process 1 of the host")?;
-    let mut answer = String::new();
-    BufReader::new(stream).read_line(&mut answer).context("read the answer of process 1 of the host")?;
-    match serde_json::from_str(&answer).with_context(|| format!("parse the answer {answer:?}"))? {
-        Answer::Daemon(state) => Ok(state),
-        Answer::Failed(why) => bail!("{why}"),
+    stream.write_all(&line).context("write to process 1 of the host")?;
+    let mut response = String::new();
+    BufReader::new(stream).read_line(&mut response).context("read the response of process 1 of the host")?;
+    match serde_json::from_str(&response).with_context(|| format!("parse the response {response:?}"))? {
+        Response::Daemon(state) => Ok(state),
+        Response::Failed(why) => bail!("{why}"),
     }
 }

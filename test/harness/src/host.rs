@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, unshare};
-use crate::control::{DaemonState, Request, ask};
+use crate::control::{DaemonState, Request, send_request};
 use crate::host_init::{InitConfig, PID_FILE};
 use crate::leaks::{self, Inventory};
 use crate::network;
@@ -29,10 +29,9 @@ use crate::record::{HostRecord, Record};
 use crate::uplink;
 use crate::wait::wait_until;
 
-/// Longest that a probe of a daemon waits for an answer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What of a host lives in this process.
+/// This process's in-memory state of a host.
 #[derive(Debug)]
 pub(crate) struct Handle {
     target: Target,
@@ -47,16 +46,16 @@ impl Handle {
     }
 }
 
-/// What a host is doing.
+/// The state of a host and its daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostState {
     Down,
-    /// Up, and its daemon was never started since.
-    Bare,
+    /// The host is up, but has not started its daemon since it booted.
+    DaemonNotStarted,
     /// With the daemon's processes.
     Running(Vec<i32>),
-    /// The daemon has ended: how.
-    DaemonEnded(String),
+    /// Describes how the daemon exited.
+    DaemonExited(String),
 }
 
 /// One host. Cheap to copy.
@@ -89,7 +88,7 @@ impl Host<'_> {
         self.record().ip
     }
 
-    /// Its folder: `state` (its disk), `log`, `etc` (what differs from the machine's `/etc`).
+    /// Its directory: `state` (its disk), `log`, `etc` (what differs from the machine's `/etc`).
     pub fn dir(&self) -> PathBuf {
         let record = self.cluster.record();
         record.host_dir(&record.hosts[self.index].id)
@@ -107,7 +106,7 @@ impl Host<'_> {
         self.init().with_context(|| format!("{} is down: start it first", self.id()))
     }
 
-    /// Control group of everything the daemon runs, relative to each hierarchy's root.
+    /// Cgroup of everything the daemon runs, relative to each hierarchy's root.
     pub fn cgroup(&self) -> String {
         let record = self.cluster.record();
         format!("{}/{}", record.cgroup(), record.hosts[self.index].id)
@@ -127,15 +126,15 @@ impl Host<'_> {
         let record = self.cluster.record().clone();
         let own = &record.hosts[self.index];
         let dir = record.host_dir(&own.id);
-        for folder in ["state", "log", "tmp", "etc/flynn"] {
-            std::fs::create_dir_all(dir.join(folder))
-                .with_context(|| format!("make {}", dir.join(folder).display()))?;
+        for directory in ["state", "log", "tmp", "etc/flynn"] {
+            std::fs::create_dir_all(dir.join(directory))
+                .with_context(|| format!("make {}", dir.join(directory).display()))?;
         }
         std::fs::write(dir.join("etc/hostname"), format!("{}\n", own.id))?;
-        // With the names of a development cluster, as DNS has them for others.
+        // Include the names of a development cluster, which a real one has in DNS.
         let names = ["controller", "git", "images"].map(|name| format!("{name}.demo.localhost")).join(" ");
         std::fs::write(dir.join("etc/hosts"), format!("127.0.0.1 localhost\n{} {} {names}\n", own.ip, own.id))?;
-        // Without an uplink nothing outside the cluster is reached, names included.
+        // Without an uplink, no name server is reachable.
         let servers = record.uplink.map(|_| format!("nameserver {}\n", uplink::NAME_SERVER));
         std::fs::write(dir.join("etc/resolv.conf"), servers.unwrap_or_default())?;
         if record.movable_clock && !dir.join("etc/clock").exists() {
@@ -177,22 +176,21 @@ impl Host<'_> {
     }
 
     /// Power cut: everything on the host is killed at once, and what a machine loses with power is gone (processes,
-    /// mounts, control groups, `/run`). Its disk stays.
+    /// mounts, cgroups, `/run`). Its disk stays.
     pub fn kill(&self) -> anyhow::Result<()> {
         *self.handle().target.lock() = None;
         if let Some(init) = self.record().init {
             init.signal(Signal::SIGKILL)?;
-            init.wait_gone()?;
+            init.wait_until_exited()?;
         }
-        self.collect();
+        self.reap();
         network::unplug(self.cluster.hub_id, self.index);
-        pool::let_go(&self.pool());
+        pool::export(&self.pool());
         leaks::remove_cgroups(&self.cgroup());
         self.update(|record| record.init = None)
     }
 
-    /// Power cut of a host with a disk of its own ([`crate::ClusterOptions::disk_bytes`]) in which that keeps only what
-    /// it was told to: what was written but not synced is lost.
+    /// Cuts the power and discards all unsynced writes. Needs [`crate::ClusterOptions::disk_bytes`].
     pub fn lose_power(&self) -> anyhow::Result<()> {
         anyhow::ensure!(self.cluster.record().disk_bytes.is_some(), "{} has no disk of its own", self.id());
         // FS_IOC_SHUTDOWN without writing the journal: from now on nothing reaches the disk, not even at the unmount.
@@ -202,13 +200,13 @@ impl Host<'_> {
         let mut command = self.command_in("perl")?;
         let command = command.args(["-e", shutdown]).arg(self.dir().join("state")).stdin(Stdio::null());
         let output = command.output().context("run nsenter")?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        anyhow::ensure!(output.status.success(), "shut the file system of {} down: {}", self.id(), said.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        anyhow::ensure!(output.status.success(), "shut the file system of {} down: {}", self.id(), stderr.trim());
         self.kill()
     }
 
-    /// Waits for the process that waits for process 1.
-    pub(crate) fn collect(&self) {
+    /// Reaps `unshare`, the parent of process 1.
+    pub(crate) fn reap(&self) {
         let child = self.handle().child.lock().take();
         if let Some(mut child) = child {
             let _ = child.wait();
@@ -220,7 +218,7 @@ impl Host<'_> {
     /// Starts the daemon if it does not run, and waits until it is ready.
     pub fn start_daemon(&self) -> anyhow::Result<()> {
         self.launch_daemon()?;
-        self.wait_ready()
+        self.wait_until_ready()
     }
 
     /// Starts the daemon without waiting for anything.
@@ -228,11 +226,11 @@ impl Host<'_> {
         self.launch(&[]).map(drop)
     }
 
-    /// The daemon's command, with `wrapper` before it.
+    /// Starts the daemon's command, prefixed with `wrapper`.
     fn launch(&self, wrapper: &[&str]) -> anyhow::Result<DaemonState> {
         let init = self.up()?;
         if self.daemon_processes().is_empty() {
-            self.wait_end_noted()?;
+            self.wait_until_daemon_reaped()?;
         }
         let record = self.cluster.record().clone();
         let wrapper = wrapper.iter().map(|word| (*word).to_owned());
@@ -241,17 +239,17 @@ impl Host<'_> {
             env: self.daemon_env(&record)?,
             log: self.dir().join("log/daemon.out"),
         };
-        ask(init, &request).with_context(|| format!("start the daemon of {}", self.id()))
+        send_request(init, &request).with_context(|| format!("start the daemon of {}", self.id()))
     }
 
-    /// Starts what will be the daemon when it gets SIGCONT.
+    /// Starts a stopped process that executes the daemon when it gets SIGCONT.
     pub(crate) fn launch_stopped(&self) -> anyhow::Result<ProcessId> {
         anyhow::ensure!(self.daemon_processes().is_empty(), "the daemon of {} runs already", self.id());
         let started = match self.launch(&["/bin/sh", "-c", "kill -STOP $$; exec \"$@\"", "sh"])? {
             DaemonState::Running(pid) => Some(pid),
             other => bail!("the daemon of {} was not started: {other:?}", self.id()),
         };
-        let inode = namespace(self.up()?.pid, "pid").context("the host has gone")?;
+        let inode = namespace(self.up()?.pid, "pid").context("the host is down")?;
         wait_until(PROBE_TIMEOUT, "the process that becomes the daemon has stopped", || {
             let found = in_namespaces("pid", &[inode]).into_iter().find(|process| inner_pid(process.id) == started);
             match found {
@@ -286,7 +284,9 @@ impl Host<'_> {
         command.extend(daemon.args.iter().cloned());
         let own = &record.hosts[self.index];
         let peers: Vec<_> = record.hosts.iter().map(|host| host.ip.to_string()).collect();
-        let (peers, ip, dir) = (peers.join(","), own.ip.to_string(), self.dir().to_string_lossy().into_owned());
+        let peers = peers.join(",");
+        let ip = own.ip.to_string();
+        let dir = self.dir().to_string_lossy().into_owned();
         let cgroup = self.cgroup();
         let names = [("{id}", &own.id), ("{ip}", &ip), ("{peers}", &peers), ("{dir}", &dir), ("{cgroup}", &cgroup)];
         for argument in &mut command {
@@ -297,12 +297,12 @@ impl Host<'_> {
         Ok(command)
     }
 
-    /// Of commands in the host; the daemon has more.
+    /// Returns the environment of commands on the host.
     fn env(&self) -> BTreeMap<String, String> {
         let programs = programs::host().or_else(|_| programs::cluster()).ok();
-        let folder = programs.and_then(|path| Some(format!("{}:", path.parent()?.display()))).unwrap_or_default();
+        let directory = programs.and_then(|path| Some(format!("{}:", path.parent()?.display()))).unwrap_or_default();
         let mut env: BTreeMap<_, _> = [
-            ("PATH", format!("{folder}/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")),
+            ("PATH", format!("{directory}/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")),
             ("HOME", "/root".to_owned()),
             ("LANG", "C.UTF-8".to_owned()),
             ("TMPDIR", self.dir().join("tmp").display().to_string()),
@@ -310,8 +310,8 @@ impl Host<'_> {
         ]
         .map(|(name, value)| (name.to_owned(), value))
         .into();
-        let kept = ["TERM", "COLUMNS", "LINES", "RUST_LOG", "RUST_BACKTRACE"];
-        env.extend(kept.into_iter().filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?))));
+        let inherited = ["TERM", "COLUMNS", "LINES", "RUST_LOG", "RUST_BACKTRACE"];
+        env.extend(inherited.into_iter().filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?))));
         env
     }
 
@@ -344,12 +344,13 @@ impl Host<'_> {
         std::fs::rename(new, file).context("move the clock")
     }
 
-    /// Waits until the daemon is ready, and fails early when it ends.
-    pub fn wait_ready(&self) -> anyhow::Result<()> {
+    /// Waits until the daemon is ready. Fails early if it exits.
+    pub fn wait_until_ready(&self) -> anyhow::Result<()> {
         let daemon = self.cluster.record().daemon.clone();
-        let (id, init) = (self.id(), self.up()?);
-        let ended = wait_until(daemon.patience, &format!("the daemon of {id} is ready"), || {
-            match ask(init, &Request::Status) {
+        let id = self.id();
+        let init = self.up()?;
+        let ended = wait_until(daemon.ready_timeout, &format!("the daemon of {id} is ready"), || {
+            match send_request(init, &Request::Status) {
                 Ok(DaemonState::Ended(how)) if self.daemon_processes().is_empty() => return Ok(Some(how)),
                 Ok(_) => {}
                 Err(err) => return Err(format!("{err:#}")),
@@ -377,9 +378,9 @@ impl Host<'_> {
         let ip = self.ip();
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {ip}:{port}\r\nConnection: close\r\n\r\n")?;
         let mut head = [0; 12];
-        stream.read_exact(&mut head).context("no answer")?;
+        stream.read_exact(&mut head).context("no response")?;
         let head = String::from_utf8_lossy(&head);
-        head.get(9..12).and_then(|code| code.parse().ok()).with_context(|| format!("{head:?} is no HTTP answer"))
+        head.get(9..12).and_then(|code| code.parse().ok()).with_context(|| format!("{head:?} is not an HTTP response"))
     }
 
     /// The daemon's processes: the one that was started, and others of the same program that replaced it.
@@ -389,7 +390,7 @@ impl Host<'_> {
         let record = self.cluster.record().clone();
         let Ok(command) = self.command(&record) else { return Vec::new() };
         let program = command.first().cloned().unwrap_or_default();
-        let started = match ask(init, &Request::Status) {
+        let started = match send_request(init, &Request::Status) {
             Ok(DaemonState::Running(pid)) if !record.daemon.command.is_empty() => Some(pid),
             _ => None,
         };
@@ -412,25 +413,25 @@ impl Host<'_> {
         Ok(daemons)
     }
 
-    /// `kill -9` of the daemon alone: jobs go on.
+    /// Sends SIGKILL to the daemon only; its jobs keep running.
     pub fn kill_daemon(&self) -> anyhow::Result<()> {
-        self.end_daemon(Signal::SIGKILL)
+        self.terminate_daemon(Signal::SIGKILL)
     }
 
-    /// Asks the daemon to end, and waits.
+    /// Sends SIGTERM to the daemon and waits until it exits.
     pub fn stop_daemon(&self) -> anyhow::Result<()> {
-        self.end_daemon(Signal::SIGTERM)
+        self.terminate_daemon(Signal::SIGTERM)
     }
 
-    fn end_daemon(&self, signal: Signal) -> anyhow::Result<()> {
-        self.signal_daemon(signal)?.into_iter().try_for_each(ProcessId::wait_gone)?;
-        self.wait_end_noted()
+    fn terminate_daemon(&self, signal: Signal) -> anyhow::Result<()> {
+        self.signal_daemon(signal)?.into_iter().try_for_each(ProcessId::wait_until_exited)?;
+        self.wait_until_daemon_reaped()
     }
 
-    /// Waits until process 1 knows that the daemon has ended: before that it starts no other.
-    fn wait_end_noted(&self) -> anyhow::Result<()> {
+    /// Waits until process 1 has reaped the daemon; it starts no new one before that.
+    fn wait_until_daemon_reaped(&self) -> anyhow::Result<()> {
         let init = self.up()?;
-        wait_until(PROBE_TIMEOUT, "the daemon's end is noted", || match ask(init, &Request::Status) {
+        wait_until(PROBE_TIMEOUT, "the daemon is reaped", || match send_request(init, &Request::Status) {
             Ok(DaemonState::Running(pid)) => Err(format!("process {pid} runs")),
             Ok(_) => Ok(()),
             Err(err) => Err(format!("{err:#}")),
@@ -443,7 +444,7 @@ impl Host<'_> {
         self.start_daemon()
     }
 
-    /// Stops the daemon where it is (SIGSTOP), without its knowing.
+    /// Suspends the daemon with SIGSTOP.
     pub fn freeze(&self) -> anyhow::Result<()> {
         self.signal_daemon(Signal::SIGSTOP).map(drop)
     }
@@ -468,8 +469,7 @@ impl Host<'_> {
         others.flat_map(|other| [(self.index, other), (other, self.index)]).collect()
     }
 
-    /// Gives the host another address (of 10.99.0.0/24), at once and for its next starts. The daemon is told at its next
-    /// start.
+    /// Moves the host to another address in 10.99.0.0/24, now and after reboots. The daemon gets it at its next start.
     pub fn change_ip(&self, to: Ipv4Addr) -> anyhow::Result<()> {
         let from = self.ip();
         if let Some(init) = self.init() {
@@ -479,8 +479,8 @@ impl Host<'_> {
         self.update(|record| record.ip = to)
     }
 
-    /// Where on this machine's loopback a TCP port of the host answers. Stays the same over restarts of the host, and
-    /// works while the host is cut off.
+    /// Returns a loopback address that forwards to a TCP port of the host. It survives restarts of the host, and works
+    /// while the host is partitioned.
     pub fn address(&self, port: u16) -> anyhow::Result<SocketAddr> {
         self.cluster.proxy.address(self.index, port, &self.handle().target)
     }
@@ -505,7 +505,8 @@ impl Host<'_> {
     }
 
     /// Starts one of our programs in the host's network, beside its daemon, with the machine's own files and only these
-    /// variables: a component of the platform without its container. Its output goes to `NAME.out` among the host's logs.
+    /// variables: a component of the platform without its container. Its output goes to `NAME.out` among the host's
+    /// logs.
     pub fn start_program(
         &self,
         name: &str,
@@ -527,15 +528,16 @@ impl Host<'_> {
         command.args(arguments).stdin(Stdio::null()).output().context("run nsenter")
     }
 
-    /// Runs a command that must succeed, and gives its standard output.
+    /// Runs a command that must succeed, and returns its stdout.
     pub fn output<A: AsRef<OsStr>>(&self, command: impl IntoIterator<Item = A>) -> anyhow::Result<String> {
         let command: Vec<_> = command.into_iter().collect();
         let output = self.exec(&command)?;
         let errors = String::from_utf8_lossy(&output.stderr);
         let words: Vec<_> = command.iter().map(|word| word.as_ref().to_string_lossy()).collect();
-        let (id, status) = (self.id(), output.status);
+        let id = self.id();
+        let status = output.status;
         anyhow::ensure!(status.success(), "{id}: `{}`: {status}: {}", words.join(" "), errors.trim());
-        String::from_utf8(output.stdout).context("the output is no UTF-8")
+        String::from_utf8(output.stdout).context("the output is not UTF-8")
     }
 
     /// Runs `work` on a thread of its own inside the host's network: sockets that it makes are the host's.
@@ -550,7 +552,7 @@ impl Host<'_> {
         })
     }
 
-    // ── looking ──
+    // ── inspection ──
 
     pub fn state(&self) -> HostState {
         let Some(init) = self.init() else { return HostState::Down };
@@ -558,11 +560,11 @@ impl Host<'_> {
         if !daemons.is_empty() {
             return HostState::Running(daemons.iter().map(|daemon| daemon.pid).collect());
         }
-        match ask(init, &Request::Status) {
-            Ok(DaemonState::NeverStarted) => HostState::Bare,
-            Ok(DaemonState::Ended(how)) => HostState::DaemonEnded(how),
-            Ok(DaemonState::Running(_)) => HostState::DaemonEnded("just now".to_owned()),
-            Err(err) => HostState::DaemonEnded(format!("unknown: {err:#}")),
+        match send_request(init, &Request::Status) {
+            Ok(DaemonState::NeverStarted) => HostState::DaemonNotStarted,
+            Ok(DaemonState::Ended(how)) => HostState::DaemonExited(how),
+            Ok(DaemonState::Running(_)) => HostState::DaemonExited("just now".to_owned()),
+            Err(err) => HostState::DaemonExited(format!("unknown: {err:#}")),
         }
     }
 
@@ -584,7 +586,7 @@ impl Host<'_> {
     }
 }
 
-/// The host's disk, made the first time.
+/// Returns the host's disk image, creating it on first use.
 fn make_disk(dir: &Path, bytes: u64) -> anyhow::Result<PathBuf> {
     let disk = dir.join("disk.img");
     if !disk.exists() {

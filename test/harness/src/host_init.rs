@@ -1,8 +1,8 @@
-//! The inside of a host: process 1 of its namespaces.
+//! Process 1 of a host's namespaces.
 //!
-//! Started by `unshare` with fresh mount, network, process, UTS and IPC namespaces; makes them look like a machine of its
-//! own (`/proc`, `/sys`, `/run`, `/tmp` and `/etc`), then starts the daemon when told to and reaps. When it ends, the
-//! kernel kills everything in the host, which is what a power cut looks like.
+//! `unshare` starts it in new mount, network, PID, UTS and IPC namespaces. It mounts private system directories
+//! (`/proc`, `/sys`, `/run`, `/dev/shm` and `/etc`), starts the daemon on request, and reaps children. When it exits,
+//! the kernel kills all processes of the host, which simulates a power cut.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -18,35 +18,35 @@ use nix::sys::wait::{WaitStatus, waitpid};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::control::{Answer, DaemonState, Request, SOCKET};
+use crate::control::{DaemonState, Request, Response, SOCKET};
 
-/// `init.json` in the host's folder.
+/// `init.json` in the host's directory.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct InitConfig {
     pub(crate) hostname: String,
-    /// Ends when its standard input does.
+    /// Exit when stdin closes.
     pub(crate) owned: bool,
     /// An ext4 file system to mount on `state`.
     pub(crate) disk: Option<PathBuf>,
 }
 
-/// File with the id that the machine sees this process under; written when the host is ready.
+/// Holds this process's pid in the machine's namespace; written when the host is ready.
 pub(crate) const PID_FILE: &str = "init.pid";
 
 type Mountpoint<'a> = (&'a str, &'a Path, &'a str, MsFlags, &'a str);
 
-/// Is process 1 of the host in `dir` until it is killed.
+/// Runs as process 1 of the host in `dir` until it is killed.
 pub fn run(dir: &Path) -> anyhow::Result<()> {
     let config = std::fs::read(dir.join("init.json")).context("read init.json")?;
     let config: InitConfig = serde_json::from_slice(&config).context("parse init.json")?;
     // Blocked before any thread exists: the main thread alone takes it.
-    let mut child_ended = SigSet::empty();
-    child_ended.add(Signal::SIGCHLD);
-    child_ended.thread_block().context("block SIGCHLD")?;
+    let mut sigchld = SigSet::empty();
+    sigchld.add(Signal::SIGCHLD);
+    sigchld.thread_block().context("block SIGCHLD")?;
 
     let outer = std::fs::read_link("/proc/self").context("read /proc/self")?;
     nix::unistd::sethostname(&config.hostname).context("set the host name")?;
-    furnish(dir, &config)?;
+    mount_system_dirs(dir, &config)?;
     let daemon = Arc::new(Mutex::new(DaemonState::default()));
     let listener = UnixListener::bind(SOCKET).with_context(|| format!("listen on {SOCKET}"))?;
     let served = Arc::clone(&daemon);
@@ -67,16 +67,16 @@ pub fn run(dir: &Path) -> anyhow::Result<()> {
     std::fs::rename(file.with_extension("new"), &file).context("rename init.pid")?;
     loop {
         match waitpid(None, None) {
-            Ok(status) => note_end(&daemon, status),
-            // No child now. One that ends before the wait has left its signal pending.
+            Ok(status) => record_exit(&daemon, status),
+            // There are no children. If one exits before this wait, its signal is pending.
             Err(_) => {
-                let _ = child_ended.wait();
+                let _ = sigchld.wait();
             }
         }
     }
 }
 
-fn note_end(daemon: &Mutex<DaemonState>, status: WaitStatus) {
+fn record_exit(daemon: &Mutex<DaemonState>, status: WaitStatus) {
     let words = match status {
         WaitStatus::Exited(_, code) => format!("exit status {code}"),
         WaitStatus::Signaled(_, signal, _) => format!("killed by {signal}"),
@@ -88,18 +88,18 @@ fn note_end(daemon: &Mutex<DaemonState>, status: WaitStatus) {
     }
 }
 
-/// Gives the host its own system folders.
-fn furnish(dir: &Path, config: &InitConfig) -> anyhow::Result<()> {
+/// Gives the host its own system directories.
+fn mount_system_dirs(dir: &Path, config: &InitConfig) -> anyhow::Result<()> {
     let none = MsFlags::empty();
     let cgroups = dir.join("cgroups");
     std::fs::create_dir_all(&cgroups)?;
     let (etc, work) = (dir.join("etc"), dir.join("etc-work"));
-    for folder in [&etc, &work] {
-        std::fs::create_dir_all(folder)?;
+    for directory in [&etc, &work] {
+        std::fs::create_dir_all(directory)?;
     }
     let overlay = format!("lowerdir=/etc,upperdir={},workdir={}", etc.display(), work.display());
     let mounts: [Mountpoint<'_>; 6] = [
-        // Control groups live below the sysfs that is replaced here, so they are carried over.
+        // Cgroups live below the sysfs that is replaced here, so they are carried over.
         ("/sys/fs/cgroup", &cgroups, "", MsFlags::MS_BIND | MsFlags::MS_REC, ""),
         ("sysfs", Path::new("/sys"), "sysfs", none, ""),
         ("proc", Path::new("/proc"), "proc", none, ""),
@@ -114,7 +114,7 @@ fn furnish(dir: &Path, config: &InitConfig) -> anyhow::Result<()> {
     mount(Some(&cgroups), "/sys/fs/cgroup", None::<&str>, MsFlags::MS_MOVE, None::<&str>)
         .context("move control groups to /sys/fs/cgroup")?;
     if let Some(disk) = &config.disk {
-        // mount(8) finds a free loop device and lets go of it with the mount.
+        // mount(8) finds a free loop device, which is released on unmount.
         let target = dir.join("state");
         let status = Command::new("mount").args(["-o", "loop"]).arg(disk).arg(&target).status().context("run mount")?;
         anyhow::ensure!(status.success(), "mount {} on {}: {status}", disk.display(), target.display());
@@ -125,17 +125,18 @@ fn furnish(dir: &Path, config: &InitConfig) -> anyhow::Result<()> {
 fn serve(mut stream: UnixStream, daemon: &Mutex<DaemonState>) -> anyhow::Result<()> {
     let mut line = String::new();
     BufReader::new(&stream).read_line(&mut line)?;
-    let answer = match serde_json::from_str(&line).context("parse the request").and_then(|ask| handle(ask, daemon)) {
-        Ok(state) => Answer::Daemon(state),
-        Err(err) => Answer::Failed(format!("{err:#}")),
-    };
-    let mut answer = serde_json::to_vec(&answer)?;
-    answer.push(b'\n');
-    Ok(stream.write_all(&answer)?)
+    let response =
+        match serde_json::from_str(&line).context("parse the request").and_then(|request| handle(request, daemon)) {
+            Ok(state) => Response::Daemon(state),
+            Err(err) => Response::Failed(format!("{err:#}")),
+        };
+    let mut response = serde_json::to_vec(&response)?;
+    response.push(b'\n');
+    Ok(stream.write_all(&response)?)
 }
 
 fn handle(request: Request, daemon: &Mutex<DaemonState>) -> anyhow::Result<DaemonState> {
-    // Held while the daemon is started, so that its end cannot be noted before its start.
+    // Hold the lock while starting the daemon, so that its exit cannot be recorded before its start.
     let mut state = daemon.lock();
     if let Request::Start { command, env, log } = request
         && !matches!(*state, DaemonState::Running(_))
@@ -147,7 +148,7 @@ fn handle(request: Request, daemon: &Mutex<DaemonState>) -> anyhow::Result<Daemo
 
 fn start(command: &[String], env: &BTreeMap<String, String>, log: &Path) -> anyhow::Result<i32> {
     let (program, arguments) = command.split_first().context("the daemon's command is empty")?;
-    // Process 1 reaps everything, also what failed to start, so a missing program must be noticed before.
+    // Check first, because process 1 also reaps a child that failed to execute.
     anyhow::ensure!(!program.contains('/') || Path::new(program).is_file(), "there is no program {program}");
     let log = std::fs::File::options().create(true).append(true).open(log).context("open the daemon's output")?;
     let child = Command::new(program)

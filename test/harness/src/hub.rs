@@ -8,8 +8,8 @@ use nix::sys::signal::{SigSet, Signal};
 use crate::cluster::tear_down;
 use crate::record::Record;
 
-/// Holds the namespace it was started in. An owned hub waits for the end of its standard input, which comes when its
-/// owner has ended without an orderly `down`, and then removes the cluster.
+/// Holds the namespace it was started in. An owned hub removes the cluster when its stdin closes, which means that its
+/// owner exited without calling `down`.
 pub fn run(dir: &Path, owned: bool) -> anyhow::Result<()> {
     if owned {
         // An interrupt from the keyboard is for the owner.

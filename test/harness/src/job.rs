@@ -1,4 +1,4 @@
-//! Jobs by hand: `flynn-host run` is for a terminal, this is for what runs on its own.
+//! Starts background jobs from the command line; `flynn-host run` is for interactive ones.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::wait_until;
 
 /// A service that a job offers: `NAME:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Offer {
+pub struct ServicePort {
     pub name: String,
     pub port: u16,
 }
 
-impl std::str::FromStr for Offer {
+impl std::str::FromStr for ServicePort {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -30,20 +30,25 @@ impl std::str::FromStr for Offer {
     }
 }
 
-/// For a job that starts, until its ports accept connections.
+/// How long a new job may take to accept connections.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts a job of an image on a host, and gives its id once its services can be found.
-pub fn start(host: Host<'_>, artifact: &Path, offers: &[Offer], command: Vec<String>) -> anyhow::Result<String> {
+/// Starts a job on a host, and returns its id once its services are registered.
+pub fn start(
+    host: Host<'_>,
+    artifact: &Path,
+    services: &[ServicePort],
+    command: Vec<String>,
+) -> anyhow::Result<String> {
     let text = std::fs::read(artifact).with_context(|| format!("read artifact {}", artifact.display()))?;
     let artifact: Artifact =
         serde_json::from_slice(&text).context("the artifact is not the JSON of an image artifact")?;
     let id = JobId::new(&host.id().parse::<HostId>()?, uuid::Uuid::new_v4());
-    let port = |offer: &Offer| Port {
-        port: offer.port,
+    let port = |service: &ServicePort| Port {
+        port: service.port,
         proto: "tcp".to_owned(),
         service: Some(Service {
-            name: offer.name.clone(),
+            name: service.name.clone(),
             create: true,
             check: Some(HealthCheck { kind: "tcp".to_owned(), ..HealthCheck::default() }),
         }),
@@ -52,7 +57,7 @@ pub fn start(host: Host<'_>, artifact: &Path, offers: &[Offer], command: Vec<Str
         args: command,
         // Instances of services carry it.
         env: [("FLYNN_JOB_ID".to_owned(), id.to_string())].into(),
-        ports: offers.iter().map(port).collect(),
+        ports: services.iter().map(port).collect(),
         ..ContainerConfig::default()
     };
     let job = Job { id: id.to_string(), mountspecs: artifact.mountspecs(), config, resurrect: true, ..Job::default() };
@@ -60,12 +65,12 @@ pub fn start(host: Host<'_>, artifact: &Path, offers: &[Offer], command: Vec<Str
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(client.add_job(&job)).context("start the job")?;
     let discovery = Discoverd::from_list(&host.url(1111)?)?;
-    for offer in offers {
+    for service in services {
         wait_until(
             START_TIMEOUT,
-            &format!("{} is registered; `flynn-host log {id}` may say more", offer.name),
+            &format!("{} is registered; `flynn-host log {id}` may say more", service.name),
             || {
-                let instances = runtime.block_on(discovery.instances(&offer.name)).map_err(|err| err.to_string())?;
+                let instances = runtime.block_on(discovery.instances(&service.name)).map_err(|err| err.to_string())?;
                 let ours = instances.iter().any(|instance| instance.meta.values().any(|value| *value == job.id));
                 if ours { Ok(()) } else { Err(format!("{} other instances", instances.len())) }
             },

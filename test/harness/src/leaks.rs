@@ -1,4 +1,4 @@
-//! What is left: on the machine after a cluster, and on a host after a fault.
+//! Detects leaked resources: on the machine after a cluster is removed, and on a host after a fault.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::process::{ProcessId, in_namespaces};
 use crate::record::Record;
 use crate::wait::wait_until;
 
-/// The kernel takes some things apart after the processes that had them are gone.
+/// The kernel releases some resources only a while after their processes have exited.
 const KERNEL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Everything the kernel holds for a host, by name.
@@ -33,19 +33,19 @@ impl Inventory {
         let mounts = std::fs::read_to_string(init.proc("mountinfo")).context("read the host's mounts")?;
         let links = std::fs::read_to_string(init.proc("net/dev")).context("read the host's interfaces")?;
         let links = links.lines().skip(2).filter_map(|line| Some(line.split_once(':')?.0.trim().to_owned()));
-        let namespace = crate::process::namespace(init.pid, "pid").context("the host has gone")?;
+        let namespace = crate::process::namespace(init.pid, "pid").context("the host is down")?;
         let processes = in_namespaces("pid", &[namespace]);
-        // A container has a process namespace of its own: found by its control group.
+        // A container has a process namespace of its own: found by its cgroup.
         let mut inside: Vec<ProcessId> = processes.iter().map(|process| process.id).collect();
-        for folder in cgroup_folders(cgroup) {
-            let members = std::fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+        for directory in cgroup_dirs(cgroup) {
+            let members = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
             inside.extend(members.lines().filter_map(|pid| ProcessId::of(pid.parse().ok()?).ok()));
         }
         let others = inside.iter().filter(|id| **id != init && !daemons.contains(id) && id.is_alive());
         Ok(Self {
             mounts: mounts.lines().filter_map(|line| line.split(' ').nth(4).map(str::to_owned)).collect(),
             interfaces: links.collect(),
-            cgroups: cgroup_folders(cgroup).iter().map(|path| path.display().to_string()).collect(),
+            cgroups: cgroup_dirs(cgroup).iter().map(|path| path.display().to_string()).collect(),
             loops: loop_files(dir),
             network_namespaces: inside
                 .iter()
@@ -56,8 +56,8 @@ impl Inventory {
         })
     }
 
-    /// What is here and was not there before, one line each.
-    pub fn beyond(&self, before: &Self) -> Vec<String> {
+    /// Lists the resources that are not in `before`, one per line.
+    pub fn added_since(&self, before: &Self) -> Vec<String> {
         let kinds = [
             ("mount", &self.mounts, &before.mounts),
             ("interface", &self.interfaces, &before.interfaces),
@@ -79,33 +79,33 @@ fn describe(id: ProcessId) -> String {
     format!("{} {}", id.pid, command.trim())
 }
 
-/// Roots of all control group hierarchies: one on a machine with version 2 alone, else one per controller.
+/// Roots of all cgroup hierarchies: one on a machine with version 2 alone, else one per controller.
 fn hierarchies() -> Vec<PathBuf> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let is_cgroup = |line: &&str| line.split(" - ").nth(1).is_some_and(|rest| rest.starts_with("cgroup"));
     mounts.lines().filter(is_cgroup).filter_map(|line| line.split(' ').nth(4).map(PathBuf::from)).collect()
 }
 
-fn cgroup_folders(cgroup: &str) -> Vec<PathBuf> {
+fn cgroup_dirs(cgroup: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut todo: Vec<_> = hierarchies().iter().map(|root| root.join(cgroup)).filter(|path| path.is_dir()).collect();
-    while let Some(folder) = todo.pop() {
-        let entries = std::fs::read_dir(&folder).into_iter().flatten().flatten();
+    while let Some(directory) = todo.pop() {
+        let entries = std::fs::read_dir(&directory).into_iter().flatten().flatten();
         todo.extend(
             entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()),
         );
-        found.push(folder);
+        found.push(directory);
     }
     found
 }
 
-/// Removes the control groups below that one, and itself, deepest first. Those with processes stay, for
-/// [`after_end`] to find.
+/// Removes the cgroups below that one, and itself, deepest first. Those with processes stay, for
+/// [`find_leaks`] to find.
 pub(crate) fn remove_cgroups(cgroup: &str) {
     let _ = wait_until(KERNEL_CLEANUP_TIMEOUT, "control groups are removed", || {
-        let mut folders = cgroup_folders(cgroup);
-        folders.sort_by_key(|path| std::cmp::Reverse(path.components().count()));
-        let failed: Vec<_> = folders.into_iter().filter(|folder| std::fs::remove_dir(folder).is_err()).collect();
+        let mut dirs = cgroup_dirs(cgroup);
+        dirs.sort_by_key(|path| std::cmp::Reverse(path.components().count()));
+        let failed: Vec<_> = dirs.into_iter().filter(|directory| std::fs::remove_dir(directory).is_err()).collect();
         if failed.is_empty() { Ok(()) } else { Err(failed) }
     });
 }
@@ -117,9 +117,9 @@ fn loop_files(dir: &Path) -> BTreeSet<String> {
     files.map(|file| file.trim().to_owned()).filter(|file| Path::new(file).starts_with(dir)).collect()
 }
 
-/// What a cluster that ended has left on the machine.
-pub(crate) fn after_end(record: &Record) -> Vec<String> {
-    let look = || {
+/// Lists the resources that a removed cluster has leaked on the machine.
+pub(crate) fn find_leaks(record: &Record) -> Vec<String> {
+    let check = || {
         let mut left = Vec::new();
         let alive = record.inits.iter().filter(|init| init.is_alive());
         left.extend(alive.map(|init| format!("process {}", describe(*init))));
@@ -128,14 +128,14 @@ pub(crate) fn after_end(record: &Record) -> Vec<String> {
         left.extend(
             points.filter(|point| Path::new(point).starts_with(&record.dir)).map(|point| format!("mount {point}")),
         );
-        left.extend(cgroup_folders(&record.cgroup()).iter().map(|path| format!("control group {}", path.display())));
+        left.extend(cgroup_dirs(&record.cgroup()).iter().map(|path| format!("control group {}", path.display())));
         left.extend(loop_files(&record.dir).into_iter().map(|file| format!("loop device of {file}")));
         let pools = record.hosts.iter().map(|host| record.pool(&host.id)).filter(|name| pool::is_imported(name));
         left.extend(pools.map(|name| format!("ZFS pool {name}")));
         if left.is_empty() { Ok(()) } else { Err(left) }
     };
-    match wait_until(KERNEL_CLEANUP_TIMEOUT, "nothing is left", look) {
+    match wait_until(KERNEL_CLEANUP_TIMEOUT, "nothing is left", check) {
         Ok(()) => Vec::new(),
-        Err(_) => look().err().unwrap_or_default(),
+        Err(_) => check().err().unwrap_or_default(),
     }
 }

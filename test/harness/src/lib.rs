@@ -1,5 +1,5 @@
-//! Clusters on one machine, for tests and by hand: every host is a set of namespaces with its own address, mounts,
-//! processes, control groups and daemon, and everything that can happen to a host happens with one call.
+//! Clusters on one machine, for tests and manual use. Each host is a set of namespaces with its own address, mounts,
+//! processes, cgroups and daemon. Each kind of fault is injected with one call.
 //!
 //! Entry points: [`Cluster::up`], [`Cluster::load`], the program `flynn-cluster` (`script/cluster`), and [`leaks`], which
 //! names what a test left behind. Calls block; they are for tests and tools, never for the product.
@@ -13,13 +13,13 @@
 //! assert!(cluster.host(1).exec(["flynn-host", "list"]).unwrap().status.success());
 //! ```
 //!
-//! A host is three things: the process `flynn-cluster host-init`, which is process 1 of the host's namespaces and parent
-//! of its daemon; a folder with its disk; and a port of the bridge that stands in a further network namespace, the hub.
-//! The record of all this is `cluster.json`, with processes named by id and start time.
+//! A host has three parts: the process `flynn-cluster host-init`, which is process 1 of its namespaces and the parent
+//! of its daemon; a directory with its disk; and a port on the bridge in a separate network namespace, the hub.
+//! `cluster.json` records all of this, and identifies processes by pid and start time.
 //!
-//! **Invariant:** the machine's own network, mounts and `/etc` are never changed. Only a cluster by hand that is told to
-//! ([`ClusterOptions::uplink`]) reaches the machine's network, and offers ports on its loopback interface.
-//! **Invariant:** nothing of a test's cluster outlives the test's process, not even when that is killed.
+//! **Invariant:** the machine's own network, mounts and `/etc` are never changed. Only a cluster with
+//! [`ClusterOptions::uplink`] reaches the machine's network and publishes ports on its loopback interface.
+//! **Invariant:** no part of a test's cluster outlives the test process, even if that is killed.
 
 #![forbid(unsafe_code)]
 
@@ -38,7 +38,7 @@ mod program;
 mod programs;
 mod proxy;
 mod record;
-mod tamper;
+mod syscall_faults;
 mod uplink;
 mod wait;
 
@@ -48,5 +48,5 @@ pub use options::{ClusterOptions, Daemon, Ready};
 pub use process::ProcessId;
 pub use program::Program;
 pub use programs::system as system_program;
-pub use tamper::{Call, Effect, Tampered, Tampering};
+pub use syscall_faults::{Call, Effect, SyscallFault, Tracer};
 pub use wait::{repeats, wait_until};

@@ -1,4 +1,4 @@
-//! `flynn-cluster`: clusters by hand. See `script/cluster`.
+//! `flynn-cluster` manages local clusters from the command line. See `script/cluster`.
 
 #![forbid(unsafe_code)]
 
@@ -17,7 +17,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Parser)]
 #[command(name = "flynn-cluster")]
 struct Cli {
-    /// Folder of the cluster
+    /// Directory of the cluster
     #[arg(long, default_value = ".cache/cluster", global = true)]
     dir: PathBuf,
     #[command(subcommand)]
@@ -64,7 +64,7 @@ enum Command {
         host: String,
         /// Service that the job offers on a port, as NAME:PORT
         #[arg(long, value_name = "NAME:PORT")]
-        service: Vec<job::Offer>,
+        service: Vec<job::ServicePort>,
         /// Artifact, as `script/cluster image` prints it
         artifact: PathBuf,
         #[arg(last = true, required = true)]
@@ -74,7 +74,7 @@ enum Command {
     Kill { hosts: Vec<String> },
     /// Power hosts up again, or `all` that are down, and start their daemons
     Start { hosts: Vec<String> },
-    /// Kill the daemon of a host; its jobs go on
+    /// Kill the daemon of a host; its jobs keep running
     KillDaemon { host: String },
     /// Start the daemon of a host again
     StartDaemon { host: String },
@@ -82,9 +82,9 @@ enum Command {
     Cut { host: String },
     /// Connect a host again
     Heal { host: String },
-    /// Stop the daemon of a host where it is
+    /// Suspend the daemon of a host
     Freeze { host: String },
-    /// Let the daemon go on
+    /// Resume a suspended daemon
     Thaw { host: String },
     /// Give a host another address
     ChangeIp { host: String, ip: std::net::Ipv4Addr },
@@ -93,7 +93,7 @@ enum Command {
     Clock { host: String, seconds: i64 },
     /// Show the last lines of all daemons
     Logs,
-    /// End and remove the cluster
+    /// Stop and remove the cluster
     Down,
     #[command(hide = true)]
     HostInit { dir: PathBuf },
@@ -124,7 +124,7 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
             let ready = if daemon.is_empty() { Daemon::default().ready } else { Ready::Started };
             let options = ClusterOptions {
                 hosts,
-                // Of its own: somebody else may have another cluster here.
+                // Use a random name, because this machine may run other clusters.
                 name: None,
                 dir: Some(dir.to_owned()),
                 detached: true,
@@ -134,10 +134,10 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
                 movable_clock,
                 uplink,
             };
-            let united = options.daemon.command.is_empty() && options.start_daemons;
+            let waits_for_join = options.daemon.command.is_empty() && options.start_daemons;
             let cluster = Cluster::up(options)?;
-            if united {
-                cluster.wait_united(JOIN_TIMEOUT)?;
+            if waits_for_join {
+                cluster.wait_until_joined(JOIN_TIMEOUT)?;
             }
             show(&cluster)?;
         }
@@ -170,9 +170,9 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
             let hosts = named(&cluster, &hosts, |host| !host.is_up())?;
             hosts.iter().try_for_each(Host::boot)?;
             hosts.iter().try_for_each(Host::launch_daemon)?;
-            hosts.iter().try_for_each(Host::wait_ready)?;
+            hosts.iter().try_for_each(Host::wait_until_ready)?;
             if cluster.runs_flynn() {
-                cluster.wait_united(JOIN_TIMEOUT)?;
+                cluster.wait_until_joined(JOIN_TIMEOUT)?;
             }
         }
         Command::KillDaemon { host } => Cluster::load(dir)?.host_named(&host)?.kill_daemon()?,
@@ -194,11 +194,11 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
 fn named<'a>(
     cluster: &'a Cluster,
     names: &[String],
-    wanted: impl Fn(&Host<'a>) -> bool,
+    applies: impl Fn(&Host<'a>) -> bool,
 ) -> anyhow::Result<Vec<Host<'a>>> {
     anyhow::ensure!(!names.is_empty(), "which hosts? name them, or say `all`");
     if names == ["all"] {
-        return Ok(cluster.hosts().filter(|host| wanted(host)).collect());
+        return Ok(cluster.hosts().filter(|host| applies(host)).collect());
     }
     names.iter().map(|name| cluster.host_named(name)).collect()
 }
@@ -209,11 +209,11 @@ fn show(cluster: &Cluster) -> anyhow::Result<()> {
     for host in cluster.hosts() {
         let daemon = match host.state() {
             HostState::Down => "(host is down)".to_owned(),
-            HostState::Bare => "not started".to_owned(),
+            HostState::DaemonNotStarted => "not started".to_owned(),
             HostState::Running(pids) => {
                 format!("running, pid {}", pids.iter().map(i32::to_string).collect::<Vec<_>>().join(" "))
             }
-            HostState::DaemonEnded(how) => format!("ended: {how}"),
+            HostState::DaemonExited(how) => format!("ended: {how}"),
         };
         writeln!(out, "{:<8} {:<12} {daemon:<24} {}", host.id(), host.ip(), host.dir().display())?;
     }

@@ -1,7 +1,8 @@
-//! Addresses, the bridge between the hosts, and who hears whom.
+//! Addresses, the bridge between the hosts, and network partitions.
 //!
-//! In the hub's namespace each host has a port `h<index>` on the bridge `lan`, and the nftables set `cut` holds the pairs
-//! (from port, to port) whose frames are dropped: a partition is one set update, and can be in one direction only.
+//! In the hub's namespace each host has a port `h<index>` on the bridge `lan`, and the nftables set `cut` holds the
+//! pairs (from port, to port) whose frames are dropped: a partition is one set update, and can be in one direction
+//! only.
 
 use std::io::Write as _;
 use std::net::Ipv4Addr;
@@ -11,7 +12,7 @@ use anyhow::Context as _;
 
 use crate::process::ProcessId;
 
-/// Address of host 0; the next have the following ones. The hub is the first address of the network.
+/// Returns the initial address of a host; addresses are consecutive. The hub has the first address of the network.
 pub(crate) fn default_address(index: usize) -> anyhow::Result<Ipv4Addr> {
     let last = u8::try_from(index + 11).ok().filter(|last| *last < 255).context("a cluster has at most 243 hosts")?;
     Ok(Ipv4Addr::new(10, 99, 0, last))
@@ -31,8 +32,8 @@ fn run_in(namespace: ProcessId, program: &[&str], input: &str) -> anyhow::Result
         .context("run nsenter")?;
     child.stdin.take().context("nsenter has an input")?.write_all(input.as_bytes()).context("write to nsenter")?;
     let output = child.wait_with_output().context("wait for nsenter")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    anyhow::ensure!(output.status.success(), "{} with {input:?}: {}", program.join(" "), said.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(output.status.success(), "{} with {input:?}: {}", program.join(" "), stderr.trim());
     Ok(())
 }
 
@@ -61,7 +62,7 @@ pub(crate) fn set_up_hub(hub: ProcessId) -> anyhow::Result<()> {
     .context("this kernel lacks nftables for bridges")
 }
 
-/// Lets the hosts out by the hub's card `tap0`, and what comes in there for these ports to one of them.
+/// Masquerades outbound traffic through the hub's interface `tap0`, and forwards inbound `ports` to `host`.
 pub(crate) fn open_hub(hub: ProcessId, host: Ipv4Addr, ports: &[u16]) -> anyhow::Result<()> {
     run_in(hub, &["tee", "/proc/sys/net/ipv4/ip_forward"], "1")?;
     let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
@@ -80,7 +81,7 @@ pub(crate) fn open_hub(hub: ProcessId, host: Ipv4Addr, ports: &[u16]) -> anyhow:
 /// Plugs a host in, as `eth0`.
 pub(crate) fn plug(hub: ProcessId, index: usize, host: ProcessId, address: Ipv4Addr) -> anyhow::Result<()> {
     let port = port(index);
-    // The port of a host that was killed goes some time after its namespace; there may be none.
+    // The port of a killed host can outlive its namespace for a while.
     let _ = ip(hub, &format!("link del {port}\n"));
     ip(
         hub,
@@ -111,7 +112,7 @@ pub(crate) fn readdress(host: ProcessId, from: Ipv4Addr, to: Ipv4Addr) -> anyhow
     ip(host, &commands).context("change the host's address")
 }
 
-/// Drops what goes from one host to another, for all these pairs.
+/// Drops the traffic from the first to the second host of each pair.
 pub(crate) fn cut(hub: ProcessId, pairs: &[(usize, usize)]) -> anyhow::Result<()> {
     elements(hub, "add", pairs)
 }

@@ -1,4 +1,4 @@
-//! What a cluster is made of.
+//! Options for creating a cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,23 +11,23 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterOptions {
     /// How many hosts, named `host1`, `host2` …
     pub hosts: usize,
-    /// Part of control group and folder names; letters and digits. A test leaves it `None` and gets a unique one.
+    /// Part of cgroup and directory names; letters and digits. A test leaves it `None` and gets a unique one.
     pub name: Option<String>,
-    /// Folder of everything the cluster writes. A test leaves it `None`: a temporary folder, removed at the end unless
-    /// `FLYNN_KEEP` is set.
+    /// Directory of everything the cluster writes. A test leaves it `None`: a temporary directory, removed at the end
+    /// unless `FLYNN_KEEP` is set.
     pub dir: Option<PathBuf>,
     /// The cluster lives on after this process. Tests leave it `false`: then nothing survives the process.
     pub detached: bool,
     pub daemon: Daemon,
     /// Start the daemons (else only the hosts; see [`crate::Host::start_daemon`]).
     pub start_daemons: bool,
-    /// Size in bytes of each host's disk, an ext4 file system of its own that can be full. Without it a host writes to a
-    /// folder of the machine's file system.
+    /// Size in bytes of each host's disk, an ext4 file system of its own that can be full. Without it a host writes to
+    /// a directory of the machine's file system.
     pub disk_bytes: Option<u64>,
     /// Run daemons under `libfaketime`, so that [`crate::Host::shift_clock`] works.
     pub movable_clock: bool,
-    /// The hosts reach what this machine reaches, and this machine finds the first host's router on its loopback interface.
-    /// Needs `slirp4netns`.
+    /// The hosts reach what this machine reaches, and this machine finds the first host's router on its loopback
+    /// interface. Needs `slirp4netns`.
     pub uplink: bool,
 }
 
@@ -50,15 +50,16 @@ impl Default for ClusterOptions {
 /// The program that every host runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Daemon {
-    /// Command; `{id}`, `{ip}`, `{peers}`, `{dir}` (the host's folder) and `{cgroup}` are replaced. Empty: `flynn-host daemon`
-    /// with all that makes it this host's.
+    /// Command; `{id}`, `{ip}`, `{peers}`, `{dir}` (the host's directory) and `{cgroup}` are replaced. Empty:
+    /// `flynn-host daemon` with all that makes it this host's.
     pub command: Vec<String>,
     /// Appended to the command, with the same replacements.
     pub args: Vec<String>,
     pub env: BTreeMap<String, String>,
     pub ready: Ready,
-    /// Longest a daemon may take to be ready.
-    pub patience: Duration,
+    /// How long a daemon may take to become ready.
+    #[serde(rename = "patience")]
+    pub ready_timeout: Duration,
 }
 
 impl Default for Daemon {
@@ -68,7 +69,7 @@ impl Default for Daemon {
             args: Vec::new(),
             env: BTreeMap::new(),
             ready: Ready::Http { port: 1113, path: "/host/status".to_owned() },
-            patience: Duration::from_secs(60),
+            ready_timeout: Duration::from_secs(60),
         }
     }
 }
@@ -78,6 +79,6 @@ impl Default for Daemon {
 pub enum Ready {
     /// As soon as its process runs.
     Started,
-    /// When a GET is answered with 200.
+    /// When a GET returns 200.
     Http { port: u16, path: String },
 }

@@ -1,5 +1,5 @@
-//! ZFS pools of hosts, on machines that have ZFS. The kernel keeps a pool when the host that made or imported it is gone,
-//! so the harness takes it away with the power; its file stays on the host's disk.
+//! The hosts' ZFS pools, on machines with ZFS. A pool stays imported after its host is killed, so the harness exports
+//! it on a power cut; its file stays on the host's disk.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::wait::wait_until;
 
-/// The kernel lets go of a dead host's mounts a moment after its processes.
+/// The kernel releases a dead host's mounts shortly after its processes exit.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the kernel has a pool of that name.
@@ -15,9 +15,9 @@ pub(crate) fn is_imported(name: &str) -> bool {
     Path::new("/dev/zfs").exists() && zpool(&["list", name]).is_ok()
 }
 
-/// Takes the pool from the kernel, for its file to be imported when the host has power again. What cannot be let go of is
-/// found by [`crate::leaks`].
-pub(crate) fn let_go(name: &str) {
+/// Exports the pool, so that the host can import it at its next boot. [`crate::leaks`] reports a pool that stays
+/// imported.
+pub(crate) fn export(name: &str) {
     if is_imported(name) {
         let _ = wait_until(UNMOUNT_TIMEOUT, "the pool is exported", || zpool(&["export", "-f", name]));
     }

@@ -27,7 +27,7 @@ impl ProcessId {
         Ok(Self { pid, start })
     }
 
-    /// Whether it exists, and is more than a zombie.
+    /// Whether the process exists and is not a zombie.
     pub fn is_alive(self) -> bool {
         state_and_start(self.pid).is_some_and(|(state, start)| start == self.start && state != 'Z' && state != 'X')
     }
@@ -37,7 +37,7 @@ impl ProcessId {
         state_and_start(self.pid).is_some_and(|(state, start)| start == self.start && state == 'T')
     }
 
-    /// Sends a signal; nothing happens when the process has gone.
+    /// Sends a signal, unless the process has exited.
     pub fn signal(self, signal: Signal) -> anyhow::Result<()> {
         if !self.is_alive() {
             return Ok(());
@@ -48,13 +48,13 @@ impl ProcessId {
         }
     }
 
-    pub(crate) fn wait_gone(self) -> anyhow::Result<()> {
+    pub(crate) fn wait_until_exited(self) -> anyhow::Result<()> {
         wait_until(Duration::from_secs(30), &format!("process {} has ended", self.pid), || {
             if self.is_alive() { Err("alive") } else { Ok(()) }
         })
     }
 
-    /// A path below its `/proc` folder.
+    /// A path below its `/proc` directory.
     pub(crate) fn proc(self, file: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/{file}", self.pid))
     }
@@ -80,12 +80,12 @@ pub(crate) struct Process {
     pub(crate) program: PathBuf,
 }
 
-/// All live processes whose namespaces of that kind are among `wanted`.
-pub(crate) fn in_namespaces(kind: &str, wanted: &[u64]) -> Vec<Process> {
+/// All live processes whose namespaces of that kind are among `inodes`.
+pub(crate) fn in_namespaces(kind: &str, inodes: &[u64]) -> Vec<Process> {
     let pids = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let mut found: Vec<_> = pids
-        .filter(|pid| namespace(*pid, kind).is_some_and(|inode| wanted.contains(&inode)))
+        .filter(|pid| namespace(*pid, kind).is_some_and(|inode| inodes.contains(&inode)))
         .filter_map(|pid| {
             let id = ProcessId::of(pid).ok().filter(|id| id.is_alive())?;
             let arguments = std::fs::read(id.proc("cmdline")).unwrap_or_default();

@@ -10,13 +10,12 @@ use nix::sys::signal::Signal;
 use crate::process::ProcessId;
 use crate::wait::wait_until;
 
-/// How long a program may take to begin, and to end when it is told to.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Ends with the host, and when it is dropped.
+/// Killed with its host, or when dropped.
 #[derive(Debug)]
 pub struct Program {
-    /// `nsenter`, which waits for the program and then ends as it did.
+    /// `nsenter` waits for the program and exits with its status.
     nsenter: Child,
     id: ProcessId,
 }
@@ -27,11 +26,11 @@ impl Program {
         nsenter.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let mut nsenter = nsenter.spawn().context("run nsenter")?;
         let children = format!("/proc/{0}/task/{0}/children", nsenter.id());
-        let begun = wait_until(START_STOP_TIMEOUT, "nsenter has a child", || {
+        let started = wait_until(START_STOP_TIMEOUT, "nsenter has a child", || {
             let child = std::fs::read_to_string(&children).ok().and_then(|pids| pids.trim().parse().ok());
             child.and_then(|pid| ProcessId::of(pid).ok()).ok_or_else(|| nsenter.try_wait())
         });
-        match begun {
+        match started {
             Ok(id) => Ok(Self { nsenter, id }),
             Err(err) => {
                 let _ = nsenter.kill();
@@ -46,7 +45,7 @@ impl Program {
         drop(self);
     }
 
-    /// Asks it to end, and waits.
+    /// Sends SIGTERM and waits until the program exits.
     pub fn stop(mut self) -> anyhow::Result<ExitStatus> {
         self.id.signal(Signal::SIGTERM)?;
         wait_until(START_STOP_TIMEOUT, "the program has ended", || match self.nsenter.try_wait() {
@@ -55,12 +54,12 @@ impl Program {
         })
     }
 
-    /// How it has ended, if it has.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status if the program has exited.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.nsenter.try_wait().ok().flatten()
     }
 
-    /// Stops it where it is, without its knowing.
+    /// Suspends the program with SIGSTOP.
     pub fn freeze(&self) -> anyhow::Result<()> {
         self.id.signal(Signal::SIGSTOP)
     }

@@ -1,5 +1,5 @@
-//! Ways from the test's process to ports of hosts: a listener on loopback for each, and one thread that accepts there and
-//! connects from inside the host, so that it works also when the host is cut off.
+//! Forwards loopback ports of the test process to ports of hosts. One thread accepts the connections and connects from
+//! inside the host, so forwarding also works while the host is partitioned.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -13,10 +13,10 @@ use tokio::sync::mpsc;
 
 use crate::process::ProcessId;
 
-/// Whose namespace to connect from, and to which address: `None` while the host is down.
+/// The process in whose namespace to connect, and the address; `None` while the host is down.
 pub(crate) type Target = Arc<Mutex<Option<(ProcessId, Ipv4Addr)>>>;
 
-/// The thread and its listeners. Everything ends when it is dropped.
+/// The proxy thread and its listeners. Stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Proxy {
     listeners: mpsc::Sender<(TcpListener, u16, Target)>,
@@ -34,7 +34,7 @@ impl Proxy {
         Ok(Self { listeners, local: Mutex::default() })
     }
 
-    /// Where on loopback the port of a host answers.
+    /// Returns the loopback address that forwards to a host's port.
     pub(crate) fn address(&self, host: usize, port: u16, target: &Target) -> anyhow::Result<SocketAddr> {
         let mut local = self.local.lock();
         if let Some(address) = local.get(&(host, port)) {

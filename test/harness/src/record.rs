@@ -1,4 +1,4 @@
-//! What a cluster is, on disk, so that it can be found again by another process.
+//! A cluster's description on disk, from which another process can load it.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -20,12 +20,12 @@ pub(crate) struct Record {
     pub(crate) daemon: Daemon,
     /// Holds the network namespace of the bridge.
     pub(crate) hub: Option<ProcessId>,
-    /// Connects the hub with the machine's network, if that is wished.
+    /// Connects the hub to the machine's network, if enabled.
     #[serde(default)]
     pub(crate) uplink: Option<ProcessId>,
     pub(crate) hosts: Vec<HostRecord>,
-    /// Process 1 of each host, whenever it was up: with it, the kernel ends all processes of its namespace. (The
-    /// namespace's own number would prove nothing: another one may get it at once.)
+    /// Process 1 of every boot of every host. Killing it kills all processes of its namespace. (Namespace inodes cannot
+    /// serve as ids, because the kernel reuses them at once.)
     pub(crate) inits: Vec<ProcessId>,
 }
 
@@ -52,6 +52,7 @@ impl Record {
 
     pub(crate) fn save(&self) -> anyhow::Result<()> {
         let file = Self::file(&self.dir);
+        // No sync: the cluster does not survive a reboot of the machine, and benchmarks time calls that save.
         let new = file.with_extension("new");
         std::fs::write(&new, serde_json::to_vec_pretty(self)?).with_context(|| format!("write {}", new.display()))?;
         std::fs::rename(&new, &file).with_context(|| format!("rename {}", new.display()))
@@ -66,7 +67,7 @@ impl Record {
         format!("{}-{id}", self.cgroup())
     }
 
-    /// Parent of all control groups of the cluster, relative to each hierarchy's root.
+    /// Parent of all cgroups of the cluster, relative to each hierarchy's root.
     pub(crate) fn cgroup(&self) -> String {
         format!("flynn-{}", self.name)
     }

@@ -1,7 +1,7 @@
-//! A way out of a cluster by hand, and one in: builds fetch packages as this machine does, and a browser on it finds the apps
-//! at `http://NAME.demo.localhost`. Clusters of tests have neither.
+//! Connects a development cluster to the machine's network: builds can fetch packages, and a local browser reaches the
+//! apps at `http://NAME.demo.localhost`. Test clusters have no uplink.
 //!
-//! `slirp4netns` is both: to the machine it is a program like any other, and to the hub a network card.
+//! `slirp4netns` handles both directions. It is an ordinary process on the machine, and a network interface in the hub.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -19,12 +19,12 @@ use crate::network;
 use crate::process::ProcessId;
 use crate::wait::wait_until;
 
-/// Where slirp4netns answers questions for names.
+/// The address of slirp4netns's DNS server.
 pub(crate) const NAME_SERVER: &str = "10.0.2.3";
-/// The router's ports.
-const DOORS: [u16; 2] = [80, 443];
+const ROUTER_PORTS: [u16; 2] = [80, 443];
 
-/// Connects the hub with the machine, whose loopback interface gets the router's ports of a host, where they are free.
+/// Connects the hub to the machine, and forwards the router's ports from its loopback interface to `host` if they are
+/// free.
 pub(crate) fn open(hub: ProcessId, dir: &Path, host: Ipv4Addr) -> anyhow::Result<ProcessId> {
     let socket = dir.join("uplink.sock");
     let _ = std::fs::remove_file(&socket);
@@ -45,19 +45,19 @@ fn connect(hub: ProcessId, socket: &Path, host: Ipv4Addr) -> anyhow::Result<()> 
     wait_until(Duration::from_secs(10), "slirp4netns (package slirp4netns) answers", || {
         UnixStream::connect(socket).map(drop).map_err(|err| err.to_string())
     })?;
-    network::open_hub(hub, host, &DOORS)?;
-    for port in DOORS {
-        // A port that somebody has stays theirs: the answer says so, and nobody has to know.
-        let door = json!({ "proto": "tcp", "host_addr": "127.0.0.1", "host_port": port, "guest_port": port });
-        ask(socket, &json!({ "execute": "add_hostfwd", "arguments": door }))?;
+    network::open_hub(hub, host, &ROUTER_PORTS)?;
+    for port in ROUTER_PORTS {
+        // If the port is in use, the response is an error, which we ignore.
+        let forward = json!({ "proto": "tcp", "host_addr": "127.0.0.1", "host_port": port, "guest_port": port });
+        send_request(socket, &json!({ "execute": "add_hostfwd", "arguments": forward }))?;
     }
     Ok(())
 }
 
-fn ask(socket: &Path, request: &serde_json::Value) -> anyhow::Result<()> {
+fn send_request(socket: &Path, request: &serde_json::Value) -> anyhow::Result<()> {
     let mut stream = UnixStream::connect(socket).context("ask slirp4netns")?;
     stream.write_all(request.to_string().as_bytes())?;
     stream.shutdown(Shutdown::Write)?;
-    stream.read_to_end(&mut Vec::new()).context("read the answer of slirp4netns")?;
+    stream.read_to_end(&mut Vec::new()).context("read the response of slirp4netns")?;
     Ok(())
 }

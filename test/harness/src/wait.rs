@@ -7,17 +7,17 @@ use anyhow::bail;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Calls `look` until it gives `Ok`, and fails with what it saw last when `limit` has passed, stretched by
+/// Calls `check` until it returns `Ok`. Fails with the last error after `limit`, scaled by
 /// [`flynn_test_support::timeout::factor`].
 pub fn wait_until<T, E: Debug>(
     limit: Duration,
     what: &str,
-    mut look: impl FnMut() -> Result<T, E>,
+    mut check: impl FnMut() -> Result<T, E>,
 ) -> anyhow::Result<T> {
     let limit = limit * flynn_test_support::timeout::factor();
     let end = Instant::now() + limit;
     loop {
-        match look() {
+        match check() {
             Ok(value) => return Ok(value),
             Err(seen) if Instant::now() >= end => bail!("waited {limit:?} until {what}; last seen: {seen:?}"),
             Err(_) => std::thread::sleep(POLL_INTERVAL),

@@ -1,5 +1,5 @@
-//! A real ACME server for tests: Pebble, of the makers of Let's Encrypt, with its DNS server, from Debian's package
-//! `pebble` (script/setup installs it). All on loopback; every name resolves to 127.0.0.1.
+//! A real ACME server for tests: Let's Encrypt's Pebble and its DNS server, from the Debian package `pebble`
+//! (script/setup installs it). Both listen on loopback; every name resolves to 127.0.0.1.
 
 #![forbid(unsafe_code)]
 
@@ -18,7 +18,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets of ports that are tried.
-const TRIES: usize = 5;
+const MAX_START_ATTEMPTS: usize = 5;
 
 /// How the server behaves.
 #[derive(Clone, Debug)]
@@ -27,26 +27,26 @@ pub struct Options {
     pub http_port: u16,
     /// Where it verifies TLS-ALPN-01.
     pub https_port: u16,
-    /// Life of its certificates.
+    /// Lifetime of the certificates it issues.
     pub validity: Duration,
-    /// Of a hundred good nonces, this many are refused.
+    /// Percentage of valid nonces that it rejects.
     pub bad_nonces: u8,
-    /// It demands an account on its website: key id and HMAC key in base64url.
+    /// Requires external account binding with this key id and HMAC key (base64url).
     pub external_account: Option<(String, String)>,
 }
 
 impl Options {
-    /// A server that verifies at these ports, and gives certificates for 90 days.
+    /// Options for a server that validates at these ports and issues certificates for 90 days.
     pub fn new(http_port: u16, https_port: u16) -> Self {
         let validity = Duration::from_secs(90 * 24 * 3600);
         Self { http_port, https_port, validity, bad_nonces: 5, external_account: None }
     }
 }
 
-/// A running server, which ends when this is dropped. It forgets everything then.
+/// A running server with in-memory state. Stops when dropped.
 pub struct Pebble {
-    folder: tempfile::TempDir,
-    /// Of ACME, of management, and of DNS.
+    dir: tempfile::TempDir,
+    /// The ACME, management and DNS ports.
     ports: [u16; 3],
     options: Options,
     dns: Option<Program>,
@@ -58,8 +58,8 @@ pub struct Pebble {
 struct Program(Child);
 
 impl Program {
-    fn runs(&mut self) -> bool {
-        self.0.try_wait().is_ok_and(|ended| ended.is_none())
+    fn is_running(&mut self) -> bool {
+        self.0.try_wait().is_ok_and(|status| status.is_none())
     }
 }
 
@@ -71,26 +71,26 @@ impl Drop for Program {
 }
 
 impl Pebble {
-    /// Starts the server and waits until it answers.
+    /// Starts the server and waits until it responds.
     ///
     /// # Panics
     /// When the package is missing, or a program does not start.
     pub fn start(options: Options) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        make_certificate(folder.path());
-        let mut this = Self { folder, ports: [0; 3], options, dns: None, server: None, log: Arc::default() };
-        for _ in 0..TRIES {
+        let dir = tempfile::tempdir().expect("a folder");
+        make_certificate(dir.path());
+        let mut this = Self { dir, ports: [0; 3], options, dns: None, server: None, log: Arc::default() };
+        for _ in 0..MAX_START_ATTEMPTS {
             this.ports = [free_port(), free_port(), free_port()];
-            this.resolve();
+            this.start_dns();
             if this.serve() {
                 return this;
             }
-            // Somebody took a port in the meantime.
+            // Another process took one of the ports.
         }
         panic!("pebble does not start: {:?}", this.log());
     }
 
-    fn resolve(&mut self) {
+    fn start_dns(&mut self) {
         let mut command = Command::new("pebble-challtestsrv");
         command.args(["-dns01", &format!("127.0.0.1:{}", self.ports[2])]);
         command.args(["-management", &format!("127.0.0.1:{}", free_port())]);
@@ -111,10 +111,10 @@ impl Pebble {
         self.dns = Some(Program(started));
     }
 
-    /// Starts the server and waits until it listens; false when one of the programs ends instead.
+    /// Starts the server and waits until it listens. Returns false if one of the programs exits instead.
     fn serve(&mut self) -> bool {
         let [port, management, dns] = self.ports;
-        let file = |name: &str| self.folder.path().join(name);
+        let file = |name: &str| self.dir.path().join(name);
         let config = serde_json::json!({"pebble": {
             "listenAddress": format!("127.0.0.1:{port}"),
             "managementListenAddress": format!("127.0.0.1:{management}"),
@@ -130,27 +130,28 @@ impl Pebble {
         let mut command = Command::new("pebble");
         command.arg("-config").arg(file("config.json")).args(["-dnsserver", &format!("127.0.0.1:{dns}")]);
         command.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", self.options.bad_nonces.to_string());
-        // Each order is verified anew: tests count on it.
+        // Tests rely on every order being validated again.
         command.env("PEBBLE_AUTHZREUSE", "0");
         let mut server = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("pebble starts");
-        let (lines, log) = (BufReader::new(server.stdout.take().expect("it is piped")), Arc::clone(&self.log));
+        let lines = BufReader::new(server.stdout.take().expect("it is piped"));
+        let log = Arc::clone(&self.log);
         std::thread::spawn(move || {
             for line in lines.lines().map_while(Result::ok) {
                 log.lock().push(line);
             }
         });
         self.server = Some(Program(server));
-        let begin = Instant::now();
-        // Somebody else may have taken a port, and answer there until ours has found out: only ours has the certificate.
+        let started_at = Instant::now();
+        // Another process may have taken a port and respond there. Only our server has the certificate.
         let urls = [format!("https://localhost:{port}/dir"), format!("https://localhost:{management}/roots/0")];
         while !urls.iter().all(|url| self.get(url).is_some()) {
-            if !self.server.iter_mut().chain(&mut self.dns).all(Program::runs) {
+            if !self.server.iter_mut().chain(&mut self.dns).all(Program::is_running) {
                 return false;
             }
-            assert!(begin.elapsed() < START_TIMEOUT, "pebble does not listen: {:?}", self.log());
+            assert!(started_at.elapsed() < START_TIMEOUT, "pebble does not listen: {:?}", self.log());
             std::thread::sleep(Duration::from_millis(20));
         }
-        self.server.iter_mut().chain(&mut self.dns).all(Program::runs)
+        self.server.iter_mut().chain(&mut self.dns).all(Program::is_running)
     }
 
     /// URL of its directory.
@@ -158,28 +159,28 @@ impl Pebble {
         format!("https://localhost:{}/dir", self.ports[0])
     }
 
-    /// PEM file of the authority that its own certificate is from.
+    /// PEM file of the certificate authority that signed the server's own TLS certificate.
     pub fn server_root(&self) -> PathBuf {
-        self.folder.path().join("root.pem")
+        self.dir.path().join("root.pem")
     }
 
     /// PEM of the root of the certificates that it issues.
     ///
     /// # Panics
-    /// When it does not answer.
+    /// When it does not respond.
     pub fn issuer_root(&self) -> String {
         let url = format!("https://localhost:{}/roots/0", self.ports[1]);
-        self.get(&url).expect("the root is told")
+        self.get(&url).expect("pebble serves its root certificate")
     }
 
-    /// What this server, and no other, answers; `None` when it does not.
+    /// Fetches a URL, accepting only this server's certificate. Returns `None` on failure.
     fn get(&self, url: &str) -> Option<String> {
         let output = Command::new("curl").args(["-sf", "--cacert"]).arg(self.server_root()).arg(url).output();
         let output = output.expect("curl starts: script/setup installs it");
         output.status.success().then(|| String::from_utf8(output.stdout).expect("text"))
     }
 
-    /// What it has logged.
+    /// Returns the lines logged so far.
     pub fn log(&self) -> Vec<String> {
         self.log.lock().clone()
     }
@@ -189,28 +190,28 @@ impl Pebble {
         self.log().iter().filter(|line| line.contains(part)).count()
     }
 
-    /// Starts the server anew at the same port. It knows nothing of what was before, and is another authority.
+    /// Restarts the server on the same port, with empty state and a new certificate authority.
     ///
     /// # Panics
-    /// When somebody took its port.
+    /// If another process took the port.
     pub fn restart(&mut self) {
         self.stop();
         assert!(self.serve(), "pebble does not start again: {:?}", self.log());
     }
 
-    /// Orders that were placed. Requests are more: those with a nonce that it refuses come again.
+    /// Counts the orders placed. There are more requests, because clients retry after a rejected nonce.
     pub fn orders(&self) -> usize {
         self.logged("orders in the db")
     }
 
-    /// Ends the server, as a power cut would. Its port refuses connections then.
+    /// Kills the server. Its port then refuses connections.
     pub fn stop(&mut self) {
         self.server = None;
     }
 }
 
-/// An authority, and a certificate for `localhost` by it.
-fn make_certificate(folder: &Path) {
+/// Writes a certificate authority, and a certificate for `localhost` signed by it.
+fn make_certificate(dir: &Path) {
     let mut params = CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate");
@@ -222,11 +223,11 @@ fn make_certificate(folder: &Path) {
     for (name, text) in
         [("root.pem", issuer.pem()), ("server.pem", certificate.pem()), ("server.key", key.serialize_pem())]
     {
-        std::fs::write(folder.join(name), text).expect("the folder is ours");
+        std::fs::write(dir.join(name), text).expect("the folder is ours");
     }
 }
 
-/// A port that nobody uses, for TCP and UDP.
+/// Returns a port that is free for both TCP and UDP.
 fn free_port() -> u16 {
     loop {
         let port = flynn_test_support::port::reserve();

@@ -1,5 +1,5 @@
-# Starts a server and waits for the end of its input, which is the end of the test's process; then removes everything.
-# Arguments: folder of the programs, folder for data and socket, user.
+# Starts a server and removes everything when stdin closes, which happens when the test process exits.
+# Arguments: directory of the programs, directory for data and socket, user.
 trap '' HUP INT TERM
 exec >"$2/log" 2>&1
 export LC_ALL=C.UTF-8

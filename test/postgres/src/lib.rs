@@ -1,11 +1,11 @@
 //! A real PostgreSQL server for tests, from Debian's package.
 //!
 //! [`Database::create`] gives a test a database of its own. The first call in a process starts a server in a temporary
-//! folder, on a Unix socket, as an unprivileged user; later ones share it. Databases are copies of a template, which the
-//! caller prepares once. [`OwnServer`] is one that a test may break.
+//! directory, on a Unix socket, as an unprivileged user; later ones share it. Databases are copies of a template, which
+//! the caller prepares once. [`OwnServer`] is one that a test may break.
 //!
-//! **Invariant:** nothing stays, however the test ends: a shell of its own session holds the server and waits for the end
-//! of the test's process, also for a violent one, then stops the server and removes the folder.
+//! **Invariant:** nothing outlives the test. A supervising shell in its own session waits until the test process exits
+//! or is killed, then stops the server and removes the directory.
 
 #![forbid(unsafe_code)]
 
@@ -23,7 +23,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _};
 use tokio::sync::OnceCell;
 
-/// Who owns the databases; a superuser.
+/// The superuser that owns the databases.
 const USER: &str = "flynn";
 /// Unprivileged user that Debian's package makes: PostgreSQL refuses to run as root.
 const ACCOUNT: &str = "postgres";
@@ -40,19 +40,19 @@ impl Database {
     ///
     /// # Panics
     ///
-    /// Says what is missing when the server cannot be started.
+    /// If the server cannot be started.
     pub async fn create<F: Future<Output = ()>>(prepare: impl FnOnce(PgConnectOptions) -> F) -> Self {
         static TEMPLATE: OnceCell<()> = OnceCell::const_new();
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let server = Server::shared();
         TEMPLATE
             .get_or_init(|| async {
-                server.administer("CREATE DATABASE template_of_tests").await;
+                server.execute_as_admin("CREATE DATABASE template_of_tests").await;
                 prepare(server.options("template_of_tests")).await;
             })
             .await;
         let name = format!("test_{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-        server.administer(&format!("CREATE DATABASE {name} TEMPLATE template_of_tests")).await;
+        server.execute_as_admin(&format!("CREATE DATABASE {name} TEMPLATE template_of_tests")).await;
         Self { options: server.options(&name), name }
     }
 
@@ -61,11 +61,11 @@ impl Database {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let server = Server::shared();
         let name = format!("empty_{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-        server.administer(&format!("CREATE DATABASE {name}")).await;
+        server.execute_as_admin(&format!("CREATE DATABASE {name}")).await;
         Self { options: server.options(&name), name }
     }
 
-    /// One that is there already.
+    /// Wraps an existing database.
     pub fn at(options: PgConnectOptions) -> Self {
         let name = options.get_database().expect("options that name a database").to_owned();
         Self { options, name }
@@ -97,9 +97,9 @@ impl Database {
 
 struct Server {
     /// Where the socket is.
-    folder: PathBuf,
-    /// Never written: its end, with this process, ends the server.
-    _lifeline: std::process::ChildStdin,
+    dir: PathBuf,
+    /// Never written. It closes when this process exits, which stops the server.
+    _stdin: std::process::ChildStdin,
 }
 
 impl Server {
@@ -112,57 +112,57 @@ impl Server {
 
     fn start() -> Self {
         let programs = programs();
-        let folder = folder();
+        let dir = create_server_dir();
         let root = nix::unistd::Uid::effective().is_root();
-        let mut holder = Command::new("setsid");
+        let mut supervisor = Command::new("setsid");
         if root {
             let id = |what: &str| format!("--{what}={ACCOUNT}");
-            holder.args(["setpriv", &id("reuid"), &id("regid"), "--init-groups"]);
+            supervisor.args(["setpriv", &id("reuid"), &id("regid"), "--init-groups"]);
         }
-        holder.args(["sh", "-c", include_str!("hold.sh"), "hold"]).arg(&programs).arg(&folder).arg(USER);
-        holder.current_dir(&folder).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        let lifeline = holder.spawn().expect("start setsid").stdin.take().expect("it was asked for");
-        let server = Self { folder, _lifeline: lifeline };
+        supervisor.args(["sh", "-c", include_str!("hold.sh"), "hold"]).arg(&programs).arg(&dir).arg(USER);
+        supervisor.current_dir(&dir).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let stdin = supervisor.spawn().expect("start setsid").stdin.take().expect("it was asked for");
+        let server = Self { dir, _stdin: stdin };
         server.wait();
         server
     }
 
-    /// Waits until the server's socket is there.
+    /// Waits until the server accepts connections.
     fn wait(&self) {
         let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(60);
-        let ready = |folder: &Path| std::fs::read_to_string(folder.join("data/postmaster.pid")).unwrap_or_default();
-        while !ready(&self.folder).contains("ready") {
-            let log = || std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
-            assert!(!self.folder.join("failed").exists(), "PostgreSQL does not start:\n{}", log());
+        let ready = |dir: &Path| std::fs::read_to_string(dir.join("data/postmaster.pid")).unwrap_or_default();
+        while !ready(&self.dir).contains("ready") {
+            let log = || std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+            assert!(!self.dir.join("failed").exists(), "PostgreSQL does not start:\n{}", log());
             assert!(std::time::Instant::now() < deadline, "PostgreSQL is not ready in time:\n{}", log());
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
     }
 
     fn options(&self, database: &str) -> PgConnectOptions {
-        PgConnectOptions::new().socket(&self.folder).username(USER).database(database)
+        PgConnectOptions::new().socket(&self.dir).username(USER).database(database)
     }
 
-    async fn administer(&self, sql: &str) {
+    async fn execute_as_admin(&self, sql: &str) {
         let mut connection =
             PgConnection::connect_with(&self.options("postgres")).await.expect("connect to PostgreSQL");
         connection.execute(AssertSqlSafe(sql)).await.unwrap_or_else(|err| panic!("{sql}: {err}"));
     }
 }
 
-/// A folder for a server: of its account's, and of nobody else's.
-fn folder() -> PathBuf {
-    let folder = tempfile::Builder::new().prefix("flynn-pg-").tempdir().expect("make a folder").keep();
+/// Creates a directory that only the server's account can access.
+fn create_server_dir() -> PathBuf {
+    let dir = tempfile::Builder::new().prefix("flynn-pg-").tempdir().expect("make a folder").keep();
     if nix::unistd::Uid::effective().is_root() {
         let account = nix::unistd::User::from_name(ACCOUNT).ok().flatten();
         let account = account.unwrap_or_else(|| panic!("there is no user {ACCOUNT}: run script/setup"));
-        nix::unistd::chown(&folder, Some(account.uid), Some(account.gid)).expect("give the folder away");
+        nix::unistd::chown(&dir, Some(account.uid), Some(account.gid)).expect("give the folder away");
     }
-    std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o700)).expect("close the folder");
-    folder
+    std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700)).expect("close the folder");
+    dir
 }
 
-/// Folder of the newest server's programs, which Debian does not put into the search path.
+/// Directory of the newest server's programs, which Debian does not put into the search path.
 fn programs() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let number = |path: &Path| path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
@@ -192,19 +192,19 @@ mod tests {
         cut.execute("SELECT 1").await.expect_err("the connection is cut");
     }
 
-    /// Runs this test again in a process that is killed, and sees the server go.
+    /// Reruns this test in a child process, kills that, and waits until the server is removed.
     #[test]
-    fn nothing_stays_of_a_process_that_is_killed() {
+    fn the_server_of_a_killed_test_is_removed() {
         const MARKER: &str = "FLYNN_TEST_POSTGRES_CHILD";
         if let Ok(file) = std::env::var(MARKER) {
-            std::fs::write(&file, Server::shared().folder.to_str().expect("a path of ours")).expect("write");
+            std::fs::write(&file, Server::shared().dir.to_str().expect("a path of ours")).expect("write");
             std::fs::rename(&file, format!("{file}.done")).expect("rename");
             std::thread::sleep(std::time::Duration::from_secs(3600)); // until it is killed
         }
-        let folder = tempfile::tempdir().expect("make a folder");
-        let file = folder.path().join("server");
+        let dir = tempfile::tempdir().expect("make a folder");
+        let file = dir.path().join("server");
         let mut child = Command::new(std::env::current_exe().expect("this program"))
-            .args(["--exact", "tests::nothing_stays_of_a_process_that_is_killed"])
+            .args(["--exact", "tests::the_server_of_a_killed_test_is_removed"])
             .env(MARKER, &file)
             .stdout(Stdio::null())
             .spawn()
@@ -216,7 +216,7 @@ mod tests {
                 std::thread::sleep(std::time::Duration::from_millis(20));
             }
         };
-        let written = folder.path().join("server.done");
+        let written = dir.path().join("server.done");
         wait(&|| written.exists(), "the server of the other process does not start");
         let data = PathBuf::from(std::fs::read_to_string(written).expect("read"));
         assert!(data.exists());

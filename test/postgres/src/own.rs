@@ -1,4 +1,4 @@
-//! A server of a test's own, for faults that other tests must not see.
+//! A dedicated server, for faults that must not affect other tests.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use sqlx::Connection as _;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 
-use super::{ACCOUNT, USER, folder, programs};
+use super::{ACCOUNT, USER, create_server_dir, programs};
 
-/// What a server has.
+/// A server's resource limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub connections: u32,
-    /// Size of the file system that its data is on. This takes root.
+    /// Size of the file system for its data. Requires root.
     pub disk_mb: Option<u32>,
 }
 
@@ -24,101 +24,102 @@ impl Default for Limits {
     }
 }
 
-/// A server that may be killed, started again, and run out of space. It ends with the test, however that ends: the file
-/// system of limited size is in the mount namespace of the server's holder, and goes with it.
+/// A server that a test may kill, restart and run out of space. It never outlives the test; neither does its
+/// size-limited file system, which exists only in the supervisor's mount namespace.
 #[derive(Debug)]
 pub struct OwnServer {
-    folder: PathBuf,
-    orders: std::process::ChildStdin,
-    ordered: u32,
+    dir: PathBuf,
+    commands: std::process::ChildStdin,
+    commands_sent: u32,
 }
 
 impl OwnServer {
     /// # Panics
     ///
-    /// Says what is missing when the server cannot be started.
+    /// If the server cannot be started.
     pub async fn start(limits: Limits) -> Self {
-        let (programs, folder) = (programs(), folder());
-        let data = folder.join("data");
+        let programs = programs();
+        let dir = create_server_dir();
+        let data = dir.join("data");
         std::fs::create_dir(&data).expect("make a folder");
         let root = nix::unistd::Uid::effective().is_root();
-        let as_account = |holder: &mut Command| {
+        let as_account = |supervisor: &mut Command| {
             if root {
                 let account = nix::unistd::User::from_name(ACCOUNT).ok().flatten().expect("the account exists");
                 nix::unistd::chown(&data, Some(account.uid), Some(account.gid)).expect("give the folder away");
                 let id = |what: &str| format!("--{what}={ACCOUNT}");
-                holder.args(["setpriv", &id("reuid"), &id("regid"), "--init-groups"]);
+                supervisor.args(["setpriv", &id("reuid"), &id("regid"), "--init-groups"]);
             }
         };
-        let mut holder = Command::new("setsid");
+        let mut supervisor = Command::new("setsid");
         if let Some(size) = limits.disk_mb {
             assert!(root, "a disk of limited size takes root");
-            // The folder goes when the file system is no longer in it, which the server's user cannot see to.
+            // The directory can be removed only after the unmount, which needs root.
             let mount = format!(
                 r#"trap '' HUP INT TERM
                 mount -t tmpfs -o size={size}m,mode=0777 tmpfs "$0" && "$@"
                 cd /; umount "$0"; rm -rf "${{0%/data}}""#
             );
-            holder.args(["unshare", "--mount", "sh", "-c", &mount]).arg(&data);
+            supervisor.args(["unshare", "--mount", "sh", "-c", &mount]).arg(&data);
         }
-        as_account(&mut holder);
-        holder.args(["sh", "-c", include_str!("own.sh"), "own"]).arg(&programs).arg(&folder).arg(USER);
-        holder.arg(limits.connections.to_string()).current_dir(&folder);
-        holder.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        let orders = holder.spawn().expect("start setsid").stdin.take().expect("it was asked for");
-        let server = Self { folder, orders, ordered: 0 };
+        as_account(&mut supervisor);
+        supervisor.args(["sh", "-c", include_str!("own.sh"), "own"]).arg(&programs).arg(&dir).arg(USER);
+        supervisor.arg(limits.connections.to_string()).current_dir(&dir);
+        supervisor.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let commands = supervisor.spawn().expect("start setsid").stdin.take().expect("it was asked for");
+        let server = Self { dir, commands, commands_sent: 0 };
         server.ready().await;
         server
     }
 
     /// How to connect to it.
     pub fn options(&self) -> PgConnectOptions {
-        PgConnectOptions::new().socket(&self.folder).username(USER).database("postgres")
+        PgConnectOptions::new().socket(&self.dir).username(USER).database("postgres")
     }
 
     /// The socket that it listens on.
     pub fn socket(&self) -> PathBuf {
-        self.folder.join(".s.PGSQL.5432")
+        self.dir.join(".s.PGSQL.5432")
     }
 
-    /// Waits until it takes connections.
+    /// Waits until the server accepts connections.
     pub async fn ready(&self) {
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
         while let Err(err) = PgConnection::connect_with(&self.options()).await {
-            let log = || std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
-            assert!(!self.folder.join("failed").exists(), "PostgreSQL does not start:\n{}", log());
+            let log = || std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+            assert!(!self.dir.join("failed").exists(), "PostgreSQL does not start:\n{}", log());
             assert!(Instant::now() < deadline, "PostgreSQL is not ready in time: {err}\n{}", log());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// All its processes are killed.
+    /// Kills all server processes.
     pub async fn kill(&mut self) {
-        self.order("kill").await;
+        self.send_command("kill").await;
     }
 
     /// Starts it, if it does not run.
     pub async fn start_again(&mut self) {
-        self.order("start").await;
+        self.send_command("start").await;
     }
 
-    /// Nothing is left of its disk.
+    /// Uses up all free space on its disk.
     pub async fn fill_disk(&mut self) {
-        self.order("fill").await;
+        self.send_command("fill").await;
     }
 
-    /// There is space again.
+    /// Frees the space again.
     pub async fn free_disk(&mut self) {
-        self.order("free").await;
+        self.send_command("free").await;
     }
 
-    async fn order(&mut self, order: &str) {
-        writeln!(self.orders, "{order}").expect("the server's holder lives");
-        self.ordered += 1;
-        let done = || std::fs::read_to_string(self.folder.join("orders")).unwrap_or_default();
+    async fn send_command(&mut self, command: &str) {
+        writeln!(self.commands, "{command}").expect("the server's supervisor is running");
+        self.commands_sent += 1;
+        let done = || std::fs::read_to_string(self.dir.join("orders")).unwrap_or_default();
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
-        while done().trim() != self.ordered.to_string() {
-            assert!(Instant::now() < deadline, "{order} is not done in time");
+        while done().trim() != self.commands_sent.to_string() {
+            assert!(Instant::now() < deadline, "{command} is not done in time");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }

@@ -1,5 +1,5 @@
-# Holds a server that does as it is told by lines of its input, and removes everything at the end of them.
-# Arguments: folder of the programs, folder for data, socket and log, user, most connections.
+# Supervises a server: runs one command per line of stdin, and removes everything when stdin closes.
+# Arguments: directory of the programs, directory for data, socket and log, user, maximum number of connections.
 trap '' HUP INT TERM
 exec >>"$2/log" 2>&1
 export LC_ALL=C.UTF-8

@@ -1,4 +1,4 @@
-//! Clusters as a whole.
+//! Starts clusters and waits until their hosts agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,11 +8,12 @@ use flynn_types::id::HostId;
 
 use crate::{Node, SETTLE_TIMEOUT, block_on};
 
-/// Brings a cluster up and waits until it is one: everybody knows the same consensus leader, and has its network.
+/// Starts a cluster and waits until all hosts have their network and agree on the Raft leader.
 pub fn cluster(options: ClusterOptions) -> anyhow::Result<Cluster> {
     let voters = options.hosts.min(3);
     let cluster = Cluster::up(options)?;
-    let ready = networked(&cluster, SETTLE_TIMEOUT).and_then(|()| formed(&cluster, voters, SETTLE_TIMEOUT));
+    let ready = wait_until_networked(&cluster, SETTLE_TIMEOUT)
+        .and_then(|()| wait_until_formed(&cluster, voters, SETTLE_TIMEOUT));
     match ready {
         Ok(()) => Ok(cluster),
         Err(err) => Err(err.context(cluster.logs())),
@@ -20,7 +21,7 @@ pub fn cluster(options: ClusterOptions) -> anyhow::Result<Cluster> {
 }
 
 /// Waits until every running host has its network and discovery, and shows all of them as registered.
-pub fn networked(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
+pub fn wait_until_networked(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
     for host in cluster.hosts().filter(|host| host.is_up()) {
         wait_until(limit, &format!("{} has its network", host.id()), || match Node::of(host).status() {
             Ok(status) if status.network.is_some() && status.discoverd.is_some() => Ok(()),
@@ -31,8 +32,10 @@ pub fn networked(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
     let addresses = || cluster.hosts().filter(|host| host.is_up()).map(|host| format!("{}:1113", host.ip()));
     for host in cluster.hosts().filter(|host| host.is_up()) {
         wait_until(limit, &format!("{} knows all hosts", host.id()), || {
-            let known = block_on(Node::of(host).discoverd().instances("flynn-host")).map_err(|err| err.to_string())?;
-            let missing: Vec<_> = addresses().filter(|addr| known.iter().all(|known| known.addr != *addr)).collect();
+            let instances =
+                block_on(Node::of(host).discoverd().instances("flynn-host")).map_err(|err| err.to_string())?;
+            let missing: Vec<_> =
+                addresses().filter(|addr| instances.iter().all(|instance| instance.addr != *addr)).collect();
             if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?} are missing")) }
         })?;
     }
@@ -55,7 +58,7 @@ pub fn raft_leader(node: Node<'_>) -> Result<String, String> {
     consensus(node).map(|(leader, _)| leader)
 }
 
-/// The terms in which a node has led, after the daemons' logs.
+/// Returns the Raft terms that had a leader, according to the daemons' logs.
 pub fn elections(cluster: &Cluster) -> BTreeSet<u64> {
     let logs = cluster.hosts().map(|host| std::fs::read_to_string(host.dir().join("log/flynn-host.log")));
     let term = |line: &str| {
@@ -67,17 +70,17 @@ pub fn elections(cluster: &Cluster) -> BTreeSet<u64> {
 }
 
 /// Waits until every running host knows the same leader and this many members, all of them running.
-pub fn formed(cluster: &Cluster, voters: usize, limit: Duration) -> anyhow::Result<()> {
+pub fn wait_until_formed(cluster: &Cluster, voters: usize, limit: Duration) -> anyhow::Result<()> {
     wait_until(limit, &format!("all hosts agree on a leader of {voters}"), || {
         let up: Vec<Node<'_>> = cluster.hosts().filter(|host| host.is_up()).map(Node::of).collect();
         let views = up.iter().map(|node| consensus(*node)).collect::<Result<Vec<_>, _>>()?;
         let running: Vec<String> = up.iter().map(|node| format!("{}:1111", node.host.ip())).collect();
         let same = views.windows(2).all(|pair| pair[0] == pair[1]);
-        let well = views.iter().all(|(leader, peers)| {
+        let healthy = views.iter().all(|(leader, peers)| {
             let is_running = |peer: &String| running.contains(&peer.trim_start_matches("http://").to_owned());
             peers.len() == voters && peers.iter().all(is_running) && is_running(leader)
         });
-        if same && well { Ok(()) } else { Err(format!("{views:?}")) }
+        if same && healthy { Ok(()) } else { Err(format!("{views:?}")) }
     })
 }
 

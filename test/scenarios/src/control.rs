@@ -18,12 +18,12 @@ use crate::{block_on, busybox};
 
 const KEY: &str = "scenario-key";
 const CONTROLLER_PORT: u16 = 3000;
-/// Of the first scheduler; others follow.
+/// The port of the first scheduler; the others use the following ports.
 const SCHEDULER_PORT: u16 = 3100;
-/// Longest that something may take which the control plane does by itself.
+/// Timeout for the control plane to converge.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A controller in a host's network, and what it takes to start more.
+/// A controller in a host's network, and the means to start schedulers.
 pub struct ControlPlane<'a> {
     host: Host<'a>,
     program: PathBuf,
@@ -32,7 +32,7 @@ pub struct ControlPlane<'a> {
 }
 
 /// An app with one release of the busybox image.
-pub struct Deployed {
+pub struct AppRelease {
     pub app: App,
     pub release: Release,
 }
@@ -40,13 +40,14 @@ pub struct Deployed {
 impl<'a> ControlPlane<'a> {
     /// Starts a controller on an empty database.
     pub fn start(host: Host<'a>) -> anyhow::Result<Self> {
-        let (program, database) = (flynn_harness::system_program()?, block_on(Database::empty()));
+        let program = flynn_harness::system_program()?;
+        let database = block_on(Database::empty());
         let mut plane = Self { host, program, database, controller: None };
         plane.start_controller()?;
         Ok(plane)
     }
 
-    /// Starts the controller, again on the same database, and waits until it answers.
+    /// Starts or restarts the controller on the same database, and waits until it responds.
     pub fn start_controller(&mut self) -> anyhow::Result<()> {
         let options = self.database.options();
         let socket = options.get_socket().context("the database has a folder")?.display().to_string();
@@ -102,22 +103,22 @@ impl<'a> ControlPlane<'a> {
         block_on(self.client().send_json(method.clone(), path, body)).with_context(|| format!("{method} {path}"))
     }
 
-    /// What a scheduler knows, by `GET /debug/state`.
+    /// Returns a scheduler's `GET /debug/state`.
     pub fn state_of(&self, number: u16) -> Result<Value, ClientError> {
         let url = self.host.url(SCHEDULER_PORT + number).expect("the harness forwards ports");
         block_on(Client::new(&url).get_json("/debug/state"))
     }
 
     /// Waits until a scheduler leads.
-    pub fn wait_leads(&self, number: u16) -> anyhow::Result<()> {
+    pub fn wait_until_leader(&self, number: u16) -> anyhow::Result<()> {
         wait_until(WAIT_TIMEOUT, &format!("scheduler {number} leads"), || match self.state_of(number) {
             Ok(state) if state["is_leader"] == json!(true) => Ok(()),
             other => Err(format!("{other:?}")),
         })
     }
 
-    /// An app whose process types run these shell scripts; more of a type as JSON.
-    pub fn deploy(&self, name: &str, types: &[(&str, &str, Value)]) -> anyhow::Result<Deployed> {
+    /// Creates an app and a release. Each process type has a name, a shell script, and extra fields as JSON.
+    pub fn deploy(&self, name: &str, types: &[(&str, &str, Value)]) -> anyhow::Result<AppRelease> {
         let app: App = self.send(Method::POST, "/apps", &json!({ "name": name }))?;
         let artifact: Value = self.send(Method::POST, "/artifacts", busybox())?;
         let process = |script: &str, more: &Value| {
@@ -129,56 +130,56 @@ impl<'a> ControlPlane<'a> {
             types.iter().map(|(kind, script, more)| (*kind, process(script, more))).collect();
         let release = json!({ "app_id": app.id, "artifacts": [artifact["id"]], "processes": processes });
         let release = self.send(Method::POST, "/releases", &release)?;
-        Ok(Deployed { app, release })
+        Ok(AppRelease { app, release })
     }
 
-    /// Asks for these counts, and gives the scale request.
-    pub fn scale(&self, deployed: &Deployed, counts: &[(&str, i64)]) -> anyhow::Result<ScaleRequest> {
+    /// Creates a scale request for these counts.
+    pub fn scale(&self, deployed: &AppRelease, counts: &[(&str, i64)]) -> anyhow::Result<ScaleRequest> {
         let counts: BTreeMap<_, _> = counts.iter().copied().collect();
         self.request(deployed, &json!({ "state": "pending", "new_processes": counts }))
     }
 
     /// Makes a scale request.
-    pub fn request(&self, deployed: &Deployed, request: &Value) -> anyhow::Result<ScaleRequest> {
+    pub fn request(&self, deployed: &AppRelease, request: &Value) -> anyhow::Result<ScaleRequest> {
         self.send(Method::PUT, &format!("/apps/{}/scale/{}", deployed.app.id, deployed.release.id), request)
     }
 
     /// Sets the formation, as older clients do.
-    pub fn put_formation(&self, deployed: &Deployed, counts: &[(&str, i64)]) -> anyhow::Result<Formation> {
+    pub fn put_formation(&self, deployed: &AppRelease, counts: &[(&str, i64)]) -> anyhow::Result<Formation> {
         let path = format!("/apps/{}/formations/{}", deployed.app.id, deployed.release.id);
         let counts: BTreeMap<_, _> = counts.iter().copied().collect();
         self.send(Method::PUT, &path, &json!({ "processes": counts }))
     }
 
     /// All jobs of an app as the controller knows them.
-    pub fn jobs(&self, deployed: &Deployed) -> Result<Vec<Job>, ClientError> {
+    pub fn jobs(&self, deployed: &AppRelease) -> Result<Vec<Job>, ClientError> {
         self.get(&format!("/apps/{}/jobs", deployed.app.id))
     }
 
-    /// Waits until the controller says that this many jobs of a type are up, and no other is on its way; returns them.
-    pub fn wait_up(&self, deployed: &Deployed, kind: &str, count: usize) -> anyhow::Result<Vec<Job>> {
-        self.wait_jobs(deployed, &format!("{count} {kind} jobs are up"), |jobs| {
+    /// Waits until exactly `count` jobs of a type are active and all of them are up. Returns them.
+    pub fn wait_until_up(&self, deployed: &AppRelease, kind: &str, count: usize) -> anyhow::Result<Vec<Job>> {
+        self.wait_for_jobs(deployed, &format!("{count} {kind} jobs are up"), |jobs| {
             let active: Vec<_> = jobs.iter().filter(|job| job.kind == kind && is_active(job)).collect();
             let up = active.iter().all(|job| job.state == Some(JobState::Up));
             (up && active.len() == count).then(|| active.into_iter().cloned().collect())
         })
     }
 
-    /// Waits until the jobs of an app are as wanted.
-    pub fn wait_jobs<T>(
+    /// Waits until `check` returns a value for the app's jobs.
+    pub fn wait_for_jobs<T>(
         &self,
-        deployed: &Deployed,
+        deployed: &AppRelease,
         what: &str,
-        mut look: impl FnMut(&[Job]) -> Option<T>,
+        mut check: impl FnMut(&[Job]) -> Option<T>,
     ) -> anyhow::Result<T> {
         wait_until(WAIT_TIMEOUT, what, || {
             let jobs = self.jobs(deployed).map_err(|err| err.to_string())?;
-            look(&jobs).ok_or_else(|| jobs.iter().map(line).collect::<Vec<_>>().join("; "))
+            check(&jobs).ok_or_else(|| jobs.iter().map(line).collect::<Vec<_>>().join("; "))
         })
     }
 
     /// Waits until the last event of a scale request says that it is complete.
-    pub fn wait_scaled(&self, deployed: &Deployed, request: &ScaleRequest) -> anyhow::Result<()> {
+    pub fn wait_until_scaled(&self, deployed: &AppRelease, request: &ScaleRequest) -> anyhow::Result<()> {
         let path = format!("/events?app_id={}&object_types=scale_request&object_id={}", deployed.app.id, request.id);
         wait_until(WAIT_TIMEOUT, "the scale request is complete", || {
             let events: Value = self.get(&path).map_err(|err| err.to_string())?;
@@ -188,7 +189,7 @@ impl<'a> ControlPlane<'a> {
     }
 }
 
-/// Whether the job is not over.
+/// Whether the job has not reached a terminal state.
 pub fn is_active(job: &Job) -> bool {
     job.state.is_some_and(|state| !state.is_terminal())
 }

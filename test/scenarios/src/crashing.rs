@@ -1,4 +1,4 @@
-//! Releases that run well until a service that they depend on goes away, and crash from then on.
+//! Releases that run until a service they depend on stops, and crash from then on.
 
 use flynn_harness::wait_until;
 use flynn_types::controller::{App, JobState, Release};
@@ -14,7 +14,8 @@ pub struct Dependency<'a> {
 }
 
 impl<'a> Dependency<'a> {
-    /// Script of a web server that crashes without the dependency. With `ALONE=yes` it needs none, and answers `replaced`.
+    /// Script of a web server that crashes without the dependency. With `ALONE=yes` it needs none, and serves
+    /// `replaced`.
     pub const CLIENT: &'static str = r#"
 needed() { [ "$ALONE" = yes ] || wget -q -O - "$DISCOVERD/services/switch-web/instances" | grep -q addr; }
 needed || { echo the switch is off; exit 3; }
@@ -22,17 +23,17 @@ mkdir /www; [ "$ALONE" = yes ] && echo replaced >/www/index.html || echo depende
 while needed; do sleep 0.2; done
 echo the switch went off; exit 3"#;
 
-    /// Starts the app and waits until it answers.
+    /// Starts the app and waits until it responds.
     pub fn start(platform: &'a Platform) -> anyhow::Result<Self> {
         let app = platform.create_app("switch")?;
         let release = platform.release(&app, &server("on"))?;
         platform.set_release(&app, &release)?;
         platform.scale(&app, &release, "web", 1)?;
-        platform.wait_answer("switch", "on", CHANGE_TIMEOUT)?;
+        platform.wait_for_response("switch", "on", CHANGE_TIMEOUT)?;
         Ok(Self { platform, app, release })
     }
 
-    /// Stops the app and waits until all jobs of its clients crash again and again.
+    /// Stops the app and waits until all jobs of its clients are in a crash loop.
     pub fn stop<'c>(self, clients: impl IntoIterator<Item = &'c App>) -> anyhow::Result<()> {
         self.platform.scale(&self.app, &self.release, "web", 0)?;
         clients.into_iter().try_for_each(|app| {

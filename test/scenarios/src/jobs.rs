@@ -8,7 +8,7 @@ use flynn_types::id::{HostId, JobId};
 
 use crate::busybox;
 
-/// A job that runs a shell script. Ends within 2 s when it is stopped, whatever the script does.
+/// A job that runs a shell script, with a stop timeout of 2 s.
 pub fn shell(host: Host<'_>, script: &str) -> Job {
     let host: HostId = host.id().parse().expect("hosts of the harness have valid ids");
     Job {
@@ -27,7 +27,7 @@ pub fn shell(host: Host<'_>, script: &str) -> Job {
 }
 
 /// A job that writes `line 1`, `line 2` … up to `last` with a pause between, then exits with `status`.
-pub fn counting(host: Host<'_>, last: u64, pause: &str, status: i32) -> Job {
+pub fn counting_job(host: Host<'_>, last: u64, pause: &str, status: i32) -> Job {
     let script = format!(
         "i=0; while [ $i -lt {last} ]; do i=$((i+1)); echo line $i; [ -z '{pause}' ] || sleep {pause}; done; exit {status}"
     );

@@ -1,49 +1,49 @@
-//! What the scenarios in `tests/it` share: the image of their jobs, hosts with their clients, waiting, and the checkers of
-//! what was recorded while things were broken.
+//! Shared code of the scenarios in `tests/it`: the job image, hosts with their API clients, wait helpers, and checkers
+//! for histories recorded during faults.
 //!
-//! A scenario brings up a cluster of real daemons ([`cluster`]), uses it as clients do ([`Node`], [`registers`]), breaks
-//! something, and asserts two kinds of truth: what must hold at every moment ([`hold`]) and what must come back within
-//! its time ([`flynn_harness::wait_until`]).
+//! A scenario starts a cluster of real daemons ([`cluster`]), uses it as clients do ([`Node`], [`registers`]) and
+//! injects a fault. It then asserts safety, which must hold throughout ([`check_holds_for`]), and recovery within a
+//! timeout ([`flynn_harness::wait_until`]).
 
 #![forbid(unsafe_code)]
 
-mod audit;
-mod belongings;
+mod api_writer;
 mod cluster;
 pub mod control;
+mod convergence;
 mod crashing;
+mod event_recorder;
 mod image;
 mod jobs;
 mod lines;
 mod load;
 mod node;
-mod person;
 mod platform;
+mod register_writers;
 pub mod registers;
+mod resources;
 mod seed;
 mod terminal;
-mod whole;
-mod writer;
-mod writing;
+mod user;
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-pub use audit::Audit;
-pub use belongings::Belongings;
-pub use cluster::{cluster, elections, formed, networked, raft_leader, subnets};
+pub use api_writer::{ApiWriter, WriteLog, while_writing};
+pub use cluster::{cluster, elections, raft_leader, subnets, wait_until_formed, wait_until_networked};
 pub use crashing::Dependency;
+pub use event_recorder::EventRecorder;
 pub use image::{busybox, busybox_file};
-pub use jobs::{counting, shell, with_service, with_volume};
-pub use lines::numbered;
-pub use load::{Failure, Load, under_load, under_load_by};
+pub use jobs::{counting_job, shell, with_service, with_volume};
+pub use lines::check_numbered;
+pub use load::{Failure, Load, under_load, under_load_via};
 pub use node::{Node, Output, SETTLE_TIMEOUT};
-pub use person::{Person, Printed, Started};
-pub use platform::{Answer, CHANGE_TIMEOUT, Platform, server};
-pub use seed::seeded;
+pub use platform::{CHANGE_TIMEOUT, Platform, Response, server};
+pub use register_writers::with_register_writers;
+pub use resources::Resources;
+pub use seed::seeded_rng;
 pub use terminal::Terminal;
-pub use writer::{Writer, Written, while_writing};
-pub use writing::writing;
+pub use user::{BackgroundCommand, CommandOutput, User};
 
 /// The runtime of all clients.
 fn runtime() -> &'static tokio::runtime::Runtime {
@@ -51,16 +51,20 @@ fn runtime() -> &'static tokio::runtime::Runtime {
     RUNTIME.get_or_init(|| tokio::runtime::Runtime::new().expect("a runtime starts"))
 }
 
-/// Runs a request to its end.
+/// Runs a future to completion.
 pub fn block_on<F: Future>(request: F) -> F::Output {
     runtime().block_on(request)
 }
 
-/// Asserts that something holds at every look for this long: the opposite of waiting for it.
-pub fn hold(time: Duration, what: &str, mut look: impl FnMut() -> Result<(), String>) -> anyhow::Result<()> {
+/// Polls `check` for the duration `time`, and fails as soon as it fails.
+pub fn check_holds_for(
+    time: Duration,
+    what: &str,
+    mut check: impl FnMut() -> Result<(), String>,
+) -> anyhow::Result<()> {
     let end = Instant::now() + time;
     while Instant::now() < end {
-        if let Err(seen) = look() {
+        if let Err(seen) = check() {
             anyhow::bail!("{what} does not hold: {seen}");
         }
         std::thread::sleep(Duration::from_millis(50));

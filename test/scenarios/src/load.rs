@@ -1,4 +1,4 @@
-//! Requests that are made all the time while something else is done.
+//! Sends requests continuously while a test does something else.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -8,24 +8,22 @@ use parking_lot::Mutex;
 
 use crate::Platform;
 
-/// How many ask at the same time.
-const ASKERS: usize = 4;
-/// Between two requests of one: a rate.
+const CLIENTS: usize = 4;
+/// The pause between two requests of one client.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What became of the requests.
+/// The results of the requests.
 #[derive(Debug, Default)]
 pub struct Load {
-    pub answered: usize,
-    /// Each with what came instead of 200.
+    pub succeeded: usize,
     pub failed: Vec<Failure>,
 }
 
-/// A request without the answer that it should have had.
+/// A request that did not get status 200.
 #[derive(Debug)]
 pub struct Failure {
     pub at: Instant,
-    pub seen: String,
+    pub error: String,
 }
 
 impl Load {
@@ -36,49 +34,51 @@ impl Load {
     }
 }
 
-/// Asks the app of this name all the time while `work` is done.
+/// Sends requests to the app `name` while `work` runs.
 pub fn under_load<T: Send>(platform: &Platform, name: &str, work: impl FnOnce() -> T + Send) -> (T, Load) {
-    under_load_by(platform, &[0], name, work)
+    under_load_via(platform, &[0], name, work)
 }
 
-/// The same through the routers of these hosts.
-pub fn under_load_by<T: Send>(
+/// Like [`under_load`], but through the routers of these hosts.
+pub fn under_load_via<T: Send>(
     platform: &Platform,
-    doors: &[usize],
+    router_hosts: &[usize],
     name: &str,
     work: impl FnOnce() -> T + Send,
 ) -> (T, Load) {
-    let (ended, load) = (&AtomicBool::new(false), &Mutex::new(Load::default()));
-    let ask = |door: usize| {
-        while !ended.load(Ordering::Relaxed) {
-            let answer = platform.get_by(door, name, "/");
+    let stop = &AtomicBool::new(false);
+    let load = &Mutex::new(Load::default());
+    let send_requests = |router_host: usize| {
+        while !stop.load(Ordering::Relaxed) {
+            let response = platform.get_via(router_host, name, "/");
             let at = Instant::now();
             let mut load = load.lock();
-            match answer {
-                Ok(answer) if answer.status == StatusCode::OK => load.answered += 1,
-                Ok(answer) => {
-                    load.failed.push(Failure { at, seen: format!("{} {}", answer.status, answer.text()) });
+            match response {
+                Ok(response) if response.status == StatusCode::OK => load.succeeded += 1,
+                Ok(response) => {
+                    load.failed.push(Failure { at, error: format!("{} {}", response.status, response.text()) });
                 }
-                Err(err) => load.failed.push(Failure { at, seen: format!("{err:#}") }),
+                Err(err) => load.failed.push(Failure { at, error: format!("{err:#}") }),
             }
             drop(load);
             std::thread::sleep(REQUEST_INTERVAL);
         }
     };
-    let done = std::thread::scope(|scope| {
-        for door in doors.iter().copied().cycle().take(ASKERS.max(doors.len())) {
-            scope.spawn(move || ask(door));
+    let result = std::thread::scope(|scope| {
+        for router_host in router_hosts.iter().copied().cycle().take(CLIENTS.max(router_hosts.len())) {
+            scope.spawn(move || send_requests(router_host));
         }
         // Also when `work` panics.
-        let _end = End(ended);
+        let _stop = StopOnDrop(stop);
         work()
     });
-    (done, std::mem::take(&mut load.lock()))
+    (result, std::mem::take(&mut load.lock()))
 }
 
-struct End<'a>(&'a AtomicBool);
+/// Sets a stop flag when dropped.
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
 
-impl Drop for End<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

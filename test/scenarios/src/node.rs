@@ -12,7 +12,7 @@ use flynn_types::host::{ActiveJob, AttachRequest, HostStatus, Job, JobStatus};
 
 use crate::{block_on, shell};
 
-/// Longest that something may take that nothing disturbs.
+/// Timeout for an operation on a healthy cluster.
 pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A host with the clients of its APIs.
@@ -21,12 +21,12 @@ pub struct Node<'a> {
     pub host: Host<'a>,
 }
 
-/// What a job wrote.
+/// A job's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
     pub stdout: Vec<String>,
     pub stderr: Vec<String>,
-    /// Exit status, of an output that was followed to its end.
+    /// The exit status, if the output was followed until the job exited.
     pub exit: Option<i32>,
 }
 
@@ -35,13 +35,14 @@ impl<'a> Node<'a> {
         Self { host }
     }
 
-    /// The client of port 1113; goes through the harness, so it works from outside of the host and when that is cut off.
+    /// The client of port 1113; goes through the harness, so it works from outside of the host and when that is cut
+    /// off.
     pub fn api(&self) -> Client {
         Client::new(&self.host.url(1113).expect("the harness forwards ports"), None).expect("the harness gives URLs")
     }
 
-    /// The client of port 1111. Only for reads, which every host answers itself: a write may be sent on to an address that
-    /// is not known outside of the hosts.
+    /// The client of port 1111. Use it only for reads, which every host serves itself. A write may be redirected to an
+    /// address that is unreachable from outside the hosts.
     pub fn discoverd(&self) -> Discoverd {
         Discoverd::from_list(&self.host.url(1111).expect("the harness forwards ports")).expect("the harness gives URLs")
     }
@@ -50,7 +51,7 @@ impl<'a> Node<'a> {
         block_on(self.api().status())
     }
 
-    /// Asks for the job to be run, again while the host says that it is busy.
+    /// Adds a job, retrying while the host responds with 429.
     pub fn add(&self, job: &Job) -> anyhow::Result<()> {
         let api = self.api();
         wait_until(SETTLE_TIMEOUT, "the job is accepted", || match block_on(api.add_job(job)) {
@@ -60,26 +61,26 @@ impl<'a> Node<'a> {
         .with_context(|| format!("add job {}", job.id))
     }
 
-    /// Runs a job and waits until it does.
+    /// Adds a job and waits until it is running.
     pub fn run(&self, job: &Job) -> anyhow::Result<ActiveJob> {
         self.add(job)?;
-        self.wait_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT)
+        self.wait_for_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT)
     }
 
-    /// Runs a job to its end.
+    /// Runs a job until it exits.
     pub fn run_to_end(&self, job: &Job) -> anyhow::Result<(ActiveJob, Output)> {
         self.add(job)?;
-        let ended = self.wait_end(&job.id, SETTLE_TIMEOUT)?;
-        let output = if ended.status == JobStatus::Failed { Output::default() } else { self.output(&job.id)? };
-        Ok((ended, output))
+        let exited = self.wait_until_exited(&job.id, SETTLE_TIMEOUT)?;
+        let output = if exited.status == JobStatus::Failed { Output::default() } else { self.output(&job.id)? };
+        Ok((exited, output))
     }
 
     pub fn job(&self, id: &str) -> Result<ActiveJob, ClientError> {
         block_on(self.api().job(id))
     }
 
-    /// Waits for a status, and fails at once when the job has ended in another.
-    pub fn wait_status(&self, id: &str, status: JobStatus, limit: Duration) -> anyhow::Result<ActiveJob> {
+    /// Waits for a status, and fails at once when the job has a different final one.
+    pub fn wait_for_status(&self, id: &str, status: JobStatus, limit: Duration) -> anyhow::Result<ActiveJob> {
         let found = wait_until(limit, &format!("job {id} is {}", status.as_str()), || match self.job(id) {
             Ok(job) if job.status == status || !job.status.is_active() => Ok(job),
             Ok(job) => Err(format!("{} (waits for {:?})", job.status.as_str(), job.waiting_for)),
@@ -91,8 +92,8 @@ impl<'a> Node<'a> {
         Ok(found)
     }
 
-    /// Waits until the job has ended, however.
-    pub fn wait_end(&self, id: &str, limit: Duration) -> anyhow::Result<ActiveJob> {
+    /// Waits until the job has any final status.
+    pub fn wait_until_exited(&self, id: &str, limit: Duration) -> anyhow::Result<ActiveJob> {
         wait_until(limit, &format!("job {id} has ended"), || match self.job(id) {
             Ok(job) if !job.status.is_active() => Ok(job),
             Ok(job) => Err(format!("{} (waits for {:?})", job.status.as_str(), job.waiting_for)),
@@ -100,20 +101,20 @@ impl<'a> Node<'a> {
         })
     }
 
-    /// Stops a job that may have ended already.
+    /// Stops a job that may have exited already.
     pub fn stop(&self, id: &str) -> anyhow::Result<()> {
         match block_on(self.api().stop_job(id)) {
             Err(err) if err.status() != Some(409) => Err(err).with_context(|| format!("stop job {id}")),
-            _ => self.wait_end(id, SETTLE_TIMEOUT).map(drop),
+            _ => self.wait_until_exited(id, SETTLE_TIMEOUT).map(drop),
         }
     }
 
-    /// What the job has written so far.
+    /// Returns the job's output so far.
     pub fn output(&self, id: &str) -> anyhow::Result<Output> {
         self.attach(id, attach::FLAG_LOGS, SETTLE_TIMEOUT)
     }
 
-    /// Everything the job writes until it ends.
+    /// Everything the job writes until it exits.
     pub fn follow(&self, id: &str, limit: Duration) -> anyhow::Result<Output> {
         self.attach(id, attach::FLAG_LOGS | attach::FLAG_STREAM, limit)
     }
@@ -142,47 +143,47 @@ impl<'a> Node<'a> {
         Ok(output)
     }
 
-    /// Waits until the job has written a line that `wanted` accepts.
-    pub fn wait_line(&self, id: &str, what: &str, wanted: impl Fn(&str) -> bool) -> anyhow::Result<Output> {
+    /// Waits until the job has written a line that `is_match` accepts.
+    pub fn wait_for_line(&self, id: &str, what: &str, is_match: impl Fn(&str) -> bool) -> anyhow::Result<Output> {
         wait_until(SETTLE_TIMEOUT, &format!("job {id} writes {what}"), || match self.output(id) {
-            Ok(output) if output.stdout.iter().chain(&output.stderr).any(|line| wanted(line)) => Ok(output),
+            Ok(output) if output.stdout.iter().chain(&output.stderr).any(|line| is_match(line)) => Ok(output),
             Ok(output) => Err(format!("{output:?}")),
             Err(err) => Err(format!("{err:#}")),
         })
     }
 
-    /// What the host holds once it has run a job: its first one mounts the image's layers and makes the parents of all
-    /// control groups, which stay.
+    /// Runs one job and returns the host's inventory. The first job mounts the image's layers and creates the parent
+    /// cgroups, which both remain.
     pub fn baseline(&self) -> anyhow::Result<Inventory> {
         let fresh = self.host.inventory()?;
         let job = shell(self.host, "true");
         self.run_to_end(&job)?;
         wait_until(SETTLE_TIMEOUT, "the first job has left", || {
             let now = self.host.inventory().map_err(|err| vec![err.to_string()])?;
-            let mut more = now.beyond(&fresh);
+            let mut leaked = now.added_since(&fresh);
             let stays = |line: &str| line.contains("/layers/") || line.starts_with("control group ");
-            more.retain(|line| line.contains(&job.id) || !stays(line) && !comes_and_goes(line));
-            if more.is_empty() { Ok(now) } else { Err(more) }
+            leaked.retain(|line| line.contains(&job.id) || !stays(line) && !is_transient(line));
+            if leaked.is_empty() { Ok(now) } else { Err(leaked) }
         })
     }
 
-    /// Waits until nothing is here that was not there before.
-    pub fn wait_no_leaks(&self, before: &Inventory) -> anyhow::Result<()> {
+    /// Waits until the host has no resources beyond those in `before`.
+    pub fn wait_until_no_leaks(&self, before: &Inventory) -> anyhow::Result<()> {
         wait_until(SETTLE_TIMEOUT, &format!("nothing is left on {}", self.host.id()), || {
             let now = self.host.inventory().map_err(|err| vec![err.to_string()])?;
-            let mut more = now.beyond(before);
-            // After a power cut the host itself is in another one.
+            let mut leaked = now.added_since(before);
+            // After a power cut, the host itself has a new network namespace.
             let namespaces = |inventory: &Inventory| inventory.network_namespaces.len();
-            more.retain(|line| !line.starts_with("network namespace ") || namespaces(&now) > namespaces(before));
-            more.retain(|line| !comes_and_goes(line));
-            if more.is_empty() { Ok(()) } else { Err(more) }
+            leaked.retain(|line| !line.starts_with("network namespace ") || namespaces(&now) > namespaces(before));
+            leaked.retain(|line| !is_transient(line));
+            if leaked.is_empty() { Ok(()) } else { Err(leaked) }
         })
     }
 }
 
-/// A script that goes on has another sleep each time, and PostgreSQL a process for each connection; one that was left
-/// behind is seen by its control group.
-fn comes_and_goes(line: &str) -> bool {
+/// Running scripts keep starting `sleep`, and PostgreSQL starts a process per connection. If one leaks, its cgroup
+/// reveals it.
+fn is_transient(line: &str) -> bool {
     line.starts_with("process ") && [" sleep 0.", " postgres: "].iter().any(|command| line.contains(command))
 }
 

@@ -23,27 +23,26 @@ const DOMAIN: &str = "demo.localhost";
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 /// How long a change of a formation may take.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Longest wait for an answer of one host's router: its backend may have lost its power.
+/// Timeout of a request through a router, whose backend may have lost power.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest answer that is read.
-const MAX_ANSWER: usize = 16 << 20;
+const MAX_RESPONSE_LEN: usize = 16 << 20;
 
 /// A bootstrapped cluster.
 #[derive(Debug)]
 pub struct Platform {
     pub cluster: Cluster,
-    /// Whose router requests go to.
-    door: AtomicUsize,
+    /// The index of the host whose router gets the requests.
+    router_host: AtomicUsize,
 }
 
-/// What an HTTP server said.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub status: StatusCode,
     pub body: Bytes,
 }
 
-impl Answer {
+impl Response {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -60,10 +59,10 @@ impl Platform {
     /// Starts hosts only.
     pub fn hosts(options: ClusterOptions) -> anyhow::Result<Self> {
         Self::build_images()?;
-        Ok(Self { cluster: crate::cluster(options)?, door: AtomicUsize::new(0) })
+        Ok(Self { cluster: crate::cluster(options)?, router_host: AtomicUsize::new(0) })
     }
 
-    /// Builds what [`Platform::bootstrap`] would build else.
+    /// Builds the images ahead of [`Platform::bootstrap`].
     pub fn build_images() -> anyhow::Result<()> {
         images().map(drop)
     }
@@ -75,7 +74,7 @@ impl Platform {
         Ok(serde_json::from_slice(&text)?)
     }
 
-    /// Runs `flynn-host bootstrap` to its end; returns what it printed.
+    /// Runs `flynn-host bootstrap` and returns its stderr.
     pub fn bootstrap(&self) -> anyhow::Result<String> {
         let output = self.bootstrap_command()?.output().context("run flynn-host bootstrap")?;
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -95,18 +94,18 @@ impl Platform {
     }
 
     /// Requests go through the router of this host from now on. At first it is the first one.
-    pub fn enter_by(&self, host: usize) {
-        self.door.store(host, Ordering::Relaxed);
+    pub fn use_router_of(&self, host: usize) {
+        self.router_host.store(host, Ordering::Relaxed);
     }
 
-    /// Asks a name of the cluster.
-    pub fn get(&self, name: &str, path: &str) -> anyhow::Result<Answer> {
-        self.get_by(self.door.load(Ordering::Relaxed), name, path)
+    /// Sends a GET to a subdomain of the cluster.
+    pub fn get(&self, name: &str, path: &str) -> anyhow::Result<Response> {
+        self.get_via(self.router_host.load(Ordering::Relaxed), name, path)
     }
 
-    /// Asks a name of the cluster through the router of a host.
-    pub fn get_by(&self, host: usize, name: &str, path: &str) -> anyhow::Result<Answer> {
-        self.ask(host, &Self::domain(name), Method::GET, path, None)
+    /// Sends a GET to a subdomain of the cluster through the router of `host`.
+    pub fn get_via(&self, host: usize, name: &str, path: &str) -> anyhow::Result<Response> {
+        self.request(host, &Self::domain(name), Method::GET, path, None)
     }
 
     /// The domain of a name.
@@ -114,29 +113,32 @@ impl Platform {
         format!("{name}.{DOMAIN}")
     }
 
-    /// Asks the controller, through the router.
-    pub fn api(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Answer> {
-        self.api_by(self.door.load(Ordering::Relaxed), method, path, body)
+    /// Sends a request to the controller through the router.
+    pub fn api(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
+        self.api_via(self.router_host.load(Ordering::Relaxed), method, path, body)
     }
 
-    /// Asks the controller through the router of a host.
-    pub fn api_by(&self, host: usize, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Answer> {
-        self.ask(host, &Self::domain("controller"), method, path, body)
+    /// Sends a request to the controller through the router of `host`.
+    pub fn api_via(&self, host: usize, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Response> {
+        self.request(host, &Self::domain("controller"), method, path, body)
     }
 
-    /// Asks the controller for something that it must answer.
+    /// Calls the controller and returns the JSON body. Fails unless the status is 200.
     pub fn call(&self, method: Method, path: &str, body: Value) -> anyhow::Result<Value> {
         let body = Some(body).filter(|body| !body.is_null());
-        let answer = self.api(method.clone(), path, body.as_ref())?;
-        ensure!(answer.status == StatusCode::OK, "{method} {path}: {} {}", answer.status, answer.text());
-        if answer.body.is_empty() { Ok(Value::Null) } else { Ok(serde_json::from_slice(&answer.body)?) }
+        let response = self.api(method.clone(), path, body.as_ref())?;
+        ensure!(response.status == StatusCode::OK, "{method} {path}: {} {}", response.status, response.text());
+        if response.body.is_empty() { Ok(Value::Null) } else { Ok(serde_json::from_slice(&response.body)?) }
     }
 
-    /// Asks the controller as people do who try it: with curl.
+    /// Calls the controller with curl, as the documentation does.
     pub fn curl(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Value> {
-        let (host, key, body) = (self.cluster.host(0), format!(":{KEY}"), body.to_string());
-        let (name, url) = (format!("Host: {}", Self::domain("controller")), format!("http://{}{path}", host.ip()));
-        let answer = host.output([
+        let host = self.cluster.host(0);
+        let key = format!(":{KEY}");
+        let body = body.to_string();
+        let name = format!("Host: {}", Self::domain("controller"));
+        let url = format!("http://{}{path}", host.ip());
+        let response = host.output([
             "curl",
             "--silent",
             "--show-error",
@@ -153,7 +155,7 @@ impl Platform {
             &body,
             &url,
         ])?;
-        serde_json::from_str(&answer).with_context(|| format!("{method} {path} answers {answer:?}"))
+        serde_json::from_str(&response).with_context(|| format!("{method} {path} answers {response:?}"))
     }
 
     /// A client of the controller, through the router.
@@ -163,16 +165,16 @@ impl Platform {
         Ok(client.with_headers([(&host.0, &host.1)]).with_basic_auth(KEY))
     }
 
-    fn ask(
+    fn request(
         &self,
-        door: usize,
+        router_host: usize,
         domain: &str,
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<Response> {
         use base64::prelude::{BASE64_STANDARD, Engine as _};
-        let url = self.cluster.host(door).url(80)?;
+        let url = self.cluster.host(router_host).url(80)?;
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(format!(":{KEY}")));
         let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
         let request = Request::builder()
@@ -184,8 +186,8 @@ impl Platform {
             .header(header::ACCEPT, "application/json")
             .body(body)?;
         let client = flynn_http::Client::new(&url).with_timeout(REQUEST_TIMEOUT);
-        let answer = block_on(client.send_as_is(request, MAX_ANSWER))?;
-        Ok(Answer { status: answer.status(), body: answer.into_body() })
+        let response = block_on(client.send_as_is(request, MAX_RESPONSE_LEN))?;
+        Ok(Response { status: response.status(), body: response.into_body() })
     }
 
     /// Creates an app.
@@ -193,7 +195,8 @@ impl Platform {
         Ok(serde_json::from_value(self.call(Method::POST, "/apps", json!({"name": name}))?)?)
     }
 
-    /// Creates a release of an app whose type `web` runs a shell script in busybox, with port 8080 as service `<app>-web`.
+    /// Creates a release of an app whose type `web` runs a shell script in busybox, with port 8080 as service
+    /// `<app>-web`.
     pub fn release(&self, app: &App, script: &str) -> anyhow::Result<Release> {
         self.release_of(app, image::busybox(), Self::web(app, script))
     }
@@ -247,13 +250,13 @@ impl Platform {
     }
 
     /// Starts the deployment of a release.
-    pub fn begin_deploy(&self, app: &App, release: &Release) -> anyhow::Result<Deployment> {
-        let begun = self.call(Method::POST, &format!("/apps/{}/deploy", app.id), json!({"id": release.id}))?;
-        Ok(serde_json::from_value(begun)?)
+    pub fn start_deploy(&self, app: &App, release: &Release) -> anyhow::Result<Deployment> {
+        let deployment = self.call(Method::POST, &format!("/apps/{}/deploy", app.id), json!({"id": release.id}))?;
+        Ok(serde_json::from_value(deployment)?)
     }
 
-    /// Waits for the end of a deployment; returns its status.
-    pub fn wait_deployed(&self, deployment: &Deployment, limit: Duration) -> anyhow::Result<String> {
+    /// Waits until a deployment finishes, and returns its status.
+    pub fn wait_until_deployed(&self, deployment: &Deployment, limit: Duration) -> anyhow::Result<String> {
         wait_until(limit, "the deployment ends", || {
             let now = self.call(Method::GET, &format!("/deployments/{}", deployment.id), Value::Null);
             let now = now.map_err(|err| format!("{err:#}"))?;
@@ -264,20 +267,24 @@ impl Platform {
         })
     }
 
-    /// Waits until an app answers with this text.
-    pub fn wait_answer(&self, name: &str, text: &str, limit: Duration) -> anyhow::Result<()> {
+    /// Waits until an app responds with this text.
+    pub fn wait_for_response(&self, name: &str, text: &str, limit: Duration) -> anyhow::Result<()> {
         wait_until(limit, &format!("{name} answers {text}"), || {
-            let answer = self.get(name, "/").map_err(|err| format!("{err:#}"))?;
-            let seen = (answer.status, answer.text().trim().to_owned());
+            let response = self.get(name, "/").map_err(|err| format!("{err:#}"))?;
+            let seen = (response.status, response.text().trim().to_owned());
             if seen == (StatusCode::OK, text.to_owned()) { Ok(()) } else { Err(format!("{seen:?}")) }
         })
     }
 
     /// Waits until the status service finds all components healthy.
-    pub fn wait_healthy(&self, limit: Duration) -> anyhow::Result<()> {
+    pub fn wait_until_healthy(&self, limit: Duration) -> anyhow::Result<()> {
         wait_until(limit, "the cluster is healthy", || {
-            let answer = self.get("status", "/").map_err(|err| format!("{err:#}"))?;
-            if answer.status == StatusCode::OK { Ok(()) } else { Err(format!("{} {}", answer.status, answer.text())) }
+            let response = self.get("status", "/").map_err(|err| format!("{err:#}"))?;
+            if response.status == StatusCode::OK {
+                Ok(())
+            } else {
+                Err(format!("{} {}", response.status, response.text()))
+            }
         })
     }
 
@@ -294,7 +301,7 @@ impl Platform {
     }
 }
 
-/// The script of a web server for [`Platform::release`] whose answer is this text.
+/// Returns a script for [`Platform::release`] that serves `text` over HTTP.
 pub fn server(text: &str) -> String {
     format!("mkdir /www && echo {text} > /www/index.html && echo serving {text} && exec httpd -f -p 8080 -h /www")
 }
@@ -308,11 +315,11 @@ const IMAGES: [(&str, &str); 5] = [
     ("slugrunner-small", "slugrunner"),
 ];
 
-/// The folder of the system images' artifacts, with our programs as they are now.
+/// The directory of the system images' artifacts, with our programs as they are now.
 fn images() -> anyhow::Result<&'static Path> {
-    static FOLDER: OnceLock<PathBuf> = OnceLock::new();
-    if let Some(folder) = FOLDER.get() {
-        return Ok(folder);
+    static DIR: OnceLock<PathBuf> = OnceLock::new();
+    if let Some(dir) = DIR.get() {
+        return Ok(dir);
     }
     let program = flynn_harness::system_program()?;
     let programs = tempfile::tempdir().context("create a folder for programs")?;
@@ -322,16 +329,16 @@ fn images() -> anyhow::Result<&'static Path> {
     ensure!(stripped.success(), "strip {} failed", program.display());
     let config = Config { programs_dir: Some(programs.path().to_owned()), ..image::config() };
     let builder = flynn_image::Builder::new(config);
-    let mut folder = PathBuf::new();
-    for (name, called) in IMAGES {
+    let mut dir = PathBuf::new();
+    for (name, alias) in IMAGES {
         builder.build(name, &Silent).with_context(|| format!("build image {name}"))?;
         let artifact = builder.artifact_path(name)?;
-        // Beside those that others use: the images of code that is pushed have the same names, and less in them.
-        folder = artifact.parent().context("a file has a folder")?.join("scenarios");
-        std::fs::create_dir_all(&folder).context("create a folder for artifacts")?;
-        let new = folder.join(format!("{called}.{}", std::process::id()));
+        // Use a subdirectory, because the small slug images get the same names as the full ones.
+        dir = artifact.parent().context("a file has a folder")?.join("scenarios");
+        std::fs::create_dir_all(&dir).context("create a folder for artifacts")?;
+        let new = dir.join(format!("{alias}.{}", std::process::id()));
         std::fs::copy(&artifact, &new).with_context(|| format!("copy {}", artifact.display()))?;
-        std::fs::rename(&new, folder.join(format!("{called}.json"))).context("name an artifact")?;
+        std::fs::rename(&new, dir.join(format!("{alias}.json"))).context("name an artifact")?;
     }
-    Ok(FOLDER.get_or_init(|| folder))
+    Ok(DIR.get_or_init(|| dir))
 }

@@ -1,8 +1,9 @@
 //! Registers: documents that several clients write with compare-and-set while the cluster is being broken, with the
 //! history of all writes and its checker.
 //!
-//! A register is the metadata of a service. Every write names the index that it replaces and holds a value of its own, so
-//! the acknowledged writes of a register form one chain. A write without a clear answer may or may not have happened.
+//! A register is the metadata of a service. Every write names the index that it replaces and holds a value of its own,
+//! so the acknowledged writes of a register form one chain. A write without a clear response may or may not have
+//! happened.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,11 +14,11 @@ use flynn_harness::Host;
 use flynn_types::discoverd::ServiceConfig;
 use parking_lot::{Mutex, MutexGuard};
 
-/// Longest that one request of a writer may take.
+/// How long one request of a writer may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What became of a write.
+/// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Acknowledged, with its new index.
@@ -36,8 +37,8 @@ pub struct Write {
     pub expected: u64,
     /// Unique in the history.
     pub value: u64,
-    pub begin: Instant,
-    pub end: Instant,
+    pub started_at: Instant,
+    pub finished_at: Instant,
     pub outcome: Outcome,
 }
 
@@ -67,7 +68,7 @@ impl History {
         self.writes.lock()
     }
 
-    /// Writes registers from inside a host, one after the other, until told to stop.
+    /// Writes the registers in turn from inside a host, until `stop` is set.
     pub fn write_from(
         &self,
         host: Host<'_>,
@@ -75,7 +76,8 @@ impl History {
         registers: &[String],
         stop: &AtomicBool,
     ) -> anyhow::Result<()> {
-        let (client, id) = (client_on(host, all), host.id());
+        let client = client_on(host, all);
+        let id = host.id();
         host.in_network(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
@@ -99,14 +101,22 @@ impl History {
     /// One write, recorded.
     async fn write(&self, client: &str, register: &str, document: &Document<u64>, expected: u64) {
         let value = self.values.fetch_add(1, Ordering::Relaxed) + 1;
-        let begin = Instant::now();
+        let started_at = Instant::now();
         let outcome = match document.compare_and_set(expected, value).await {
             Ok(revision) => Outcome::Written(revision.index),
             Err(err) if err.is_conflict() || err.is_not_found() => Outcome::Refused,
             Err(_) => Outcome::Unknown,
         };
         let (client, register) = (client.to_owned(), register.to_owned());
-        self.writes().push(Write { client, register, expected, value, begin, end: Instant::now(), outcome });
+        self.writes().push(Write {
+            client,
+            register,
+            expected,
+            value,
+            started_at,
+            finished_at: Instant::now(),
+            outcome,
+        });
     }
 
     /// How many writes were acknowledged so far.
@@ -118,32 +128,38 @@ impl History {
     pub fn first_after(&self, since: Instant) -> Option<Duration> {
         let writes = self.writes();
         let acknowledged = writes.iter().filter(|write| matches!(write.outcome, Outcome::Written(_)));
-        acknowledged.filter(|write| write.begin >= since).map(|write| write.end.duration_since(since)).min()
+        acknowledged
+            .filter(|write| write.started_at >= since)
+            .map(|write| write.finished_at.duration_since(since))
+            .min()
     }
 
     /// Longest time without an acknowledgement.
     pub fn longest_gap(&self) -> Duration {
         let writes = self.writes();
-        let mut ends: Vec<Instant> =
-            writes.iter().filter(|write| matches!(write.outcome, Outcome::Written(_))).map(|write| write.end).collect();
+        let mut ends: Vec<Instant> = writes
+            .iter()
+            .filter(|write| matches!(write.outcome, Outcome::Written(_)))
+            .map(|write| write.finished_at)
+            .collect();
         ends.sort();
         ends.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
-    /// Everything that is wrong with the history, given the registers as they are after all writers ended.
-    pub fn violations(&self, at_last: &BTreeMap<String, Revision<u64>>) -> Vec<String> {
+    /// Checks the history against the registers' values after all writers have stopped.
+    pub fn violations(&self, final_state: &BTreeMap<String, Revision<u64>>) -> Vec<String> {
         let writes = self.writes();
         let mut by_register: BTreeMap<&str, Vec<&Write>> = BTreeMap::new();
         for write in writes.iter() {
             by_register.entry(&write.register).or_default().push(write);
         }
-        by_register.into_iter().flat_map(|(name, writes)| check(&writes, at_last.get(name))).collect()
+        by_register.into_iter().flat_map(|(name, writes)| check(&writes, final_state.get(name))).collect()
     }
 }
 
 /// Checks one register.
-fn check(writes: &[&Write], at_last: Option<&Revision<u64>>) -> Vec<String> {
-    let mut wrong = Vec::new();
+fn check(writes: &[&Write], final_state: Option<&Revision<u64>>) -> Vec<String> {
+    let mut violations = Vec::new();
     let index = |write: &Write| match write.outcome {
         Outcome::Written(index) => Some(index),
         Outcome::Refused | Outcome::Unknown => None,
@@ -153,24 +169,24 @@ fn check(writes: &[&Write], at_last: Option<&Revision<u64>>) -> Vec<String> {
     for pair in chain.windows(2) {
         let [(before, earlier), (after, later)] = pair else { continue };
         if earlier.expected == later.expected {
-            wrong.push(format!("two writes replaced index {}: {earlier:?} and {later:?}", later.expected));
+            violations.push(format!("two writes replaced index {}: {earlier:?} and {later:?}", later.expected));
         } else if later.expected < *before {
-            wrong.push(format!("an acknowledged write was overwritten unseen: {earlier:?} by {later:?}"));
+            violations.push(format!("an acknowledged write was overwritten unseen: {earlier:?} by {later:?}"));
         } else if later.expected > *before
             && !writes.iter().any(|between| between.outcome == Outcome::Unknown && between.expected >= *before)
         {
-            wrong.push(format!("a write replaced index {} that nobody wrote: {later:?}", later.expected));
+            violations.push(format!("a write replaced index {} that nobody wrote: {later:?}", later.expected));
         }
         if before == after {
-            wrong.push(format!("two writes have one index: {earlier:?} and {later:?}"));
+            violations.push(format!("two writes have one index: {earlier:?} and {later:?}"));
         }
-        if later.end < earlier.begin {
-            wrong.push(format!("a write ended before one began that precedes it: {earlier:?} and {later:?}"));
+        if later.finished_at < earlier.started_at {
+            violations.push(format!("a write ended before one began that precedes it: {earlier:?} and {later:?}"));
         }
     }
-    match (chain.last(), at_last) {
+    match (chain.last(), final_state) {
         (None, _) => {}
-        (Some((_, last)), None) => wrong.push(format!("the register is gone, its last write was {last:?}")),
+        (Some((_, last)), None) => violations.push(format!("the register is gone, its last write was {last:?}")),
         (Some((index, last)), Some(found)) => {
             let is_last = (found.index, found.value) == (*index, last.value);
             let by_unknown = found.index > *index
@@ -178,16 +194,17 @@ fn check(writes: &[&Write], at_last: Option<&Revision<u64>>) -> Vec<String> {
                     write.outcome == Outcome::Unknown && write.value == found.value && write.expected >= *index
                 });
             if !is_last && !by_unknown {
-                wrong.push(format!("the register holds {found:?}, its last acknowledged write was {last:?}"));
+                violations.push(format!("the register holds {found:?}, its last acknowledged write was {last:?}"));
             }
         }
     }
-    if let Some(found) = at_last
-        && let Some(ghost) = writes.iter().find(|write| write.value == found.value && write.outcome == Outcome::Refused)
+    if let Some(found) = final_state
+        && let Some(refused) =
+            writes.iter().find(|write| write.value == found.value && write.outcome == Outcome::Refused)
     {
-        wrong.push(format!("a refused write was applied: {ghost:?}"));
+        violations.push(format!("a refused write was applied: {refused:?}"));
     }
-    wrong
+    violations
 }
 
 #[cfg(test)]
@@ -196,7 +213,7 @@ mod tests {
 
     fn write(expected: u64, value: u64, outcome: Outcome) -> Write {
         let now = Instant::now();
-        Write { client: "a".into(), register: "r".into(), expected, value, begin: now, end: now, outcome }
+        Write { client: "a".into(), register: "r".into(), expected, value, started_at: now, finished_at: now, outcome }
     }
 
     #[test]
@@ -217,8 +234,8 @@ mod tests {
         assert_eq!(found(&twice, 6, 2), 1, "two writes replaced the same index");
         let unseen = [write(0, 1, Written(5)), write(5, 2, Written(7)), write(6, 3, Written(8))];
         assert_eq!(found(&unseen, 8, 3), 1, "an acknowledged write was overwritten unseen");
-        let nobody = [write(0, 1, Written(5)), write(6, 3, Written(8))];
-        assert_eq!(found(&nobody, 8, 3), 1, "an index that nobody wrote");
+        let never_written = [write(0, 1, Written(5)), write(6, 3, Written(8))];
+        assert_eq!(found(&never_written, 8, 3), 1, "an index that nobody wrote");
         assert_eq!(check(&chain.iter().collect::<Vec<_>>(), None).len(), 1, "the register is gone");
     }
 }

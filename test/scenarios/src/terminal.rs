@@ -1,4 +1,4 @@
-//! A one-off job with somebody at its terminal, by the controller's API.
+//! An interactive one-off job, started through the controller's API.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::{CHANGE_TIMEOUT, Platform, block_on};
 
-/// The client's end of a terminal. Dropping it ends the job.
+/// The client's end of a terminal. Dropping it stops the job.
 pub struct Terminal {
     stream: Hijacked,
     received: BytesMut,
-    /// What the job has shown and nobody has waited for yet.
-    shown: String,
+    /// Output that `wait_for` has not consumed yet.
+    unread: String,
 }
 
 impl Platform {
@@ -26,7 +26,8 @@ impl Platform {
         app: &str,
         release: &Release,
         command: &[&str],
-        (lines, columns): (u16, u16),
+        lines: u16,
+        columns: u16,
     ) -> anyhow::Result<Terminal> {
         let job = NewJob {
             release_id: release.id.clone(),
@@ -34,12 +35,12 @@ impl Platform {
             tty: true,
             lines,
             columns,
-            // Goes with the job.
+            // The volume is deleted with the job.
             data: true,
             ..NewJob::default()
         };
         let stream = block_on(self.client()?.upgrade(&format!("/apps/{app}/jobs"), &job, PROTOCOL));
-        Ok(Terminal { stream: stream.context("run the job")?, received: BytesMut::new(), shown: String::new() })
+        Ok(Terminal { stream: stream.context("run the job")?, received: BytesMut::new(), unread: String::new() })
     }
 }
 
@@ -49,7 +50,7 @@ impl Terminal {
         self.send(&Frame::Data { stream: attach::STREAM_STDIN, payload: keys.into() })
     }
 
-    /// The window has another size now.
+    /// Resizes the terminal.
     pub fn resize(&mut self, lines: u16, columns: u16) -> anyhow::Result<()> {
         self.send(&Frame::Resize { height: lines, width: columns })
     }
@@ -62,21 +63,21 @@ impl Terminal {
         block_on(sent).with_context(|| format!("send {frame:?}"))
     }
 
-    /// Waits until the job shows this text, which nobody has waited for before.
+    /// Waits until the job prints `text`, and consumes the output up to there.
     pub fn wait_for(&mut self, text: &str) -> anyhow::Result<()> {
         loop {
-            if let Some(at) = self.shown.find(text) {
-                self.shown.drain(..at + text.len());
+            if let Some(at) = self.unread.find(text) {
+                self.unread.drain(..at + text.len());
                 return Ok(());
             }
             if let Some(status) = self.next().with_context(|| format!("wait for {text:?}"))? {
-                bail!("the job ended with status {status} before it showed {text:?}: {:?}", self.shown);
+                bail!("the job ended with status {status} before it showed {text:?}: {:?}", self.unread);
             }
         }
     }
 
-    /// Waits for the job's end; returns its exit status.
-    pub fn wait_exit(mut self) -> anyhow::Result<i32> {
+    /// Waits until the job exits, and returns the exit status.
+    pub fn wait_until_exited(mut self) -> anyhow::Result<i32> {
         loop {
             if let Some(status) = self.next().context("wait for the job's end")? {
                 return Ok(status);
@@ -84,7 +85,7 @@ impl Terminal {
         }
     }
 
-    /// Takes the next frame in; returns the exit status when that was it.
+    /// Reads the next frame. Returns the exit status if it is an exit frame.
     fn next(&mut self) -> anyhow::Result<Option<i32>> {
         let read = async {
             loop {
@@ -99,9 +100,9 @@ impl Terminal {
         };
         let limit: Duration = CHANGE_TIMEOUT * flynn_test_support::timeout::factor();
         let frame = block_on(async { tokio::time::timeout(limit, read).await });
-        match frame.with_context(|| format!("nothing new after {:?}", self.shown))?? {
+        match frame.with_context(|| format!("nothing new after {:?}", self.unread))?? {
             Frame::Data { stream: attach::STREAM_STDOUT, payload } => {
-                self.shown.push_str(&String::from_utf8_lossy(&payload));
+                self.unread.push_str(&String::from_utf8_lossy(&payload));
                 Ok(None)
             }
             Frame::Exit(status) => Ok(Some(status)),

@@ -1,23 +1,23 @@
-//! Ports for programs that tests start with a port number: they cannot ask the kernel for one themselves, or have to listen
-//! on the same one again.
+//! Ports for programs that tests start with a port number: they cannot ask the kernel for one themselves, or have to
+//! listen on the same one again.
 //!
-//! A port that is only looked for and let go may be another test's a moment later. Routers would even share it, and each
-//! answer some of the other one's requests.
+//! A port that is only probed and released may be taken by another test a moment later. Two routers would even share
+//! it, and each would serve some of the other's requests.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
 use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
 
-/// Bound, and never listening: the kernel gives their ports to nobody who asks for any port, or who connects.
+/// These sockets are bound but never listen. The kernel does not assign their ports as ephemeral ones.
 static RESERVED: Mutex<Vec<Socket>> = Mutex::new(Vec::new());
 
-/// A TCP port of 127.0.0.1 that is this process's until it ends. Programs that set `SO_REUSEADDR`, as daemons do, can listen
-/// on it.
+/// Reserves a TCP port on 127.0.0.1 until this process exits. Programs that set `SO_REUSEADDR`, as daemons do, can
+/// listen on it.
 ///
 /// # Panics
 ///
-/// When there is none left.
+/// If no port is free.
 pub fn reserve() -> u16 {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
     socket.set_reuse_address(true).expect("TCP has it");
@@ -36,12 +36,12 @@ mod tests {
     use super::reserve;
 
     #[test]
-    fn a_reserved_port_is_for_who_knows_its_number() {
+    fn a_reserved_port_can_be_bound_only_with_reuse_address() {
         let port = reserve();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         assert!(TcpStream::connect(address).is_err(), "nobody listens");
-        let careless = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        assert!(careless.bind(&address.into()).is_err(), "it is not free");
+        let without_reuse = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        assert!(without_reuse.bind(&address.into()).is_err(), "it is not free");
         for _ in 0..2 {
             let listener = TcpListener::bind(address).unwrap();
             TcpStream::connect(address).unwrap();

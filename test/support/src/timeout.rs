@@ -1,42 +1,42 @@
-//! How long tests wait for what must come: longer on a machine that is slow.
+//! Test timeouts that scale on slow machines.
 //!
-//! Tests of every layer take their limits from here, so that one variable, [`VARIABLE`], stretches them all: an emulated
-//! machine is ten times slower than a real one, and nothing that a test waits for is about speed. Times in which something
-//! must *not* happen, and times that the product promises, are no patience: they stay as they are.
+//! All tests take their timeouts from here, so that one environment variable, [`VARIABLE`], scales them: an emulated
+//! machine is ten times slower than a real one, and these waits do not test speed. Do not scale periods in which
+//! something must *not* happen, or times that the product guarantees.
 
 use std::time::{Duration, Instant};
 
-/// Environment variable: how many times longer than on a usual machine tests wait, a whole number from 1. `script/test-vm`
-/// sets it where the guest is emulated.
+/// The environment variable with the factor for timeouts, a positive integer. `script/test-vm` sets it if the guest is
+/// emulated.
 pub const VARIABLE: &str = "FLYNN_TEST_PATIENCE";
 
-/// How many times longer than usual tests wait here.
+/// Returns the factor for timeouts on this machine.
 ///
 /// # Panics
 ///
-/// When the variable is set and is no number from 1: a typing mistake must not look like a slow test.
+/// If the environment variable is invalid, so that a typo does not look like a slow test.
 pub fn factor() -> u32 {
     parse(std::env::var(VARIABLE).ok().as_deref())
 }
 
-/// This many seconds on a usual machine.
+/// Returns a timeout of `usual` seconds, scaled by [`factor`].
 pub fn seconds(usual: u64) -> Duration {
     Duration::from_secs(usual) * factor()
 }
 
-/// Looks every `pause` until there is something, for `limit` at most.
+/// Calls `check` every `interval` until it returns a value.
 ///
 /// # Panics
 ///
-/// When the limit is over.
-pub fn wait_until<T>(what: &str, limit: Duration, pause: Duration, mut look: impl FnMut() -> Option<T>) -> T {
-    let begin = Instant::now();
+/// After `limit`.
+pub fn wait_until<T>(what: &str, limit: Duration, interval: Duration, mut check: impl FnMut() -> Option<T>) -> T {
+    let started_at = Instant::now();
     loop {
-        if let Some(seen) = look() {
-            return seen;
+        if let Some(value) = check() {
+            return value;
         }
-        assert!(begin.elapsed() < limit, "waited in vain until {what}");
-        std::thread::sleep(pause);
+        assert!(started_at.elapsed() < limit, "timed out waiting until {what}");
+        std::thread::sleep(interval);
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     use super::{Duration, parse, wait_until};
 
     #[test]
-    fn patience_is_a_whole_number_from_one() {
+    fn the_factor_is_a_positive_integer() {
         assert_eq!((parse(None), parse(Some("1")), parse(Some("15"))), (1, 1, 15));
         for wrong in ["", "0", "-1", "1.5", "much"] {
             assert!(std::panic::catch_unwind(|| parse(Some(wrong))).is_err(), "{wrong:?}");
@@ -61,11 +61,11 @@ mod tests {
     }
 
     #[test]
-    fn waiting_ends_with_what_is_seen_or_with_the_limit() {
-        let mut looks = 0;
+    fn waiting_returns_the_value_or_times_out() {
+        let mut calls = 0;
         let third = || {
-            looks += 1;
-            (looks == 3).then_some(looks)
+            calls += 1;
+            (calls == 3).then_some(calls)
         };
         assert_eq!(wait_until("the third look", Duration::from_secs(60), Duration::ZERO, third), 3);
         let never = || wait_until("never", Duration::ZERO, Duration::ZERO, || None::<()>);

@@ -6,16 +6,16 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE;
 use chrono::{TimeDelta, Utc};
 
-/// Before the point of a public key on the curve P-256 (RFC 5480).
+/// The DER prefix of a P-256 public key (RFC 5480).
 const PKIX: &[u8] =
     b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
 
-/// Whose tokens a cluster takes that has [`Authority::public_key`] as `ACCESS_TOKEN_KEY`.
+/// Issues tokens for a cluster that has [`Authority::public_key`] as its `ACCESS_TOKEN_KEY`.
 #[derive(Debug)]
 pub struct Authority(EcdsaKeyPair);
 
 impl Default for Authority {
-    /// One that nobody knows yet.
+    /// Generates a new key pair.
     fn default() -> Self {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).expect("there is randomness"))
     }
@@ -26,7 +26,8 @@ impl Authority {
         BASE64_URL_SAFE.encode([PKIX, self.0.public_key().as_ref()].concat())
     }
 
-    /// A token of `ann@example.com` for half an hour: for everything, or for what is granted, as ids of apps with a permission.
+    /// Returns a token for `ann@example.com`, valid for half an hour. `grants` are pairs of app id and permission;
+    /// without any, the token allows everything.
     pub fn token(&self, grants: &[(&str, &str)]) -> String {
         let now = Utc::now();
         let mut data = field(3, b"ann@example.com");

@@ -1,8 +1,8 @@
-//! What must hold of a node that has a whole machine of its own: systemd keeps the daemon, volumes are in ZFS, control
-//! groups are of version 2. `test/vm/guest` runs `before`, takes the machine's power, and runs `after` when it has booted
-//! again with the same disk.
+//! Tests a host on a whole virtual machine, with systemd, ZFS volumes and cgroup v2. `test/vm/guest` runs `before`,
+//! cuts the power, and runs `after` once the machine has rebooted with the same disk.
 //!
-//! The daemon has its default settings, and makes a pool if it finds none. Nobody types a command between `before` and `after`.
+//! The daemon has its default settings, and creates a pool if there is no existing one. It must recover without an
+//! operator.
 
 #![forbid(unsafe_code)]
 
@@ -21,8 +21,8 @@ use flynn_types::resource::ResourceType;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MEMORY_LIMIT: i64 = 64 << 20;
 const DATA: &str = "flynn-default/data";
-/// Marks the job that is to come back.
-const LASTING: &str = "lasting";
+/// The process type of the job that must be resurrected.
+const RESURRECTABLE: &str = "lasting";
 
 fn main() -> anyhow::Result<()> {
     let machine = Machine { api: Client::new("http://127.0.0.1:1113", None)? };
@@ -47,8 +47,9 @@ impl Machine {
         let volume = block_on(self.api.create_volume("default", None))?;
         let dataset = zfs(&["list", "-H", "-o", "name,mounted", &format!("{DATA}/{}", volume.id)])?;
         ensure!(dataset.trim_end().ends_with("yes"), "the volume is a mounted dataset: {dataset:?}");
-        // The starts are on disk before the power goes.
-        let mut job = shell(&status.id, LASTING, "echo start >> /data/starts; sync /data/starts; exec sleep 100000")?;
+        // Sync the list of starts before the power cut.
+        let mut job =
+            shell(&status.id, RESURRECTABLE, "echo start >> /data/starts; sync /data/starts; exec sleep 100000")?;
         job.resurrect = true;
         job.config.volumes.push(VolumeBinding {
             target: "/data".to_owned(),
@@ -57,18 +58,18 @@ impl Machine {
             delete_on_stop: false,
         });
         block_on(self.api.add_job(&job))?;
-        let running = self.lasting(1)?;
+        let running = self.wait_for_resurrectable_job(1)?;
         self.a_dead_daemon_is_started_again(status.pid, &running)
     }
 
     fn after(&self) -> anyhow::Result<()> {
         self.wait_for_network()?;
-        let running = self.lasting(2)?;
+        let running = self.wait_for_resurrectable_job(2)?;
         let health = run("zpool", &["status", "-x", "flynn-default"])?;
         ensure!(health.contains("is healthy"), "{health}");
         let volume = &running.job.config.volumes[0].volume;
         block_on(self.api.stop_job(&running.job.id))?;
-        self.ended(&running.job.id)?;
+        self.wait_until_exited(&running.job.id)?;
         block_on(self.api.destroy_volume(volume))?;
         let datasets = zfs(&["list", "-H", "-r", "-o", "name", DATA])?;
         ensure!(!datasets.contains(volume.as_str()), "the volume's dataset is gone: {datasets:?}");
@@ -77,7 +78,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The limit is the control group's, and the reason of the end is told.
+    /// The cgroup enforces the limit, and the job's error gives the reason.
     fn a_job_stays_within_its_memory(&self, host: &str) -> anyhow::Result<()> {
         let limited = |kind: &str, script: &str| {
             let mut job = shell(host, kind, script)?;
@@ -85,23 +86,23 @@ impl Machine {
             block_on(self.api.add_job(&job))?;
             anyhow::Ok(job)
         };
-        let modest = limited("modest", "exec sleep 100000")?;
-        self.running(&modest.id)?;
-        let stats = block_on(self.api.job_stats(&modest.id))?;
+        let within_limit = limited("modest", "exec sleep 100000")?;
+        self.wait_until_running(&within_limit.id)?;
+        let stats = block_on(self.api.job_stats(&within_limit.id))?;
         ensure!(i64::try_from(stats.memory_limit_bytes) == Ok(MEMORY_LIMIT), "{stats:?}");
-        block_on(self.api.stop_job(&modest.id))?;
-        self.ended(&modest.id)?;
-        let greedy = limited("greedy", "exec tail /dev/zero")?;
-        let ended = self.ended(&greedy.id)?;
+        block_on(self.api.stop_job(&within_limit.id))?;
+        self.wait_until_exited(&within_limit.id)?;
+        let over_limit = limited("greedy", "exec tail /dev/zero")?;
+        let exited = self.wait_until_exited(&over_limit.id)?;
         ensure!(
-            (ended.status, ended.exit_status, ended.error.as_deref())
+            (exited.status, exited.exit_status, exited.error.as_deref())
                 == (JobStatus::Crashed, Some(137), Some("killed: out of memory")),
-            "{ended:?}"
+            "{exited:?}"
         );
         Ok(())
     }
 
-    /// By systemd, and the job goes on in the same process.
+    /// systemd restarts the daemon, and the job keeps its process.
     fn a_dead_daemon_is_started_again(&self, daemon: u32, job: &ActiveJob) -> anyhow::Result<()> {
         run("systemctl", &["kill", "--kill-whom=main", "--signal=KILL", "flynn-host"])?;
         wait_until(SETTLE_TIMEOUT, "another daemon answers", || match block_on(self.api.status()) {
@@ -109,7 +110,7 @@ impl Machine {
             other => Err(format!("{other:?}")),
         })?;
         self.wait_for_network()?;
-        let now = self.lasting(1)?;
+        let now = self.wait_for_resurrectable_job(1)?;
         ensure!((&now.job.id, now.pid) == (&job.job.id, job.pid), "{now:?} is not {job:?}");
         Ok(())
     }
@@ -121,37 +122,38 @@ impl Machine {
         })
     }
 
-    fn running(&self, id: &str) -> anyhow::Result<ActiveJob> {
+    fn wait_until_running(&self, id: &str) -> anyhow::Result<ActiveJob> {
         wait_until(SETTLE_TIMEOUT, &format!("job {id} runs"), || match block_on(self.api.job(id)) {
             Ok(job) if job.status == JobStatus::Running => Ok(job),
             other => Err(format!("{other:?}")),
         })
     }
 
-    fn ended(&self, id: &str) -> anyhow::Result<ActiveJob> {
+    fn wait_until_exited(&self, id: &str) -> anyhow::Result<ActiveJob> {
         wait_until(SETTLE_TIMEOUT, &format!("job {id} has ended"), || match block_on(self.api.job(id)) {
             Ok(job) if !job.status.is_active() => Ok(job),
             other => Err(format!("{other:?}")),
         })
     }
 
-    /// The one running job of that name, once it has noted this many starts on its volume.
-    fn lasting(&self, starts: usize) -> anyhow::Result<ActiveJob> {
+    /// Waits until exactly one resurrectable job runs and has recorded `starts` starts on its volume.
+    fn wait_for_resurrectable_job(&self, starts: usize) -> anyhow::Result<ActiveJob> {
         wait_until(SETTLE_TIMEOUT, &format!("the job runs after start {starts}"), || {
             let jobs = block_on(self.api.jobs(true)).map_err(|err| err.to_string())?;
-            let is_lasting = |job: &ActiveJob| job.job.metadata.get(metadata::TYPE).is_some_and(|kind| kind == LASTING);
-            let mut jobs: Vec<_> = jobs.into_values().filter(is_lasting).collect();
+            let is_resurrectable =
+                |job: &ActiveJob| job.job.metadata.get(metadata::TYPE).is_some_and(|kind| kind == RESURRECTABLE);
+            let mut jobs: Vec<_> = jobs.into_values().filter(is_resurrectable).collect();
             let (Some(job), true) = (jobs.pop(), jobs.is_empty()) else {
                 return Err(format!("not one job runs, others: {jobs:?}"));
             };
             let volume = &job.job.config.volumes[0].volume;
             let mounted = zfs(&["get", "-H", "-o", "value", "mountpoint", &format!("{DATA}/{volume}")]);
-            let folder = mounted.map_err(|err| format!("{err:#}"))?;
-            let noted = fs::read_to_string(format!("{}/starts", folder.trim())).unwrap_or_default();
-            if job.status == JobStatus::Running && noted == "start\n".repeat(starts) {
+            let dir = mounted.map_err(|err| format!("{err:#}"))?;
+            let recorded = fs::read_to_string(format!("{}/starts", dir.trim())).unwrap_or_default();
+            if job.status == JobStatus::Running && recorded == "start\n".repeat(starts) {
                 Ok(job)
             } else {
-                Err(format!("{:?}, {noted:?}", job.status))
+                Err(format!("{:?}, {recorded:?}", job.status))
             }
         })
     }

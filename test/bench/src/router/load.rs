@@ -1,4 +1,4 @@
-//! Load by wrk and h2load, as everybody can repeat it.
+//! Generates load with the standard tools wrk and h2load.
 
 use std::path::Path;
 use std::process::Command;
@@ -20,7 +20,7 @@ pub(crate) enum Load {
     Http2,
 }
 
-/// What a run measured.
+/// The results of one run.
 pub(crate) struct Run {
     pub(crate) per_second: f64,
     pub(crate) p50_ms: f64,
@@ -32,12 +32,12 @@ pub(crate) struct Run {
 
 impl Load {
     /// Loads an address for this many seconds, and looks at the processor time of `process`.
-    pub(crate) fn run(self, url: &str, process: u32, seconds: u32, folder: &Path) -> anyhow::Result<Run> {
+    pub(crate) fn run(self, url: &str, process: u32, seconds: u32, dir: &Path) -> anyhow::Result<Run> {
         let before = cpu_seconds(process)?;
         let (mut run, count) = match self {
             Self::KeepAlive => wrk(url, seconds, &[])?,
             Self::NewConnections => wrk(url, seconds, &["-H", "Connection: close"])?,
-            Self::Http2 => h2load(url, seconds, folder)?,
+            Self::Http2 => h2load(url, seconds, dir)?,
         };
         run.cpu_us = (cpu_seconds(process)? - before) * 1e6 / count;
         Ok(run)
@@ -51,7 +51,7 @@ fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Requests one after the other on many connections, with more arguments of wrk; and how many there were.
+/// Runs wrk with extra arguments. Returns the results and the number of requests.
 pub(crate) fn wrk(url: &str, seconds: u32, more: &[&str]) -> anyhow::Result<(Run, f64)> {
     let text = output(
         Command::new("wrk")
@@ -92,8 +92,8 @@ fn milliseconds(text: &str) -> Option<f64> {
     None
 }
 
-fn h2load(url: &str, seconds: u32, folder: &Path) -> anyhow::Result<(Run, f64)> {
-    let times = folder.join("h2load");
+fn h2load(url: &str, seconds: u32, dir: &Path) -> anyhow::Result<(Run, f64)> {
+    let times = dir.join("h2load");
     let _ = std::fs::remove_file(&times); // h2load appends
     let text = output(
         Command::new("h2load")
@@ -103,7 +103,7 @@ fn h2load(url: &str, seconds: u32, folder: &Path) -> anyhow::Result<(Run, f64)> 
             .arg(url),
     )?;
     let failed = parse_h2load(&text).with_context(|| format!("h2load says something unknown: {text}"))?;
-    // Lines of when, status and microseconds.
+    // Each line has the start time, the status and the duration in microseconds.
     let mut series = Series::default();
     let (mut count, mut wrong) = (0.0, 0);
     for line in std::fs::read_to_string(&times).context("read the times of h2load")?.lines() {
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_wrk_prints_is_understood() {
+    fn wrk_output_is_parsed() {
         let text = "Running 5s test @ http://x\n  1 threads and 64 connections\n  Thread Stats   Avg      Stdev     Max   +/- Stdev\n\
             \x20   Latency     1.20ms  100.00us   9.00ms   52.50%\n  Latency Distribution\n     50%    1.10ms\n     75%    1.30ms\n\
             \x20    90%    2.00ms\n     99%    8.50ms\n  1000 requests in 5.00s, 1.00MB read\n\

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use flynn_harness::wait_until;
 
-use super::peers::{Peers, Proxy, connections};
+use super::testbed::{Proxy, Testbed, connections};
 use crate::table::Table;
 
 /// WebSockets at once; fewer where the limit of open files is low.
@@ -15,18 +15,18 @@ const COUNT: usize = 10_000;
 /// Goal of ours, in KB each.
 const GOAL_KB: f64 = 10.0;
 
-pub(crate) fn websockets(peers: &Peers, table: &mut Table) -> anyhow::Result<()> {
-    let figures = peers.proxies.iter().map(each_kb).collect::<anyhow::Result<Vec<_>>>()?;
+pub(crate) fn websockets(testbed: &Testbed, table: &mut Table) -> anyhow::Result<()> {
+    let figures = testbed.proxies.iter().map(each_kb).collect::<anyhow::Result<Vec<_>>>()?;
     let Some((ours, others)) = figures.split_last() else { return Ok(()) };
     table.bound("memory of an idle WebSocket (KB)", *ours, GOAL_KB);
-    for (proxy, theirs) in peers.proxies.iter().zip(others) {
+    for (proxy, theirs) in testbed.proxies.iter().zip(others) {
         let theirs = format!("{} {theirs:.2}", proxy.name);
         table.note("memory of an idle WebSocket (KB)", &format!("{ours:.2}"), &theirs);
     }
     Ok(())
 }
 
-/// What one more WebSocket costs a proxy.
+/// Measures a proxy's memory per WebSocket.
 fn each_kb(proxy: &Proxy) -> anyhow::Result<f64> {
     let count = COUNT.min(connections()?.saturating_sub(100));
     let before = resident_kb(proxy)?;
@@ -34,10 +34,11 @@ fn each_kb(proxy: &Proxy) -> anyhow::Result<f64> {
     for number in 0..count {
         sockets.push(open(proxy.port()).with_context(|| format!("WebSocket {number} of {}", proxy.name))?);
     }
-    // The last answers are on their way out: memory that goes away soon is not what an idle one costs.
+    // Wait until the last responses are sent, so that temporary buffers are not counted.
     let mut last = resident_kb(proxy)?;
     wait_until(Duration::from_secs(20), "the memory is steady", || {
-        let (now, before) = (resident_kb(proxy).map_err(|err| err.to_string())?, last);
+        let now = resident_kb(proxy).map_err(|err| err.to_string())?;
+        let before = last;
         last = now;
         if (now - before).abs() < 100.0 { Ok(()) } else { Err(format!("{before} KB, then {now} KB")) }
     })?;

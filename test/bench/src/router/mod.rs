@@ -1,4 +1,4 @@
-//! The router beside nginx and HAProxy from Debian: one worker each, the same headers, the same backend, in turns.
+//! Compares the router with nginx and HAProxy from Debian: one worker each, the same headers, the same backend, in turns.
 //!
 //! Every case prints requests per second, the 50th and 99th percentile and processor time per request. Goals are the
 //! router's own; HAProxy is shown for comparison.
@@ -6,19 +6,19 @@
 mod changes;
 pub(crate) mod load;
 mod memory;
-pub(crate) mod peers;
+pub(crate) mod testbed;
 mod thousands;
 
 use anyhow::ensure;
 use load::{Load, Run};
-use peers::{Peers, Proxy};
+use testbed::{Proxy, Testbed};
 
 use crate::table::{Series, Table};
 
 /// Seconds of each run.
 const SECONDS: u32 = 4;
 
-/// A case, its load, what of the proxy it goes to, and how many times nginx's rate is the goal.
+/// Name, load, target, and the goal as a multiple of nginx's rate.
 type Case = (&'static str, Load, Target, Option<f64>);
 
 const HTTP: [Case; 2] = [
@@ -40,7 +40,7 @@ struct Target {
 }
 
 pub(crate) fn idle_websockets(_: usize, table: &mut Table) -> anyhow::Result<()> {
-    memory::websockets(&Peers::start()?, table)
+    memory::websockets(&Testbed::start()?, table)
 }
 
 pub(crate) fn http(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
@@ -57,24 +57,24 @@ pub(crate) fn http2(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
 
 pub(crate) fn changes(_: usize, table: &mut Table) -> anyhow::Result<()> {
     changes::visible(table)?;
-    changes::under_load(&Peers::start()?, table)
+    changes::under_load(&Testbed::start()?, table)
 }
 
 pub(crate) fn thousands(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    thousands::measure(&Peers::start()?, rounds, table)
+    thousands::measure(&Testbed::start()?, rounds, table)
 }
 
 fn compare(cases: &[Case], rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    let peers = Peers::start()?;
+    let testbed = Testbed::start()?;
     for (name, load, target, goal) in cases {
-        let mut results: Vec<Results> = peers.proxies.iter().map(|_| Results::default()).collect();
+        let mut results: Vec<Results> = testbed.proxies.iter().map(|_| Results::default()).collect();
         for _ in 0..rounds.min(5) {
-            for (proxy, results) in peers.proxies.iter().zip(&mut results) {
+            for (proxy, results) in testbed.proxies.iter().zip(&mut results) {
                 let url = proxy.url(target.tls, target.path);
-                results.push(&load.run(&url, proxy.process(), SECONDS, &peers.folder)?)?;
+                results.push(&load.run(&url, proxy.process(), SECONDS, &testbed.dir)?)?;
             }
         }
-        tell(table, name, &peers.proxies, &results, *goal);
+        report(table, name, &testbed.proxies, &results, *goal);
     }
     Ok(())
 }
@@ -103,7 +103,7 @@ impl Results {
 }
 
 /// Ours is the last proxy.
-fn tell(table: &mut Table, name: &str, proxies: &[Proxy], results: &[Results], goal: Option<f64>) {
+fn report(table: &mut Table, name: &str, proxies: &[Proxy], results: &[Results], goal: Option<f64>) {
     let Some((ours, others)) = results.split_last() else { return };
     for (proxy, theirs) in proxies.iter().zip(others) {
         let goal = goal.filter(|_| proxy.name == "nginx");

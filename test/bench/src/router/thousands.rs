@@ -1,4 +1,4 @@
-//! One route and certificate beside ten thousand: speed, memory, and how soon a changed route is served.
+//! Compares one route and certificate with ten thousand: speed, memory, and how soon a changed route is served.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 
 use super::load::{Load, Run};
 use super::memory::resident_kb;
-use super::peers::{Proxy, write_routes};
-use super::{Peers, Results, SECONDS};
+use super::testbed::{Proxy, write_routes};
+use super::{Results, SECONDS, Testbed};
 use crate::table::{Series, Table};
 
 /// Routes of each router, each with a certificate of its own.
 const ROUTES: [usize; 2] = [1, 10_000];
-/// A router with many routes is to be as fast as one with one, but for so much.
+/// The minimum rate with many routes, relative to the rate with one.
 const GOAL: f64 = 0.95;
 const LOADS: [(&str, Load, bool); 2] =
     [("HTTP", Load::KeepAlive, false), ("new TLS connections", Load::NewConnections, true)];
@@ -31,47 +31,47 @@ struct Site {
 }
 
 impl Site {
-    fn start(peers: &Peers, count: usize) -> anyhow::Result<Self> {
+    fn start(testbed: &Testbed, count: usize) -> anyhow::Result<Self> {
         // The load asks for `localhost`, the last of all.
         let names = (1..count).map(|number| format!("{number}.example.com")).chain(["localhost".to_owned()]);
         let routes = names.map(|name| {
-            let made = rcgen::generate_simple_self_signed([name.clone()])?;
-            let certificate = json!({"cert": made.cert.pem(), "key": made.signing_key.serialize_pem()});
+            let generated = rcgen::generate_simple_self_signed([name.clone()])?;
+            let certificate = json!({"cert": generated.cert.pem(), "key": generated.signing_key.serialize_pem()});
             anyhow::Ok(json!({"domain": name, "service": "files", "certificate": certificate}))
         });
         let routes = routes.collect::<anyhow::Result<Vec<_>>>()?;
-        let file = peers.folder.join(format!("{count}.json"));
-        write(&file, &routes, peers.backend)?;
-        let proxy = Proxy::ours(&peers.folder, &file)?;
+        let file = testbed.dir.join(format!("{count}.json"));
+        write(&file, &routes, testbed.backend)?;
+        let proxy = Proxy::ours(&testbed.dir, &file)?;
         let this = Self { proxy, file, routes };
         wait_until(START_TIMEOUT, "the routes are served", || this.status().map_err(|err| err.to_string()))?;
         Ok(this)
     }
 
-    /// The head of an answer for the route of the load.
+    /// Requests the route under load. Fails unless the status is 200.
     fn status(&self) -> anyhow::Result<String> {
         let mut client = TcpStream::connect(("127.0.0.1", self.proxy.port()))?;
         client.write_all(b"GET /100 HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        client.read_to_string(&mut answer)?;
-        ensure!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-        Ok(answer)
+        let mut response = String::new();
+        client.read_to_string(&mut response)?;
+        ensure!(response.starts_with("HTTP/1.1 200 "), "{response}");
+        Ok(response)
     }
 
-    /// Milliseconds until the route of the load answers otherwise, from the moment that the file is written.
-    fn changed(&mut self, peers: &Peers) -> anyhow::Result<Series> {
+    /// Measures the milliseconds from writing the route file until the change is served.
+    fn changed(&mut self, testbed: &Testbed) -> anyhow::Result<Series> {
         let mut times = Series::default();
         for round in 0..CHANGES {
             let is_there = round % 2 == 1;
             let last = self.routes.last_mut().context("there are routes")?;
             last["service"] = json!(if is_there { "files" } else { "nobody" });
-            write(&self.file, &self.routes, peers.backend)?;
-            let begin = Instant::now();
+            write(&self.file, &self.routes, testbed.backend)?;
+            let started_at = Instant::now();
             while self.status().is_ok() != is_there {
-                ensure!(begin.elapsed() < START_TIMEOUT, "change {round} is not served");
+                ensure!(started_at.elapsed() < START_TIMEOUT, "change {round} is not served");
                 std::thread::sleep(Duration::from_millis(1));
             }
-            times.push_ms(begin.elapsed());
+            times.push_ms(started_at.elapsed());
         }
         Ok(times)
     }
@@ -82,15 +82,15 @@ fn write(file: &Path, routes: &[Value], backend: u16) -> anyhow::Result<()> {
     write_routes(file, &json!({"routes": routes, "services": services}))
 }
 
-pub(crate) fn measure(peers: &Peers, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
-    let mut sites = ROUTES.iter().map(|count| Site::start(peers, *count)).collect::<anyhow::Result<Vec<_>>>()?;
+pub(crate) fn measure(testbed: &Testbed, rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    let mut sites = ROUTES.iter().map(|count| Site::start(testbed, *count)).collect::<anyhow::Result<Vec<_>>>()?;
     let [one, many] = sites.as_mut_slice() else { return Ok(()) };
     let (small, large) = (resident_kb(&one.proxy)?, resident_kb(&many.proxy)?);
     for (name, load, tls) in LOADS {
         let mut results = [Results::default(), Results::default()];
         for _ in 0..rounds.min(5) {
             for (site, results) in [&*one, &*many].into_iter().zip(&mut results) {
-                let run: Run = load.run(&site.proxy.local_url(tls), site.proxy.process(), SECONDS, &peers.folder)?;
+                let run: Run = load.run(&site.proxy.local_url(tls), site.proxy.process(), SECONDS, &testbed.dir)?;
                 results.push(&run)?;
             }
         }
@@ -107,7 +107,7 @@ pub(crate) fn measure(peers: &Peers, rounds: usize, table: &mut Table) -> anyhow
         &format!("{:.1}, {each:.2} KB each", large / 1024.0),
         &format!("one route {:.1}", small / 1024.0),
     );
-    let (few, many) = (one.changed(peers)?, many.changed(peers)?);
+    let (few, many) = (one.changed(testbed)?, many.changed(testbed)?);
     table.note(
         "a change among 10,000 routes and certificates of a file is served, median / worst (ms)",
         &format!("{:.1} / {:.1}", many.median(), many.quantile(1.0)),

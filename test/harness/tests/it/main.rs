@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use flynn_harness::{Cluster, ClusterOptions, Daemon, Effect, HostState, Ready, Tampering, wait_until};
+use flynn_harness::{Cluster, ClusterOptions, Daemon, Effect, HostState, Ready, SyscallFault, wait_until};
 
 const PORT: u16 = 8080;
 
-/// A daemon that answers HTTP, in the fashion of a real one: it keeps a file on its disk.
+/// A daemon that serves HTTP and, like a real one, keeps a file on its disk.
 fn web_server() -> Daemon {
     let script = "echo started >> {dir}/state/starts; echo {id} > {dir}/state/id; \
                   exec busybox httpd -f -p {ip}:8080 -h {dir}/state";
     Daemon {
         command: ["/bin/sh", "-c", script].map(str::to_owned).into(),
         ready: Ready::Http { port: PORT, path: "/id".to_owned() },
-        patience: Duration::from_secs(20),
+        ready_timeout: Duration::from_secs(20),
         ..Daemon::default()
     }
 }
@@ -22,33 +22,33 @@ fn options(hosts: usize) -> ClusterOptions {
     ClusterOptions { hosts, daemon: web_server(), ..ClusterOptions::default() }
 }
 
-/// Whether one host gets an answer of another's web server.
-fn hears(cluster: &Cluster, from: usize, to: usize) -> bool {
-    let (url, limit) =
-        (format!("http://{}:{PORT}/id", cluster.host(to).ip()), flynn_test_support::timeout::factor().to_string());
+/// Whether one host reaches another's web server.
+fn can_reach(cluster: &Cluster, from: usize, to: usize) -> bool {
+    let url = format!("http://{}:{PORT}/id", cluster.host(to).ip());
+    let limit = flynn_test_support::timeout::factor().to_string();
     cluster.host(from).exec(["curl", "-sf", "--max-time", &limit, &url]).unwrap().status.success()
 }
 
 #[test]
-fn hosts_hear_each_other_unless_they_are_cut_off() {
+fn hosts_reach_each_other_unless_they_are_partitioned() {
     let cluster = Cluster::up(options(3)).unwrap();
-    let heard = |expected: [bool; 4], what: &str| {
+    let assert_reachable = |expected: [bool; 4], what: &str| {
         let pairs = [(0, 1), (1, 0), (1, 2), (2, 0)];
-        assert_eq!(pairs.map(|(from, to)| hears(&cluster, from, to)), expected, "{what}");
+        assert_eq!(pairs.map(|(from, to)| can_reach(&cluster, from, to)), expected, "{what}");
     };
-    heard([true, true, true, true], "at first");
+    assert_reachable([true, true, true, true], "at first");
     cluster.host(2).cut().unwrap();
-    heard([true, true, false, false], "host 2 is cut off");
+    assert_reachable([true, true, false, false], "host 2 is cut off");
     assert_eq!(cluster.host(2).probe(PORT, "/id").unwrap(), 200, "the test still reaches it");
     cluster.host(2).heal().unwrap();
     cluster.partition(&[&[0], &[1, 2]]).unwrap();
-    heard([false, false, true, false], "host 0 alone");
+    assert_reachable([false, false, true, false], "host 0 alone");
     cluster.heal().unwrap();
     cluster.cut_one_way(0, 1).unwrap();
-    // Without the answers of the other side no connection comes about.
-    heard([false, false, true, true], "one way");
+    // A TCP connection needs both directions.
+    assert_reachable([false, false, true, true], "one way");
     cluster.heal().unwrap();
-    heard([true, true, true, true], "at last");
+    assert_reachable([true, true, true, true], "at last");
     cluster.down().unwrap();
 }
 
@@ -67,24 +67,28 @@ fn a_loss_of_power_keeps_what_was_synced() {
 }
 
 #[test]
-fn system_calls_of_a_daemon_fail_and_kill_when_told() {
+fn injected_faults_fail_system_calls_or_kill_the_daemon() {
     let cluster = Cluster::up(options(1)).unwrap();
     let host = cluster.host(0);
-    let tampering =
-        |calls: [&str; 2], effect| Tampering { calls: calls.map(str::to_owned).into(), file: None, effect, nth: None };
-    let tampered = host.tamper(&tampering(["open", "openat"], Effect::Fail("EACCES"))).unwrap();
+    let fault = |calls: [&str; 2], effect| SyscallFault {
+        calls: calls.map(str::to_owned).into(),
+        file: None,
+        effect,
+        nth: None,
+    };
+    let tracer = host.inject_fault(&fault(["open", "openat"], Effect::Fail("EACCES"))).unwrap();
     assert_eq!(host.probe(PORT, "/id").unwrap(), 404);
-    assert!(tampered.calls().iter().any(|call| call.injected), "{:?}", tampered.calls());
-    drop(tampered);
+    assert!(tracer.calls().iter().any(|call| call.injected), "{:?}", tracer.calls());
+    drop(tracer);
     assert_eq!(host.probe(PORT, "/id").unwrap(), 200);
     host.stop_daemon().unwrap();
-    let tampered = host.launch_daemon_tampered(&tampering(["bind", "listen"], Effect::Kill)).unwrap();
+    let tracer = host.launch_daemon_with_fault(&fault(["bind", "listen"], Effect::Kill)).unwrap();
     wait_until(Duration::from_secs(10), "the daemon is killed", || match host.state() {
-        HostState::DaemonEnded(how) if how.contains("SIGKILL") => Ok(()),
+        HostState::DaemonExited(how) if how.contains("SIGKILL") => Ok(()),
         other => Err(other),
     })
     .unwrap();
-    drop(tampered);
+    drop(tracer);
     host.start_daemon().unwrap();
     cluster.down().unwrap();
 }
@@ -112,12 +116,12 @@ fn a_power_cut_takes_everything_but_the_disk() {
     assert!(!inventory.mounts.contains("/run/volatile"));
     assert!(inventory.processes.is_empty(), "{inventory:?}");
     assert_eq!(std::fs::read_to_string(host.dir().join("state/starts")).unwrap(), "started\nstarted\n");
-    assert!(hears(&cluster, 0, 1) && hears(&cluster, 1, 0));
+    assert!(can_reach(&cluster, 0, 1) && can_reach(&cluster, 1, 0));
     cluster.down().unwrap();
 }
 
 #[test]
-fn a_daemon_dies_freezes_and_returns_while_the_rest_of_the_host_goes_on() {
+fn killing_or_freezing_the_daemon_leaves_the_host_running() {
     let cluster = Cluster::up(options(1)).unwrap();
     let host = cluster.host(0);
     let before = host.inventory().unwrap();
@@ -128,18 +132,18 @@ fn a_daemon_dies_freezes_and_returns_while_the_rest_of_the_host_goes_on() {
     assert_eq!(host.probe(PORT, "/id").unwrap(), 200);
     host.kill_daemon().unwrap();
     wait_until(Duration::from_secs(5), "the end is noted", || match host.state() {
-        HostState::DaemonEnded(how) if how.contains("SIGKILL") => Ok(()),
+        HostState::DaemonExited(how) if how.contains("SIGKILL") => Ok(()),
         other => Err(other),
     })
     .unwrap();
     host.start_daemon().unwrap();
-    let more = host.inventory().unwrap().beyond(&before);
+    let more = host.inventory().unwrap().added_since(&before);
     assert!(more.len() == 1 && more[0].ends_with("sleep 1000"), "{more:?}");
     cluster.down().unwrap();
 }
 
 #[test]
-fn a_daemon_that_does_not_start_is_told_with_its_output() {
+fn a_failed_daemon_start_reports_the_output() {
     let mut options = options(1);
     options.daemon.command = ["/bin/sh", "-c", "echo no such luck; exit 3"].map(str::to_owned).into();
     let err = format!("{:#}", Cluster::up(options).unwrap_err());
@@ -156,7 +160,7 @@ fn addresses_change_and_urls_stay() {
     cluster.start_in_order(&[0, 1]).unwrap();
     assert_eq!(cluster.host(0).ip(), new[0]);
     assert_eq!(cluster.host(0).url(PORT).unwrap(), url);
-    assert!(hears(&cluster, 1, 0));
+    assert!(can_reach(&cluster, 1, 0));
     cluster.down().unwrap();
 }
 
@@ -184,24 +188,24 @@ fn a_wall_clock_moves_for_the_daemon_alone() {
     options.daemon.command = ["/bin/sh", "-c", script].map(str::to_owned).into();
     let cluster = Cluster::up(options).unwrap();
     let host = cluster.host(0);
-    // The answer of a program that the daemon runs, `date`.
+    // Returns the output of `date`, run by the daemon.
     let now = || -> u64 {
         let output = std::process::Command::new("curl")
             .args(["-sf", &format!("{}/cgi-bin/now", host.url(PORT).unwrap())])
             .output();
         String::from_utf8(output.unwrap().stdout).unwrap().trim().parse().unwrap()
     };
-    let truth = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
-    assert!(now().abs_diff(truth()) < 30);
+    let real_time = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
+    assert!(now().abs_diff(real_time()) < 30);
     host.shift_clock(86_400).unwrap();
-    assert!(now().abs_diff(truth() + 86_400) < 30, "a day ahead");
+    assert!(now().abs_diff(real_time() + 86_400) < 30, "a day ahead");
     host.shift_clock(-3600).unwrap();
-    assert!(now().abs_diff(truth() - 3600) < 30, "an hour behind");
+    assert!(now().abs_diff(real_time() - 3600) < 30, "an hour behind");
     cluster.down().unwrap();
 }
 
 #[test]
-fn what_is_left_is_named() {
+fn leaked_resources_are_reported() {
     let cluster = Cluster::up(options(1)).unwrap();
     let dir = cluster.dir();
     let point = dir.join("left");
@@ -218,9 +222,9 @@ fn what_is_left_is_named() {
 
 #[test]
 fn nothing_outlives_a_killed_test() {
-    // The owner is another process, which is killed: this test, run again with a folder to put the cluster in.
-    const FOLDER: &str = "FLYNN_HARNESS_TEST_OWNER";
-    if let Some(dir) = std::env::var_os(FOLDER) {
+    // The owner is another process, which is killed: this test, run again with a directory to put the cluster in.
+    const DIR: &str = "FLYNN_HARNESS_TEST_OWNER";
+    if let Some(dir) = std::env::var_os(DIR) {
         let cluster = Cluster::up(ClusterOptions { dir: Some(dir.into()), ..options(2) }).unwrap();
         std::fs::write(cluster.dir().join("is-up"), "").unwrap();
         loop {
@@ -231,7 +235,7 @@ fn nothing_outlives_a_killed_test() {
     let dir = parent.path().join("cluster");
     let mut owner = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "nothing_outlives_a_killed_test", "--nocapture"])
-        .env(FOLDER, &dir)
+        .env(DIR, &dir)
         .stdout(std::process::Stdio::null())
         .spawn()
         .unwrap();

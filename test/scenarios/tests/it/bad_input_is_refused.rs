@@ -1,34 +1,36 @@
-//! What no client should send, sent to every port: each time an answer that says so, and a daemon that goes on.
+//! Invalid input on every port gets an error response, and the daemon keeps running.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use flynn_harness::{Cluster, ClusterOptions, repeats};
-use flynn_scenarios::{Node, cluster, counting, numbered, seeded, shell};
+use flynn_scenarios::{Node, check_numbered, cluster, counting_job, seeded_rng, shell};
 use flynn_types::host::JobStatus;
 use rand::{Rng as _, RngCore as _};
 
-/// For what deserves no answer.
-const NO_ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
-/// Longest that a server may take for an answer, or to close a connection.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long to wait where no response is expected.
+const NO_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a server may take to respond or to close a connection.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Sends bytes, and gives what comes back until the server closes the connection, or for this long.
-fn send(node: Node<'_>, port: u16, bytes: &[u8], patience: Duration) -> Vec<u8> {
+/// Sends bytes and returns what arrives until the connection closes or `timeout` passes.
+fn send(node: Node<'_>, port: u16, bytes: &[u8], timeout: Duration) -> Vec<u8> {
     let mut stream = connect(node, port, bytes);
-    let end = Instant::now() + patience;
-    let mut answer = Vec::new();
-    while Instant::now() < end && read_more(&mut stream, &mut answer, patience) {}
-    answer
+    let end = Instant::now() + timeout;
+    let mut response = Vec::new();
+    while Instant::now() < end && read_more(&mut stream, &mut response, timeout) {}
+    response
 }
 
-/// The head of the answer, from a server that keeps the connection.
-fn head_of_answer(node: Node<'_>, port: u16, bytes: &[u8]) -> String {
+/// Returns the response headers, without waiting for the connection to close.
+fn response_headers(node: Node<'_>, port: u16, bytes: &[u8]) -> String {
     let mut stream = connect(node, port, bytes);
-    let mut answer = Vec::new();
-    while !answer.windows(4).any(|end| end == b"\r\n\r\n") && read_more(&mut stream, &mut answer, ANSWER_TIMEOUT) {}
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::new();
+    while !response.windows(4).any(|end| end == b"\r\n\r\n") && read_more(&mut stream, &mut response, RESPONSE_TIMEOUT)
+    {
+    }
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 fn connect(node: Node<'_>, port: u16, bytes: &[u8]) -> TcpStream {
@@ -38,28 +40,28 @@ fn connect(node: Node<'_>, port: u16, bytes: &[u8]) -> TcpStream {
     stream
 }
 
-/// Reads once; false when nothing came, for that long or for ever.
-fn read_more(stream: &mut TcpStream, answer: &mut Vec<u8>, patience: Duration) -> bool {
+/// Reads once. Returns false on timeout or end of stream.
+fn read_more(stream: &mut TcpStream, response: &mut Vec<u8>, timeout: Duration) -> bool {
     let mut buffer = [0; 4096];
-    stream.set_read_timeout(Some(patience)).unwrap();
+    stream.set_read_timeout(Some(timeout)).unwrap();
     let count = stream.read(&mut buffer).unwrap_or(0);
-    answer.extend_from_slice(&buffer[..count]);
+    response.extend_from_slice(&buffer[..count]);
     count > 0
 }
 
-/// The status and body of the answer to a request.
+/// The status and body of the response to a request.
 fn request(node: Node<'_>, port: u16, method: &str, path: &str, kind: &str, body: &[u8]) -> (u16, String) {
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: host\r\nConnection: close\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
-    let answer = send(node, port, &[head.as_bytes(), body].concat(), ANSWER_TIMEOUT);
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let status = answer.get(9..12).and_then(|status| status.parse().ok()).unwrap_or_default();
-    (status, answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned()).unwrap_or_default())
+    let response = send(node, port, &[head.as_bytes(), body].concat(), RESPONSE_TIMEOUT);
+    let response = String::from_utf8_lossy(&response).into_owned();
+    let status = response.get(9..12).and_then(|status| status.parse().ok()).unwrap_or_default();
+    (status, response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned()).unwrap_or_default())
 }
 
-fn three_things_still_work(node: Node<'_>, pid: u32, what: &str) {
+fn assert_daemon_healthy(node: Node<'_>, pid: u32, what: &str) {
     assert_eq!(node.status().unwrap().pid, pid, "{what}");
     assert_eq!(node.host.probe(1111, "/ping").unwrap(), 200, "{what}");
 }
@@ -69,14 +71,14 @@ fn with_daemon(work: impl FnOnce(Node<'_>, u32, &Cluster)) {
     let node = Node::of(cluster.host(0));
     let pid = node.status().unwrap().pid;
     work(node, pid, &cluster);
-    three_things_still_work(node, pid, "at last");
-    let (ended, output) = node.run_to_end(&counting(node.host, 10, "", 0)).unwrap();
-    assert_eq!((ended.status, numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
+    assert_daemon_healthy(node, pid, "at last");
+    let (exited, output) = node.run_to_end(&counting_job(node.host, 10, "", 0)).unwrap();
+    assert_eq!((exited.status, check_numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
     cluster.down().unwrap();
 }
 
 #[test]
-fn requests_that_make_no_sense_get_an_error_that_says_so() {
+fn invalid_requests_get_a_descriptive_error() {
     with_daemon(|node, pid, _| {
         let json = "application/json";
         let deep = "[".repeat(200_000);
@@ -120,44 +122,47 @@ fn requests_that_make_no_sense_get_an_error_that_says_so() {
         ];
         for (port, method, path, kind, body) in cases {
             let what = format!("{method} {path} {}", body.chars().take(40).collect::<String>());
-            let (status, answer) = request(node, *port, method, path, kind, body.as_bytes());
-            // The server may close the connection while this side still sends, and its answer is lost on the way.
+            let (status, response) = request(node, *port, method, path, kind, body.as_bytes());
+            // The server may close the connection while we are still sending, which loses its response.
             if status == 0 && body.len() > 1 << 20 {
-                three_things_still_work(node, pid, &what);
+                assert_daemon_healthy(node, pid, &what);
                 continue;
             }
             // `/nonexistent` is a mistake that the server only finds when it tries.
             let expected = if path.ends_with("/update") { 400..=500 } else { 400..=499 };
-            assert!(expected.contains(&status), "{what}: {status} {answer:?}");
-            assert!(!answer.is_empty() && !answer.contains("Something went wrong"), "{what}: {status} {answer:?}");
-            three_things_still_work(node, pid, &what);
+            assert!(expected.contains(&status), "{what}: {status} {response:?}");
+            assert!(
+                !response.is_empty() && !response.contains("Something went wrong"),
+                "{what}: {status} {response:?}"
+            );
+            assert_daemon_healthy(node, pid, &what);
         }
         assert!(flynn_scenarios::block_on(node.api().jobs(false)).unwrap().is_empty(), "no job came of it");
     });
 }
 
-/// Random bytes to every open port, half-finished requests, and frames that are none after attaching.
+/// Sends random bytes to every open port, incomplete requests, and invalid attach frames.
 #[test]
-fn garbage_on_any_port_harms_nobody() {
-    let mut random = seeded("bad_input");
+fn the_daemon_survives_garbage_on_any_port() {
+    let mut random = seeded_rng("bad_input");
     with_daemon(|node, pid, _| {
         let gateway = node.status().unwrap().network.unwrap().subnet;
         let gateway: std::net::IpAddr = gateway.split('/').next().unwrap().parse().unwrap();
-        let job = counting(node.host, 1_000_000, "0.1", 0);
+        let job = counting_job(node.host, 1_000_000, "0.1", 0);
         node.run(&job).unwrap();
         for round in 0..repeats() {
             let mut bytes = vec![0; random.random_range(1..4000)];
             random.fill_bytes(&mut bytes);
             for port in [1111, 1113, 5002] {
-                send(node, port, &bytes, NO_ANSWER_TIMEOUT);
-                send(node, port, b"GET /host/status HTTP/1.1\r\nX: ", NO_ANSWER_TIMEOUT);
+                send(node, port, &bytes, NO_RESPONSE_TIMEOUT);
+                send(node, port, b"GET /host/status HTTP/1.1\r\nX: ", NO_RESPONSE_TIMEOUT);
             }
             node.host
                 .in_network(|| {
                     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
                     for port in [53, 5002] {
                         for length in [0, 1, 11, 12, 13, 100, bytes.len().min(1400)] {
-                            // Refused when nobody listens, which is fine.
+                            // This fails if the port is closed, which is fine.
                             let _ = socket.send_to(&bytes[..length.min(bytes.len())], (gateway, port));
                         }
                     }
@@ -169,19 +174,19 @@ fn garbage_on_any_port_harms_nobody() {
             let head = "POST /attach HTTP/1.1\r\nHost: host\r\nConnection: upgrade\r\nUpgrade: flynn-attach/0\r\n\
                         Content-Type: application/json\r\nContent-Length: ";
             let request = format!("{head}{}\r\n\r\n{body}", body.len());
-            let answer = head_of_answer(node, 1113, &[request.as_bytes(), &bytes].concat());
+            let response = response_headers(node, 1113, &[request.as_bytes(), &bytes].concat());
             assert!(
-                answer.starts_with("HTTP/1.1 101 ") || answer.starts_with("HTTP/1.1 4"),
-                "round {round}: {answer:?}"
+                response.starts_with("HTTP/1.1 101 ") || response.starts_with("HTTP/1.1 4"),
+                "round {round}: {response:?}"
             );
-            three_things_still_work(node, pid, &format!("round {round}"));
+            assert_daemon_healthy(node, pid, &format!("round {round}"));
             let names = ["busybox", "nslookup", "discoverd.discoverd", &gateway.to_string()];
-            let answer = node.host.output(names).unwrap();
-            assert!(answer.contains(&node.host.ip().to_string()), "DNS goes on: {answer}");
+            let response = node.host.output(names).unwrap();
+            assert!(response.contains(&node.host.ip().to_string()), "DNS goes on: {response}");
             let now = node.job(&job.id).unwrap();
             assert_eq!(now.status, JobStatus::Running, "{:?}", now.error);
         }
         node.stop(&job.id).unwrap();
-        numbered(&node.output(&job.id).unwrap().stdout).unwrap();
+        check_numbered(&node.output(&job.id).unwrap().stdout).unwrap();
     });
 }

@@ -8,23 +8,25 @@ use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, Daemon, repeats, wait_until};
 use flynn_host_client::Client;
-use flynn_scenarios::{Audit, Node, SETTLE_TIMEOUT, block_on, cluster, counting, numbered, with_service};
+use flynn_scenarios::{
+    EventRecorder, Node, SETTLE_TIMEOUT, block_on, check_numbered, cluster, counting_job, with_service,
+};
 use flynn_types::host::{Command, JobStatus};
 
-/// Requests of one client until it is told to stop: how many were answered with 200, and everything else that happened.
+/// Sends requests until `stop` is set, counting successes and recording failures.
 #[derive(Default)]
 struct Load {
     stop: AtomicBool,
-    answered: AtomicUsize,
+    succeeded: AtomicUsize,
     failures: std::sync::Mutex<Vec<String>>,
 }
 
 const REQUEST: &[u8] = b"GET /host/jobs HTTP/1.1\r\nHost: host\r\n";
 
 impl Load {
-    fn note(&self, answer: Result<(), String>) {
-        match answer {
-            Ok(()) => drop(self.answered.fetch_add(1, Ordering::Relaxed)),
+    fn record(&self, response: Result<(), String>) {
+        match response {
+            Ok(()) => drop(self.succeeded.fetch_add(1, Ordering::Relaxed)),
             Err(reason) => self.failures.lock().unwrap().push(reason),
         }
     }
@@ -32,21 +34,23 @@ impl Load {
     /// A new connection for each request.
     fn connect_each_time(&self, address: SocketAddr) {
         while !self.stop.load(Ordering::Relaxed) {
-            self.note(connect(address).and_then(|mut stream| ask(&mut stream, "Connection: close\r\n\r\n").map(drop)));
+            self.record(
+                connect(address)
+                    .and_then(|mut stream| send_request(&mut stream, "Connection: close\r\n\r\n").map(drop)),
+            );
         }
     }
 
-    /// One connection for as long as the server keeps it. A connection that was idle may turn out to be closed: then
-    /// nothing was answered, and the request goes out once more.
+    /// Reuses one connection while the server keeps it open. If a reused connection fails, retries once on a new one.
     fn keep_alive(&self, address: SocketAddr) {
-        let mut kept: Option<TcpStream> = None;
+        let mut idle: Option<TcpStream> = None;
         while !self.stop.load(Ordering::Relaxed) {
-            let reused = kept.take().and_then(|mut stream| Some((ask(&mut stream, "\r\n").ok()?, stream)));
-            let answer = match reused {
+            let reused = idle.take().and_then(|mut stream| Some((send_request(&mut stream, "\r\n").ok()?, stream)));
+            let response = match reused {
                 Some((keep, stream)) => Ok((keep, stream)),
-                None => connect(address).and_then(|mut stream| Ok((ask(&mut stream, "\r\n")?, stream))),
+                None => connect(address).and_then(|mut stream| Ok((send_request(&mut stream, "\r\n")?, stream))),
             };
-            self.note(answer.map(|(keep, stream)| kept = keep.then_some(stream)));
+            self.record(response.map(|(keep, stream)| idle = keep.then_some(stream)));
         }
     }
 }
@@ -57,8 +61,8 @@ fn connect(address: SocketAddr) -> Result<TcpStream, String> {
     Ok(stream)
 }
 
-/// Whether the server keeps the connection.
-fn ask(stream: &mut TcpStream, rest: &str) -> Result<bool, String> {
+/// Sends one request. Returns whether the server keeps the connection open.
+fn send_request(stream: &mut TcpStream, rest: &str) -> Result<bool, String> {
     let request = [REQUEST, rest.as_bytes()].concat();
     stream.write_all(&request).map_err(|err| format!("send: {err}"))?;
     let mut text = Vec::new();
@@ -86,7 +90,7 @@ fn ask(stream: &mut TcpStream, rest: &str) -> Result<bool, String> {
 }
 
 /// The daemon's own program and arguments.
-fn itself(node: Node<'_>) -> Command {
+fn current_command(node: Node<'_>) -> Command {
     let status = node.status().unwrap();
     let program = node.host.output(["readlink", &format!("/proc/{}/exe", status.pid)]).unwrap();
     let flags = status.flags.unwrap_or_default();
@@ -94,27 +98,28 @@ fn itself(node: Node<'_>) -> Command {
     Command { path: program.trim().to_owned(), args, ..Command::default() }
 }
 
-/// No request is refused, cut or answered with an error; jobs, services and output go on.
+/// No request fails; jobs, services and output are not interrupted.
 #[test]
-fn no_request_notices_that_the_daemon_is_another() {
+fn replacing_the_daemon_fails_no_request() {
     let cluster = cluster(ClusterOptions::default()).unwrap();
     let node = Node::of(cluster.host(0));
     let before = node.baseline().unwrap();
-    let mut job = with_service(counting(node.host, 1_000_000, "0.02", 0), "scenario-replaced", 8080);
+    let mut job = with_service(counting_job(node.host, 1_000_000, "0.02", 0), "scenario-replaced", 8080);
     job.config.args[2].insert_str(0, "mkdir /www; httpd -p 8080 -h /www; ");
     let running = node.run(&job).unwrap();
     block_on(node.discoverd().wait_for_instances("scenario-replaced", 1, SETTLE_TIMEOUT)).unwrap();
-    let audit = Audit::of("scenario-replaced", [node]);
-    let (load, address) = (Load::default(), node.host.address(1113).unwrap());
-    let command = itself(node);
+    let recorder = EventRecorder::of("scenario-replaced", [node]);
+    let load = Load::default();
+    let address = node.host.address(1113).unwrap();
+    let command = current_command(node);
     thread::scope(|scope| {
         let clients = [scope.spawn(|| load.connect_each_time(address)), scope.spawn(|| load.keep_alive(address))];
         let replaced = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             for round in 0..repeats() {
                 let old = node.status().unwrap();
-                let answer = block_on(node.api().update(&command)).unwrap();
+                let response = block_on(node.api().update(&command)).unwrap();
                 wait_until(SETTLE_TIMEOUT, "the new daemon answers", || match node.status() {
-                    Ok(status) if status.pid == answer.pid => Ok(()),
+                    Ok(status) if status.pid == response.pid => Ok(()),
                     other => Err(format!("{other:?}")),
                 })
                 .unwrap();
@@ -142,29 +147,29 @@ fn no_request_notices_that_the_daemon_is_another() {
         replaced.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     });
     let failures = load.failures.into_inner().unwrap();
-    let answered = load.answered.into_inner();
+    let succeeded = load.succeeded.into_inner();
     assert!(
         failures.is_empty(),
-        "{} failures beside {answered} answers: {:#?}",
+        "{} failures beside {succeeded} answers: {:#?}",
         failures.len(),
         &failures[..failures.len().min(5)]
     );
-    assert!(answered > 10 * repeats(), "{answered} answers are no load");
-    assert_eq!(audit.downs(), Vec::<String>::new());
+    assert!(succeeded > 10 * repeats(), "{succeeded} answers are no load");
+    assert_eq!(recorder.downs(), Vec::<String>::new());
     node.stop(&running.job.id).unwrap();
-    numbered(&node.output(&running.job.id).unwrap().stdout).unwrap();
-    node.wait_no_leaks(&before).unwrap();
+    check_numbered(&node.output(&running.job.id).unwrap().stdout).unwrap();
+    node.wait_until_no_leaks(&before).unwrap();
     cluster.down().unwrap();
 }
 
-/// A program that is no daemon does not replace one: the client is told, and the old daemon works as before.
+/// An update to a program that is not a daemon returns an error, and the old daemon keeps working.
 #[test]
 fn a_bad_replacement_leaves_the_old_daemon_working() {
     let cluster = cluster(ClusterOptions::default()).unwrap();
     let node = Node::of(cluster.host(0));
     let before = node.baseline().unwrap();
     let old = node.status().unwrap();
-    let running = node.run(&counting(node.host, 1_000_000, "0.02", 0)).unwrap();
+    let running = node.run(&counting_job(node.host, 1_000_000, "0.02", 0)).unwrap();
     for round in 0..repeats().div_ceil(2) {
         for (path, args) in
             [("/bin/true", &[][..]), ("/bin/sh", &["-c", "head -c1 <&4 >/dev/null; exit 1"]), ("/nonexistent", &[])]
@@ -173,7 +178,7 @@ fn a_bad_replacement_leaves_the_old_daemon_working() {
             let command = Command { path: path.to_owned(), args, ..Command::default() };
             let err = block_on(node.api().update(&command)).unwrap_err();
             assert!(err.status().is_some(), "{path} in round {round}: an answer, not {err}");
-            networked(node);
+            wait_for_network(node);
             let now = node.status().unwrap();
             assert_eq!(
                 (now.pid, &now.network, &now.tags),
@@ -182,17 +187,21 @@ fn a_bad_replacement_leaves_the_old_daemon_working() {
             );
             let job = node.job(&running.job.id).unwrap();
             assert_eq!((job.status, job.pid), (JobStatus::Running, running.pid), "{path} in round {round}");
-            let (ended, output) = node.run_to_end(&counting(node.host, 10, "", 0)).unwrap();
-            assert_eq!((ended.status, numbered(&output.stdout)), (JobStatus::Done, Ok(10)), "{path} in round {round}");
+            let (exited, output) = node.run_to_end(&counting_job(node.host, 10, "", 0)).unwrap();
+            assert_eq!(
+                (exited.status, check_numbered(&output.stdout)),
+                (JobStatus::Done, Ok(10)),
+                "{path} in round {round}"
+            );
         }
     }
     node.stop(&running.job.id).unwrap();
-    numbered(&node.output(&running.job.id).unwrap().stdout).unwrap();
-    node.wait_no_leaks(&before).unwrap();
+    check_numbered(&node.output(&running.job.id).unwrap().stdout).unwrap();
+    node.wait_until_no_leaks(&before).unwrap();
     cluster.down().unwrap();
 }
 
-/// Nobody but the operator sees the key of the host API, and a daemon that is replaced by its public flags asks for it still.
+/// The host API's key is not exposed, and a daemon that is replaced using its public flags still requires it.
 #[test]
 fn the_key_of_a_host_is_shown_nowhere_and_outlives_its_daemon() {
     const KEY: &str = "c2VjcmV0LW9mLWhvc3Q";
@@ -202,32 +211,33 @@ fn the_key_of_a_host_is_shown_nowhere_and_outlives_its_daemon() {
     let with_key = || Client::new(&node.host.url(1113).unwrap(), Some(KEY)).unwrap();
     assert_eq!(block_on(node.api().jobs(false)).unwrap_err().status(), Some(401));
 
-    let answer = block_on(with_key().update(&itself(node))).unwrap();
+    let response = block_on(with_key().update(&current_command(node))).unwrap();
     wait_until(SETTLE_TIMEOUT, "the new daemon answers", || match node.status() {
-        Ok(status) if status.pid == answer.pid => Ok(()),
+        Ok(status) if status.pid == response.pid => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .unwrap();
     assert_eq!(block_on(node.api().jobs(false)).unwrap_err().status(), Some(401));
     block_on(with_key().jobs(false)).unwrap();
 
-    let folder = tempfile::tempdir().unwrap();
-    let (report, log_dir) = (folder.path().join("report.tar.gz"), node.host.dir().join("log"));
+    let dir = tempfile::tempdir().unwrap();
+    let report = dir.path().join("report.tar.gz");
+    let log_dir = node.host.dir().join("log");
     let collect = ["flynn-host", "collect-debug-info", "--filename", report.to_str().unwrap(), "--log-dir"];
     let key = format!("FLYNN_HOST_AUTH_KEY={KEY}");
     node.host.output(["env", &key].into_iter().chain(collect).chain([log_dir.to_str().unwrap()])).unwrap();
-    let unpack = ["tar", "-xzf", report.to_str().unwrap(), "-C", folder.path().to_str().unwrap()];
+    let unpack = ["tar", "-xzf", report.to_str().unwrap(), "-C", dir.path().to_str().unwrap()];
     node.host.output(unpack).unwrap();
-    assert!(folder.path().join("host-host1.json").exists(), "the report has the host's status");
+    assert!(dir.path().join("host-host1.json").exists(), "the report has the host's status");
     let instances = node.host.output(["curl", "-sS", "http://127.0.0.1:1111/services/flynn-host/instances"]).unwrap();
     assert!(instances.contains("host1"), "{instances}");
-    std::fs::write(folder.path().join("instances.json"), instances).unwrap();
-    let found = node.host.exec(["grep", "-rl", KEY, folder.path().to_str().unwrap()]).unwrap();
+    std::fs::write(dir.path().join("instances.json"), instances).unwrap();
+    let found = node.host.exec(["grep", "-rl", KEY, dir.path().to_str().unwrap()]).unwrap();
     assert_eq!(String::from_utf8_lossy(&found.stdout), "", "files that tell the key");
     cluster.down().unwrap();
 }
 
-fn networked(node: Node<'_>) {
+fn wait_for_network(node: Node<'_>) {
     wait_until(SETTLE_TIMEOUT, "the daemon has its network again", || match node.status() {
         Ok(status) if status.network.is_some() => Ok(()),
         other => Err(format!("{other:?}")),

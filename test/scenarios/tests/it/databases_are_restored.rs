@@ -1,7 +1,7 @@
 //! Dumps of apps' databases, in both formats, over databases that have changed since.
 
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{Person, Platform, Printed, busybox_file};
+use flynn_scenarios::{CommandOutput, Platform, User, busybox_file};
 
 /// Part of it belongs to the server's owner (`uuid-ossp`), part to the app. Names are as odd as PostgreSQL allows.
 const TABLES: &str = r#"
@@ -24,7 +24,7 @@ const ALL: &str = r#"SELECT (SELECT count FROM seen), (SELECT string_agg("a ""b"
 (SELECT string_agg(n || text, ',' ORDER BY n) FROM "other one"."line
 break"), convert_from(lo_get(4242), 'UTF8'), obj_description('"Fish; DROP"'::regclass)"#;
 
-/// Afterwards the app goes on: rows change, others come, a large object gets longer.
+/// Changes made after the dump: to rows, tables and a large object.
 const CHANGES: &str = r#"
 DELETE FROM "other one"."line
 break";
@@ -34,37 +34,38 @@ CREATE TABLE IF NOT EXISTS stays (n int);
 "#;
 
 #[test]
-fn people_restore_the_databases_of_their_apps() {
+fn users_restore_the_databases_of_their_apps() {
     let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let person = Person::at(&platform).unwrap();
+    let user = User::at(&platform).unwrap();
     let image = busybox_file().display().to_string();
     for words in [
         &["create", "-r", "", "fish"][..],
         &["-a", "fish", "release", "add", &image],
         &["-a", "fish", "resource", "add", "postgres"],
     ] {
-        let done = person.flynn(words.iter().copied()).unwrap();
-        assert_eq!(done.status, 0, "{words:?}: {done:?}");
+        let output = user.flynn(words.iter().copied()).unwrap();
+        assert_eq!(output.status, 0, "{words:?}: {output:?}");
     }
-    dumps_are_restored_over_what_is_there(&person, "fish");
+    dumps_are_restored_over_what_is_there(&user, "fish");
 }
 
-fn dumps_are_restored_over_what_is_there(person: &Person<'_>, app: &str) {
-    let flynn = |words: &[&str], input: &[u8]| person.flynn_with([&["-a", app, "pg"], words].concat(), input).unwrap();
+fn dumps_are_restored_over_what_is_there(user: &User<'_>, app: &str) {
+    let flynn = |words: &[&str], input: &[u8]| user.flynn_with([&["-a", app, "pg"], words].concat(), input).unwrap();
     let sql = |text: &str| {
-        let done = flynn(&["psql", "--", "-qAtX", "-v", "ON_ERROR_STOP=1"], text.as_bytes());
-        assert_eq!(done.status, 0, "{text}: {done:?}");
-        done.text()
+        let output = flynn(&["psql", "--", "-qAtX", "-v", "ON_ERROR_STOP=1"], text.as_bytes());
+        assert_eq!(output.status, 0, "{text}: {output:?}");
+        output.text()
     };
-    let succeeds = |done: Printed| assert_eq!((done.status, done.text().as_str()), (0, ""), "{done:?}");
+    let succeeds = |output: CommandOutput| assert_eq!((output.status, output.text().as_str()), (0, ""), "{output:?}");
     sql(TABLES);
     let all = sql(ALL);
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).display().to_string();
     for file in ["a.sql", "a.dump"] {
         succeeds(flynn(&["dump", "-q", "-f", &path(file)], b""));
     }
-    let (dump, as_sql) = (flynn(&["dump", "-q"], b"").stdout, std::fs::read(path("a.sql")).unwrap());
+    let dump = flynn(&["dump", "-q"], b"").stdout;
+    let as_sql = std::fs::read(path("a.sql")).unwrap();
     assert!(dump.starts_with(b"PGDMP"), "scripts pass standard output to pg_restore");
     assert!(as_sql.starts_with(b"--\n-- PostgreSQL database dump\n"));
     let gzip = |bytes: &[u8]| {
@@ -88,7 +89,7 @@ fn dumps_are_restored_over_what_is_there(person: &Person<'_>, app: &str) {
         assert_eq!(sql("SELECT count(*) FROM stays"), "0\n");
     }
 
-    // Something stands in the way, or the dump has only begun to come: it is all or nothing.
+    // A restore is atomic, even with a conflicting object or a truncated dump.
     sql(CHANGES);
     let changed = sql(ALL);
     sql(r#"CREATE VIEW "in the way" AS SELECT * FROM "Fish; DROP""#);

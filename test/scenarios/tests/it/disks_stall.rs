@@ -1,40 +1,43 @@
-//! A disk neither works nor fails: it does not answer.
+//! A disk hangs instead of failing.
 
 use std::time::{Duration, Instant};
 
-use flynn_harness::{ClusterOptions, Effect, Host, Tampering, repeats, wait_until};
-use flynn_scenarios::{Node, SETTLE_TIMEOUT, cluster, formed, hold, raft_leader, writing};
+use flynn_harness::{ClusterOptions, Effect, Host, SyscallFault, repeats, wait_until};
+use flynn_scenarios::{
+    Node, SETTLE_TIMEOUT, check_holds_for, cluster, raft_leader, wait_until_formed, with_register_writers,
+};
 
-/// What every sync takes while the disk stalls.
+/// How long every sync takes while the disk stalls.
 const STALL_DURATION: Duration = Duration::from_secs(30);
-/// Longest until a leader whose disk stalls is replaced.
+/// Timeout until a leader whose disk stalls is replaced.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest that the majority may take to acknowledge the next write.
+/// How long the majority may take to acknowledge the next write.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn leads(leader: &str, host: Host<'_>) -> bool {
     leader.trim_start_matches("http://") == format!("{}:1111", host.ip())
 }
 
-/// The leader's disk stalls, or a follower's: the leader is replaced, the others go on, and nobody loses anything.
+/// The disk of the leader or a follower stalls. A stalled leader is replaced, the others continue, and no write is
+/// lost.
 #[test]
 #[expect(clippy::print_stderr, reason = "the outages are a result")]
-fn a_node_whose_disk_stalls_does_not_lead_and_stops_nobody() {
+fn a_node_whose_disk_stalls_neither_leads_nor_blocks_others() {
     let cluster = cluster(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    let stall = Tampering {
+    let stall = SyscallFault {
         calls: ["fsync", "fdatasync", "syncfs"].map(str::to_owned).into(),
         file: None,
         effect: Effect::Delay(STALL_DURATION),
         nth: None,
     };
-    let history = writing(&cluster, |history| {
+    let history = with_register_writers(&cluster, |history| {
         for round in 0..repeats().div_ceil(2) {
             let follower = round % 3 == 2;
             let leader = raft_leader(Node::of(cluster.host(0))).unwrap();
             let stalled = cluster.hosts().find(|host| leads(&leader, *host) != follower).unwrap();
             let others: Vec<_> = cluster.hosts().filter(|host| host.id() != stalled.id()).map(Node::of).collect();
-            let tampered = stalled.tamper(&stall).unwrap();
-            let begin = Instant::now();
+            let tracer = stalled.inject_fault(&stall).unwrap();
+            let started_at = Instant::now();
             let agreed = wait_until(ELECTION_TIMEOUT, "the others agree on a leader whose disk works", || {
                 let views: Vec<_> = others.iter().map(|node| raft_leader(*node)).collect();
                 match &views[..] {
@@ -43,7 +46,7 @@ fn a_node_whose_disk_stalls_does_not_lead_and_stops_nobody() {
                 }
             })
             .unwrap();
-            let replaced = begin.elapsed();
+            let replaced = started_at.elapsed();
             let since = Instant::now();
             let outage =
                 wait_until(PROGRESS_TIMEOUT, "a write is acknowledged", || history.first_after(since).ok_or("none"));
@@ -55,14 +58,14 @@ fn a_node_whose_disk_stalls_does_not_lead_and_stops_nobody() {
                 }
             })
             .unwrap();
-            hold(Duration::from_secs(3), "the leader stays", || match raft_leader(others[0]) {
+            check_holds_for(Duration::from_secs(3), "the leader stays", || match raft_leader(others[0]) {
                 Ok(leader) if leader == agreed => Ok(()),
                 other => Err(format!("{other:?} after {agreed}")),
             })
             .unwrap();
-            drop(tampered);
+            drop(tracer);
             let end = Instant::now();
-            formed(&cluster, 3, SETTLE_TIMEOUT).unwrap();
+            wait_until_formed(&cluster, 3, SETTLE_TIMEOUT).unwrap();
             eprintln!(
                 "round {round}: {} ({}) stalls, leader {agreed} after {replaced:.1?}, next write after {outage:.1?}, \
                  whole again {:.1?} after the stall",

@@ -1,11 +1,11 @@
-//! People push code with a Dockerfile, on an image of a registry that knows its users.
+//! Users push a Dockerfile whose base image is in a registry that requires a login.
 
-use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 
-use crate::people_push_code::{Repository, assert_contains};
+use crate::users_push_code::{Repository, assert_contains};
 
-/// Serves the image that [`crate::images_are_pushed`] has made by a registry at `$ADDRESS`, as long as the shell runs. Its
-/// user is `me`, with the password `tr0ub4dor`.
+/// Serves the image that [`crate::images_are_pushed`] has made by a registry at `$ADDRESS`, as long as the shell runs.
+/// Its user is `me`, with the password `tr0ub4dor`.
 const REGISTRY: &str = r#"
 cat >registry.yml <<END
 {version: 0.1, log: {level: error}, storage: {filesystem: {rootdirectory: $PWD/registry}}, http: {addr: $ADDRESS},
@@ -31,7 +31,8 @@ END
 curl -X PUT -H "Content-Type: $kind" --data-binary @manifest.json $base/manifests/latest
 "#;
 
-/// Pushes: without a login, interrupted, whole, and with other pages. Then all else that a login is for.
+/// Pushes without a login, with an interruption, successfully, and with changed pages. Then pulls an image with the
+/// login.
 const PUSHES: &str = r#"
 cd ../shop
 git push flynn main || echo refused
@@ -73,17 +74,17 @@ COPY --from=build /out .
 ";
 
 /// The cluster has the base image's layers already.
-pub(crate) fn a_dockerfile_is_built(platform: &Platform, person: &Person<'_>) {
-    let (shop, address) =
-        (Repository::new(platform, person, "shop"), format!("{}:5050", platform.cluster.host(0).ip()));
+pub(crate) fn a_dockerfile_is_built(platform: &Platform, user: &User<'_>) {
+    let shop = Repository::new(platform, user, "shop");
+    let address = format!("{}:5050", platform.cluster.host(0).ip());
     shop.commit("pages/index.html", "a page\n");
     shop.commit("pages/notes", "not for others\n");
     shop.commit(".dockerignore", "**/notes\n");
     shop.commit("Dockerfile", &DOCKERFILE.replace("BASE", &format!("http://{address}/base")));
     shop.run("flynn create shop; flynn env set WORD=built KEY=hidden");
-    let said = shop.run(&format!("cd ../image; ADDRESS={address}; {REGISTRY}{PUSHES}"));
-    let [refused, interrupted, first, second, pulled] = said.split("====\n").collect::<Vec<_>>()[..] else {
-        panic!("{said}")
+    let output = shop.run(&format!("cd ../image; ADDRESS={address}; {REGISTRY}{PUSHES}"));
+    let [refused, interrupted, first, second, pulled] = output.split("====\n").collect::<Vec<_>>()[..] else {
+        panic!("{output}")
     };
     assert_contains(refused, &["without a login: `flynn docker set-login", "refused"]);
     assert_contains(interrupted, &["installing", "hang0ing"]);
@@ -91,11 +92,11 @@ pub(crate) fn a_dockerfile_is_built(platform: &Platform, person: &Person<'_>) {
     let steps = ["done by an earlier build", "-----> COPY --from=build", "files are new or changed", "deployed"];
     assert_contains(first, &steps);
     assert_contains(second, &["were done by an earlier build", "-----> COPY pages", "Application deployed"]);
-    assert!(!second.contains("installing") && !said.contains("hidden") && !said.contains("tr0ub4dor"), "{said}");
+    assert!(!second.contains("installing") && !output.contains("hidden") && !output.contains("tr0ub4dor"), "{output}");
     assert_contains(pulled, &["fetching image", "Docker image deployed"]);
-    platform.wait_answer("shop", "another page built once by 0, blue hidden", CHANGE_TIMEOUT).unwrap();
-    platform.wait_answer("pulled", "second", CHANGE_TIMEOUT).unwrap();
-    // What belongs to the builds, jobs of the app do not have.
+    platform.wait_for_response("shop", "another page built once by 0, blue hidden", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("pulled", "second", CHANGE_TIMEOUT).unwrap();
+    // The app's jobs do not get the build's files or credentials.
     let inside = shop.run("flynn run sh -c 'ls; echo \"${DOCKER_AUTH_CONFIG-none}\"'");
     assert_eq!(inside, "index.html\nnone\n");
 }

@@ -1,12 +1,13 @@
-//! The blob store keeps files on volumes of the hosts: through deployments, power cuts and the loss of the whole cluster.
+//! The blob store keeps files on volumes of the hosts: through deployments, power cuts and the loss of the whole
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Node, Person, Platform, block_on};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, User, block_on};
 
-use crate::people_push_code::{Repository, assert_contains};
+use crate::users_push_code::{Repository, assert_contains};
 
 const PAGE: &str = include_str!("../../../../docs/blobstore.md");
 /// Much shorter than the start of a job, so that no state of a deployment goes unseen.
@@ -14,14 +15,14 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
 fn three_hosts() -> Platform {
     let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    platform.wait_whole(CHANGE_TIMEOUT).unwrap();
+    platform.wait_until_converged(CHANGE_TIMEOUT).unwrap();
     platform
 }
 
 fn push(platform: &Platform, site: &Repository<'_>, content: &str) {
     site.commit("index.html", &format!("{content}\n"));
     assert_contains(&site.run("git push flynn main"), &["Application deployed"]);
-    platform.wait_answer("site", content, CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("site", content, CHANGE_TIMEOUT).unwrap();
 }
 
 /// Runs a query in the blob store's database and returns the distinct rows.
@@ -51,12 +52,12 @@ fn fewest_instances(platform: &Platform, work: impl FnOnce() + Send) -> usize {
 fn a_file_outlives_the_host_that_took_it() {
     let platform = three_hosts();
     let lost = platform.host_of(&platform.database().unwrap().primary.unwrap());
-    platform.files_of(lost, &["--request", "PUT", "--data-binary", "acknowledged"], "/new").unwrap();
+    platform.blobstore_request_on(lost, &["--request", "PUT", "--data-binary", "acknowledged"], "/new").unwrap();
     platform.cluster.host(lost).kill().unwrap();
     for other in (0..3).filter(|host| *host != lost) {
-        platform.enter_by(other);
+        platform.use_router_of(other);
         wait_until(CHANGE_TIMEOUT, "the file is served", || {
-            let served = platform.files_of(other, &[], "/new").map_err(|err| format!("{err:#}"))?;
+            let served = platform.blobstore_request_on(other, &[], "/new").map_err(|err| format!("{err:#}"))?;
             if served == "acknowledged" { Ok(()) } else { Err(served) }
         })
         .unwrap();
@@ -65,10 +66,10 @@ fn a_file_outlives_the_host_that_took_it() {
 }
 
 #[test]
-fn people_push_while_an_operator_deploys_the_blob_store_with_good_and_bad_settings() {
+fn users_push_while_an_operator_deploys_the_blob_store_with_good_and_bad_settings() {
     let platform = three_hosts();
-    let person = Person::at(&platform).unwrap();
-    let site = Repository::new(&platform, &person, "site");
+    let user = User::at(&platform).unwrap();
+    let site = Repository::new(&platform, &user, "site");
     site.run("flynn create site");
     push(&platform, &site, "before");
     let volumes = query(&site, "SELECT volume_id FROM volumes");
@@ -82,7 +83,7 @@ fn people_push_while_an_operator_deploys_the_blob_store_with_good_and_bad_settin
                 assert_eq!(succeeded, is_good, "{output}");
                 assert!(is_good || output.contains(r#"unknown backend "tape""#), "{output}");
             });
-            platform.wait_whole(CHANGE_TIMEOUT).unwrap();
+            platform.wait_until_converged(CHANGE_TIMEOUT).unwrap();
         });
         assert_eq!(fewest, 2, "{setting}: one host at a time");
     }
@@ -96,12 +97,12 @@ fn people_push_while_an_operator_deploys_the_blob_store_with_good_and_bad_settin
 
 /// Clients of every release make the backup by `pg_dumpall --clean --if-exists` in a job, and know nothing of volumes.
 #[test]
-fn an_operator_restores_a_backup_on_new_hosts_and_people_push_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let backup = folder.path().join("cluster.tar");
+fn an_operator_restores_a_backup_on_new_hosts_and_users_push_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("cluster.tar");
     let old = three_hosts();
-    let person = Person::at(&old).unwrap();
-    let site = Repository::new(&old, &person, "site");
+    let user = User::at(&old).unwrap();
+    let site = Repository::new(&old, &user, "site");
     site.run("flynn create site");
     push(&old, &site, "before");
     assert_all_files_in(&site, "volumes");
@@ -112,9 +113,9 @@ fn an_operator_restores_a_backup_on_new_hosts_and_people_push_again() {
     let platform = Platform::hosts(ClusterOptions::default()).unwrap();
     let restored = platform.bootstrap_command().unwrap().arg("--from-backup").arg(&backup).output().unwrap();
     assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-    platform.wait_answer("site", "before", CHANGE_TIMEOUT).unwrap();
-    let person = Person::at(&platform).unwrap();
-    let site = Repository::new(&platform, &person, "site");
+    platform.wait_for_response("site", "before", CHANGE_TIMEOUT).unwrap();
+    let user = User::at(&platform).unwrap();
+    let site = Repository::new(&platform, &user, "site");
     assert_contains(&site.run("flynn -a site remote add -y; git pull -q flynn main; cat index.html"), &["before"]);
     push(&platform, &site, "after");
     platform.cluster.down().unwrap();
@@ -123,8 +124,8 @@ fn an_operator_restores_a_backup_on_new_hosts_and_people_push_again() {
 #[test]
 fn an_operator_moves_the_files_of_an_older_cluster_from_the_database_to_volumes() {
     let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let person = Person::at(&platform).unwrap();
-    let site = Repository::new(&platform, &person, "site");
+    let user = User::at(&platform).unwrap();
+    let site = Repository::new(&platform, &user, "site");
     let older = r#"{"env": {"BACKEND": ""}, "processes": {"web": {"omni": false, "volumes": []}}}"#;
     site.run(&format!("echo '{older}' >../older.json; flynn -a blobstore release update ../older.json"));
     site.run("flynn -a blobstore scale web=2; flynn create site");

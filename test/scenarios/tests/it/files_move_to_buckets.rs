@@ -1,47 +1,47 @@
-//! Operators change where the blob store has its files, as the production guide says, while people deploy.
+//! Operators change where the blob store has its files, as the production guide says, while users deploy.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, Host, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 use flynn_test_buckets::{Bucket, Language};
 
-use crate::people_push_code::{Repository, assert_contains};
+use crate::users_push_code::{Repository, assert_contains};
 
-/// Longest until all files are in another backend: they begin to move after a minute.
+/// Timeout until all files are in another backend: they begin to move after a minute.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Makes a server on this machine's loopback interface reachable at a port of a host; 0 is any free one. Ends with the test's
-/// process.
-pub(crate) fn offer(host: &Host<'_>, at: u16, port: u16) -> SocketAddr {
+/// Makes a server on this machine's loopback interface reachable at a port of a host; 0 is any free one. Ends with the
+/// test's process.
+pub(crate) fn forward_port(host: &Host<'_>, at: u16, port: u16) -> SocketAddr {
     let ip = host.ip();
     let listener = host.in_network(|| TcpListener::bind((ip, at))).unwrap().unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
-        for near in listener.incoming().flatten() {
-            std::thread::spawn(move || relay(&near, &TcpStream::connect((Ipv4Addr::LOCALHOST, port))?));
+        for client in listener.incoming().flatten() {
+            std::thread::spawn(move || relay(&client, &TcpStream::connect((Ipv4Addr::LOCALHOST, port))?));
         }
     });
     address
 }
 
-fn relay(near: &TcpStream, far: &TcpStream) -> io::Result<()> {
+fn relay(client: &TcpStream, server: &TcpStream) -> io::Result<()> {
     let copy = |mut from: &TcpStream, mut to: &TcpStream| {
         let copied = io::copy(&mut from, &mut to);
         let _ = to.shutdown(Shutdown::Write);
         copied
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| copy(near, far));
-        copy(far, near)
+        scope.spawn(|| copy(client, server));
+        copy(server, client)
     })?;
     Ok(())
 }
 
-/// What the guide has people type, and the address of a store that is not the provider's own.
-fn guide(bucket: &Bucket, store: SocketAddr) -> String {
+/// Returns the guide's settings for a bucket, plus the endpoint of the test server.
+fn backend_settings(bucket: &Bucket, store: SocketAddr) -> String {
     let (name, (id, secret)) = (&bucket.name, bucket.keys());
     match bucket.language {
         Language::S3 => format!(
@@ -59,28 +59,28 @@ fn guide(bucket: &Bucket, store: SocketAddr) -> String {
 }
 
 #[test]
-fn people_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
+fn users_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
     let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let person = Person::at(&platform).unwrap();
-    let site = Repository::new(&platform, &person, "site");
+    let user = User::at(&platform).unwrap();
+    let site = Repository::new(&platform, &user, "site");
     let deploy = |content: &str| {
         site.commit("index.html", &format!("{content}\n"));
         assert_contains(&site.run("git push flynn main"), &["Application deployed"]);
-        platform.wait_answer("site", content, CHANGE_TIMEOUT).unwrap();
+        platform.wait_for_response("site", content, CHANGE_TIMEOUT).unwrap();
     };
     site.run("flynn create site");
     deploy("on a volume");
     let buckets = Language::ALL.map(|language| Bucket::make(language, "guide"));
-    let stores = buckets.each_ref().map(|bucket| offer(&platform.cluster.host(0), 0, bucket.port()));
+    let stores = buckets.each_ref().map(|bucket| forward_port(&platform.cluster.host(0), 0, bucket.port()));
 
-    let wrong = guide(&buckets[0], stores[0]).replace("guide-s3", "nowhere");
+    let wrong = backend_settings(&buckets[0], stores[0]).replace("guide-s3", "nowhere");
     let refused = site.refused(&format!("flynn -a blobstore env set {wrong}"));
     assert_contains(&refused, &["use the bucket nowhere of the backend s3: is it there", "NoSuchBucket"]);
     deploy("after a mistake");
 
     // The next change comes while files of the last one still move.
     for (bucket, store) in buckets.iter().zip(stores) {
-        site.run(&format!("flynn -a blobstore env set {}", guide(bucket, store)));
+        site.run(&format!("flynn -a blobstore env set {}", backend_settings(bucket, store)));
         assert!(
             site.run("git clone -q $(git remote get-url flynn) ../copy; ls ../copy; rm -r ../copy").contains("index")
         );
@@ -96,5 +96,5 @@ fn people_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
     })
     .unwrap();
     site.run("flynn -a site scale web=0; flynn -a site scale web=1");
-    platform.wait_answer("site", "back", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("site", "back", CHANGE_TIMEOUT).unwrap();
 }

@@ -3,26 +3,30 @@
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
-use flynn_scenarios::{Audit, Node, SETTLE_TIMEOUT, cluster, elections, formed, hold, raft_leader, seeded, writing};
+use flynn_scenarios::{
+    EventRecorder, Node, SETTLE_TIMEOUT, check_holds_for, cluster, elections, raft_leader, seeded_rng,
+    wait_until_formed, with_register_writers,
+};
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 
-/// An instance that is not heard of for this long has expired, also when the leader has just changed.
+/// An instance expires within this time without heartbeats, even right after a leader change.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(23);
-/// Longest that the majority may take to acknowledge the next write.
+/// How long the majority may take to acknowledge the next write.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Each host in turn is cut off in both directions: no acknowledged write is lost, no index is replaced twice, the other
-/// two go on within seconds under a leader of theirs, and the lone one does not think it leads.
+/// Each host in turn is partitioned in both directions. No acknowledged write is lost, no index is replaced twice, the
+/// other two hosts continue within seconds, and the isolated one does not consider itself the leader.
 #[test]
 #[expect(clippy::print_stderr, reason = "the outages are a result")]
-fn the_majority_goes_on_without_a_host_and_nothing_is_lost() {
+fn the_majority_continues_without_a_host_and_nothing_is_lost() {
     let cluster = cluster(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
-    let history = writing(&cluster, |history| {
+    let history = with_register_writers(&cluster, |history| {
         for round in 0..repeats() {
-            let (alone, rest) =
-                (round % 3, [(round + 1) % 3, (round + 2) % 3].map(|host| Node::of(cluster.host(host))));
-            let (own, led) = (format!("{}:1111", cluster.host(alone).ip()), raft_leader(rest[0]));
-            cluster.host(alone).cut().unwrap();
+            let isolated = round % 3;
+            let rest = [(round + 1) % 3, (round + 2) % 3].map(|host| Node::of(cluster.host(host)));
+            let own = format!("{}:1111", cluster.host(isolated).ip());
+            let led = raft_leader(rest[0]);
+            cluster.host(isolated).cut().unwrap();
             let cut = Instant::now();
             let outage = wait_until(PROGRESS_TIMEOUT, "the majority acknowledges a write", || {
                 history.first_after(cut).ok_or("none")
@@ -39,16 +43,16 @@ fn the_majority_goes_on_without_a_host_and_nothing_is_lost() {
             })
             .unwrap();
             wait_until(PROGRESS_TIMEOUT, "the lone host does not think that it leads", || {
-                match leads(Node::of(cluster.host(alone))) {
+                match leads(Node::of(cluster.host(isolated))) {
                     Ok(leader) if leader == own => Err(leader),
                     _ => Ok(()),
                 }
             })
             .unwrap();
             cluster.heal().unwrap();
-            formed(&cluster, 3, Duration::from_secs(10)).unwrap();
-            // The one that returns must not depose a leader that all can hear.
-            hold(Duration::from_millis(500), "the leader stays", || match leads(rest[0]) {
+            wait_until_formed(&cluster, 3, Duration::from_secs(10)).unwrap();
+            // The returning host must not depose a healthy leader.
+            check_holds_for(Duration::from_millis(500), "the leader stays", || match leads(rest[0]) {
                 Ok(leader) if leader == agreed => Ok(()),
                 other => Err(format!("{other:?} after {agreed}")),
             })
@@ -60,23 +64,23 @@ fn the_majority_goes_on_without_a_host_and_nothing_is_lost() {
     cluster.down().unwrap();
 }
 
-/// Packets are lost in one direction only, between every ordered pair of hosts: writes go on, leadership does not wander,
-/// and as long as a host reaches one that reaches the leader, what is registered there stays so.
+/// Packets are dropped in one direction, for every ordered pair of hosts. Writes continue, the leader is stable, and a
+/// host's instances stay registered while it reaches the leader through another host.
 #[test]
 #[expect(clippy::print_stderr, reason = "the outages are a result")]
-fn a_one_way_cut_stops_nobody_for_long_and_loses_nothing() {
-    let mut random = seeded("one_way");
+fn writes_continue_during_a_one_way_partition() {
+    let mut random = seeded_rng("one_way");
     let cluster = cluster(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
     let mut pairs: Vec<_> = (0..3).flat_map(|from| [(from, (from + 1) % 3), (from, (from + 2) % 3)]).collect();
     pairs.shuffle(&mut random);
-    let audit = Audit::of("flynn-host", cluster.hosts().map(Node::of));
-    let history = writing(&cluster, |history| {
+    let recorder = EventRecorder::of("flynn-host", cluster.hosts().map(Node::of));
+    let history = with_register_writers(&cluster, |history| {
         for round in 0..repeats().max(pairs.len() + 1) {
-            // The one that was cut off may have stood for election, and then deposes the leader when that hears of it.
+            // The partitioned host may have started an election, which deposes the leader once the partition heals.
             let leader =
                 wait_until(PROGRESS_TIMEOUT, "a leader is known", || raft_leader(Node::of(cluster.host(0)))).unwrap();
             let elected = elections(&cluster);
-            // Longer than silent instances live, in a direction that matters.
+            // Occasionally cut a link of the leader for longer than instances take to expire.
             let long = round % 20 == 6;
             let with_leader = |(from, to): &&(usize, usize)| {
                 [from, to].iter().any(|host| leader.contains(&format!("{}:", cluster.host(**host).ip())))
@@ -89,9 +93,10 @@ fn a_one_way_cut_stops_nobody_for_long_and_loses_nothing() {
                 wait_until(PROGRESS_TIMEOUT, "a write is acknowledged", || history.first_after(cut).ok_or("none"))
                     .unwrap();
             // More than an election timeout.
-            let lasting = if long { EXPIRY_TIMEOUT } else { Duration::from_secs(2) };
-            hold(lasting, "writes go on, nothing is down", || {
-                let (recent, downs) = (history.first_after(Instant::now() - PROGRESS_TIMEOUT), audit.downs());
+            let duration = if long { EXPIRY_TIMEOUT } else { Duration::from_secs(2) };
+            check_holds_for(duration, "writes go on, nothing is down", || {
+                let recent = history.first_after(Instant::now() - PROGRESS_TIMEOUT);
+                let downs = recorder.downs();
                 if recent.is_some() && downs.is_empty() { Ok(()) } else { Err(format!("{recent:?}, {downs:?}")) }
             })
             .map_err(|err| format!("round {round}, from {from} to {to}, leader was {leader}: {err}"))
@@ -102,7 +107,7 @@ fn a_one_way_cut_stops_nobody_for_long_and_loses_nothing() {
             );
             assert!(elections <= 1, "round {round}: {elections} elections within {:.1?}", cut.elapsed());
             cluster.heal().unwrap();
-            formed(&cluster, 3, Duration::from_secs(10)).unwrap();
+            wait_until_formed(&cluster, 3, Duration::from_secs(10)).unwrap();
         }
     });
     eprintln!("{} writes, longest gap {:.1?}", history.acknowledged(), history.longest_gap());
@@ -115,7 +120,7 @@ fn a_one_way_cut_stops_nobody_for_long_and_loses_nothing() {
 fn a_dead_leader_is_replaced_within_seconds() {
     let cluster = cluster(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
     let mut outages = Vec::new();
-    let history = writing(&cluster, |history| {
+    let history = with_register_writers(&cluster, |history| {
         for _ in 0..repeats() {
             let leader = raft_leader(Node::of(cluster.host(0))).unwrap();
             let leader = cluster.hosts().find(|host| leader.contains(&format!("{}:", host.ip()))).unwrap();
@@ -126,7 +131,7 @@ fn a_dead_leader_is_replaced_within_seconds() {
                     .unwrap(),
             );
             leader.start_daemon().unwrap();
-            formed(&cluster, 3, SETTLE_TIMEOUT).unwrap();
+            wait_until_formed(&cluster, 3, SETTLE_TIMEOUT).unwrap();
         }
     });
     outages.sort();

@@ -3,15 +3,18 @@
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, Daemon, wait_until};
-use flynn_scenarios::{Node, block_on, cluster, counting, formed, hold, networked, numbered, raft_leader, subnets};
+use flynn_scenarios::{
+    Node, block_on, check_holds_for, check_numbered, cluster, counting_job, raft_leader, subnets, wait_until_formed,
+    wait_until_networked,
+};
 use flynn_types::host::JobStatus;
 
-/// Longest until a voter whose host has come back as another node is no voter any more.
+/// How long the old voter may remain after its host has rejoined as a new node.
 const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(4);
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Silence in seconds after which a voter is replaced; in earnest it is a minute.
+/// Seconds without contact after which a voter is replaced; the default is a minute.
 const REPLACE_VOTERS_AFTER: &str = "8";
-/// Longest until a voter that does not return is replaced.
+/// Timeout until a voter that does not return is replaced.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A host that comes back with an empty disk is a full member again, and works.
@@ -26,19 +29,19 @@ fn a_host_with_an_empty_disk_joins_again() {
         let state = host.dir().join("state");
         std::fs::remove_dir_all(&state).unwrap();
         std::fs::create_dir(&state).unwrap();
-        let begin = Instant::now();
+        let started_at = Instant::now();
         host.start().unwrap();
-        formed(&cluster, 3, REJOIN_TIMEOUT).unwrap();
-        networked(&cluster, REJOIN_TIMEOUT).unwrap();
-        eprintln!("{} is a member again after {:.1?}", host.id(), begin.elapsed());
-        // Its former self, of the same address, is known to have gone 2 s after its last word.
-        hold(SUPERSEDE_TIMEOUT, "the consensus is whole", || {
-            formed(&cluster, 3, Duration::ZERO).map_err(|err| format!("{err:#}"))
+        wait_until_formed(&cluster, 3, REJOIN_TIMEOUT).unwrap();
+        wait_until_networked(&cluster, REJOIN_TIMEOUT).unwrap();
+        eprintln!("{} is a member again after {:.1?}", host.id(), started_at.elapsed());
+        // The old node with the same address is removed 2 s after its last message.
+        check_holds_for(SUPERSEDE_TIMEOUT, "the consensus is whole", || {
+            wait_until_formed(&cluster, 3, Duration::ZERO).map_err(|err| format!("{err:#}"))
         })
         .unwrap();
         let node = Node::of(host);
-        let (ended, output) = node.run_to_end(&counting(host, 10, "", 0)).unwrap();
-        assert_eq!((ended.status, numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
+        let (exited, output) = node.run_to_end(&counting_job(host, 10, "", 0)).unwrap();
+        assert_eq!((exited.status, check_numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
         wait_until(REJOIN_TIMEOUT, "its subnet is the one that it had", || {
             let now = subnets(node).map_err(|err| err.to_string())?;
             if now == leases { Ok(()) } else { Err(format!("{now:?} instead of {leases:?}")) }
@@ -48,7 +51,7 @@ fn a_host_with_an_empty_disk_joins_again() {
     cluster.down().unwrap();
 }
 
-/// Of four hosts three vote. When one of them dies, the fourth takes its place; when that comes back, it is welcome.
+/// Three of four hosts vote. When a voter dies, the fourth host replaces it, and the dead one can rejoin later.
 #[test]
 #[expect(clippy::print_stderr, reason = "the times are a result")]
 fn a_dead_voter_is_replaced_by_a_spare_host() {
@@ -76,19 +79,19 @@ fn a_dead_voter_is_replaced_by_a_spare_host() {
             .find(|host| voters.iter().any(|voter| is(voter, *host)) && is(&leader, *host) != follower)
             .unwrap();
         victim.kill().unwrap();
-        let begin = Instant::now();
-        formed(&cluster, 3, REPLACEMENT_TIMEOUT).unwrap();
+        let started_at = Instant::now();
+        wait_until_formed(&cluster, 3, REPLACEMENT_TIMEOUT).unwrap();
         eprintln!(
             "{} ({}) was replaced after {:.1?}",
             victim.id(),
             if follower { "follower" } else { "leader" },
-            begin.elapsed()
+            started_at.elapsed()
         );
         victim.start().unwrap();
-        formed(&cluster, 3, REJOIN_TIMEOUT).unwrap();
-        networked(&cluster, REJOIN_TIMEOUT).unwrap();
-        let (ended, output) = Node::of(victim).run_to_end(&counting(victim, 10, "", 0)).unwrap();
-        assert_eq!((ended.status, numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
+        wait_until_formed(&cluster, 3, REJOIN_TIMEOUT).unwrap();
+        wait_until_networked(&cluster, REJOIN_TIMEOUT).unwrap();
+        let (exited, output) = Node::of(victim).run_to_end(&counting_job(victim, 10, "", 0)).unwrap();
+        assert_eq!((exited.status, check_numbered(&output.stdout)), (JobStatus::Done, Ok(10)));
     }
     cluster.down().unwrap();
 }

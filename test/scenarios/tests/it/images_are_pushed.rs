@@ -1,11 +1,11 @@
-//! People deploy container images.
+//! Users deploy container images.
 
-use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, Printed};
+use flynn_scenarios::{CHANGE_TIMEOUT, CommandOutput, Platform, User};
 
-/// What the archive of an app has whose image has two layers, in this order.
+/// The entries, in order, in the export of an app whose image has two layers.
 const MEMBERS: &str = "app.json routes.json release.json artifacts.json layer layer formation.json ";
 
-/// Makes an image as `docker save` writes it: busybox, a page that a later layer replaces, a folder that it empties.
+/// Makes an image as `docker save` writes it: busybox, a page that a later layer replaces, a directory that it empties.
 pub(crate) const IMAGE: &str = r#"
 mkdir -p one/bin one/etc one/old one/www two/old two/www
 cp /bin/busybox one/bin/busybox
@@ -28,13 +28,13 @@ echo '[{"Config": "config.json", "RepoTags": null, "Layers": ["one.tar", "two.ta
 tar -cf image.tar manifest.json config.json one.tar two.tar
 "#;
 
-pub(crate) fn an_image_is_pushed(platform: &Platform, person: &Person<'_>) {
-    let folder = platform.cluster.dir().join("image");
-    std::fs::create_dir_all(&folder).unwrap();
-    let made = person.shell(&folder, IMAGE).unwrap().output().unwrap();
-    assert!(made.status.success(), "{made:?}");
-    let archive = folder.join("image.tar").display().to_string();
-    let flynn = |words: &[&str]| person.flynn(words.iter().copied()).unwrap();
+pub(crate) fn an_image_is_pushed(platform: &Platform, user: &User<'_>) {
+    let dir = platform.cluster.dir().join("image");
+    std::fs::create_dir_all(&dir).unwrap();
+    let build_output = user.shell(&dir, IMAGE).unwrap().output().unwrap();
+    assert!(build_output.status.success(), "{build_output:?}");
+    let archive = dir.join("image.tar").display().to_string();
+    let flynn = |words: &[&str]| user.flynn(words.iter().copied()).unwrap();
     let push = |app: &str| {
         let pushed = flynn(&["-a", app, "docker", "push", &archive]);
         assert!(pushed.status == 0, "{pushed:?}");
@@ -43,19 +43,19 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, person: &Person<'_>) {
     assert_eq!(flynn(&["create", "image"]).status, 0);
     assert_eq!(push("image"), 2);
     assert_eq!(flynn(&["-a", "image", "scale", "app=1"]).status, 0);
-    platform.wait_answer("image", "second", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("image", "second", CHANGE_TIMEOUT).unwrap();
 
-    let look = ["-a", "image", "run", "sh", "-c", "id -u; id -g; pwd; ls /old /gone 2>&1; echo \"$TAB $COLOUR\""];
-    let seen = "1000\n1001\n/www\nls: /gone: No such file or directory\n/old:\na\tb blue\n";
-    assert_eq!(flynn(&look), Printed { status: 0, stdout: seen.into(), stderr: String::new() });
+    let inspect = ["-a", "image", "run", "sh", "-c", "id -u; id -g; pwd; ls /old /gone 2>&1; echo \"$TAB $COLOUR\""];
+    let expected = "1000\n1001\n/www\nls: /gone: No such file or directory\n/old:\na\tb blue\n";
+    assert_eq!(flynn(&inspect), CommandOutput { status: 0, stdout: expected.into(), stderr: String::new() });
 
     // Another app has the same layers, and keeps them.
     assert_eq!(flynn(&["-a", "image", "env", "set", "COLOUR=red"]).status, 0);
     assert_eq!((push("image"), flynn(&["-a", "image", "env", "get", "COLOUR"]).text().as_str()), (0, "red\n"));
-    let saved = folder.join("saved.tar").display().to_string();
+    let saved = dir.join("saved.tar").display().to_string();
     assert_eq!(flynn(&["-a", "image", "export", "-f", &saved]).status, 0);
     let members = format!("tar -tf {saved} | sed 's#.*/##; s#.*[.]layer#layer#' | tr '\\n' ' '");
-    let members = person.shell(&folder, &members).unwrap().output().unwrap().stdout;
+    let members = user.shell(&dir, &members).unwrap().output().unwrap().stdout;
     assert_eq!(String::from_utf8_lossy(&members), MEMBERS);
     assert_eq!(flynn(&["create", "image2"]).status, 0);
     assert_eq!(push("image2"), 0);
@@ -63,12 +63,12 @@ pub(crate) fn an_image_is_pushed(platform: &Platform, person: &Person<'_>) {
     assert_eq!(deleted.status, 0, "{deleted:?}");
     assert_eq!(push("image2"), 0);
 
-    // With its last app, an image is gone, but for the archive.
+    // An image is deleted with its last app, but can be imported from the archive.
     assert_eq!(flynn(&["-a", "image2", "delete", "-y"]).status, 0);
     assert_eq!(flynn(&["create", "image2"]).status, 0);
     assert_eq!(push("image2"), 2);
     assert_eq!(flynn(&["-a", "image2", "delete", "-y"]).status, 0);
     let imported = flynn(&["import", "-n", "image3", "-f", &saved]);
     assert_eq!(imported.text(), "Imported image3 (added 1 routes, provisioned 0 resources)\n", "{imported:?}");
-    platform.wait_answer("image3", "second", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("image3", "second", CHANGE_TIMEOUT).unwrap();
 }

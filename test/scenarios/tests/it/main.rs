@@ -1,35 +1,39 @@
-//! What happens to clusters, one file per kind of event.
+//! Tests of whole clusters, one file per kind of event.
+//!
+//! Bootstrapping a cluster is slow, so long scenarios run several stories to share one cluster. A story is a plain
+//! function named like a test, sometimes in another file. It may depend on the stories before it, and runs only through
+//! the `#[test]` that calls it.
 
 mod backups_are_restored;
 mod bad_input_is_refused;
-mod clusters_come_back;
+mod clusters_recover;
 mod clusters_run_apps;
 mod crashing_releases_are_replaced;
 mod daemons_are_replaced;
 mod daemons_die;
+mod daemons_freeze_and_clocks_jump;
 mod databases_are_restored;
 mod disks_fill_up;
 mod disks_stall;
 mod dockerfiles_are_built;
+mod documented_commands_work;
 mod files_are_on_two_hosts;
 mod files_move_to_buckets;
-mod firewalls_are_laid;
+mod firewalls_allow_deployments;
 mod formations_run;
 mod hosts_are_cut_off;
 mod hosts_join_and_leave;
 mod images_are_pushed;
 mod one_host_runs_jobs;
-mod pages_are_followed;
-mod people_push_code;
-mod people_use_the_client;
 mod platforms_deploy_themselves;
 mod platforms_survive;
 mod power_fails;
-mod pushes_tell_what_visitors_see;
+mod push_output_is_accurate;
 mod released_state_opens;
 mod releases_do_not_come_up;
-mod streams_last;
-mod the_production_guide_is_typed;
+mod streams_survive_restarts;
+mod the_production_guide_works;
 mod three_hosts_are_one_cluster;
-mod time_stands_still_or_jumps;
+mod users_push_code;
+mod users_run_the_client;
 mod writes_are_interrupted;

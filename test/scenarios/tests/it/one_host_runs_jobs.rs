@@ -12,19 +12,19 @@ fn one_host() -> Cluster {
     cluster(ClusterOptions::default()).unwrap()
 }
 
-/// Output, exit status and events of a job that ends, as the API and as each command tell them.
+/// The API and every command report the output, exit status and events of a finished job.
 #[test]
-fn a_job_runs_and_everything_about_it_is_told() {
+fn the_output_status_and_events_of_a_job_are_reported() {
     let cluster = one_host();
     let node = Node::of(cluster.host(0));
     let before = node.baseline().unwrap();
     let mut events = block_on(node.api().events(None)).unwrap();
     let job = shell(node.host, "echo to stdout; echo to stderr >&2; exit 3");
-    let (ended, output) = node.run_to_end(&job).unwrap();
-    assert_eq!((ended.status, ended.exit_status), (JobStatus::Crashed, Some(3)));
+    let (exited, output) = node.run_to_end(&job).unwrap();
+    assert_eq!((exited.status, exited.exit_status), (JobStatus::Crashed, Some(3)));
     assert_eq!((output.stdout, output.stderr), (vec!["to stdout".to_owned()], vec!["to stderr".to_owned()]));
-    assert!(ended.created_at.is_set() && ended.started_at.is_set() && ended.ended_at.is_set());
-    assert!(ended.internal_ip.starts_with("100.100."), "{}", ended.internal_ip);
+    assert!(exited.created_at.is_set() && exited.started_at.is_set() && exited.ended_at.is_set());
+    assert!(exited.internal_ip.starts_with("100.100."), "{}", exited.internal_ip);
     let kinds = block_on(async {
         let mut kinds = Vec::new();
         while kinds.last() != Some(&JobEventKind::Cleanup) {
@@ -57,7 +57,7 @@ fn a_job_runs_and_everything_about_it_is_told() {
         !unknown.status.success() && String::from_utf8_lossy(&unknown.stderr).contains("no such job"),
         "{unknown:?}"
     );
-    node.wait_no_leaks(&before).unwrap();
+    node.wait_until_no_leaks(&before).unwrap();
     cluster.down().unwrap();
 }
 
@@ -69,24 +69,24 @@ fn a_running_job_is_listed_signalled_and_stopped() {
     let job = shell(node.host, "trap 'echo got the signal' USR1; echo ready; while :; do sleep 0.1; done");
     let running = node.run(&job).unwrap();
     assert!(running.pid.is_some());
-    node.wait_line(&job.id, "that it is ready", |line| line == "ready").unwrap();
+    node.wait_for_line(&job.id, "that it is ready", |line| line == "ready").unwrap();
     assert!(node.host.output(["flynn-host", "ps"]).unwrap().contains(&job.id));
-    let told = node.host.output(["flynn-host", "signal", &job.id, "10"]).unwrap();
-    assert!(told.contains("sent signal 10"), "{told}");
-    node.wait_line(&job.id, "that the signal came", |line| line == "got the signal").unwrap();
+    let stdout = node.host.output(["flynn-host", "signal", &job.id, "10"]).unwrap();
+    assert!(stdout.contains("sent signal 10"), "{stdout}");
+    node.wait_for_line(&job.id, "that the signal came", |line| line == "got the signal").unwrap();
 
     let sleeper = shell(node.host, "exec sleep 1000");
     node.run(&sleeper).unwrap();
-    let told = node.host.output(["flynn-host", "stop", &sleeper.id, &job.id]).unwrap();
-    assert_eq!(told, format!("{} stopped\n{} stopped\n", sleeper.id, job.id));
+    let stdout = node.host.output(["flynn-host", "stop", &sleeper.id, &job.id]).unwrap();
+    assert_eq!(stdout, format!("{} stopped\n{} stopped\n", sleeper.id, job.id));
     for id in [&sleeper.id, &job.id] {
-        let ended = node.wait_end(id, SETTLE_TIMEOUT).unwrap();
-        assert_ne!(ended.status, JobStatus::Failed, "{:?}", ended.error);
+        let exited = node.wait_until_exited(id, SETTLE_TIMEOUT).unwrap();
+        assert_ne!(exited.status, JobStatus::Failed, "{:?}", exited.error);
     }
     let again = node.host.exec(["flynn-host", "stop", &sleeper.id]).unwrap();
-    let told = String::from_utf8_lossy(&again.stdout).into_owned();
-    assert!(!again.status.success() && told.contains("already stopped"), "{again:?}");
-    node.wait_no_leaks(&before).unwrap();
+    let stdout = String::from_utf8_lossy(&again.stdout).into_owned();
+    assert!(!again.status.success() && stdout.contains("already stopped"), "{again:?}");
+    node.wait_until_no_leaks(&before).unwrap();
     cluster.down().unwrap();
 }
 
@@ -112,13 +112,13 @@ fn a_job_is_run_in_a_pipe() {
     cluster.down().unwrap();
 }
 
-/// Volumes keep what jobs write, are refused to a second job meanwhile, and go when told to.
+/// A volume keeps its data, cannot be used by two jobs at once, and is deleted on request.
 #[test]
 fn volumes_and_tags_live_as_long_as_they_should() {
     let cluster = one_host();
     let node = Node::of(cluster.host(0));
-    let told = node.host.output(["flynn-host", "volume", "create", &node.host.id()]).unwrap();
-    let volume = told.strip_prefix("created volume ").and_then(|rest| rest.split(' ').next()).unwrap().to_owned();
+    let stdout = node.host.output(["flynn-host", "volume", "create", &node.host.id()]).unwrap();
+    let volume = stdout.strip_prefix("created volume ").and_then(|rest| rest.split(' ').next()).unwrap().to_owned();
     let list = || node.host.output(["flynn-host", "volume", "list"]).unwrap();
     assert!(list().lines().any(|line| line.starts_with(&volume) && line.contains("data")), "{}", list());
     let mut writer = with_volume(shell(node.host, "echo kept > /data/file; exec sleep 1000"), &volume);
@@ -143,11 +143,14 @@ fn volumes_and_tags_live_as_long_as_they_should() {
     })
     .unwrap();
     assert!(list().contains(&volume), "{}", list());
-    let told = node.host.output(["flynn-host", "volume", "delete", &volume]).unwrap();
-    assert_eq!(told, format!("{volume} deleted\n"));
+    let stdout = node.host.output(["flynn-host", "volume", "delete", &volume]).unwrap();
+    assert_eq!(stdout, format!("{volume} deleted\n"));
     assert!(!list().contains(&volume));
-    let gone = node.host.exec(["flynn-host", "volume", "delete", &volume]).unwrap();
-    assert!(!gone.status.success() && String::from_utf8_lossy(&gone.stdout).contains("volume not found"), "{gone:?}");
+    let second_delete = node.host.exec(["flynn-host", "volume", "delete", &volume]).unwrap();
+    assert!(
+        !second_delete.status.success() && String::from_utf8_lossy(&second_delete.stdout).contains("volume not found"),
+        "{second_delete:?}"
+    );
     cluster.down().unwrap();
 }
 
@@ -177,13 +180,13 @@ fn a_job_that_cannot_run_says_why() {
         (partition, &["invalid job partition \"nonexistent\""]),
     ] {
         node.add(&job).unwrap();
-        let ended = node.wait_end(&job.id, SETTLE_TIMEOUT).unwrap();
-        let reason = ended.error.unwrap_or_default();
-        assert_eq!(ended.status, JobStatus::Failed, "{words:?}");
+        let exited = node.wait_until_exited(&job.id, SETTLE_TIMEOUT).unwrap();
+        let reason = exited.error.unwrap_or_default();
+        assert_eq!(exited.status, JobStatus::Failed, "{words:?}");
         assert!(words.iter().all(|word| reason.contains(word)), "{reason:?} lacks {words:?}");
         let ps = node.host.output(["flynn-host", "ps", "-a"]).unwrap();
         assert!(ps.lines().any(|line| line.contains(&job.id) && line.contains("failed")), "{ps}");
     }
-    node.wait_no_leaks(&before).unwrap();
+    node.wait_until_no_leaks(&before).unwrap();
     cluster.down().unwrap();
 }

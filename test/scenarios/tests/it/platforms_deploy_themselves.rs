@@ -10,7 +10,7 @@ use flynn_types::host::{ActiveJob, metadata};
 use http::Method;
 use serde_json::{Value, json};
 
-/// Longest that a deployment of a part of the platform may take.
+/// How long a deployment of a part of the platform may take.
 const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(240);
 
 fn read<T: serde::de::DeserializeOwned>(platform: &Platform, path: &str) -> T {
@@ -18,7 +18,7 @@ fn read<T: serde::de::DeserializeOwned>(platform: &Platform, path: &str) -> T {
 }
 
 /// Another release of an app, with a changed body.
-fn next(platform: &Platform, app: &App, change: impl FnOnce(&mut Value)) -> Release {
+fn next_release(platform: &Platform, app: &App, change: impl FnOnce(&mut Value)) -> Release {
     let mut release = platform.call(Method::GET, &format!("/apps/{}/release", app.id), Value::Null).unwrap();
     for own in ["id", "created_at"] {
         release.as_object_mut().unwrap().remove(own);
@@ -40,7 +40,7 @@ fn jobs(platform: &Platform, app: &str) -> BTreeMap<String, Vec<(String, String)
 }
 
 /// Waits until an app has these numbers of jobs, all of one release.
-fn wait_jobs(platform: &Platform, app: &App, release: &str, counts: &BTreeMap<String, usize>) {
+fn wait_for_jobs(platform: &Platform, app: &App, release: &str, counts: &BTreeMap<String, usize>) {
     wait_until(CHANGE_TIMEOUT, &format!("{} runs release {release} alone", app.name), || {
         let now = jobs(platform, &app.name);
         let is_ours = now.values().flatten().all(|(_, of)| of == release);
@@ -50,13 +50,13 @@ fn wait_jobs(platform: &Platform, app: &App, release: &str, counts: &BTreeMap<St
     .unwrap();
 }
 
-/// Deploys a release, and does something in the middle; returns how it ended.
+/// Deploys a release and runs `middle` during the deployment. Returns the final event.
 fn deploy(platform: &Platform, app: &App, release: &Release, middle: impl FnOnce()) -> DeploymentEvent {
-    let begun = platform.begin_deploy(app, release).unwrap();
+    let deployment = platform.start_deploy(app, release).unwrap();
     middle();
-    let status = platform.wait_deployed(&begun, DEPLOYMENT_TIMEOUT);
+    let status = platform.wait_until_deployed(&deployment, DEPLOYMENT_TIMEOUT);
     let status = status.unwrap_or_else(|err| panic!("{}: {err:#}\n{}", app.name, platform.cluster.logs()));
-    let events: Vec<Event> = read(platform, &format!("/events?object_types=deployment&object_id={}", begun.id));
+    let events: Vec<Event> = read(platform, &format!("/events?object_types=deployment&object_id={}", deployment.id));
     let last: DeploymentEvent = serde_json::from_str(events[0].data.as_ref().unwrap().get()).unwrap();
     assert_eq!(last.status.unwrap().as_str(), status);
     last
@@ -70,28 +70,28 @@ fn the_controller_and_its_database_get_new_releases_while_apps_answer() {
     let one = platform.release(&shop, &server("one")).unwrap();
     platform.set_release(&shop, &one).unwrap();
     platform.scale(&shop, &one, "web", 2).unwrap();
-    platform.wait_answer("shop", "one", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("shop", "one", CHANGE_TIMEOUT).unwrap();
     let ((), load) = under_load(&platform, "shop", || {
         for name in ["postgres", "controller"] {
             let app: App = read(&platform, &format!("/apps/{name}"));
             let counts = jobs(&platform, name).into_iter().map(|(kind, jobs)| (kind, jobs.len())).collect();
-            let release = next(&platform, &app, |_| {});
-            let begin = Instant::now();
-            // Whoever carries it out is killed when it has just begun.
+            let release = next_release(&platform, &app, |_| {});
+            let started_at = Instant::now();
+            // Stop the worker right after the deployment starts.
             let end = deploy(&platform, &app, &release, || {
                 for (id, _) in jobs(&platform, "controller").remove("worker").unwrap_or_default() {
                     Node::of(platform.cluster.host(0)).stop(&id).unwrap();
                 }
             });
-            eprintln!("{name}: {:?} after {:?}", end.status, begin.elapsed());
+            eprintln!("{name}: {:?} after {:?}", end.status, started_at.elapsed());
             assert_eq!((end.status.unwrap().as_str(), end.error.as_str()), ("complete", ""));
-            wait_jobs(&platform, &app, &release.id, &counts);
-            platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
+            wait_for_jobs(&platform, &app, &release.id, &counts);
+            platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
         }
 
         let controller: App = read(&platform, "/apps/controller");
         let counts = jobs(&platform, "controller").into_iter().map(|(kind, jobs)| (kind, jobs.len())).collect();
-        let broken = next(&platform, &controller, |release| {
+        let broken = next_release(&platform, &controller, |release| {
             for process in release["processes"].as_object_mut().unwrap().values_mut() {
                 process["args"] = json!(["/bin/this-is-gonna-fail"]);
             }
@@ -99,9 +99,9 @@ fn the_controller_and_its_database_get_new_releases_while_apps_answer() {
         let end = deploy(&platform, &controller, &broken, || {});
         assert_eq!(end.status.unwrap().as_str(), "failed");
         assert!(end.error.contains("job failed to start"), "{}", end.error);
-        wait_jobs(&platform, &controller, &controller.release_id, &counts);
+        wait_for_jobs(&platform, &controller, &controller.release_id, &counts);
     });
     assert!(load.failed.is_empty(), "the app was not disturbed: {:?}", load.failed);
-    let kept: Vec<App> = read(&platform, "/apps");
-    assert!(kept.iter().any(|app| app.name == "shop"), "the data is there");
+    let apps: Vec<App> = read(&platform, "/apps");
+    assert!(apps.iter().any(|app| app.name == "shop"), "the data is there");
 }

@@ -1,9 +1,9 @@
-//! A cluster with everything on it, and what may happen to it: no power, processes that are killed.
+//! A bootstrapped cluster recovers from power cuts and killed processes.
 
 use std::time::{Duration, Instant};
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on, seeded, server, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, block_on, seeded_rng, server, under_load};
 use flynn_types::controller::{App, JobState, Release};
 use flynn_types::host::{ActiveJob, metadata};
 use http::Method;
@@ -12,22 +12,22 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use serde_json::{Value, json};
 
-/// Longest until everything is back after a power cut.
+/// Timeout until everything is back after a power cut.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest that a deployment may take in whose middle something is killed.
+/// Timeout of a deployment during which a process is killed.
 const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(180);
-/// Longest without a router after it was killed.
+/// Maximum outage after the router is killed.
 const ROUTER_OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Size of the host's own disk, which loses with power what was not synced.
-const DISK: u64 = 6 << 30;
+/// Size of the host's disk, which loses unsynced writes in a power cut.
+const DISK_BYTES: u64 = 6 << 30;
 
-/// An app that answers `text` from this many jobs.
+/// An app that serves `text` from this many jobs.
 fn app(platform: &Platform, name: &str, text: &str, jobs: usize) -> (App, Release) {
     let app = platform.create_app(name).unwrap();
     let release = platform.release(&app, &server(text)).unwrap();
     platform.set_release(&app, &release).unwrap();
     platform.scale(&app, &release, "web", jobs).unwrap();
-    platform.wait_answer(name, text, CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response(name, text, CHANGE_TIMEOUT).unwrap();
     (app, release)
 }
 
@@ -37,24 +37,25 @@ fn count(platform: &Platform, app: &App, from: u64) -> u64 {
     loop {
         let body = json!({"meta": {"count": (acknowledged + 1).to_string()}});
         match platform.api(Method::POST, &format!("/apps/{}", app.id), Some(&body)) {
-            Ok(answer) if answer.status.is_success() => acknowledged += 1,
+            Ok(response) if response.status.is_success() => acknowledged += 1,
             _ => return acknowledged,
         }
     }
 }
 
-fn counted(platform: &Platform, app: &App) -> Result<u64, String> {
+fn stored_count(platform: &Platform, app: &App) -> Result<u64, String> {
     let found = platform.call(Method::GET, &format!("/apps/{}", app.id), Value::Null);
     let found = found.map_err(|err| format!("{err:#}"))?;
     found["meta"]["count"].as_str().unwrap_or("0").parse().map_err(|err| format!("{err}: {found}"))
 }
 
-/// At random moments, while the API is written to; what the disk was not told to keep is lost. Nobody types a command.
+/// The power fails at random moments during API writes, and unsynced data is lost. The host recovers without an
+/// operator.
 #[test]
 #[expect(clippy::print_stderr, reason = "the recovery times are a result")]
 fn a_node_without_power_comes_back_with_its_apps_and_all_that_was_acknowledged() {
-    let mut random = seeded("platforms_survive");
-    let platform = Platform::up(ClusterOptions { disk_bytes: Some(DISK), ..ClusterOptions::default() }).unwrap();
+    let mut random = seeded_rng("platforms_survive");
+    let platform = Platform::up(ClusterOptions { disk_bytes: Some(DISK_BYTES), ..ClusterOptions::default() }).unwrap();
     let host = platform.cluster.host(0);
     let (app, release) = app(&platform, "shop", "one", 2);
     let mut acknowledged = 0;
@@ -66,14 +67,14 @@ fn a_node_without_power_comes_back_with_its_apps_and_all_that_was_acknowledged()
             host.lose_power().unwrap();
             writer.join().unwrap()
         });
-        let begin = Instant::now();
+        let started_at = Instant::now();
         host.start().unwrap();
-        let left = || RECOVERY_TIMEOUT.saturating_sub(begin.elapsed());
+        let left = || RECOVERY_TIMEOUT.saturating_sub(started_at.elapsed());
         platform
-            .wait_answer("shop", "one", left())
+            .wait_for_response("shop", "one", left())
             .unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
-        let answered = begin.elapsed();
-        platform.wait_healthy(left()).unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
+        let first_response = started_at.elapsed();
+        platform.wait_until_healthy(left()).unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
         wait_until(left(), "both jobs of the app are up", || {
             match platform.up_jobs(&app, &release).map_err(|err| format!("{err:#}"))? {
                 2 => Ok(()),
@@ -81,11 +82,17 @@ fn a_node_without_power_comes_back_with_its_apps_and_all_that_was_acknowledged()
             }
         })
         .unwrap();
-        eprintln!("round {round}: the app answers after {answered:?}, all is well after {:?}", begin.elapsed());
-        let kept = counted(&platform, &app).unwrap();
-        // The one whose answer did not arrive may have been written.
-        assert!(kept == acknowledged || kept == acknowledged + 1, "{acknowledged} were acknowledged, {kept} are there");
-        acknowledged = kept;
+        eprintln!(
+            "round {round}: the app answers after {first_response:?}, all is well after {:?}",
+            started_at.elapsed()
+        );
+        let stored = stored_count(&platform, &app).unwrap();
+        // The one whose response did not arrive may have been written.
+        assert!(
+            stored == acknowledged || stored == acknowledged + 1,
+            "{acknowledged} were acknowledged, {stored} are there"
+        );
+        acknowledged = stored;
     }
 }
 
@@ -96,7 +103,7 @@ fn is_live(state: Option<JobState>) -> bool {
 /// A process of the platform.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Victim {
-    /// Any in a job of this app and type.
+    /// Any process in a job of this app and type.
     Job(&'static str, &'static str),
     Daemon,
 }
@@ -117,7 +124,7 @@ const VICTIMS: [Victim; 9] = [
 const PROCESSES: &str =
     "below() { for id in $(cat /proc/$1/task/*/children); do echo $id; below $id; done; }; below $1";
 
-/// Kills a process of the platform: of a job, any in its container.
+/// Kills the daemon, or a random process in a system job's container.
 pub(crate) fn kill(platform: &Platform, victim: Victim, random: &mut StdRng) {
     let host = platform.cluster.host(0);
     let Victim::Job(app, kind) = victim else {
@@ -130,33 +137,33 @@ pub(crate) fn kill(platform: &Platform, victim: Victim, random: &mut StdRng) {
     let init = jobs.values().filter(|job| is(job)).find_map(|job| job.pid).expect("one of them runs");
     let processes = host.output(["sh", "-c", PROCESSES, "sh", &init.to_string()]).unwrap();
     let process = processes.lines().choose(random).expect("a job runs a program");
-    // It may have ended by itself.
+    // It may have exited by itself.
     host.exec(["kill", "-9", process]).unwrap();
 }
 
-/// Of each process of the platform once, at a random moment of a deployment: it ends, and tells how; what runs is not
-/// disturbed.
+/// Kills each system process once, at a random moment of a deployment. The deployment finishes with a status, and the
+/// app keeps serving.
 #[test]
 #[expect(clippy::print_stderr, reason = "the times are a result")]
 fn any_process_of_the_platform_may_be_killed_in_the_middle_of_a_deployment() {
-    let mut random = seeded("platforms_survive");
+    let mut random = seeded_rng("platforms_survive");
     let platform = Platform::up(ClusterOptions::default()).unwrap();
     let (app, mut current) = app(&platform, "shop", "0", 2);
     for (number, victim) in VICTIMS.into_iter().enumerate() {
         let text = (number + 1).to_string();
         let next = platform.release(&app, &server(&text)).unwrap();
         let moment = Duration::from_millis(random.random_range(0..1500));
-        let begin = Instant::now();
+        let started_at = Instant::now();
         let (status, load) = under_load(&platform, "shop", || {
-            let deployment = platform.begin_deploy(&app, &next).unwrap();
+            let deployment = platform.start_deploy(&app, &next).unwrap();
             std::thread::sleep(moment); // the moment is random, nothing is waited for
             kill(&platform, victim, &mut random);
-            platform.wait_deployed(&deployment, DEPLOYMENT_TIMEOUT)
+            platform.wait_until_deployed(&deployment, DEPLOYMENT_TIMEOUT)
         });
         let status =
             status.unwrap_or_else(|err| panic!("{victim:?} at {moment:?}: {err:#}\n{}", platform.cluster.logs()));
-        eprintln!("{victim:?} at {moment:?}: {status} after {:?}, {} requests", begin.elapsed(), load.answered);
-        // There is one router: until it is started again nobody listens.
+        eprintln!("{victim:?} at {moment:?}: {status} after {:?}, {} requests", started_at.elapsed(), load.succeeded);
+        // There is only one router, so requests fail until it restarts.
         let outage = if matches!(victim, Victim::Job("router", _)) { ROUTER_OUTAGE_TIMEOUT } else { Duration::ZERO };
         let fine = load.failed.is_empty() || load.outage() < outage;
         assert!(fine, "{victim:?} at {moment:?}, for {:?}: {:?}", load.outage(), load.failed);
@@ -174,12 +181,12 @@ fn any_process_of_the_platform_may_be_killed_in_the_middle_of_a_deployment() {
         })
         .unwrap();
         platform
-            .wait_healthy(RECOVERY_TIMEOUT)
+            .wait_until_healthy(RECOVERY_TIMEOUT)
             .unwrap_or_else(|err| panic!("{victim:?}: {err:#}\n{}", platform.cluster.logs()));
     }
 }
 
-/// Nobody is left who starts jobs, and what is needed to know which.
+/// Stops the scheduler, which restarts jobs, and the controller and database that it depends on.
 #[test]
 #[expect(clippy::print_stderr, reason = "the recovery time is a result")]
 fn without_scheduler_controller_and_database_the_monitor_starts_all_three() {
@@ -195,16 +202,18 @@ fn without_scheduler_controller_and_database_the_monitor_starts_all_three() {
                 node.stop(&job.job.id).unwrap();
             }
         }
-        let begin = Instant::now();
-        let answer = platform.api(Method::GET, "/apps", None).map(|answer| answer.status);
-        assert!(answer.as_ref().map_or(true, |status| !status.is_success()), "the controller is gone: {answer:?}");
-        platform.wait_healthy(RECOVERY_TIMEOUT).unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
+        let started_at = Instant::now();
+        let response = platform.api(Method::GET, "/apps", None).map(|response| response.status);
+        assert!(response.as_ref().map_or(true, |status| !status.is_success()), "the controller is gone: {response:?}");
+        platform
+            .wait_until_healthy(RECOVERY_TIMEOUT)
+            .unwrap_or_else(|err| panic!("{err:#}\n{}", platform.cluster.logs()));
         wait_until(RECOVERY_TIMEOUT, "the API answers", || {
-            let answer = platform.call(Method::GET, "/apps/shop", Value::Null);
-            answer.map(drop).map_err(|err| format!("{err:#}"))
+            let response = platform.call(Method::GET, "/apps/shop", Value::Null);
+            response.map(drop).map_err(|err| format!("{err:#}"))
         })
         .unwrap();
-        eprintln!("all is well again after {:?}", begin.elapsed());
+        eprintln!("all is well again after {:?}", started_at.elapsed());
     });
     assert!(load.failed.is_empty(), "the app was not disturbed: {:?}", load.failed);
 }

@@ -1,16 +1,19 @@
-//! Power fails and comes back: nobody types a command.
+//! Hosts recover from power cuts without an operator.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use flynn_discoverd_client::Revision;
 use flynn_harness::{Cluster, ClusterOptions, Host, repeats, wait_until};
-use flynn_scenarios::{Node, block_on, cluster, formed, networked, registers, seeded, shell, subnets, with_volume};
+use flynn_scenarios::{
+    Node, block_on, cluster, registers, seeded_rng, shell, subnets, wait_until_formed, wait_until_networked,
+    with_volume,
+};
 use flynn_types::discoverd::ServiceConfig;
 use flynn_types::host::{ActiveJob, Job};
 use rand::seq::SliceRandom as _;
 
-/// Longest until a cluster without power is whole again.
+/// Timeout until a cluster without power is whole again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const DOCUMENT: &str = "before-the-power-cut";
 
@@ -30,8 +33,8 @@ fn read(node: Node<'_>) -> Result<Option<Revision<u64>>, String> {
     block_on(node.discoverd().document(DOCUMENT).read()).map_err(|err| err.to_string())
 }
 
-/// A job that notes each of its starts on its volume.
-fn note_starts(node: Node<'_>) -> Job {
+/// A job that records each of its starts on its volume.
+fn start_counting_job(node: Node<'_>) -> Job {
     let volume = block_on(node.api().create_volume("default", None)).unwrap();
     let mut job = with_volume(
         shell(node.host, "echo start >> /data/starts; wc -l < /data/starts; exec sleep 100000"),
@@ -45,10 +48,10 @@ fn note_starts(node: Node<'_>) -> Job {
 fn resurrected(node: Node<'_>, volume: &str, starts: usize) -> Result<ActiveJob, String> {
     let jobs = block_on(node.api().jobs(false)).map_err(|err| err.to_string())?;
     let ours = jobs.into_values().filter(|job| job.job.config.volumes.iter().any(|bound| bound.volume == volume));
-    let (mut active, ended): (Vec<_>, Vec<_>) = ours.partition(|job| job.status.is_active());
+    let (mut active, exited): (Vec<_>, Vec<_>) = ours.partition(|job| job.status.is_active());
     let (Some(job), true) = (active.pop(), active.is_empty()) else {
-        let ended: Vec<_> = ended.iter().map(|job| (&job.job.id, job.status, &job.error)).collect();
-        return Err(format!("{}: not one job runs; ended: {ended:?}", node.host.id()));
+        let exited: Vec<_> = exited.iter().map(|job| (&job.job.id, job.status, &job.error)).collect();
+        return Err(format!("{}: not one job runs; ended: {exited:?}", node.host.id()));
     };
     let output = node.output(&job.job.id).map_err(|err| format!("{err:#}"))?.stdout;
     // A job that ran, but was not yet recorded as running when the power went, starts again under its old id.
@@ -59,7 +62,7 @@ fn resurrected(node: Node<'_>, volume: &str, starts: usize) -> Result<ActiveJob,
     }
 }
 
-/// Another host's gateway answers over the overlay.
+/// Another host's gateway responds over the overlay.
 fn overlay_works(cluster: &Cluster) -> Result<(), String> {
     for (index, from) in cluster.hosts().enumerate() {
         let to = cluster.host((index + 1) % cluster.len());
@@ -74,18 +77,18 @@ fn overlay_works(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
-/// All three at once, back in a random order, every second time with other addresses. A leader, the hosts' subnets, what
-/// was written before, and the jobs that are to be resurrected with their volumes: all are there again.
+/// All three hosts lose power and boot in random order, in every other round with new addresses. They recover a leader,
+/// their subnets, earlier writes, and the resurrectable jobs with their volumes.
 #[test]
 #[expect(clippy::print_stderr, reason = "the recovery times are a result")]
 fn three_hosts_come_back_from_a_power_cut_alone() {
-    let mut random = seeded("power_fails");
+    let mut random = seeded_rng("power_fails");
     let cluster = cluster(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
     let nodes: Vec<_> = cluster.hosts().map(Node::of).collect();
     let hosts: Vec<_> = cluster.hosts().collect();
     let before: Vec<_> = nodes.iter().map(|node| node.baseline().unwrap()).collect();
     let mut written = write(hosts[0], &hosts, 0, 1).unwrap();
-    let jobs: Vec<_> = nodes.iter().map(|node| note_starts(*node)).collect();
+    let jobs: Vec<_> = nodes.iter().map(|node| start_counting_job(*node)).collect();
     for (node, job) in nodes.iter().zip(&jobs) {
         node.run(job).unwrap();
     }
@@ -100,24 +103,25 @@ fn three_hosts_come_back_from_a_power_cut_alone() {
         }
         let mut order = [0, 1, 2];
         order.shuffle(&mut random);
-        let begin = Instant::now();
+        let started_at = Instant::now();
         cluster.start_in_order(&order).unwrap();
-        let answering = begin.elapsed();
-        formed(&cluster, 3, RECOVERY_TIMEOUT.saturating_sub(begin.elapsed())).unwrap();
-        let led = begin.elapsed();
+        let apis_up = started_at.elapsed();
+        wait_until_formed(&cluster, 3, RECOVERY_TIMEOUT.saturating_sub(started_at.elapsed())).unwrap();
+        let led = started_at.elapsed();
         assert_eq!(read(nodes[order[0]]).unwrap(), Some(written.clone()), "round {round}, order {order:?}");
         let next = written.value + 1;
         written = write(hosts[order[1]], &hosts, written.index, next).unwrap();
-        networked(&cluster, RECOVERY_TIMEOUT.saturating_sub(begin.elapsed())).unwrap();
+        wait_until_networked(&cluster, RECOVERY_TIMEOUT.saturating_sub(started_at.elapsed())).unwrap();
         for (node, subnet) in nodes.iter().zip(&own) {
             assert_eq!(node.status().unwrap().network.unwrap().subnet, *subnet, "round {round}");
         }
         for node in &nodes {
             wait_until(
-                RECOVERY_TIMEOUT.saturating_sub(begin.elapsed()),
+                RECOVERY_TIMEOUT.saturating_sub(started_at.elapsed()),
                 "everybody sees the new document and the same leases",
                 || {
-                    let (document, seen) = (read(*node)?, subnets(*node).map_err(|err| err.to_string())?);
+                    let document = read(*node)?;
+                    let seen = subnets(*node).map_err(|err| err.to_string())?;
                     if document.as_ref() == Some(&written) && seen == leases {
                         Ok(())
                     } else {
@@ -128,16 +132,17 @@ fn three_hosts_come_back_from_a_power_cut_alone() {
             .unwrap();
         }
         for (node, job) in nodes.iter().zip(&jobs) {
-            let (limit, volume) = (RECOVERY_TIMEOUT.saturating_sub(begin.elapsed()), &job.config.volumes[0].volume);
+            let limit = RECOVERY_TIMEOUT.saturating_sub(started_at.elapsed());
+            let volume = &job.config.volumes[0].volume;
             wait_until(limit, "the job runs again with its volume", || resurrected(*node, volume, round + 1)).unwrap();
         }
-        wait_until(RECOVERY_TIMEOUT.saturating_sub(begin.elapsed()), "containers' networks are joined", || {
+        wait_until(RECOVERY_TIMEOUT.saturating_sub(started_at.elapsed()), "containers' networks are joined", || {
             overlay_works(&cluster)
         })
         .unwrap();
         eprintln!(
-            "round {round} {order:?}: APIs after {answering:.1?}, leader {led:.1?}, everything {:.1?}",
-            begin.elapsed()
+            "round {round} {order:?}: APIs after {apis_up:.1?}, leader {led:.1?}, everything {:.1?}",
+            started_at.elapsed()
         );
     }
     for ((node, job), before) in nodes.iter().zip(&jobs).zip(&before) {
@@ -146,7 +151,7 @@ fn three_hosts_come_back_from_a_power_cut_alone() {
             node.stop(id).unwrap();
         }
         block_on(node.api().destroy_volume(&job.config.volumes[0].volume)).unwrap();
-        node.wait_no_leaks(before).unwrap();
+        node.wait_until_no_leaks(before).unwrap();
     }
     cluster.down().unwrap();
 }
@@ -156,15 +161,15 @@ fn three_hosts_come_back_from_a_power_cut_alone() {
 fn one_host_comes_back_from_many_power_cuts() {
     let cluster = cluster(ClusterOptions::default()).unwrap();
     let node = Node::of(cluster.host(0));
-    let job = note_starts(node);
+    let job = start_counting_job(node);
     node.run(&job).unwrap();
     let mut written = write(node.host, &[], 0, 1).unwrap();
     let subnet = node.status().unwrap().network.unwrap().subnet;
     for round in 1..=repeats() {
         cluster.kill_all().unwrap();
         cluster.start_in_order(&[0]).unwrap();
-        formed(&cluster, 1, RECOVERY_TIMEOUT).unwrap();
-        networked(&cluster, RECOVERY_TIMEOUT).unwrap();
+        wait_until_formed(&cluster, 1, RECOVERY_TIMEOUT).unwrap();
+        wait_until_networked(&cluster, RECOVERY_TIMEOUT).unwrap();
         assert_eq!(read(node).unwrap(), Some(written.clone()), "round {round}");
         assert_eq!(node.status().unwrap().network.unwrap().subnet, subnet, "round {round}");
         let (index, next) = (written.index, written.value + 1);

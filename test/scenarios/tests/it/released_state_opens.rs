@@ -1,5 +1,5 @@
-//! What earlier releases stored is opened whole by this one. `test/released` has it, a folder for each release; its
-//! README.md says what must be found.
+//! This release opens the state that earlier releases stored. `test/released` has a directory for each release; its
+//! README.md lists the expected contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,11 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use flynn_harness::{Cluster, ClusterOptions, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Node, Person, Platform, SETTLE_TIMEOUT, block_on, formed, networked, subnets};
+use flynn_scenarios::{
+    CHANGE_TIMEOUT, Node, Platform, SETTLE_TIMEOUT, User, block_on, subnets, wait_until_formed, wait_until_networked,
+};
 use flynn_types::host::{ActiveJob, JobStatus, metadata};
 use flynn_types::id::JobId;
 
-/// Longest until a database that lost its power takes queries.
+/// Timeout until a database that lost its power takes queries.
 const DATABASE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn released(file: &str) -> PathBuf {
@@ -29,11 +31,11 @@ fn host_with_released_state() -> Cluster {
 
 /// The jobs of a process type that ran when the power failed; the host notes that they are lost.
 fn interrupted<'a>(jobs: &'a BTreeMap<String, ActiveJob>, app: &str, kind: &str) -> Vec<&'a ActiveJob> {
-    let is_wanted = |job: &&ActiveJob| {
+    let was_interrupted = |job: &&ActiveJob| {
         let job_of = (job.job.meta(metadata::APP_NAME), job.job.meta(metadata::TYPE));
         job_of == (app, kind) && job.status == JobStatus::Failed && job.started_at.is_set()
     };
-    jobs.values().filter(is_wanted).collect()
+    jobs.values().filter(was_interrupted).collect()
 }
 
 #[test]
@@ -41,8 +43,8 @@ fn a_host_finds_what_c1e8124_left_on_its_disk() {
     let cluster = host_with_released_state();
     let node = Node::of(cluster.host(0));
     node.host.start_daemon().unwrap();
-    networked(&cluster, SETTLE_TIMEOUT).unwrap();
-    formed(&cluster, 1, SETTLE_TIMEOUT).unwrap();
+    wait_until_networked(&cluster, SETTLE_TIMEOUT).unwrap();
+    wait_until_formed(&cluster, 1, SETTLE_TIMEOUT).unwrap();
 
     let jobs = block_on(node.api().jobs(false)).unwrap();
     assert_eq!(interrupted(&jobs, "shop", "web").len(), 2, "{jobs:?}");
@@ -58,19 +60,19 @@ fn a_host_finds_what_c1e8124_left_on_its_disk() {
     assert_eq!(subnets(node).unwrap().into_values().collect::<Vec<_>>(), ["100.100.19.0-24"]);
     let services = block_on(node.discoverd().services()).unwrap();
     for service in ["postgres", "controller", "shop-web", "cluster-monitor"] {
-        assert!(services.iter().any(|known| known == service), "{service} is not among {services:?}");
+        assert!(services.iter().any(|name| name == service), "{service} is not among {services:?}");
     }
 
-    database_goes_on(node, interrupted(&jobs, "postgres", "postgres")[0]);
+    database_continues(node, interrupted(&jobs, "postgres", "postgres")[0]);
 }
 
 /// The database's volume serves again: a job of today's image on it has the rows that were acknowledged.
-fn database_goes_on(node: Node<'_>, old: &ActiveJob) {
+fn database_continues(node: Node<'_>, old: &ActiveJob) {
     let id = JobId::new(&node.host.id().parse().unwrap(), uuid::Uuid::new_v4());
     let mut job = old.again(&id);
     job.mountspecs = Platform::image("postgres").unwrap().mountspecs();
     node.add(&job).unwrap();
-    let running = node.wait_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT).unwrap();
+    let running = node.wait_for_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT).unwrap();
     let password = &job.config.env["PGPASSWORD"];
     let query = |database: &str, statement: &str| {
         let address = format!("host={} user=flynn password={password} dbname={database}", running.internal_ip);
@@ -84,16 +86,16 @@ fn database_goes_on(node: Node<'_>, old: &ActiveJob) {
 }
 
 /// An app that c1e8124 exported, its database's dump, and that client's configuration.
-pub(crate) fn what_c1e8124_exported_is_imported(platform: &Platform, person: &Person<'_>) {
+pub(crate) fn what_c1e8124_exported_is_imported(platform: &Platform, user: &User<'_>) {
     let run = |line: &str| {
-        let output = person.shell(&released(""), line).unwrap().output().unwrap();
+        let output = user.shell(&released(""), line).unwrap().output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(output.status.success(), "{line}: {printed}");
         printed
     };
     let count = "flynn -a exported pg psql -- -Atc 'SELECT count(*) FROM orders'";
     run("flynn import --quiet --name exported --file shop.tar");
-    platform.wait_answer("exported", "written by c1e8124", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("exported", "written by c1e8124", CHANGE_TIMEOUT).unwrap();
     assert_eq!(run(count).trim(), "1000");
     assert_eq!(run("flynn -a exported env get COLOUR").trim(), "red");
     run("flynn -a exported pg psql -- -qc 'DROP TABLE orders'");

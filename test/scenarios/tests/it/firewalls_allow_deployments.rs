@@ -7,9 +7,9 @@ use flynn_harness::{ClusterOptions, Host};
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform};
 use http::StatusCode;
 
-/// What the guide allows from outside and between hosts; a host's own containers are not outside. What comes to other ports
-/// is dropped, and the ports of new connections are noted.
-pub(crate) const GUIDE: &str = "table inet guide {
+/// The ports that the guide opens, from outside and between hosts. A host's own containers may use all ports. Other
+/// packets are dropped, and the ports of dropped connections are recorded.
+pub(crate) const FIREWALL_RULES: &str = "table inet guide {
     set refused { type inet_service; flags dynamic; size 1024; }
     chain input {
         type filter hook input priority filter + 10; policy drop;
@@ -23,15 +23,14 @@ pub(crate) const GUIDE: &str = "table inet guide {
     }
 }";
 
-/// TCP ports at which others asked the host in vain.
+/// Returns the TCP ports on which the firewall dropped connections.
 fn refused(host: &Host<'_>) -> String {
     let set = host.output(["nft", "list", "set", "inet", "guide", "refused"]).unwrap();
     let elements = set.split_once("elements = { ").and_then(|(_, rest)| rest.split_once(" }"));
     elements.map_or_else(String::new, |(ports, _)| ports.to_owned())
 }
 
-/// A web server whose page `/cgi-bin/slow?N` takes N seconds between its beginning and its end, and that leaves at once when it
-/// is told to end.
+/// A web server whose page `/cgi-bin/slow?N` pauses for N seconds in mid-response. It exits immediately on SIGTERM.
 fn slow_server(text: &str) -> String {
     format!(
         "mkdir -p /www/cgi-bin && cd /www/cgi-bin && \
@@ -41,47 +40,48 @@ fn slow_server(text: &str) -> String {
     )
 }
 
-/// Makes slow requests through all routers while `work` is done; returns how many were answered, and what became of the others.
+/// Sends slow requests through all routers while `work` runs. Returns the number of successes, and the failures.
 fn under_slow_requests(platform: &Platform, work: impl FnOnce()) -> (usize, Vec<String>) {
-    let (ended, answers) = (&AtomicBool::new(false), &Mutex::new((0, Vec::new())));
+    let stop = &AtomicBool::new(false);
+    let results = &Mutex::new((0, Vec::new()));
     std::thread::scope(|scope| {
         for number in 0..4 * platform.cluster.len() {
             scope.spawn(move || {
                 // Different times, so that the routers are done with a backend one after the other.
                 for seconds in [1, 7, 2, 4].iter().cycle().skip(number) {
-                    if ended.load(Ordering::Relaxed) {
+                    if stop.load(Ordering::Relaxed) {
                         return;
                     }
                     let path = format!("/cgi-bin/slow?{seconds}");
-                    let answer = platform.get_by(number % platform.cluster.len(), "shop", &path);
-                    let mut answers = answers.lock().unwrap();
-                    match answer {
-                        Ok(answer)
-                            if answer.status == StatusCode::OK && answer.text().starts_with("begun, release") =>
+                    let response = platform.get_via(number % platform.cluster.len(), "shop", &path);
+                    let mut results = results.lock().unwrap();
+                    match response {
+                        Ok(response)
+                            if response.status == StatusCode::OK && response.text().starts_with("begun, release") =>
                         {
-                            answers.0 += 1;
+                            results.0 += 1;
                         }
-                        other => answers.1.push(format!("{other:?}")),
+                        other => results.1.push(format!("{other:?}")),
                     }
                 }
             });
         }
         work();
-        ended.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
     });
-    std::mem::take(&mut answers.lock().unwrap())
+    std::mem::take(&mut results.lock().unwrap())
 }
 
 #[test]
 fn deployments_cut_no_slow_request_behind_the_guides_firewall() {
     let platform = Platform::hosts(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
     for host in platform.cluster.hosts() {
-        host.output(["nft", GUIDE]).unwrap();
+        host.output(["nft", FIREWALL_RULES]).unwrap();
     }
     platform.bootstrap().unwrap();
-    platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
+    platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
     for host in platform.cluster.hosts() {
-        // Bootstrap and the status page ask all routers at once, and are content with the one that answers.
+        // Bootstrap and the status page try all routers at once, and need only one to respond.
         let refused = refused(&host);
         assert!(["", "5000"].contains(&refused.as_str()), "{} was asked at other ports: {refused}", host.id());
         host.output(["nft", "flush", "set", "inet", "guide", "refused"]).unwrap();
@@ -90,15 +90,15 @@ fn deployments_cut_no_slow_request_behind_the_guides_firewall() {
     let first = platform.release(&app, &slow_server("release 0")).unwrap();
     platform.set_release(&app, &first).unwrap();
     platform.scale(&app, &first, "web", 3).unwrap();
-    platform.wait_answer("shop", "release 0", CHANGE_TIMEOUT).unwrap();
-    let (answered, cut) = under_slow_requests(&platform, || {
+    platform.wait_for_response("shop", "release 0", CHANGE_TIMEOUT).unwrap();
+    let (succeeded, cut) = under_slow_requests(&platform, || {
         for number in 1..=2 {
             let next = platform.release(&app, &slow_server(&format!("release {number}"))).unwrap();
-            let deployment = platform.begin_deploy(&app, &next).unwrap();
-            assert_eq!(platform.wait_deployed(&deployment, CHANGE_TIMEOUT).unwrap(), "complete");
+            let deployment = platform.start_deploy(&app, &next).unwrap();
+            assert_eq!(platform.wait_until_deployed(&deployment, CHANGE_TIMEOUT).unwrap(), "complete");
         }
     });
-    assert!(answered > 20 && cut.is_empty(), "{answered} answered, cut: {cut:#?}");
+    assert!(succeeded > 20 && cut.is_empty(), "{succeeded} answered, cut: {cut:#?}");
     for host in platform.cluster.hosts() {
         assert_eq!(refused(&host), "", "{} was asked at a port that the guide does not list", host.id());
     }

@@ -1,9 +1,9 @@
-//! Commands that a page shows with what they print, in blocks of the language `console`.
+//! Parses `console` blocks: commands with their expected output.
 
 /// A command and what is printed below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
-    /// Of the command, from 1.
+pub struct ConsoleExample {
+    /// The command's line, counted from 1.
     pub line: usize,
     /// Without the `$` before it.
     pub command: String,
@@ -11,12 +11,11 @@ pub struct Shown {
     pub output: String,
 }
 
-/// What stands before a command.
 const PROMPT: &str = "$ ";
 
-/// All of a page, in its order.
-pub fn shown(page: &str) -> Vec<Shown> {
-    let mut found: Vec<Shown> = Vec::new();
+/// Returns all console examples of a page, in order.
+pub fn shown(page: &str) -> Vec<ConsoleExample> {
+    let mut found: Vec<ConsoleExample> = Vec::new();
     let mut inside = false;
     for (at, line) in page.lines().enumerate() {
         if let Some(language) = line.strip_prefix("```") {
@@ -27,7 +26,7 @@ pub fn shown(page: &str) -> Vec<Shown> {
             continue;
         }
         if let Some(command) = line.strip_prefix(PROMPT) {
-            found.push(Shown { line: at + 1, command: command.to_owned(), output: String::new() });
+            found.push(ConsoleExample { line: at + 1, command: command.to_owned(), output: String::new() });
         } else if let Some(last) = found.last_mut() {
             last.output += line;
             last.output.push('\n');
@@ -36,10 +35,10 @@ pub fn shown(page: &str) -> Vec<Shown> {
     found
 }
 
-/// The page with this output below a command. What is changed from its end to its beginning keeps its lines.
-pub fn corrected(page: &str, shown: &Shown, output: &str) -> String {
+/// Returns the page with an example's output replaced. Replace from last to first, so that line numbers stay valid.
+pub fn with_output(page: &str, example: &ConsoleExample, output: &str) -> String {
     let mut lines: Vec<&str> = page.lines().collect();
-    let old = shown.line..shown.line + shown.output.lines().count();
+    let old = example.line..example.line + example.output.lines().count();
     lines.splice(old, output.lines());
     lines.join("\n") + "\n"
 }
@@ -52,10 +51,11 @@ mod tests {
 
     #[test]
     fn commands_are_found_with_what_they_print() {
-        let found = |line, command: &str, output: &str| Shown { line, command: command.into(), output: output.into() };
+        let found =
+            |line, command: &str, output: &str| ConsoleExample { line, command: command.into(), output: output.into() };
         let all = shown(PAGE);
         assert_eq!(all, [found(5, "a b", "c\n...\n"), found(8, "d", ""), found(12, "f", "g\n")]);
-        let page = corrected(&corrected(PAGE, &all[1], "one\ntwo\n"), &all[0], "");
+        let page = with_output(&with_output(PAGE, &all[1], "one\ntwo\n"), &all[0], "");
         assert_eq!(page, PAGE.replace("c\n...\n", "").replace("$ d\n", "$ d\none\ntwo\n"));
     }
 }

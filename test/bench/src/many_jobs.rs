@@ -13,7 +13,6 @@ use serde_json::json;
 use crate::fixture::{client, runtime};
 use crate::table::Table;
 
-/// Longest for jobs to run.
 const SCALE_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -24,14 +23,14 @@ pub(crate) fn cold_start(_rounds: usize, table: &mut Table) -> anyhow::Result<()
     table.bound("scale to 200 jobs, s", sleepers.scale(jobs)?.as_secs_f64(), 15.0);
     let host = sleepers.platform.cluster.host(0);
     host.kill()?;
-    let begin = Instant::now();
+    let started_at = Instant::now();
     host.start()?;
     sleepers.wait(jobs)?;
-    table.bound("200 jobs run again after a power cut, s", begin.elapsed().as_secs_f64(), 15.0);
+    table.bound("200 jobs run again after a power cut, s", started_at.elapsed().as_secs_f64(), 15.0);
     sleepers.platform.cluster.down()
 }
 
-/// As many jobs as a host runs.
+/// Scales to 1,000 jobs, close to the maximum of a host.
 pub(crate) fn thousand(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let sleepers = Sleepers::new()?;
     sleepers.scale(1)?; // mounts the image's layers
@@ -41,9 +40,9 @@ pub(crate) fn thousand(_rounds: usize, table: &mut Table) -> anyhow::Result<()> 
     table.note("scale to 1,000 jobs on one host, s", &format!("{:.1}", time.as_secs_f64()), "-");
     let each = (before - available_mb()?) / f64::from(u32::try_from(jobs - 1)?);
     table.bound("memory of one of 1,000 idle jobs, MB", each, 6.0);
-    let begin = Instant::now();
+    let started_at = Instant::now();
     sleepers.scale(0)?;
-    table.note("scale from 1,000 jobs to none, s", &format!("{:.1}", begin.elapsed().as_secs_f64()), "-");
+    table.note("scale from 1,000 jobs to none, s", &format!("{:.1}", started_at.elapsed().as_secs_f64()), "-");
     sleepers.platform.cluster.down()
 }
 
@@ -57,7 +56,7 @@ struct Sleepers {
 impl Sleepers {
     fn new() -> anyhow::Result<Self> {
         let platform = Platform::up(ClusterOptions::default())?;
-        platform.wait_healthy(CHANGE_TIMEOUT)?;
+        platform.wait_until_healthy(CHANGE_TIMEOUT)?;
         let app = platform.create_app("sleepers")?;
         let artifact = platform.call(Method::POST, "/artifacts", serde_json::to_value(flynn_scenarios::busybox())?)?;
         let resources = json!({"memory": {"limit": 16 << 20}});
@@ -68,13 +67,13 @@ impl Sleepers {
         Ok(Self { platform, app, release })
     }
 
-    /// Asks for this many jobs, and waits until they run.
+    /// Scales to `jobs` and waits until they run.
     fn scale(&self, jobs: usize) -> anyhow::Result<Duration> {
-        let begin = Instant::now();
+        let started_at = Instant::now();
         let formation = format!("/apps/{}/formations/{}", self.app.id, self.release.id);
         self.platform.call(Method::PUT, &formation, json!({"processes": {"sleeper": jobs}}))?;
         self.wait(jobs)?;
-        Ok(begin.elapsed())
+        Ok(started_at.elapsed())
     }
 
     /// Waits until this many jobs run on the host.
@@ -94,10 +93,12 @@ impl Sleepers {
     }
 }
 
-/// Memory of the machine that is left, that of caches included.
+/// Returns the machine's available memory, including caches.
 fn available_mb() -> anyhow::Result<f64> {
     let text = std::fs::read_to_string("/proc/meminfo")?;
-    let line =
-        text.lines().find_map(|line| line.strip_prefix("MemAvailable:")).context("the kernel tells no memory")?;
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemAvailable:"))
+        .context("/proc/meminfo has no MemAvailable")?;
     Ok(line.trim().trim_end_matches("kB").trim().parse::<f64>()? / 1024.0)
 }

@@ -1,5 +1,5 @@
-//! Faults at the system calls of a daemon: strace, which runs outside of the host, holds the daemon at a call and lets it
-//! fail, wait, or be the last one.
+//! Injects faults into a daemon's system calls. strace, running outside the host, makes a call fail, delays it, or
+//! kills the daemon.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,35 +14,35 @@ use crate::host::Host;
 use crate::process::ProcessId;
 use crate::wait::wait_until;
 
-/// Longest until strace has a process with all its threads.
+/// How long strace may take to attach to all threads of a process.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What is done to which system calls of a daemon and of the processes that it starts meanwhile.
+/// A fault for selected system calls of a daemon and of the processes that it starts.
 #[derive(Clone, Debug)]
-pub struct Tampering {
+pub struct SyscallFault {
     /// Names of system calls.
     pub calls: Vec<String>,
     /// Only calls that name this file, or have it open; else all.
     pub file: Option<PathBuf>,
     pub effect: Effect,
-    /// Only the so manieth of these calls in a thread, counted from 1 for each name; else every one.
+    /// Affects only the nth call, counted from 1 per thread and name; `None` affects all.
     pub nth: Option<usize>,
 }
 
-/// What becomes of a call.
+/// The effect on a matching call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It is only noted.
+    /// The call is only recorded.
     Watch,
     /// The process is killed before the call.
     Kill,
     /// The call does nothing and fails with this error, as errno(3) names it.
     Fail(&'static str),
-    /// The call takes so much longer.
+    /// The call is delayed by this duration.
     Delay(Duration),
 }
 
-impl Tampering {
+impl SyscallFault {
     fn arguments(&self) -> Vec<String> {
         let calls = self.calls.join(",");
         let mut arguments = vec!["-e".to_owned(), format!("trace={calls}")];
@@ -61,76 +61,75 @@ impl Tampering {
     }
 }
 
-/// A daemon under strace. It goes on alone when this is dropped.
+/// An strace attached to a daemon. Dropping it detaches, and the daemon keeps running.
 #[derive(Debug)]
-pub struct Tampered {
+pub struct Tracer {
     strace: Child,
     log: PathBuf,
 }
 
-/// One system call, as strace noted it.
+/// One system call from strace's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
     pub thread: i32,
     pub name: String,
-    /// Of files that it has or names the last one: what is synced, or the new name of what is renamed.
+    /// The last file among the arguments: the synced file, or the target of a rename.
     pub file: Option<PathBuf>,
-    /// Whether something was done to it.
+    /// Whether a fault was injected.
     pub injected: bool,
 }
 
 impl Host<'_> {
-    /// Starts the daemon, without waiting for it, and tampers with it from its first system call on.
-    pub fn launch_daemon_tampered(&self, tampering: &Tampering) -> anyhow::Result<Tampered> {
+    /// Starts the daemon with the fault active from its first system call. Does not wait until it is ready.
+    pub fn launch_daemon_with_fault(&self, fault: &SyscallFault) -> anyhow::Result<Tracer> {
         let process = self.launch_stopped()?;
-        let tampered = self.hold(process, tampering)?;
+        let tracer = self.attach_strace(process, fault)?;
         process.signal(Signal::SIGCONT)?;
         wait_until(ATTACH_TIMEOUT, "the process is the daemon, or has ended", || {
             let daemons = self.daemon_processes();
             if daemons.contains(&process) || !process.is_alive() { Ok(()) } else { Err(daemons) }
         })?;
-        Ok(tampered)
+        Ok(tracer)
     }
 
-    /// Tampers with the running daemon.
-    pub fn tamper(&self, tampering: &Tampering) -> anyhow::Result<Tampered> {
+    /// Injects a fault into the running daemon.
+    pub fn inject_fault(&self, fault: &SyscallFault) -> anyhow::Result<Tracer> {
         let daemons = self.daemon_processes();
         let daemon = daemons.first().with_context(|| format!("the daemon of {} does not run", self.id()))?;
-        self.hold(*daemon, tampering)
+        self.attach_strace(*daemon, fault)
     }
 
-    fn hold(&self, process: ProcessId, tampering: &Tampering) -> anyhow::Result<Tampered> {
-        Tampered::attach(process, tampering, &self.dir().join("strace.log"))
+    fn attach_strace(&self, process: ProcessId, fault: &SyscallFault) -> anyhow::Result<Tracer> {
+        Tracer::attach(process, fault, &self.dir().join("strace.log"))
     }
 }
 
-impl Tampered {
-    /// Takes hold of a process with all its threads, and of everything that it will start.
-    fn attach(process: ProcessId, tampering: &Tampering, log: &Path) -> anyhow::Result<Self> {
-        // What the last one noted is no business of this one.
+impl Tracer {
+    /// Attaches to all threads of a process and to its future children.
+    fn attach(process: ProcessId, fault: &SyscallFault, log: &Path) -> anyhow::Result<Self> {
+        // Discard the log of the previous strace.
         let _ = std::fs::remove_file(log);
         let mut command = Command::new("strace");
         command.args(["--follow-forks", "--quiet=all", "--decode-fds=path", "--signal=none", "-o"]).arg(log);
-        command.args(tampering.arguments()).arg("-p").arg(process.pid.to_string());
+        command.args(fault.arguments()).arg("-p").arg(process.pid.to_string());
         let errors = std::fs::File::create(log.with_extension("strace-errors"))?;
         let strace = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors).spawn();
-        let mut tampered =
-            Self { strace: strace.context("run strace (script/setup installs it)")?, log: log.to_owned() };
+        let mut tracer = Self { strace: strace.context("run strace (script/setup installs it)")?, log: log.to_owned() };
         wait_until(ATTACH_TIMEOUT, &format!("strace has process {}", process.pid), || {
-            if let Ok(Some(status)) = tampered.strace.try_wait() {
-                return Err(format!("it ended: {status}: {}", tampered.errors()));
+            if let Ok(Some(status)) = tracer.strace.try_wait() {
+                return Err(format!("it ended: {status}: {}", tracer.errors()));
             }
             let free = threads(process).into_iter().filter(|thread| !is_traced(thread)).count();
             if free == 0 { Ok(()) } else { Err(format!("{free} threads are free")) }
         })?;
-        Ok(tampered)
+        Ok(tracer)
     }
 
     fn errors(&self) -> String {
         std::fs::read_to_string(self.log.with_extension("strace-errors")).unwrap_or_default()
     }
 
-    /// What strace has noted so far, in order.
+    /// Returns the calls logged so far, in order.
     pub fn calls(&self) -> Vec<Call> {
         let log = std::fs::read(&self.log).unwrap_or_default();
         let mut unfinished = BTreeMap::new();
@@ -157,7 +156,7 @@ impl Tampered {
     }
 }
 
-impl Drop for Tampered {
+impl Drop for Tracer {
     fn drop(&mut self) {
         let _ = self.strace.kill();
         let _ = self.strace.wait();

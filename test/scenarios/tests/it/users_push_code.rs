@@ -1,10 +1,10 @@
-//! People deploy by `git push`.
+//! Users deploy by `git push`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, repeats, wait_until};
-use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, seeded, under_load};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User, seeded_rng, under_load};
 use flynn_test_support::tokens::Authority;
 use flynn_types::controller::{App, JobState};
 use http::{Method, StatusCode};
@@ -13,21 +13,21 @@ use serde_json::Value;
 
 use crate::platforms_survive::{Victim, kill};
 
-/// Longest until a host without power is noticed, and others do what it did.
+/// How long the cluster may take to detect a dead host and take over its work.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
-/// What a build finds that asks hosts, discovery, and the blob store for what is not its own; then it never ends.
-const NOSY: &str = r#"
+/// A build that tries to reach discoverd, the host API and the blob store, and then hangs.
+const PROBING_BUILD: &str = r#"
 ask() { curl -s -m 3 -o /dev/null -w "%{http_code} " "$2" >"$TMPDIR/$1"; }
 host=${DISCOVERD%:1111}
 ask 1 $DISCOVERD/services/controller/instances & ask 2 $host:1113/host/jobs & ask 3 http://blobstore.discoverd/?dir=/ & wait
 echo "answers: $(cat "$TMPDIR"/[123])"
 env | grep KEY
 echo hanging; sleep 1000"#;
-/// A build that takes all that it can get, and says ten megabytes.
-const GREEDY: &str = "yes $(head -c 999 /dev/zero | tr '\\0' .) | head -n 10000
+/// A build that prints ten megabytes, then exhausts its memory and disk.
+const EXHAUSTING_BUILD: &str = "yes $(head -c 999 /dev/zero | tr '\\0' .) | head -n 10000
 tail /dev/zero; cat /dev/zero >~/big; exit 9";
 
-/// What git and others ask: with and without a right key, of what there is and what there is not.
+/// Requests to the git and image servers: with and without a valid key, for existing and missing objects.
 const REQUESTS: &str = r#"
 ask() { curl -sk --resolve "*:443:$ADDRESS" -o ../answer -w '%{http_code} %header{www-authenticate}%{content_type}\n' "$@"; }
 git=https://git.demo.localhost layer=https://images.demo.localhost/layer/$(printf %064d 0)
@@ -46,7 +46,7 @@ ask $layer
 ask --data-binary 'another layer' $layer
 ask $layer
 "#;
-const ANSWERS: &str = "200 application/json
+const EXPECTED_RESPONSES: &str = "200 application/json
 401 Basictext/plain; charset=utf-8
 401 Basictext/plain; charset=utf-8
 401 
@@ -61,24 +61,24 @@ const ANSWERS: &str = "200 application/json
 404 text/plain; charset=utf-8
 ";
 
-/// A repository of somebody.
+/// A user's git repository.
 pub(crate) struct Repository<'a> {
-    person: &'a Person<'a>,
-    folder: PathBuf,
+    user: &'a User<'a>,
+    dir: PathBuf,
 }
 
 impl<'a> Repository<'a> {
-    /// With a static site.
-    pub(crate) fn new(platform: &Platform, person: &'a Person<'a>, name: &str) -> Self {
-        let folder = platform.cluster.dir().join(name);
-        std::fs::create_dir_all(&folder).unwrap();
-        let repository = Self { person, folder };
+    /// Creates an empty repository.
+    pub(crate) fn new(platform: &Platform, user: &'a User<'a>, name: &str) -> Self {
+        let dir = platform.cluster.dir().join(name);
+        std::fs::create_dir_all(&dir).unwrap();
+        let repository = Self { user, dir };
         repository.run("git init -q -b main; git config user.name P; git config user.email p@localhost");
         repository
     }
 
-    pub(crate) fn folder(&self) -> &Path {
-        &self.folder
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Runs a command line that must succeed.
@@ -89,14 +89,14 @@ impl<'a> Repository<'a> {
     }
 
     pub(crate) fn attempt(&self, line: &str) -> (bool, String) {
-        let output = self.person.shell(&self.folder, line).unwrap().output().unwrap();
+        let output = self.user.shell(&self.dir, line).unwrap().output().unwrap();
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Pushes, does something when the push has said this, and interrupts it; returns what was said by both.
+    /// Starts a push, runs `then` once it has printed `word`, and interrupts it. Returns the output of both.
     pub(crate) fn push_until(&self, word: &str, then: &str) -> String {
         self.run(&format!(
-            ": >../push # what an earlier one said
+            ": >../push # clears the output of an earlier push
             setsid git push flynn main >../push 2>&1 & pid=$!
             until grep -q {word} ../push; do kill -0 $pid || {{ cat ../push; exit 1; }}; sleep 0.1; done
             {then}
@@ -112,8 +112,8 @@ impl<'a> Repository<'a> {
     }
 
     /// Adds a buildpack whose compilation is this shell script.
-    pub(crate) fn pack(&self, name: &str, compile: &str) {
-        let bin = self.folder.join("../pack/bin");
+    pub(crate) fn add_buildpack(&self, name: &str, compile: &str) {
+        let bin = self.dir.join("../pack/bin");
         std::fs::create_dir_all(&bin).unwrap();
         for (hook, script) in [("detect", "echo ours"), ("release", "echo"), ("compile", compile)] {
             std::fs::write(bin.join(hook), format!("#!/bin/bash\n{script}\n")).unwrap();
@@ -129,7 +129,7 @@ impl<'a> Repository<'a> {
     }
 
     pub(crate) fn write(&self, file: &str, content: &[u8]) {
-        let path = self.folder.join(file);
+        let path = self.dir.join(file);
         std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).unwrap();
         std::fs::write(path, content).unwrap();
     }
@@ -142,17 +142,17 @@ pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
 }
 
 #[test]
-fn a_push_makes_an_app_that_answers() {
+fn a_push_deploys_an_app() {
     let platform = Platform::up(ClusterOptions::default()).unwrap();
-    let person = Person::at(&platform).unwrap();
-    let site = Repository::new(&platform, &person, "site");
+    let user = User::at(&platform).unwrap();
+    let site = Repository::new(&platform, &user, "site");
     site.commit("Procfile", "web: echo no config; exit 3\n");
     assert_contains(&site.run("flynn create site; git ls-remote flynn"), &["Created site"]);
     let key = "KEY=$(flynn -a gitreceive env get CONTROLLER_KEY)";
-    let asked = site.run(&format!("ADDRESS={}; {key}{REQUESTS}", platform.cluster.host(0).ip()));
-    assert_eq!(asked, ANSWERS);
-    let wanted = "The push must include a change to the master or main branch to be deployed.";
-    assert_contains(&site.refused("git push flynn main:other"), &[wanted]);
+    let responses = site.run(&format!("ADDRESS={}; {key}{REQUESTS}", platform.cluster.host(0).ip()));
+    assert_eq!(responses, EXPECTED_RESPONSES);
+    let expected = "The push must include a change to the master or main branch to be deployed.";
+    assert_contains(&site.refused("git push flynn main:other"), &[expected]);
     assert_contains(&site.refused("git push flynn main"), &["no config", "ERROR: Initial web job failed to start"]);
 
     site.run("flynn meta set git.branch=live");
@@ -171,44 +171,44 @@ fn a_push_makes_an_app_that_answers() {
         "* [new branch]      main -> main",
     ];
     assert_contains(&site.run("git push flynn main"), &steps);
-    platform.wait_answer("site", "one", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("site", "one", CHANGE_TIMEOUT).unwrap();
     site.run("git tag one");
 
-    // What must be done before a release runs decides whether it does.
+    // A failed release command prevents the deployment.
     site.commit("index.html", "two\n");
     site.commit("Procfile", "web: /runner/static .\nrelease: echo migrating; exit 7\n");
     let steps = ["migrating", "ERROR: the release command failed with exit status 7"];
     assert_contains(&site.refused("git push flynn main"), &steps);
     assert_eq!(platform.get("site", "/").unwrap().text(), "one\n");
     site.commit("Procfile", "web: /runner/static .\nrelease: echo migrated; sleep 1\n");
-    site.pack("nosy.tgz", NOSY);
-    site.pack("greedy.tgz", GREEDY);
-    a_deployment_goes_on_without_its_push(&platform, &site);
+    site.add_buildpack("nosy.tgz", PROBING_BUILD);
+    site.add_buildpack("greedy.tgz", EXHAUSTING_BUILD);
+    a_deployment_continues_without_its_push(&platform, &site);
     let cloned = site.run("git clone -q $(git remote get-url flynn) ../copy; git -C ../copy log --format=%s");
     assert_eq!(cloned, site.run("git log --format=%s"));
     code_is_fetched_from_elsewhere(&platform, &site);
-    tokens_push_where_they_may(&platform, &site);
-    parts_of_the_platform_die_under_pushes(&platform, &site);
+    tokens_push_only_with_permission(&platform, &site);
+    system_apps_die_during_pushes(&platform, &site);
 
-    crate::images_are_pushed::an_image_is_pushed(&platform, &person);
-    crate::dockerfiles_are_built::a_dockerfile_is_built(&platform, &person);
+    crate::images_are_pushed::an_image_is_pushed(&platform, &user);
+    crate::dockerfiles_are_built::a_dockerfile_is_built(&platform, &user);
     a_build_ends_with_its_push(&platform, &site);
-    a_greedy_build_ends(&platform, &site);
+    a_build_that_exceeds_its_limits_fails(&platform, &site);
     assert_contains(&site.run("flynn build"), &["  deployed  ", "  failed    "]);
 }
 
-fn a_deployment_goes_on_without_its_push(platform: &Platform, site: &Repository<'_>) {
+fn a_deployment_continues_without_its_push(platform: &Platform, site: &Repository<'_>) {
     site.push_until("migrated", "");
-    platform.wait_answer("site", "two", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("site", "two", CHANGE_TIMEOUT).unwrap();
     site.run("timeout 30 sh -c 'until git ls-remote flynn main | grep $(git rev-parse main); do sleep 0.1; done'");
 }
 
-/// A submodule, and a deployment of what is in a repository at some address: that of this app.
+/// Deploys a submodule, and code fetched from a URL. Both use this app's own repository.
 fn code_is_fetched_from_elsewhere(platform: &Platform, site: &Repository<'_>) {
     let key = site.run("flynn -a gitreceive env get CONTROLLER_KEY");
     let url = format!("http://x:{}@gitreceive.discoverd:5000/site.git", key.trim());
     site.run("git switch -qc nested; mkdir own; git update-index --add --cacheinfo 160000,$(git rev-parse one),own");
-    std::fs::write(site.folder.join(".gitmodules"), format!("[submodule \"own\"]\npath = own\nurl = {url}\n")).unwrap();
+    std::fs::write(site.dir.join(".gitmodules"), format!("[submodule \"own\"]\npath = own\nurl = {url}\n")).unwrap();
     site.run("git add .gitmodules; git commit -qm nested; flynn create -r '' fetched");
     assert_contains(&site.run("git push $(git remote get-url flynn | sed s/site/fetched/) nested:main"), &["deployed"]);
     assert_eq!(platform.get("fetched", "/own/index.html").unwrap().text(), "one\n");
@@ -219,8 +219,8 @@ fn code_is_fetched_from_elsewhere(platform: &Platform, site: &Repository<'_>) {
     assert_contains(&site.run("flynn -a fetched build again"), &["Application deployed"]);
 }
 
-/// Those of people who log in at a server that the cluster trusts.
-fn tokens_push_where_they_may(platform: &Platform, site: &Repository<'_>) {
+/// Uses access tokens from a login server that the cluster trusts.
+fn tokens_push_only_with_permission(platform: &Platform, site: &Repository<'_>) {
     let authority = Authority::default();
     site.run(&format!("flynn -a controller env set ACCESS_TOKEN_KEY={}", authority.public_key()));
     let id = platform.call(Method::GET, "/apps/site", Value::Null).unwrap()["id"].as_str().unwrap().to_owned();
@@ -233,16 +233,17 @@ fn tokens_push_where_they_may(platform: &Platform, site: &Repository<'_>) {
     assert_contains(&site.refused(&format!("git push {} main", remote("app:read"))), &["Authentication failed"]);
     assert_contains(&site.run(&format!("git push {} main one", remote("app:deploy"))), &["Application deployed"]);
     assert_contains(&site.run("git ls-remote flynn"), &["refs/heads/main", "refs/tags/one"]);
-    platform.wait_answer("site", "by token", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("site", "by token", CHANGE_TIMEOUT).unwrap();
 }
 
-/// One of them, or more with `FLYNN_TEST_REPEAT`: the app answers, who pushes is told the end, and the next push works.
-fn parts_of_the_platform_die_under_pushes(platform: &Platform, site: &Repository<'_>) {
-    let mut random = seeded("people_push_code");
+/// Kills one system app during a push, or more with `FLYNN_TEST_REPEAT`. The app stays up, the push reports its result,
+/// and the next push works.
+fn system_apps_die_during_pushes(platform: &Platform, site: &Repository<'_>) {
+    let mut random = seeded_rng("users_push_code");
     let parts = [("controller", "web"), ("blobstore", "web"), ("gitreceive", "app")];
     for (app, kind) in parts.into_iter().choose_multiple(&mut random, repeats().div_ceil(10)) {
         site.commit("index.html", &format!("without {app}\n"));
-        let ((succeeded, said), load) = under_load(platform, "site", || {
+        let ((succeeded, output), load) = under_load(platform, "site", || {
             std::thread::scope(|scope| {
                 let pushed = scope.spawn(|| site.attempt("git push flynn main"));
                 wait_until(CHANGE_TIMEOUT, "the build has begun", || match no_build(platform) {
@@ -256,14 +257,14 @@ fn parts_of_the_platform_die_under_pushes(platform: &Platform, site: &Repository
         });
         assert!(load.failed.is_empty(), "{app}: {:?}", load.failed);
         if !succeeded {
-            assert_told(&said);
+            assert_reports_error(&output);
             wait_until(CHANGE_TIMEOUT, "the next push works", || match site.attempt("git push flynn main") {
                 (true, _) => Ok(()),
-                (false, said) => Err(said),
+                (false, output) => Err(output),
             })
             .unwrap();
         }
-        platform.wait_answer("site", &format!("without {app}"), CHANGE_TIMEOUT).unwrap();
+        platform.wait_for_response("site", &format!("without {app}"), CHANGE_TIMEOUT).unwrap();
     }
 }
 
@@ -272,20 +273,20 @@ fn a_build_ends_with_its_push(platform: &Platform, site: &Repository<'_>) {
     site.run(
         "flynn env set BUILDPACK_URL=http://site-web.discoverd:8080/nosy.tgz; git commit -q --allow-empty -m again",
     );
-    let said = site.push_until("hanging", "git push flynn main && exit 1 || true");
-    assert_contains(&said, &["Another push to this app", "answers: 000 000 401"]);
-    assert!(!said.contains("KEY="), "{said}");
+    let output = site.push_until("hanging", "git push flynn main && exit 1 || true");
+    assert_contains(&output, &["Another push to this app", "answers: 000 000 401"]);
+    assert!(!output.contains("KEY="), "{output}");
     wait_until(Duration::from_secs(10), "the build's job is down", || no_build(platform)).unwrap();
-    // The receiver stores the log while the job ends. Until then, the last build is the one before.
+    // The receiver stores the log while the job exits. Until then, the last build is the one before.
     let log = wait_until(CHANGE_TIMEOUT, "the build's log is stored", || {
         let log = site.run("flynn build log");
         if log.contains("hanging") { Ok(log) } else { Err(log) }
     });
     assert_contains(&log.unwrap(), &["nobody waits for it any more"]);
-    // git clients wait forever for the rest of an answer that looks whole.
-    let said =
+    // git clients wait forever if a truncated response looks complete.
+    let output =
         site.push_until("hanging", "pkill -9 -f '[g]it receive-pack'; set +e; timeout 30 tail -f /dev/null --pid=$pid");
-    assert_contains(&said, &["git was ended in the middle of this push", "fatal: "]);
+    assert_contains(&output, &["git was ended in the middle of this push", "fatal: "]);
 }
 
 fn no_build(platform: &Platform) -> Result<(), String> {
@@ -299,13 +300,13 @@ fn states_of_builds(platform: &Platform) -> Result<Vec<Option<JobState>>, String
     Ok(jobs.iter().filter(|job| job.kind == "slugbuilder").map(|job| job.state).collect())
 }
 
-/// Of three hosts. The person is at the first one, which stays.
+/// Needs three hosts. The user is on the first one, which stays up.
 pub(crate) fn a_build_loses_its_host(platform: &Platform) {
-    platform.enter_by(0);
-    let person = Person::at(platform).unwrap();
-    let site = Repository::new(platform, &person, "site");
+    platform.use_router_of(0);
+    let user = User::at(platform).unwrap();
+    let site = Repository::new(platform, &user, "site");
     site.commit("index.html", "one\n");
-    site.pack("slow.tgz", "sleep 1000");
+    site.add_buildpack("slow.tgz", "sleep 1000");
     site.run("flynn create site; git push flynn main");
     site.run("flynn env set BUILDPACK_URL=http://site-web.discoverd:8080/slow.tgz");
     site.commit("index.html", "two\n");
@@ -319,20 +320,20 @@ pub(crate) fn a_build_loses_its_host(platform: &Platform) {
         wait_until(CHANGE_TIMEOUT, "the build's job is down", || no_build(platform)).unwrap();
     };
     host.lose_power().unwrap();
-    platform.wait_answer("site", "one", FAILOVER_TIMEOUT).unwrap();
-    let said = wait_until(FAILOVER_TIMEOUT, "the push has ended", || {
-        let said = site.run("cat ../push");
-        if said.contains("\nended ") { Ok(said) } else { Err(said) }
+    platform.wait_for_response("site", "one", FAILOVER_TIMEOUT).unwrap();
+    let output = wait_until(FAILOVER_TIMEOUT, "the push has ended", || {
+        let output = site.run("cat ../push");
+        if output.contains("\nended ") { Ok(output) } else { Err(output) }
     });
-    assert_told(&said.unwrap());
+    assert_reports_error(&output.unwrap());
     wait_until(FAILOVER_TIMEOUT, "the next push works", || {
         match site.attempt("flynn env unset BUILDPACK_URL; git push flynn main") {
             (true, _) => Ok(()),
-            (false, said) => Err(said),
+            (false, output) => Err(output),
         }
     })
     .unwrap();
-    platform.wait_answer("site", "two", CHANGE_TIMEOUT).unwrap();
+    platform.wait_for_response("site", "two", CHANGE_TIMEOUT).unwrap();
     site.run("flynn delete --yes");
     host.start().unwrap();
 }
@@ -346,21 +347,21 @@ fn host_of_build(platform: &Platform) -> Result<usize, String> {
     platform.cluster.hosts().position(|host| host.id() == build.host_id).ok_or_else(|| build.host_id.clone())
 }
 
-/// A push that has failed says so to who pushed.
-fn assert_told(said: &str) {
-    assert!(["ERROR: ", "fatal: ", "error: "].iter().any(|word| said.contains(word)), "{said}");
+/// Asserts that a failed push printed an error.
+fn assert_reports_error(output: &str) {
+    assert!(["ERROR: ", "fatal: ", "error: "].iter().any(|word| output.contains(word)), "{output}");
 }
 
-fn a_greedy_build_ends(platform: &Platform, site: &Repository<'_>) {
+fn a_build_that_exceeds_its_limits_fails(platform: &Platform, site: &Repository<'_>) {
     site.run("flynn limit set slugbuilder memory=200MB temp_disk=300MB");
     site.run("flynn env set BUILDPACK_URL=http://site-web.discoverd:8080/greedy.tgz");
     let reasons = ["needed more memory", "filled its disk", "the build failed with exit status 9"];
     assert_contains(&site.refused("git push flynn main"), &reasons);
-    let kept = site.run("flynn build log");
-    assert!(kept.len() < 5_000_000, "{}", kept.len());
-    assert_contains(&kept, &["bytes are left out", reasons[0], reasons[1]]);
+    let log = site.run("flynn build log");
+    assert!(log.len() < 5_000_000, "{}", log.len());
+    assert_contains(&log, &["bytes are left out", reasons[0], reasons[1]]);
     assert_eq!(platform.get("site", "/").unwrap().status, StatusCode::OK);
-    // Also those whose end nobody could be told, as the controller was away: they are compared every 30 s.
+    // This includes jobs that exited while the controller was down, which are reconciled every 30 s.
     wait_until(CHANGE_TIMEOUT, "every build's job is down", || match states_of_builds(platform)? {
         states if states.iter().all(|state| *state == Some(JobState::Down)) => Ok(()),
         states => Err(format!("{states:?}")),

@@ -1,4 +1,4 @@
-//! Somebody who uses a cluster with the `flynn` client.
+//! A user of the `flynn` client.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::{Path, PathBuf};
@@ -8,46 +8,45 @@ use anyhow::{Context as _, ensure};
 
 use crate::Platform;
 
-/// The longest that a command line of a shell takes, in seconds: what hangs is told with its line.
-const LONGEST: &str = "300";
+/// Timeout of a shell command, so that a hang is reported with its command line.
+const SHELL_TIMEOUT_SECS: &str = "300";
 
-/// At the first host of a cluster, with a home of their own.
+/// A user on the cluster's first host, with a separate home directory.
 #[derive(Debug)]
-pub struct Person<'a> {
+pub struct User<'a> {
     platform: &'a Platform,
     home: PathBuf,
 }
 
-/// What a command line gave.
+/// The exit status and output of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Printed {
+pub struct CommandOutput {
     pub status: i32,
     pub stdout: Vec<u8>,
     pub stderr: String,
 }
 
-impl Printed {
+impl CommandOutput {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 }
 
-impl<'a> Person<'a> {
-    /// Does what the last line of a bootstrap says.
+impl<'a> User<'a> {
+    /// Adds the cluster with the command that bootstrap prints last.
     pub fn at(platform: &'a Platform) -> anyhow::Result<Self> {
         let home = platform.cluster.dir().join("person");
         std::fs::create_dir_all(&home).context("make a home")?;
-        let person = Self { platform, home };
+        let user = Self { platform, home };
         let line = platform.cluster.host(0).output(["flynn-host", "cli-add-command"])?;
         let words = line.trim().strip_prefix("flynn ").with_context(|| format!("{line:?} is no command of flynn"))?;
-        let added = person.flynn(words.split(' '))?;
+        let added = user.flynn(words.split(' '))?;
         ensure!(added.status == 0, "{line}: {added:?}");
-        // curl, which git uses, takes all names below `localhost` for the loopback interface.
+        // curl, which git uses, resolves all subdomains of `localhost` to loopback.
         let resolve = format!("{}:443:{}", Platform::domain("git"), platform.cluster.host(0).ip());
-        let told =
-            person.shell(&person.home, &format!("git config --global http.curloptResolve {resolve}"))?.status()?;
-        ensure!(told.success(), "git config: {told}");
-        Ok(person)
+        let status = user.shell(&user.home, &format!("git config --global http.curloptResolve {resolve}"))?.status()?;
+        ensure!(status.success(), "git config: {status}");
+        Ok(user)
     }
 
     /// A command line of the client.
@@ -57,22 +56,23 @@ impl<'a> Person<'a> {
         Ok(command)
     }
 
-    /// Starts a command line that goes on.
-    pub fn start<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> anyhow::Result<Started<'a>> {
-        // The client has another id in its host than here, where nsenter waits for it.
+    /// Starts a client command in the background.
+    pub fn start<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> anyhow::Result<BackgroundCommand<'a>> {
+        // Print the client's pid inside the host, because our child is nsenter.
         let mut command = self.platform.cluster.host(0).command_in("sh")?;
         command.args(["-c", "echo $$; exec flynn \"$@\"", "sh"]).args(words).env("HOME", &self.home);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("run nsenter")?;
         let mut lines = BufReader::new(child.stdout.take().context("an output")?).lines();
         let id = lines.next().context("a first line")??;
-        Ok(Started { platform: self.platform, child, id, lines })
+        Ok(BackgroundCommand { platform: self.platform, child, id, lines })
     }
 
-    /// A shell's command line in a folder, with both outputs in one. It has [`LONGEST`] to end.
-    pub fn shell(&self, folder: &Path, line: &str) -> anyhow::Result<Command> {
+    /// Builds a shell command that runs in a directory, merges stderr into stdout, and times out after
+    /// [`SHELL_TIMEOUT_SECS`].
+    pub fn shell(&self, dir: &Path, line: &str) -> anyhow::Result<Command> {
         let mut command = self.platform.cluster.host(0).command_in("timeout")?;
-        let line = format!("exec 2>&1; cd {}; {line}", folder.display());
-        command.args([LONGEST, "sh", "-ec", &line]).env("HOME", &self.home).env("GIT_CONFIG_NOSYSTEM", "1");
+        let line = format!("exec 2>&1; cd {}; {line}", dir.display());
+        command.args([SHELL_TIMEOUT_SECS, "sh", "-ec", &line]).env("HOME", &self.home).env("GIT_CONFIG_NOSYSTEM", "1");
         Ok(command)
     }
 
@@ -83,12 +83,16 @@ impl<'a> Person<'a> {
         Ok(command)
     }
 
-    pub fn flynn<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> anyhow::Result<Printed> {
+    pub fn flynn<'w>(&self, words: impl IntoIterator<Item = &'w str>) -> anyhow::Result<CommandOutput> {
         self.flynn_with(words, b"")
     }
 
-    /// With an input.
-    pub fn flynn_with<'w>(&self, words: impl IntoIterator<Item = &'w str>, input: &[u8]) -> anyhow::Result<Printed> {
+    /// Runs the client with `input` on stdin.
+    pub fn flynn_with<'w>(
+        &self,
+        words: impl IntoIterator<Item = &'w str>,
+        input: &[u8],
+    ) -> anyhow::Result<CommandOutput> {
         let mut command = self.command(words)?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().context("run nsenter")?;
@@ -97,21 +101,21 @@ impl<'a> Person<'a> {
             scope.spawn(move || {
                 let _ = stdin.write_all(input); // not every command reads
             });
-            ended(child)
+            wait_for_output(child)
         })
     }
 }
 
-/// A command line that goes on.
+/// A client command that runs in the background.
 #[derive(Debug)]
-pub struct Started<'a> {
+pub struct BackgroundCommand<'a> {
     platform: &'a Platform,
     child: Child,
     id: String,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Started<'_> {
+impl BackgroundCommand<'_> {
     /// The next line that it prints.
     pub fn line(&mut self) -> anyhow::Result<String> {
         Ok(self.lines.next().context("it has ended")??)
@@ -122,14 +126,14 @@ impl Started<'_> {
         self.platform.cluster.host(0).output(["kill", &format!("-{name}"), &self.id]).map(drop)
     }
 
-    /// Waits for its end; returns its exit status.
-    pub fn end(mut self) -> anyhow::Result<Option<i32>> {
+    /// Waits until it exits, and returns the exit status.
+    pub fn wait(mut self) -> anyhow::Result<Option<i32>> {
         Ok(self.child.wait()?.code())
     }
 }
 
-fn ended(child: Child) -> anyhow::Result<Printed> {
+fn wait_for_output(child: Child) -> anyhow::Result<CommandOutput> {
     let output = child.wait_with_output().context("wait for flynn")?;
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    Ok(Printed { status: output.status.code().unwrap_or(-1), stdout: output.stdout, stderr })
+    Ok(CommandOutput { status: output.status.code().unwrap_or(-1), stdout: output.stdout, stderr })
 }

@@ -17,12 +17,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// 32 bytes of 7.
 const COOKIE_KEY: &str = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
 
-/// A process that ends with its owner.
-pub(crate) struct Running(Child);
+/// A process that is stopped when dropped.
+pub(crate) struct ChildGuard(Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
-        let _ = Command::new("kill").arg(self.0.id().to_string()).status(); // nginx ends its workers
+        let _ = Command::new("kill").arg(self.0.id().to_string()).status(); // nginx stops its workers
         let _ = self.0.wait();
     }
 }
@@ -31,17 +31,17 @@ pub(crate) struct Proxy {
     pub(crate) name: &'static str,
     http: u16,
     https: u16,
-    running: Running,
+    running: ChildGuard,
 }
 
 impl Proxy {
     /// A router of ours with these routes.
-    pub(crate) fn ours(folder: &Path, routes: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn ours(dir: &Path, routes: &Path) -> anyhow::Result<Self> {
         let (http, https) = (free_port()?, free_port()?);
-        Ok(Self { name: "flynn", http, https, running: router(folder, routes, http, https)? })
+        Ok(Self { name: "flynn", http, https, running: router(dir, routes, http, https)? })
     }
 
-    /// By a name, which clients tell in the handshake.
+    /// Uses a host name, so that clients send SNI.
     pub(crate) fn local_url(&self, tls: bool) -> String {
         self.url(tls, "/100").replace("127.0.0.1", "localhost")
     }
@@ -65,45 +65,45 @@ impl Proxy {
     }
 }
 
-pub(crate) struct Peers {
+pub(crate) struct Testbed {
     /// nginx, HAProxy, and ours last.
     pub(crate) proxies: Vec<Proxy>,
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     routes: PathBuf,
     pub(crate) backend: u16,
     websockets: u16,
-    _backends: [Running; 2],
-    _folder: tempfile::TempDir,
+    _backends: [ChildGuard; 2],
+    _dir: tempfile::TempDir,
 }
 
-impl Peers {
+impl Testbed {
     pub(crate) fn start() -> anyhow::Result<Self> {
         let temporary = tempfile::tempdir()?;
-        let folder = temporary.path().to_owned();
-        prepare(&folder)?;
+        let dir = temporary.path().to_owned();
+        prepare(&dir)?;
         let (backend, websockets) = (free_port()?, free_port()?);
         let files =
-            format!("server {{ listen 127.0.0.1:{backend}; root {}/www; open_file_cache max=8; }}", folder.display());
-        let nginx_backend = nginx(&folder, "backend", &files)?;
+            format!("server {{ listen 127.0.0.1:{backend}; root {}/www; open_file_cache max=8; }}", dir.display());
+        let nginx_backend = nginx(&dir, "backend", &files)?;
         let echo =
             Command::new(example("backend")?).args(["echo", &websockets.to_string()]).stdout(Stdio::null()).spawn();
-        let echo = Running(echo.context("start the backend of WebSockets: script/bench builds it")?);
-        let routes = folder.join("routes.json");
+        let echo = ChildGuard(echo.context("start the backend of WebSockets: script/bench builds it")?);
+        let routes = dir.join("routes.json");
         let mut this = Self {
             proxies: Vec::new(),
-            folder,
+            dir,
             routes,
             backend,
             websockets,
             _backends: [nginx_backend, echo],
-            _folder: temporary,
+            _dir: temporary,
         };
         this.change_routes(&[])?;
-        this.proxies = vec![this.nginx()?, this.haproxy()?, Proxy::ours(&this.folder, &this.routes)?];
+        this.proxies = vec![this.nginx()?, this.haproxy()?, Proxy::ours(&this.dir, &this.routes)?];
         let ports = this.proxies.iter().flat_map(|proxy| [proxy.http, proxy.https]).chain([backend, websockets]);
         for port in ports {
             wait_until(START_TIMEOUT, &format!("port {port} is open"), || TcpStream::connect(("127.0.0.1", port)))
-                .with_context(|| std::fs::read_to_string(this.folder.join("log")).unwrap_or_default())?;
+                .with_context(|| std::fs::read_to_string(this.dir.join("log")).unwrap_or_default())?;
         }
         Ok(this)
     }
@@ -124,11 +124,13 @@ impl Peers {
 
     fn nginx(&self) -> anyhow::Result<Proxy> {
         let (http, https) = (free_port()?, free_port()?);
-        let (backend, websockets, folder) = (self.backend, self.websockets, self.folder.display());
+        let backend = self.backend;
+        let websockets = self.websockets;
+        let dir = self.dir.display();
         let inside = format!(
             "upstream files {{ server 127.0.0.1:{backend}; keepalive 256; keepalive_requests 1000000000; }}
             ssl_protocols TLSv1.2 TLSv1.3;
-            ssl_certificate {folder}/cert.pem; ssl_certificate_key {folder}/key.pem;
+            ssl_certificate {dir}/cert.pem; ssl_certificate_key {dir}/key.pem;
             proxy_http_version 1.1;
             server {{
                 listen 127.0.0.1:{http}; listen 127.0.0.1:{https} ssl http2;
@@ -139,12 +141,14 @@ impl Peers {
                 }}
             }}"
         );
-        Ok(Proxy { name: "nginx", http, https, running: nginx(&self.folder, "nginx", &inside)? })
+        Ok(Proxy { name: "nginx", http, https, running: nginx(&self.dir, "nginx", &inside)? })
     }
 
     fn haproxy(&self) -> anyhow::Result<Proxy> {
         let (http, https) = (free_port()?, free_port()?);
-        let (backend, websockets, folder) = (self.backend, self.websockets, self.folder.display());
+        let backend = self.backend;
+        let websockets = self.websockets;
+        let dir = self.dir.display();
         let connections = connections()?;
         let config = format!(
             "global
@@ -158,7 +162,7 @@ defaults
     timeout tunnel 600s
 frontend in
     bind 127.0.0.1:{http}
-    bind 127.0.0.1:{https} ssl crt {folder}/pair.pem alpn h2,http/1.1
+    bind 127.0.0.1:{https} ssl crt {dir}/pair.pem alpn h2,http/1.1
     option forwardfor
     unique-id-format %[uuid()]
     http-request set-header X-Request-Id %[unique-id]
@@ -174,25 +178,25 @@ backend sockets
     server one 127.0.0.1:{websockets}
 "
         );
-        let path = self.folder.join("haproxy.cfg");
+        let path = self.dir.join("haproxy.cfg");
         std::fs::write(&path, config)?;
-        let running = start(&self.folder, Command::new("haproxy").arg("-f").arg(&path))?;
+        let running = start(&self.dir, Command::new("haproxy").arg("-f").arg(&path))?;
         Ok(Proxy { name: "HAProxy", http, https, running })
     }
 }
 
 /// Starts a router with one worker.
-pub(crate) fn router(folder: &Path, routes: &Path, http: u16, https: u16) -> anyhow::Result<Running> {
+pub(crate) fn router(dir: &Path, routes: &Path, http: u16, https: u16) -> anyhow::Result<ChildGuard> {
     let mut command = Command::new(program("flynn-system")?);
     command.args(["router", "--workers", "1", "--routes"]).arg(routes);
     for (name, port) in [("--http-port", http), ("--https-port", https), ("--api-port", free_port()?)] {
         command.args([name, &port.to_string()]);
     }
-    command.arg("--tls-cert").arg(folder.join("cert.pem")).arg("--tls-key").arg(folder.join("key.pem"));
-    start(folder, command.env("COOKIE_KEY", COOKIE_KEY).env("LISTEN_IP", "127.0.0.1"))
+    command.arg("--tls-cert").arg(dir.join("cert.pem")).arg("--tls-key").arg(dir.join("key.pem"));
+    start(dir, command.env("COOKIE_KEY", COOKIE_KEY).env("LISTEN_IP", "127.0.0.1"))
 }
 
-/// From one moment to the next, as an editor does.
+/// Replaces the file atomically, as an editor does. It does not sync, which would distort the measurements.
 pub(crate) fn write_routes(path: &Path, routes: &serde_json::Value) -> anyhow::Result<()> {
     let new = path.with_extension("new");
     std::fs::write(&new, serde_json::to_vec(routes)?)?;
@@ -212,14 +216,14 @@ pub(crate) fn free_port() -> anyhow::Result<u16> {
 }
 
 /// Files to serve and a certificate.
-pub(crate) fn prepare(folder: &Path) -> anyhow::Result<()> {
+pub(crate) fn prepare(dir: &Path) -> anyhow::Result<()> {
     // nginx's workers are another user.
-    Command::new("chmod").arg("755").arg(folder).status()?;
-    std::fs::create_dir(folder.join("www"))?;
-    std::fs::write(folder.join("www/100"), "x".repeat(100))?;
-    std::fs::write(folder.join("www/10k"), "x".repeat(10 * 1024))?;
-    let (cert, key) = (folder.join("cert.pem"), folder.join("key.pem"));
-    let made = Command::new("openssl")
+    Command::new("chmod").arg("755").arg(dir).status()?;
+    std::fs::create_dir(dir.join("www"))?;
+    std::fs::write(dir.join("www/100"), "x".repeat(100))?;
+    std::fs::write(dir.join("www/10k"), "x".repeat(10 * 1024))?;
+    let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
+    let output = Command::new("openssl")
         .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"])
         .args(["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-keyout"])
         .arg(&key)
@@ -227,36 +231,37 @@ pub(crate) fn prepare(folder: &Path) -> anyhow::Result<()> {
         .arg(&cert)
         .output()
         .context("run openssl")?;
-    anyhow::ensure!(made.status.success(), "openssl: {}", String::from_utf8_lossy(&made.stderr));
+    anyhow::ensure!(output.status.success(), "openssl: {}", String::from_utf8_lossy(&output.stderr));
     let pair = [std::fs::read(&cert)?, std::fs::read(&key)?].concat();
-    Ok(std::fs::write(folder.join("pair.pem"), pair)?)
+    Ok(std::fs::write(dir.join("pair.pem"), pair)?)
 }
 
-/// Starts an nginx with one worker, which is root: other users may not see into the folder of this checkout.
-pub(crate) fn nginx(folder: &Path, name: &str, inside: &str) -> anyhow::Result<Running> {
-    let place = folder.join(name);
-    std::fs::create_dir(&place)?;
-    let (place, connections) = (place.display(), 2 * connections()?);
+/// Starts an nginx with one worker, which is root: other users may not see into the directory of this checkout.
+pub(crate) fn nginx(dir: &Path, name: &str, inside: &str) -> anyhow::Result<ChildGuard> {
+    let run_dir = dir.join(name);
+    std::fs::create_dir(&run_dir)?;
+    let run_dir = run_dir.display();
+    let connections = 2 * connections()?;
     let config = format!(
-        "user root; worker_processes 1; daemon off; pid {place}/pid; error_log {place}/log;
+        "user root; worker_processes 1; daemon off; pid {run_dir}/pid; error_log {run_dir}/log;
         events {{ worker_connections {connections}; }}
         http {{
             access_log off; keepalive_requests 1000000000; keepalive_timeout 600;
-            client_body_temp_path {place}/a; proxy_temp_path {place}/b; fastcgi_temp_path {place}/c;
-            uwsgi_temp_path {place}/d; scgi_temp_path {place}/e;
+            client_body_temp_path {run_dir}/a; proxy_temp_path {run_dir}/b; fastcgi_temp_path {run_dir}/c;
+            uwsgi_temp_path {run_dir}/d; scgi_temp_path {run_dir}/e;
             {inside}
         }}"
     );
-    let path = folder.join(format!("{name}.conf"));
+    let path = dir.join(format!("{name}.conf"));
     std::fs::write(&path, config)?;
-    start(folder, Command::new("nginx").arg("-c").arg(&path))
+    start(dir, Command::new("nginx").arg("-c").arg(&path))
 }
 
-/// Starts a program that writes into the folder's log.
-pub(crate) fn start(folder: &Path, command: &mut Command) -> anyhow::Result<Running> {
-    let log = File::options().create(true).append(true).open(folder.join("log"))?;
+/// Starts a program that writes into the directory's log.
+pub(crate) fn start(dir: &Path, command: &mut Command) -> anyhow::Result<ChildGuard> {
+    let log = File::options().create(true).append(true).open(dir.join("log"))?;
     let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
-    child.map(Running).with_context(|| format!("start {:?}", command.get_program()))
+    child.map(ChildGuard).with_context(|| format!("start {:?}", command.get_program()))
 }
 
 /// A program that is built beside this one.

@@ -1,4 +1,4 @@
-//! Whether a cluster is all that it shall be.
+//! Checks whether a cluster has converged to its desired state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,15 +16,15 @@ use crate::{Node, Platform, block_on};
 const PEER_PORT: u16 = 5433;
 
 impl Platform {
-    /// Waits until every host that is up has a database peer that is well, and every app the jobs that it shall have, and
-    /// no others. A peer whose host is down waits for that: its data is there.
-    pub fn wait_whole(&self, limit: Duration) -> anyhow::Result<()> {
+    /// Waits until every running host has a healthy database peer, and every app has exactly its desired jobs. A peer
+    /// whose host is down stays pending, because its data is there.
+    pub fn wait_until_converged(&self, limit: Duration) -> anyhow::Result<()> {
         wait_until(limit, "the cluster is whole", || {
-            self.database_is_whole()?;
-            let wrong = self.wrong_counts().map_err(|err| format!("{err:#}"))?;
+            self.check_database()?;
+            let wrong = self.job_count_mismatches().map_err(|err| format!("{err:#}"))?;
             if wrong.is_empty() { Ok(()) } else { Err(wrong.join("; ")) }
         })?;
-        self.wait_healthy(limit)
+        self.wait_until_healthy(limit)
     }
 
     /// The state that the database's peers have agreed on, as some host that is up knows it.
@@ -39,10 +39,10 @@ impl Platform {
     pub fn host_of(&self, peer: &Instance) -> usize {
         let job = peer.meta.get("FLYNN_JOB_ID").map_or("", String::as_str);
         let host = job.split_once('-').map_or("", |(host, _)| host);
-        self.cluster.hosts().position(|known| known.id() == host).expect("peers are jobs of hosts")
+        self.cluster.hosts().position(|candidate| candidate.id() == host).expect("peers are jobs of hosts")
     }
 
-    fn database_is_whole(&self) -> Result<(), String> {
+    fn check_database(&self) -> Result<(), String> {
         let state = self.database()?;
         let peers: Vec<&Instance> = state.primary.iter().chain(&state.sync).chain(&state.asyncs).collect();
         let hosts: BTreeSet<usize> = peers.iter().map(|peer| self.host_of(peer)).collect();
@@ -54,35 +54,36 @@ impl Platform {
             let host = self.cluster.host(self.host_of(peer));
             let ip = peer.host_port().map_or("", |(ip, _)| ip);
             let url = format!("http://{ip}:{PEER_PORT}/.well-known/status");
-            let answer = host.output(["curl", "-sS", "--max-time", "2", &url]).map_err(|err| format!("{err:#}"))?;
-            if !answer.contains(r#""status":"healthy""#) {
-                return Err(format!("the database's peer on {}: {answer}", host.id()));
+            let response = host.output(["curl", "-sS", "--max-time", "2", &url]).map_err(|err| format!("{err:#}"))?;
+            if !response.contains(r#""status":"healthy""#) {
+                return Err(format!("the database's peer on {}: {response}", host.id()));
             }
         }
         Ok(())
     }
 
-    /// Types of which other jobs are up than shall be.
-    fn wrong_counts(&self) -> anyhow::Result<Vec<String>> {
+    /// Describes the process types whose job counts differ from the desired ones.
+    fn job_count_mismatches(&self) -> anyhow::Result<Vec<String>> {
         let formations = self.call(Method::GET, "/formations?active=true", Value::Null)?;
         let formations: Vec<ExpandedFormation> = serde_json::from_value(formations)?;
         let jobs: Vec<Job> = serde_json::from_value(self.call(Method::GET, "/active-jobs", Value::Null)?)?;
         let up = self.cluster.hosts().filter(Host::is_up).count();
-        let (hosts, away) = (i64::try_from(up)?, i64::try_from(self.cluster.len() - up)?);
+        let hosts = i64::try_from(up)?;
+        let hosts_down = i64::try_from(self.cluster.len() - up)?;
         let mut wrong = Vec::new();
         for formation in &formations {
             let (Some(app), Some(release)) = (&formation.app, &formation.release) else { continue };
             for (kind, count) in &formation.processes {
                 let process = release.processes.get(kind).cloned().unwrap_or_default();
-                let stays = process.volumes.iter().any(|volume| !volume.delete_on_stop);
-                let waiting = if stays && !process.omni { away } else { 0 };
-                let wanted = if process.omni { count * hosts } else { count - waiting };
+                let has_persistent_volume = process.volumes.iter().any(|volume| !volume.delete_on_stop);
+                let waiting = if has_persistent_volume && !process.omni { hosts_down } else { 0 };
+                let desired = if process.omni { count * hosts } else { count - waiting };
                 let of_kind = jobs.iter().filter(|job| job.release_id == release.id && job.kind == *kind);
                 let (up, others): (Vec<&Job>, Vec<&Job>) = of_kind.partition(|job| job.state == Some(JobState::Up));
                 let counts = (i64::try_from(up.len())?, i64::try_from(others.len())?);
-                if counts != (wanted, waiting) {
+                if counts != (desired, waiting) {
                     let states: Vec<_> = others.iter().map(|job| (job.state, &job.host_error)).collect();
-                    wrong.push(format!("{} {kind}: {} up, not {wanted}; others {states:?}", app.name, up.len()));
+                    wrong.push(format!("{} {kind}: {} up, not {desired}; others {states:?}", app.name, up.len()));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Clients that write while things break.
+//! Runs register writers while a test injects faults.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,24 +8,26 @@ use flynn_discoverd_client::Revision;
 use flynn_harness::{Cluster, wait_until};
 
 use crate::registers::{History, names};
-use crate::{Node, SETTLE_TIMEOUT, block_on, formed};
+use crate::{Node, SETTLE_TIMEOUT, block_on, wait_until_formed};
 
 const REGISTERS: usize = 4;
 
-/// Lets a client on every host write while `faults` breaks things, heals, and checks the history.
-pub fn writing(cluster: &Cluster, faults: impl FnOnce(&History)) -> History {
-    let (history, stop, registers) = (History::default(), AtomicBool::new(false), names(REGISTERS));
+/// Runs a writer on every host during `faults`, then heals the network and checks the history.
+pub fn with_register_writers(cluster: &Cluster, faults: impl FnOnce(&History)) -> History {
+    let history = History::default();
+    let stop = AtomicBool::new(false);
+    let registers = names(REGISTERS);
     let all: Vec<_> = cluster.hosts().collect();
     thread::scope(|scope| {
         let writers: Vec<_> =
             all.iter().map(|host| scope.spawn(|| history.write_from(*host, &all, &registers, &stop))).collect();
-        let begun = wait_until(SETTLE_TIMEOUT, "writes are acknowledged", || match history.acknowledged() {
+        let first_write = wait_until(SETTLE_TIMEOUT, "writes are acknowledged", || match history.acknowledged() {
             0 => Err(0),
             _ => Ok(()),
         });
-        // Writers end also when the faults' assertions fail.
-        let broken = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            begun.unwrap();
+        // Stop the writers even if `faults` panics.
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            first_write.unwrap();
             faults(&history);
         }));
         cluster.heal().unwrap();
@@ -33,11 +35,11 @@ pub fn writing(cluster: &Cluster, faults: impl FnOnce(&History)) -> History {
         for writer in writers {
             writer.join().unwrap().unwrap();
         }
-        if let Err(panic) = broken {
+        if let Err(panic) = result {
             std::panic::resume_unwind(panic);
         }
     });
-    formed(cluster, 3, SETTLE_TIMEOUT).unwrap();
+    wait_until_formed(cluster, 3, SETTLE_TIMEOUT).unwrap();
     let read = |node: Node<'_>| -> Result<BTreeMap<String, Revision<u64>>, String> {
         let read = |name: &String| Ok(Some((name.clone(), block_on(node.discoverd().document(name).read())?)));
         let found: Result<Vec<_>, flynn_discoverd_client::DiscoverdError> =
@@ -45,12 +47,17 @@ pub fn writing(cluster: &Cluster, faults: impl FnOnce(&History)) -> History {
         let found = found.map_err(|err| err.to_string())?;
         Ok(found.into_iter().filter_map(|(name, revision)| Some((name, revision?))).collect())
     };
-    let at_last = wait_until(SETTLE_TIMEOUT, "all hosts show the same registers", || {
+    let final_state = wait_until(SETTLE_TIMEOUT, "all hosts show the same registers", || {
         let views = all.iter().map(|host| read(Node::of(*host))).collect::<Result<Vec<_>, _>>()?;
         if views.windows(2).all(|pair| pair[0] == pair[1]) { Ok(views[0].clone()) } else { Err(format!("{views:?}")) }
     })
     .unwrap();
-    let wrong = history.violations(&at_last);
-    assert!(wrong.is_empty(), "{} violations, first: {:#?}", wrong.len(), &wrong[..wrong.len().min(3)]);
+    let violations = history.violations(&final_state);
+    assert!(
+        violations.is_empty(),
+        "{} violations, first: {:#?}",
+        violations.len(),
+        &violations[..violations.len().min(3)]
+    );
     history
 }

@@ -1,4 +1,4 @@
-//! What people run and build in the cluster goes on when parts of the platform are killed.
+//! One-off jobs and builds survive when system processes are killed.
 
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::path::Path;
@@ -7,19 +7,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use flynn_harness::wait_until;
-use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform, seeded};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User, seeded_rng};
 use flynn_types::host::lasting::WINDOW;
 
 use crate::platforms_survive::{Victim, kill};
 
-/// Between a job and who started it: a person, or what receives their code.
+/// The processes between a job and its client, which is a user or gitreceive.
 const VICTIMS: [Victim; 2] = [Victim::Job("controller", "web"), Victim::Daemon];
-/// Through which a person reaches all of that.
+/// The user's connections also pass through the router.
 const ROUTER: Victim = Victim::Job("router", "app");
 /// Bytes of a block.
 const BLOCK: usize = 8 << 10;
 
-/// Makes a buildpack that says numbered lines for some seconds: longer than it takes to kill all [`VICTIMS`].
+/// Creates a buildpack that prints numbered lines for longer than it takes to kill all [`VICTIMS`].
 pub(crate) const BUILDPACK: &str = r#"
 mkdir -p pack/bin; cd pack/bin
 printf '#!/bin/sh\necho steady\n' >detect
@@ -34,10 +34,10 @@ fn block(number: u64) -> Vec<u8> {
     number.to_le_bytes().repeat(BLOCK / 8)
 }
 
-/// Writes numbered blocks until it is enough; returns how many. At a pace that is always in the middle of something.
-fn write(mut to: impl Write, enough: &AtomicBool) -> u64 {
+/// Writes numbered blocks until `stop` is set, fast enough that data is always in flight. Returns their number.
+fn write(mut to: impl Write, stop: &AtomicBool) -> u64 {
     let mut number = 0;
-    while !enough.load(Ordering::Relaxed) && to.write_all(&block(number)).is_ok() {
+    while !stop.load(Ordering::Relaxed) && to.write_all(&block(number)).is_ok() {
         number += 1;
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -52,13 +52,13 @@ fn read(mut from: impl Read, count: &AtomicU64) {
     }
 }
 
-/// Pushes code that is built by [`BUILDPACK`], which the app `shop` serves; `began` is told of its first step. Returns the steps
-/// that were said, and the rest.
-fn push(person: &Person<'_>, folder: &Path, began: &AtomicBool) -> (Vec<u64>, String) {
+/// Pushes code that is built by [`BUILDPACK`], which the app `shop` serves. Sets `build_started` at the first step.
+/// Returns the printed step numbers and the remaining output.
+fn push(user: &User<'_>, dir: &Path, build_started: &AtomicBool) -> (Vec<u64>, String) {
     let line = "flynn create -r '' steady
         flynn -a steady env set BUILDPACK_URL=http://shop-web.discoverd:8080/steady.tgz
         git push $(git remote get-url flynn | sed s/shop/steady/) main; echo ended well";
-    let mut push = person.shell(folder, line).unwrap().stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut push = user.shell(dir, line).unwrap().stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let (mut steps, mut rest) = (Vec::new(), String::new());
     for line in BufReader::new(push.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
@@ -67,48 +67,48 @@ fn push(person: &Person<'_>, folder: &Path, began: &AtomicBool) -> (Vec<u64>, St
             Some(step) => steps.push(step),
             None => rest += &format!("{line}\n"),
         }
-        began.store(!steps.is_empty(), Ordering::Relaxed);
+        build_started.store(!steps.is_empty(), Ordering::Relaxed);
     }
     push.wait().unwrap();
     (steps, rest)
 }
 
-pub(crate) fn jobs_go_on_over_lost_connections(platform: &Platform, person: &Person<'_>, shop: &Path) {
-    let mut random = seeded("streams_last");
-    let mut command = person.command(["-a", "shop", "run", "sh", "-c", "cat; exit 9"]).unwrap();
+pub(crate) fn jobs_continue_over_lost_connections(platform: &Platform, user: &User<'_>, shop: &Path) {
+    let mut random = seeded_rng("streams_survive_restarts");
+    let mut command = user.command(["-a", "shop", "run", "sh", "-c", "cat; exit 9"]).unwrap();
     let mut flynn = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let (input, output) = (flynn.stdin.take().unwrap(), flynn.stdout.take().unwrap());
-    let (enough, returned, builds) = (AtomicBool::new(false), AtomicU64::new(0), AtomicBool::new(false));
-    let (written, went_on, (steps, rest)) = std::thread::scope(|scope| {
-        let pushed = scope.spawn(|| push(person, shop, &builds));
-        let writer = scope.spawn(|| write(input, &enough));
+    let (stop, returned, builds) = (AtomicBool::new(false), AtomicU64::new(0), AtomicBool::new(false));
+    let (written, progress, (steps, rest)) = std::thread::scope(|scope| {
+        let pushed = scope.spawn(|| push(user, shop, &builds));
+        let writer = scope.spawn(|| write(input, &stop));
         scope.spawn(|| read(output, &returned));
-        let goes_on = |what: &str| {
-            // More than was under way in both directions.
-            let enough = returned.load(Ordering::Relaxed) + (2 * WINDOW / BLOCK) as u64;
+        let wait_for_progress = |what: &str| {
+            // More than can have been in flight in both directions.
+            let target = returned.load(Ordering::Relaxed) + (2 * WINDOW / BLOCK) as u64;
             wait_until(CHANGE_TIMEOUT, what, || match returned.load(Ordering::Relaxed) {
-                now if now > enough => Ok(()),
-                now => Err(format!("{now} blocks came back, and not yet {enough}")),
+                now if now > target => Ok(()),
+                now => Err(format!("{now} blocks came back, and not yet {target}")),
             })
         };
-        let mut goes_on_without = |victim: Victim| {
+        let mut kill_and_wait = |victim: Victim| {
             kill(platform, victim, &mut random);
-            goes_on(&format!("the job goes on after the end of {victim:?}"))
+            wait_for_progress(&format!("the job goes on after the end of {victim:?}"))
         };
-        let went_on = wait_until(CHANGE_TIMEOUT, "a build has begun", || {
+        let progress = wait_until(CHANGE_TIMEOUT, "a build has begun", || {
             if builds.load(Ordering::Relaxed) { Ok(()) } else { Err("it says nothing") }
         });
-        let went_on = went_on.and_then(|()| VICTIMS.into_iter().try_for_each(&mut goes_on_without));
-        let said = pushed.join().unwrap();
-        let went_on = went_on.and_then(|()| goes_on_without(ROUTER));
-        enough.store(true, Ordering::Relaxed);
-        if went_on.is_err() {
+        let progress = progress.and_then(|()| VICTIMS.into_iter().try_for_each(&mut kill_and_wait));
+        let push_output = pushed.join().unwrap();
+        let progress = progress.and_then(|()| kill_and_wait(ROUTER));
+        stop.store(true, Ordering::Relaxed);
+        if progress.is_err() {
             let _ = flynn.kill(); // or the writer waits for it
         }
-        (writer.join().unwrap(), went_on, said)
+        (writer.join().unwrap(), progress, push_output)
     });
-    went_on.unwrap();
+    progress.unwrap();
     assert!(steps.iter().copied().eq(1..=STEPS) && rest.ends_with("ended well\n"), "{steps:?}\n{rest}");
     assert_eq!((returned.into_inner(), flynn.wait().unwrap().code()), (written, Some(9)));
-    platform.wait_healthy(Duration::from_secs(60)).unwrap();
+    platform.wait_until_healthy(Duration::from_secs(60)).unwrap();
 }

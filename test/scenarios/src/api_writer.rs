@@ -1,4 +1,4 @@
-//! Somebody who writes through the API all the time while something else is done.
+//! Writes through the controller's API continuously while a test does something else.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -11,26 +11,27 @@ use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::Platform;
+use crate::load::StopOnDrop;
 
-/// Between two writes, and after one that failed: a rate.
+/// The pause after each write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
-/// Variable of the releases that holds their number.
+/// The environment variable that holds a release's number.
 const NUMBER: &str = "NUMBER";
 
-/// Writes numbers, each as a release of its own that never runs, so that each can be looked for.
+/// Writes each number as a separate release that never runs, so that every write can be verified.
 #[derive(Debug)]
-pub struct Writer<'a> {
+pub struct ApiWriter<'a> {
     platform: &'a Platform,
     app: &'a App,
-    /// The hosts whose routers are asked.
-    doors: &'a [usize],
-    written: Mutex<Written>,
-    ended: AtomicBool,
+    /// The hosts whose routers get the requests.
+    router_hosts: &'a [usize],
+    written: Mutex<WriteLog>,
+    stop: AtomicBool,
 }
 
-/// What a writer was told.
+/// The writes that the controller acknowledged.
 #[derive(Clone, Debug, Default)]
-pub struct Written {
+pub struct WriteLog {
     pub acknowledged: Vec<u64>,
     /// The longest time between two acknowledged writes.
     pub longest_pause: Duration,
@@ -40,68 +41,62 @@ pub struct Written {
 pub fn while_writing<T: Send>(
     platform: &Platform,
     app: &App,
-    doors: &[usize],
-    work: impl FnOnce(&Writer<'_>) -> T + Send,
-) -> (T, Written) {
-    let writer = Writer { platform, app, doors, written: Mutex::default(), ended: AtomicBool::new(false) };
-    let done = std::thread::scope(|scope| {
+    router_hosts: &[usize],
+    work: impl FnOnce(&ApiWriter<'_>) -> T + Send,
+) -> (T, WriteLog) {
+    let writer = ApiWriter { platform, app, router_hosts, written: Mutex::default(), stop: AtomicBool::new(false) };
+    let result = std::thread::scope(|scope| {
         scope.spawn(|| writer.write());
         // Also when `work` panics.
-        let _end = End(&writer.ended);
+        let _stop = StopOnDrop(&writer.stop);
         work(&writer)
     });
-    (done, writer.written.into_inner())
+    (result, writer.written.into_inner())
 }
 
-struct End<'a>(&'a AtomicBool);
-
-impl Drop for End<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-impl Writer<'_> {
-    fn written(&self) -> MutexGuard<'_, Written> {
+impl ApiWriter<'_> {
+    fn written(&self) -> MutexGuard<'_, WriteLog> {
         self.written.lock()
     }
 
     fn write(&self) {
-        let (mut doors, mut number, mut last) = (self.doors.iter().cycle(), 0, Instant::now());
-        let mut door = *doors.next().expect("there is a host");
-        while !self.ended.load(Ordering::Relaxed) {
+        let mut router_hosts = self.router_hosts.iter().cycle();
+        let mut number = 0;
+        let mut last = Instant::now();
+        let mut router_host = *router_hosts.next().expect("there is a host");
+        while !self.stop.load(Ordering::Relaxed) {
             number += 1;
             let body = json!({"app_id": self.app.id, "env": {NUMBER: number.to_string()}});
-            match self.platform.api_by(door, Method::POST, "/releases", Some(&body)) {
-                Ok(answer) if answer.status.is_success() => {
+            match self.platform.api_via(router_host, Method::POST, "/releases", Some(&body)) {
+                Ok(response) if response.status.is_success() => {
                     let mut written = self.written();
                     written.acknowledged.push(number);
                     written.longest_pause = written.longest_pause.max(last.elapsed());
                     last = Instant::now();
                 }
-                // What became of it nobody knows: the next one has another number, and may find another host.
-                _ => door = *doors.next().expect("there is a host"),
+                // The outcome is unknown. Continue with the next number through the next router.
+                _ => router_host = *router_hosts.next().expect("there is a host"),
             }
             std::thread::sleep(WRITE_INTERVAL);
         }
     }
 
-    /// Waits until writes are acknowledged that begin now.
-    pub fn wait_more(&self, limit: Duration) -> anyhow::Result<()> {
+    /// Waits until a write that starts after this call is acknowledged.
+    pub fn wait_for_new_write(&self, limit: Duration) -> anyhow::Result<()> {
         let count = || self.written().acknowledged.len();
         let before = count();
-        // The first one may have been under way.
+        // The first one may already have been in flight.
         wait_until(limit, "more writes are acknowledged", || if count() > before + 1 { Ok(()) } else { Err(()) })
     }
 }
 
-impl Written {
+impl WriteLog {
     /// The acknowledged writes that are not there.
     pub fn lost(&self, platform: &Platform, app: &App) -> anyhow::Result<Vec<u64>> {
         let releases = platform.call(Method::GET, &format!("/apps/{}/releases", app.id), Value::Null)?;
         let releases: Vec<Release> = serde_json::from_value(releases).context("read the releases")?;
-        let there: std::collections::BTreeSet<u64> =
+        let stored: std::collections::BTreeSet<u64> =
             releases.iter().filter_map(|release| release.env.get(NUMBER)?.parse().ok()).collect();
-        Ok(self.acknowledged.iter().copied().filter(|number| !there.contains(number)).collect())
+        Ok(self.acknowledged.iter().copied().filter(|number| !stored.contains(number)).collect())
     }
 }

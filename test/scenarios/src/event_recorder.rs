@@ -1,4 +1,4 @@
-//! Who was told what about a service.
+//! Records the discovery events of a service.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,18 +9,19 @@ use tokio::task::JoinHandle;
 
 use crate::{Node, runtime};
 
-/// Watches a service through several hosts at once, and keeps every event. Ends when dropped.
-pub struct Audit {
+/// Watches a service through several hosts at once and records every event. Stops when dropped.
+pub struct EventRecorder {
     events: Arc<Mutex<Vec<(Instant, String, Event)>>>,
     tasks: Vec<JoinHandle<()>>,
-    begin: Instant,
+    started_at: Instant,
 }
 
-impl Audit {
+impl EventRecorder {
     pub fn of<'a>(service: &str, through: impl IntoIterator<Item = Node<'a>>) -> Self {
         let events = Arc::new(Mutex::new(Vec::new()));
         let watch = |node: Node<'_>| {
-            let (id, events) = (node.host.id(), Arc::clone(&events));
+            let id = node.host.id();
+            let events = Arc::clone(&events);
             let mut watch = node.discoverd().watch(service);
             runtime().spawn(async move {
                 loop {
@@ -31,7 +32,7 @@ impl Audit {
             })
         };
         let tasks = through.into_iter().map(watch).collect();
-        Self { events, tasks, begin: Instant::now() }
+        Self { events, tasks, started_at: Instant::now() }
     }
 
     /// Every `down` so far, one line each.
@@ -39,20 +40,20 @@ impl Audit {
         self.lines(|event| event.kind == EventKind::Down)
     }
 
-    /// The events that `wanted` accepts, one line each.
-    pub fn lines(&self, wanted: impl Fn(&Event) -> bool) -> Vec<String> {
+    /// The events that `filter` accepts, one line each.
+    pub fn lines(&self, filter: impl Fn(&Event) -> bool) -> Vec<String> {
         let events = self.events.lock();
-        let chosen = events.iter().filter(|(_, _, event)| wanted(event));
+        let chosen = events.iter().filter(|(_, _, event)| filter(event));
         chosen
             .map(|(at, host, event)| {
                 let addr = event.instance.as_ref().map_or("-", |instance| instance.addr.as_str());
-                format!("after {:.1?} {host} told {} of {addr}", at.duration_since(self.begin), event.kind)
+                format!("after {:.1?} {host} reported {} of {addr}", at.duration_since(self.started_at), event.kind)
             })
             .collect()
     }
 }
 
-impl Drop for Audit {
+impl Drop for EventRecorder {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }

@@ -1,22 +1,22 @@
-//! An operator sets up three hosts as `docs/production.md` says: its firewall first, then every command, as it stands there.
+//! An operator sets up three hosts by `docs/production.md`: its firewall first, then every command verbatim.
 
 use std::net::SocketAddr;
 
 use flynn_documents::blocks;
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{CHANGE_TIMEOUT, Person, Platform};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 use flynn_test_buckets::{Bucket, Language};
 
-use crate::files_move_to_buckets::offer;
-use crate::firewalls_are_laid::GUIDE;
-use crate::people_push_code::{Repository, assert_contains};
+use crate::files_move_to_buckets::forward_port;
+use crate::firewalls_allow_deployments::FIREWALL_RULES;
+use crate::users_push_code::{Repository, assert_contains};
 
 const PAGE: &str = include_str!("../../../../docs/production.md");
-/// Beginnings of lines that are tried elsewhere: pools in `script/test-vm`, hosts that join in `hosts_join_and_leave`.
+/// Prefixes of lines that are tested elsewhere: pools in `script/test-vm`, joining hosts in `hosts_join_and_leave`.
 const TRIED_ELSEWHERE: [&str; 2] = ["sudo zpool create", "flynn-host daemon"];
-/// Ports of the first host at which object stores answer; hosts let each other in there.
+/// Ports of the object stores on the first host; the firewall opens them between hosts.
 const STORE_PORTS: [u16; 3] = [3497, 3498, 3499];
-/// Asked without a key, on another host than that of who asks.
+/// Health endpoints, requested from another host without a key.
 const HEALTH: [(&str, &str); 4] = [
     ("80", "/status --header Host:controller.demo.localhost"),
     ("80", "/.well-known/flynn-router/health"),
@@ -31,13 +31,13 @@ fn commands() -> Vec<String> {
     commands.filter(|line| !line.is_empty()).collect()
 }
 
-/// What cron runs: behind the five fields of the time, with `\%` for `%`.
-fn scheduled() -> String {
+/// Returns the cron command: the text after the five time fields, with `\%` unescaped.
+fn cron_command() -> String {
     let line = PAGE.lines().find(|line| line.starts_with("0 */6 ")).expect("the page has a line for cron");
     line.splitn(6, ' ').nth(5).expect("a command").replace("\\%", "%")
 }
 
-/// Example values where the page has `...`, and the address of a store that is not the provider's own.
+/// Fills in the page's `...` placeholders, and adds the endpoint of the test server.
 fn with_store(command: &str, bucket: &Bucket, store: SocketAddr) -> String {
     let (id, secret) = bucket.keys();
     let command = command.replace("my-flynn-blobstore", &bucket.name);
@@ -58,25 +58,26 @@ fn with_store(command: &str, bucket: &Bucket, store: SocketAddr) -> String {
 fn an_operator_types_the_production_guide_behind_its_firewall() {
     let platform = Platform::hosts(ClusterOptions { hosts: 3, ..ClusterOptions::default() }).unwrap();
     for host in platform.cluster.hosts() {
-        host.output(["nft", GUIDE]).unwrap();
+        host.output(["nft", FIREWALL_RULES]).unwrap();
     }
     platform.bootstrap().unwrap();
-    platform.wait_healthy(CHANGE_TIMEOUT).unwrap();
-    let person = Person::at(&platform).unwrap();
-    let app = Repository::new(&platform, &person, "my-app");
+    platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
+    let user = User::at(&platform).unwrap();
+    let app = Repository::new(&platform, &user, "my-app");
     let deploy = |content: &str| {
         app.commit("index.html", &format!("{content}\n"));
         assert_contains(&app.run("git push flynn main"), &["Application deployed"]);
-        platform.wait_answer("my-app", content, CHANGE_TIMEOUT).unwrap();
+        platform.wait_for_response("my-app", content, CHANGE_TIMEOUT).unwrap();
     };
     app.run("flynn create my-app; flynn resource add postgres; flynn pg psql -- -c 'CREATE TABLE orders (id int)'");
     deploy("first");
 
     let buckets = Language::ALL.map(|language| Bucket::make(language, "production"));
-    let stores = [0, 1, 2].map(|number| offer(&platform.cluster.host(0), STORE_PORTS[number], buckets[number].port()));
+    let stores =
+        [0, 1, 2].map(|number| forward_port(&platform.cluster.host(0), STORE_PORTS[number], buckets[number].port()));
     let mut backends = buckets.iter().zip(stores);
     for command in commands() {
-        if TRIED_ELSEWHERE.iter().any(|begin| command.starts_with(begin)) {
+        if TRIED_ELSEWHERE.iter().any(|prefix| command.starts_with(prefix)) {
             continue;
         }
         if command.starts_with("flynn -a blobstore env set") {
@@ -86,7 +87,7 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
         } else if command.starts_with("flynn cluster restore") {
             app.run("cd /; flynn create made-later");
             app.run(&format!("{command} -y"));
-            platform.wait_answer("my-app", "in Azure", CHANGE_TIMEOUT).unwrap();
+            platform.wait_for_response("my-app", "in Azure", CHANGE_TIMEOUT).unwrap();
             assert_contains(&app.run("flynn apps"), &["made-later"]);
             deploy("restored");
         } else if command.ends_with("log -f") {
@@ -97,7 +98,7 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
     }
     assert_eq!(backends.count(), 0, "the page has a command for each backend");
     assert_contains(&app.run("cat pg-backup.sql"), &["orders"]);
-    app.run(&format!("mkdir ../backups; {}", scheduled().replace("/backups", "../backups")));
+    app.run(&format!("mkdir ../backups; {}", cron_command().replace("/backups", "../backups")));
     assert_contains(&app.run("ls ../backups"), &["flynn-20"]);
 
     let other = platform.cluster.host(1).ip();

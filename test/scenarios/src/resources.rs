@@ -1,4 +1,4 @@
-//! Everything that a cluster keeps for apps, to compare before one and after it.
+//! Snapshots the resources that a cluster holds for apps, to detect leaks.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use serde_json::Value;
 
 use crate::{CHANGE_TIMEOUT, Node, Platform, block_on};
 
-/// What is kept, one line each.
-pub type Belongings = BTreeSet<String>;
+/// One line per resource.
+pub type Resources = BTreeSet<String>;
 
-/// Lists of the controller, and where in each of their objects its id is.
+/// The controller's lists: label, path, and JSON pointer to each object's id.
 const LISTS: [(&str, &str, &str); 5] = [
     ("app", "/apps", "/id"),
     ("route", "/routes", "/id"),
@@ -24,56 +24,58 @@ const LISTS: [(&str, &str, &str); 5] = [
 ];
 
 impl Platform {
-    /// What the controller, the first host and the blob store hold for apps.
-    pub fn belongings(&self) -> anyhow::Result<Belongings> {
-        let mut found = Belongings::new();
+    /// Lists the resources in the controller, on the first host and in the blob store.
+    pub fn resources(&self) -> anyhow::Result<Resources> {
+        let mut resources = Resources::new();
         for (kind, path, id) in LISTS {
             let list = self.call(Method::GET, path, Value::Null)?;
             for object in list.as_array().with_context(|| format!("{path} is no list"))? {
                 let id = object.pointer(id).and_then(Value::as_str);
                 let id = id.with_context(|| format!("{path} has an object without id: {object}"))?;
                 if object["state"] != "destroyed" {
-                    found.insert(format!("{kind} {id}"));
+                    resources.insert(format!("{kind} {id}"));
                 }
             }
         }
         let host = Node::of(self.cluster.host(0));
-        found.extend(block_on(host.api().jobs(true))?.into_keys().map(|id| format!("job of the host {id}")));
+        resources.extend(block_on(host.api().jobs(true))?.into_keys().map(|id| format!("job of the host {id}")));
         // Layers of images stay for the next job.
         let volumes = block_on(host.api().volumes())?.into_iter().filter(|volume| volume.kind == VolumeType::Data);
-        found.extend(volumes.map(|volume| format!("volume of the host {}", volume.id)));
-        for folder in ["/", "/repos"] {
-            let names = self.files(&[], &format!("/?dir={folder}"))?;
+        resources.extend(volumes.map(|volume| format!("volume of the host {}", volume.id)));
+        for dir in ["/", "/repos"] {
+            let names = self.blobstore_request(&[], &format!("/?dir={dir}"))?;
             let names: Option<Vec<String>> = serde_json::from_str(&names).context("read the list of files")?;
-            found.extend(names.into_iter().flatten().map(|name| format!("file {name} in {folder}")));
+            resources.extend(names.into_iter().flatten().map(|name| format!("file {name} in {dir}")));
         }
         let processes = self.cluster.host(0).output(["ps", "-eo", "stat=,pid=,args="])?;
-        // Ended ones whose parent did not take note.
-        found.extend(processes.lines().filter(|line| line.starts_with('Z')).map(|line| format!("process {line}")));
-        Ok(found)
+        // Zombie processes.
+        resources.extend(processes.lines().filter(|line| line.starts_with('Z')).map(|line| format!("process {line}")));
+        Ok(resources)
     }
 
-    /// The same, once the controller knows all jobs of the first host: it learns of a database's a moment after its start.
-    pub fn settled_belongings(&self) -> anyhow::Result<Belongings> {
+    /// Lists the resources once the controller has all jobs of the first host. It learns of a database job shortly
+    /// after the job starts.
+    pub fn settled_resources(&self) -> anyhow::Result<Resources> {
         wait_until(2 * CHANGE_TIMEOUT, "the controller knows all jobs", || {
-            let now = self.belongings().map_err(|err| vec![format!("{err:#}")])?;
+            let now = self.resources().map_err(|err| vec![format!("{err:#}")])?;
             let on_host = now.iter().filter_map(|line| line.strip_prefix("job of the host ")?.split_once('-'));
             let unknown: Vec<_> = on_host.map(|(_, id)| format!("job {id}")).filter(|job| !now.contains(job)).collect();
             if unknown.is_empty() { Ok(now) } else { Err(unknown) }
         })
     }
 
-    /// Asks the blob store from the first host, with arguments of curl and the key of those who write.
-    pub fn files(&self, arguments: &[&str], path: &str) -> anyhow::Result<String> {
-        self.ask_inside("blobstore", &[&["--user", &self.blobstore_key()?], arguments].concat(), path)
+    /// Sends a request to the blob store from the first host, with these curl arguments and the write key.
+    pub fn blobstore_request(&self, arguments: &[&str], path: &str) -> anyhow::Result<String> {
+        self.request_internal("blobstore", &[&["--user", &self.blobstore_key()?], arguments].concat(), path)
     }
 
-    /// Like [`Platform::files`], of the blob store's instance on a host.
-    pub fn files_of(&self, host: usize, arguments: &[&str], path: &str) -> anyhow::Result<String> {
-        let (host, key) = (self.cluster.host(host), self.blobstore_key()?);
+    /// Like [`Platform::files`], but uses the blob store instance on `host`.
+    pub fn blobstore_request_on(&self, host: usize, arguments: &[&str], path: &str) -> anyhow::Result<String> {
+        let host = self.cluster.host(host);
+        let key = self.blobstore_key()?;
         let instances = block_on(Node::of(host).discoverd().instances("blobstore"))?;
-        let here = |job: &String| job.split_once('-').is_some_and(|(id, _)| id == host.id());
-        let instance = instances.iter().find(|instance| instance.meta.get("FLYNN_JOB_ID").is_some_and(here));
+        let is_on_host = |job: &String| job.split_once('-').is_some_and(|(id, _)| id == host.id());
+        let instance = instances.iter().find(|instance| instance.meta.get("FLYNN_JOB_ID").is_some_and(is_on_host));
         let url = format!("http://{}{path}", instance.with_context(|| format!("{} has none", host.id()))?.addr);
         host.output([&["curl", "--silent", "--show-error", "--fail", "--user", &key], arguments, &[&url]].concat())
     }
@@ -86,11 +88,11 @@ impl Platform {
 
     /// The lines of an app that log aggregators hold.
     pub fn buffered_log(&self, app: &App) -> anyhow::Result<String> {
-        self.ask_inside("logaggregator", &[], &format!("/log/{}", app.id))
+        self.request_internal("logaggregator", &[], &format!("/log/{}", app.id))
     }
 
-    /// Asks a service that no route leads to, at port 80 wherever it is.
-    fn ask_inside(&self, service: &str, arguments: &[&str], path: &str) -> anyhow::Result<String> {
+    /// Sends a request to port 80 of the leader of a service that has no route.
+    fn request_internal(&self, service: &str, arguments: &[&str], path: &str) -> anyhow::Result<String> {
         let host = self.cluster.host(0);
         let leader = block_on(Node::of(host).discoverd().leader(service))?;
         let address = leader.with_context(|| format!("{service} has no leader"))?.addr;
@@ -99,12 +101,12 @@ impl Platform {
         host.output([&["curl", "--silent", "--show-error", "--fail"], arguments, &[&url]].concat())
     }
 
-    /// Waits until the cluster keeps what it kept before, and nothing more.
-    pub fn wait_nothing_more(&self, before: &Belongings) -> anyhow::Result<()> {
+    /// Waits until the cluster has no resources beyond those in `before`.
+    pub fn wait_until_no_leaks(&self, before: &Resources) -> anyhow::Result<()> {
         wait_until(CHANGE_TIMEOUT, "nothing is left over", || {
-            let now = self.belongings().map_err(|err| vec![format!("{err:#}")])?;
-            let more: Vec<_> = now.difference(before).cloned().collect();
-            if more.is_empty() { Ok(()) } else { Err(more) }
+            let now = self.resources().map_err(|err| vec![format!("{err:#}")])?;
+            let leaked: Vec<_> = now.difference(before).cloned().collect();
+            if leaked.is_empty() { Ok(()) } else { Err(leaked) }
         })
     }
 }
