@@ -106,6 +106,37 @@ impl FromStr for JobId {
     }
 }
 
+/// Identifies a job on any host, or before it has one: the UUID part of its [`JobId`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct JobUuid(pub uuid::Uuid);
+
+impl JobUuid {
+    /// Extracts the UUID from the text of a [`JobId`].
+    pub fn from_job_id(id: &str) -> Option<Self> {
+        id.split_once('-')?.1.parse().ok()
+    }
+
+    /// Returns the id that the job has on `host`.
+    pub fn on_host(self, host: &HostId) -> JobId {
+        JobId::new(host, self.0)
+    }
+}
+
+impl FromStr for JobUuid {
+    type Err = uuid::Error;
+
+    fn from_str(text: &str) -> Result<Self, uuid::Error> {
+        text.parse().map(Self)
+    }
+}
+
+impl fmt::Display for JobUuid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// Whether `text` may name a directory entry: `[A-Za-z0-9][A-Za-z0-9_.-]{0,127}`.
 pub fn is_path_safe(text: &str) -> bool {
     text.len() <= MAX_ID_LEN
@@ -162,8 +193,18 @@ macro_rules! record_id {
                 Self(id.into())
             }
 
+            /// Returns the id as the database stores it, or `None` if it is malformed.
+            pub fn uuid(&self) -> Option<uuid::Uuid> {
+                self.0.parse().ok()
+            }
+
             pub fn as_str(&self) -> &str {
                 &self.0
+            }
+        }
+        impl From<uuid::Uuid> for $name {
+            fn from(id: uuid::Uuid) -> Self {
+                Self(id.to_string())
             }
         }
         impl fmt::Display for $name {
