@@ -1,13 +1,14 @@
-//! Events that the worker writes.
+//! Writes rows to the controller's `events` table.
 
 use flynn_types::controller::EventType;
+use flynn_types::id::AppId;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use sqlx::PgConnection;
 use sqlx::types::Json;
 use uuid::Uuid;
 
-/// An event to be.
+/// An event that is not stored yet.
 pub(crate) struct NewEvent {
     kind: EventType,
     object_id: String,
@@ -22,23 +23,18 @@ impl NewEvent {
         Self { kind, object_id: object_id.to_owned(), app: None, data, op: None }
     }
 
-    pub(crate) fn app(self, app: Uuid) -> Self {
-        Self { app: Some(app), ..self }
+    /// Attaches the event to an app, unless the id is malformed.
+    pub(crate) fn app(self, app: &AppId) -> Self {
+        Self { app: app.uuid(), ..self }
     }
 
-    /// For ids as they travel; what is no id is no app.
-    pub(crate) fn app_text(self, app: &str) -> Self {
-        Self { app: app.parse().ok(), ..self }
-    }
-
-    /// It is about an object that was told of before.
+    /// Marks the event as an update of an existing object.
     pub(crate) fn update(self) -> Self {
         Self { op: Some("op_update"), ..self }
     }
 }
 
-/// Writes an event as the last thing of a transaction: a lock, under which ids are drawn, is held from here on until it
-/// is committed.
+/// Writes an event. Call this last in a transaction: it takes the lock that orders event ids until the commit.
 pub(crate) async fn insert(sql: &mut PgConnection, event: NewEvent) -> Result<(), sqlx::Error> {
     let insert =
         sqlx::query("INSERT INTO events (app_id, object_type, object_id, data, op) VALUES ($1, $2, $3, $4, $5)");

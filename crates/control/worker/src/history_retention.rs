@@ -1,6 +1,6 @@
-//! Deletes what nobody looks at any more, so that a cluster's history does not grow for ever.
+//! Deletes old jobs, deployments, scale requests and events, so that a cluster's history stays bounded.
 //!
-//! One worker at a time does it, a little at a time: no statement is long, and nobody waits for it.
+//! One worker at a time prunes, in small batches, so that no statement blocks others for long.
 
 use std::time::Duration;
 
@@ -9,87 +9,85 @@ use sqlx::{PgConnection, PgPool};
 use tracing::{debug, info};
 use uuid::Uuid;
 
-/// From one time to the next.
-const PERIOD: Duration = Duration::from_secs(600);
-/// Between two steps.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// What is kept.
+/// How much history to keep.
 #[derive(Clone, Copy, Debug)]
-pub struct Keep {
-    /// Of an app, jobs that are over.
+pub struct RetentionPolicy {
+    /// The number of finished jobs to keep per app.
     pub jobs: i64,
-    /// Those of the last time in any case.
-    pub jobs_for: Duration,
-    /// Of an app, deployments that are over.
+    /// Younger jobs are kept regardless of their number.
+    pub jobs_min_age: Duration,
+    /// The number of finished deployments to keep per app.
     pub deployments: i64,
-    pub deployments_for: Duration,
-    /// Events of jobs and of scaling, and scale requests that have ended.
-    pub course_for: Duration,
-    /// All other events, and jobs of the queue that were given up.
-    pub events_for: Duration,
+    pub deployments_min_age: Duration,
+    /// Applies to job events, scale events and finished scale requests.
+    pub scaling_ttl: Duration,
+    /// Applies to all other events, and to abandoned jobs of the queue.
+    pub events_ttl: Duration,
     /// Rows that one statement deletes.
-    pub step: i64,
+    pub batch_size: i64,
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-impl Default for Keep {
-    /// Some days of what machines do, and months of what people did.
+impl Default for RetentionPolicy {
+    /// Keeps days of automatic activity and months of user actions.
     fn default() -> Self {
         Self {
             jobs: 100,
-            jobs_for: DAY / 24,
+            jobs_min_age: DAY / 24,
             deployments: 100,
-            deployments_for: DAY * 30,
-            course_for: DAY * 3,
-            events_for: DAY * 90,
-            step: 1000,
+            deployments_min_age: DAY * 30,
+            scaling_ttl: DAY * 3,
+            events_ttl: DAY * 90,
+            batch_size: 1000,
         }
     }
 }
 
-/// Does it again and again. Does not end.
+/// Prunes periodically. Never returns.
 pub(crate) async fn run(pool: PgPool) {
     loop {
-        // First: a worker that starts has other things to do.
-        tokio::time::sleep(PERIOD).await;
-        match prune(&pool, Keep::default()).await {
+        // Sleep first: a starting worker has more urgent work.
+        tokio::time::sleep(PRUNE_INTERVAL).await;
+        match prune(&pool, RetentionPolicy::default()).await {
             Ok(0) => {}
-            Ok(rows) => info!(rows, "old jobs, events and deployments are deleted"),
-            Err(err) => debug!(%err, "what is old cannot be deleted now"),
+            Ok(rows) => info!(rows, "pruned old jobs, events and deployments"),
+            Err(err) => debug!(%err, "cannot prune old history"),
         }
     }
 }
 
-/// Deletes all that is not to be kept; returns the number of rows. Nothing when another worker is at it.
+/// Deletes expired history and returns the number of rows. Does nothing while another worker is pruning.
 ///
 /// # Errors
-/// The database's. What was deleted stays deleted.
-pub async fn prune(pool: &PgPool, keep: Keep) -> Result<u64, sqlx::Error> {
+/// Fails if a query fails. Earlier batches stay deleted.
+pub async fn prune(pool: &PgPool, policy: RetentionPolicy) -> Result<u64, sqlx::Error> {
     let mut sql = pool.acquire().await?.detach();
     let lock = "SELECT pg_try_advisory_lock(hashtext('flynn'), hashtext('retention'))";
     if !sqlx::query_scalar::<_, bool>(lock).fetch_one(&mut sql).await? {
         return Ok(0);
     }
-    // The lock goes with the connection.
+    // Closing the connection releases the lock.
     let mut rows = 0;
-    while let deleted @ 1.. = jobs(&mut sql, keep).await? {
+    while let deleted @ 1.. = prune_jobs(&mut sql, policy).await? {
         rows += deleted;
         tokio::time::sleep(BATCH_DELAY).await;
     }
-    while let deleted @ 1.. = deployments(&mut sql, keep).await? {
+    while let deleted @ 1.. = prune_deployments(&mut sql, policy).await? {
         rows += deleted;
         tokio::time::sleep(BATCH_DELAY).await;
     }
-    while let deleted @ 1.. = requests(&mut sql, keep).await? {
+    while let deleted @ 1.. = prune_requests(&mut sql, policy).await? {
         rows += deleted;
         tokio::time::sleep(BATCH_DELAY).await;
     }
     let mut after = Some(0);
     while let Some(id) = after {
         let deleted;
-        (after, deleted) = events(&mut sql, keep, id).await?;
+        (after, deleted) = prune_events(&mut sql, policy, id).await?;
         rows += deleted;
         tokio::time::sleep(BATCH_DELAY).await;
     }
@@ -100,9 +98,9 @@ fn seconds(time: Duration) -> f64 {
     time.as_secs_f64()
 }
 
-/// Jobs that are over: all of apps that are gone, and of others all but the newest.
-async fn jobs(sql: &mut PgConnection, keep: Keep) -> Result<u64, sqlx::Error> {
-    let over = [JobState::Down, JobState::Crashed, JobState::Failed].map(|state| state.as_str().to_owned());
+/// Deletes a batch of finished jobs. Keeps the newest ones, unless their app is deleted.
+async fn prune_jobs(sql: &mut PgConnection, policy: RetentionPolicy) -> Result<u64, sqlx::Error> {
+    let finished = [JobState::Down, JobState::Crashed, JobState::Failed].map(|state| state.as_str().to_owned());
     let old = sqlx::query_scalar::<_, Uuid>(
         "SELECT old.job_id FROM apps a
          LEFT JOIN LATERAL (SELECT created_at FROM job_cache WHERE app_id = a.app_id AND state = ANY($1)
@@ -112,7 +110,7 @@ async fn jobs(sql: &mut PgConnection, keep: Keep) -> Result<u64, sqlx::Error> {
             AND updated_at < now() - make_interval(secs => $3) ORDER BY created_at LIMIT $4) old
          LIMIT $4",
     );
-    let old = old.bind(&over[..]).bind(keep.jobs).bind(seconds(keep.jobs_for)).bind(keep.step);
+    let old = old.bind(&finished[..]).bind(policy.jobs).bind(seconds(policy.jobs_min_age)).bind(policy.batch_size);
     let old = old.fetch_all(&mut *sql).await?;
     if old.is_empty() {
         return Ok(0);
@@ -122,8 +120,8 @@ async fn jobs(sql: &mut PgConnection, keep: Keep) -> Result<u64, sqlx::Error> {
     Ok(jobs.rows_affected())
 }
 
-/// Deployments that are over, and were not among the last for long.
-async fn deployments(sql: &mut PgConnection, keep: Keep) -> Result<u64, sqlx::Error> {
+/// Deletes a batch of old finished deployments. Keeps the newest ones, unless their app is deleted.
+async fn prune_deployments(sql: &mut PgConnection, policy: RetentionPolicy) -> Result<u64, sqlx::Error> {
     let delete = sqlx::query(
         "DELETE FROM deployments WHERE deployment_id IN (
             SELECT old.deployment_id FROM apps a
@@ -134,29 +132,33 @@ async fn deployments(sql: &mut PgConnection, keep: Keep) -> Result<u64, sqlx::Er
                 AND finished_at < now() - make_interval(secs => $2) ORDER BY created_at LIMIT $3) old
             LIMIT $3)",
     );
-    let delete = delete.bind(keep.deployments).bind(seconds(keep.deployments_for)).bind(keep.step);
+    let delete = delete.bind(policy.deployments).bind(seconds(policy.deployments_min_age)).bind(policy.batch_size);
     Ok(delete.execute(sql).await?.rows_affected())
 }
 
-/// Scale requests that have ended, and jobs of the queue that were given up.
-async fn requests(sql: &mut PgConnection, keep: Keep) -> Result<u64, sqlx::Error> {
+/// Deletes a batch of finished scale requests and of abandoned queue jobs.
+async fn prune_requests(sql: &mut PgConnection, policy: RetentionPolicy) -> Result<u64, sqlx::Error> {
     let requests = sqlx::query(
         "DELETE FROM scale_requests WHERE scale_request_id IN (SELECT scale_request_id FROM scale_requests
             WHERE state <> 'pending' AND updated_at < now() - make_interval(secs => $1) LIMIT $2)",
     );
-    let requests = requests.bind(seconds(keep.course_for)).bind(keep.step).execute(&mut *sql).await?;
-    let given_up = sqlx::query(
+    let requests = requests.bind(seconds(policy.scaling_ttl)).bind(policy.batch_size).execute(&mut *sql).await?;
+    let abandoned = sqlx::query(
         "DELETE FROM que_jobs WHERE queue = $1 AND job_id IN (SELECT job_id FROM que_jobs
             WHERE queue = $1 AND locked_until < now() - make_interval(secs => $2) LIMIT $3)",
     );
-    let given_up = given_up.bind(crate::queue::GIVEN_UP).bind(seconds(keep.events_for)).bind(keep.step);
-    Ok(requests.rows_affected() + given_up.execute(sql).await?.rows_affected())
+    let abandoned = abandoned.bind(crate::queue::FAILED_QUEUE).bind(seconds(policy.events_ttl)).bind(policy.batch_size);
+    Ok(requests.rows_affected() + abandoned.execute(sql).await?.rows_affected())
 }
 
-/// Old events after one, a page at a time: the last one of the page, if there was one, and how many are gone. Those stay that
-/// are somebody's state: a deployment's, and that a job which still runs was told to be up.
-async fn events(sql: &mut PgConnection, keep: Keep, after: i64) -> Result<(Option<i64>, u64), sqlx::Error> {
-    let course = [EventType::Job, EventType::Scale, EventType::ScaleRequest, EventType::ScaleRequestCancelation];
+/// Prunes one page of events after the id `after`. Returns the page's last id, if any, and the number deleted. Keeps
+/// events that carry state: those of existing deployments and of jobs that still run.
+async fn prune_events(
+    sql: &mut PgConnection,
+    policy: RetentionPolicy,
+    after: i64,
+) -> Result<(Option<i64>, u64), sqlx::Error> {
+    let scaling = [EventType::Job, EventType::Scale, EventType::ScaleRequest, EventType::ScaleRequestCancelation];
     let page = sqlx::query_as::<_, (Option<i64>, i64)>(
         "WITH page AS MATERIALIZED (SELECT event_id, object_type, object_id, created_at FROM events
             WHERE event_id > $1 AND created_at < now() - make_interval(secs => $2) ORDER BY event_id LIMIT $5),
@@ -172,8 +174,8 @@ async fn events(sql: &mut PgConnection, keep: Keep, after: i64) -> Result<(Optio
             RETURNING 1)
          SELECT (SELECT max(event_id) FROM page), (SELECT count(*) FROM gone)",
     );
-    let page = page.bind(after).bind(seconds(keep.course_for)).bind(seconds(keep.events_for));
-    let course = course.map(|kind| kind.as_str().to_owned());
-    let (last, gone) = page.bind(&course[..]).bind(keep.step).fetch_one(sql).await?;
-    Ok((last, u64::try_from(gone).unwrap_or_default()))
+    let page = page.bind(after).bind(seconds(policy.scaling_ttl)).bind(seconds(policy.events_ttl));
+    let scaling = scaling.map(|kind| kind.as_str().to_owned());
+    let (last, deleted) = page.bind(&scaling[..]).bind(policy.batch_size).fetch_one(sql).await?;
+    Ok((last, u64::try_from(deleted).unwrap_or_default()))
 }

@@ -1,21 +1,21 @@
-//! The worker: does what the controller orders and does not do itself.
+//! The worker runs the controller's background jobs: deployments, deletions and domain migrations.
 //!
-//! [`serve`] takes jobs from the queue in the controller's database, several at a time, and answers requests for its
-//! health. It changes apps, formations and releases through the controller's API, as any client would; it reads them,
-//! and writes events, the end of deployments and the queue, in the database.
+//! [`serve`] runs jobs from the queue in the controller's database, several at a time, and serves a health endpoint. It
+//! changes apps, formations and releases through the controller's API, like any client. It uses the database directly
+//! to read them, and to write events, deployment results and the queue.
 //!
-//! **Invariant:** a job is worked on by one worker at a time, and what it does is done only under a lease that holds.
-//! **Invariant:** `deploy::next` and `deploy::step` read no clock, no socket and no database.
+//! **Invariant:** one worker at a time runs a job, and it acts only under a valid lease.
+//! **Invariant:** the planners and the state machine in [`deploy`] use no clock, socket or database.
 
 #![forbid(unsafe_code)]
 
 mod deletion;
 pub mod deploy;
-mod domain;
-mod events;
+mod domain_migration;
+mod event_writer;
+mod history_retention;
 mod queue;
-mod retention;
-mod serve;
+mod server;
 
 use std::sync::Arc;
 
@@ -23,31 +23,30 @@ use flynn_controller_client::Client;
 use sqlx::PgPool;
 use tokio_util::sync::CancellationToken;
 
-use queue::{Ended, Job, Lease, Wake};
-pub use retention::{Keep, prune};
-pub use serve::{Config, Discovery, SLOTS, ServeError, serve};
+pub use history_retention::{RetentionPolicy, prune};
+use queue::{Job, JobOutcome, Lease, NotifyListener};
+pub use server::{Config, Discovery, SLOTS, ServeError, serve};
 
-/// What all jobs are worked on with.
+/// The clients that all jobs share.
 pub(crate) struct Context {
     pool: PgPool,
     controller: Client,
-    /// A client of the blob store.
-    files: flynn_http::Client,
-    wake: Wake,
-    /// Where peers of databases and log aggregators are found.
+    blobstore: flynn_http::Client,
+    notifications: NotifyListener,
+    /// Finds database peers and log aggregators.
     discovery: Option<flynn_discoverd_client::Client>,
 }
 
 impl Context {
-    /// Works on a job, whatever it is.
-    async fn work(&self, job: Job, lease: Arc<Lease>, stop: CancellationToken) -> Ended {
+    /// Runs the handler for the job's class.
+    async fn work(&self, job: Job, lease: Arc<Lease>, stop: CancellationToken) -> JobOutcome {
         match job.class.as_str() {
             "deployment" => deploy::run(self, &job, lease, stop).await,
             "app_deletion" => deletion::app(self, &job, &lease).await,
-            "app_garbage_collection" => deletion::garbage(self, &job, &lease).await,
-            "domain_migration" => domain::run(self, &job, &lease, &stop).await,
-            "release_cleanup" => deletion::release(self, &job, &lease).await,
-            unknown => Ended::Failed(format!("unknown job type: {unknown:?}")),
+            "app_garbage_collection" => deletion::old_releases(self, &job, &lease).await,
+            "domain_migration" => domain_migration::run(self, &job, &lease, &stop).await,
+            "release_cleanup" => deletion::release_files(self, &job, &lease).await,
+            unknown => JobOutcome::Failed(format!("unknown job type: {unknown:?}")),
         }
     }
 }

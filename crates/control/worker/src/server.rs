@@ -1,4 +1,4 @@
-//! A worker from start to end.
+//! Starts and shuts down the worker process, and serves its health endpoint.
 
 use std::io;
 use std::sync::Arc;
@@ -20,42 +20,42 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use crate::queue::{Dispatch, GIVEN_UP, Wake};
-use crate::{Context, retention};
+use crate::queue::{Dispatcher, FAILED_QUEUE, NotifyListener};
+use crate::{Context, history_retention};
 
-/// Jobs at a time.
+/// The default number of concurrent jobs.
 pub const SLOTS: usize = 10;
-/// Jobs of a class at a time where they wait for others, which need slots too.
-const LIMITS: [(&str, usize); 1] = [("app_deletion", SLOTS / 2)];
+/// Limits job classes that wait for other jobs, which need slots too.
+const CLASS_LIMITS: [(&str, usize); 1] = [("app_deletion", SLOTS / 2)];
 /// The controller's migration that this version needs.
-const SCHEMA: i64 = 1003;
-/// How often it is looked whether the controller has migrated the database.
+const REQUIRED_MIGRATION: i64 = 1003;
+/// How often to check whether the controller has migrated the database.
 const SCHEMA_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the database may take to say that it is there.
+/// The timeout of the health check's query.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the blob store may be away before a job fails, and is tried again later.
+/// How long the blob store may be unreachable before a job fails and is retried later.
 const BLOBSTORE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a worker needs to know besides its database.
+/// The settings of a worker, apart from its database.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub controller: Client,
-    /// Where files are kept, such as `http://blobstore.discoverd`.
+    /// The URL of the blob store, such as `http://blobstore.discoverd`.
     pub blobstore: String,
-    /// The key that deletes files there, if one is needed.
+    /// The key for deleting files, if the blob store requires one.
     pub blobstore_key: Option<String>,
-    /// Jobs at a time.
+    /// The maximum number of concurrent jobs.
     pub slots: usize,
-    /// Reported by the status.
+    /// Reported by the health endpoint.
     pub version: String,
 }
 
-/// How others find this process.
+/// The worker's registration in service discovery.
 #[derive(Clone, Debug)]
 pub struct Discovery {
     pub client: Discoverd,
-    /// What is registered as `controller-worker`.
+    /// The instance to register as `controller-worker`.
     pub instance: Instance,
 }
 
@@ -64,18 +64,18 @@ pub struct Discovery {
 pub enum ServeError {
     #[error("the database is not ready")]
     Database(#[source] sqlx::Error),
-    #[error("serve the status")]
+    #[error("cannot serve the health endpoint")]
     Serve(#[from] io::Error),
 }
 
-/// A client of the blob store, which comes up after the workers when a cluster had no power.
-fn files(url: &str, key: Option<&str>) -> flynn_http::Client {
+/// Returns a client that retries connecting, because the blob store starts after the workers after a power cut.
+fn blobstore_client(url: &str, key: Option<&str>) -> flynn_http::Client {
     let client =
         flynn_http::Client::new(url).with_connect_patience(BLOBSTORE_TIMEOUT).with_timeout(BLOBSTORE_TIMEOUT * 2);
     key.into_iter().fold(client, |client, key| client.with_basic_auth(key))
 }
 
-/// Works until `shutdown` is cancelled, and then until jobs that are worked on can be left.
+/// Runs jobs until `shutdown` is cancelled, then waits until the running jobs finish or can be handed over.
 pub async fn serve(
     config: Config,
     database: PgConnectOptions,
@@ -92,24 +92,26 @@ pub async fn serve(
         shutdown.clone(),
         ServerOptions::default(),
     ));
-    let worked = match shutdown.run_until_cancelled(ready(&pool)).await {
+    let result = match shutdown.run_until_cancelled(wait_until_migrated(&pool)).await {
         Some(Ok(())) => {
-            let discoverd = discovery.as_ref().map(|found| found.client.clone());
-            let registration = discovery.map(|found| found.client.register("controller-worker", found.instance));
+            let discoverd = discovery.as_ref().map(|discovery| discovery.client.clone());
+            let registration =
+                discovery.map(|discovery| discovery.client.register("controller-worker", discovery.instance));
             info!("working");
             let context = Arc::new(Context {
                 pool: pool.clone(),
                 controller: config.controller,
-                files: files(&config.blobstore, config.blobstore_key.as_deref()),
-                wake: Wake::start(pool.clone()),
+                blobstore: blobstore_client(&config.blobstore, config.blobstore_key.as_deref()),
+                notifications: NotifyListener::start(pool.clone()),
                 discovery: discoverd,
             });
-            let _tidying = AbortOnDropHandle::new(tokio::spawn(retention::run(pool.clone())));
+            let _pruning = AbortOnDropHandle::new(tokio::spawn(history_retention::run(pool.clone())));
             let stop = shutdown.clone();
             let dispatch =
-                Dispatch { pool: pool.clone(), slots: config.slots, limits: &LIMITS, shutdown: stop.clone() };
-            let working = dispatch.run(&context.wake, |job, lease| {
-                let (context, stop) = (Arc::clone(&context), stop.clone());
+                Dispatcher { pool: pool.clone(), slots: config.slots, limits: &CLASS_LIMITS, shutdown: stop.clone() };
+            let working = dispatch.run(&context.notifications, |job, lease| {
+                let context = Arc::clone(&context);
+                let stop = stop.clone();
                 async move { context.work(job, lease, stop).await }
             });
             working.await;
@@ -121,9 +123,9 @@ pub async fn serve(
         Some(Err(err)) => Err(ServeError::Database(err)),
         None => Ok(()),
     };
-    if worked.is_err() {
+    if result.is_err() {
         serving.abort();
-        return worked;
+        return result;
     }
     let served = serving.await.map_err(io::Error::other)?;
     pool.close().await;
@@ -131,18 +133,18 @@ pub async fn serve(
 }
 
 /// Waits until the database takes writes and the controller has brought it up to date.
-async fn ready(pool: &PgPool) -> Result<(), sqlx::Error> {
+async fn wait_until_migrated(pool: &PgPool) -> Result<(), sqlx::Error> {
     drop(flynn_database::wait_writable(pool).await?);
-    let known = "SELECT to_regclass('schema_migrations') IS NOT NULL";
+    let table_exists = "SELECT to_regclass('schema_migrations') IS NOT NULL";
     let migrated = "SELECT EXISTS (SELECT FROM schema_migrations WHERE id = $1)";
-    let mut told = false;
+    let mut logged = false;
     loop {
-        let there = sqlx::query_scalar(known).fetch_one(pool).await?;
-        if there && sqlx::query_scalar(migrated).bind(SCHEMA).fetch_one(pool).await? {
+        let has_table = sqlx::query_scalar(table_exists).fetch_one(pool).await?;
+        if has_table && sqlx::query_scalar(migrated).bind(REQUIRED_MIGRATION).fetch_one(pool).await? {
             return Ok(());
         }
-        if !std::mem::replace(&mut told, true) {
-            info!(migration = SCHEMA, "waiting for the controller to migrate the database");
+        if !std::mem::replace(&mut logged, true) {
+            info!(migration = REQUIRED_MIGRATION, "waiting for the controller to migrate the database");
         }
         tokio::time::sleep(SCHEMA_POLL_INTERVAL).await;
     }
@@ -154,12 +156,12 @@ struct Status {
 }
 
 async fn status(State(status): State<Arc<Status>>) -> Response {
-    let given_up = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM que_jobs WHERE queue = $1").bind(GIVEN_UP);
-    let answer = tokio::time::timeout(PING_TIMEOUT, given_up.fetch_one(&status.pool));
+    let abandoned = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM que_jobs WHERE queue = $1").bind(FAILED_QUEUE);
+    let result = tokio::time::timeout(PING_TIMEOUT, abandoned.fetch_one(&status.pool));
     let mut data = json!({ "status": "healthy", "version": status.version });
-    let code = match answer.await {
+    let code = match result.await {
         Ok(Ok(0)) => StatusCode::OK,
-        // The worker is well all the same.
+        // Abandoned jobs do not make the worker unhealthy.
         Ok(Ok(jobs)) => {
             data["detail"] = format!("{jobs} jobs failed too often and are given up: see que_jobs").into();
             StatusCode::OK

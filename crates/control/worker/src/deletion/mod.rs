@@ -1,64 +1,63 @@
-//! The end of apps, releases and their files. Every step can be done again: what is gone already is gone.
+//! Deletes apps, releases and their files. Every step is safe to repeat.
 
 mod app;
-mod garbage;
-mod release;
+mod old_releases;
+mod release_files;
 
 pub(crate) use app::run as app;
-pub(crate) use garbage::run as garbage;
-pub(crate) use release::run as release;
+pub(crate) use old_releases::run as old_releases;
+pub(crate) use release_files::run as release_files;
 
 use flynn_controller_client::ClientError;
 
 use crate::Context;
-use crate::events::{self, NewEvent};
-use crate::queue::{Ended, Lease, LeaseError};
+use crate::event_writer::{self, NewEvent};
+use crate::queue::{JobOutcome, Lease, LeaseError};
 
-/// Why something is not deleted yet.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum DeletionError {
     #[error("the controller: {0}")]
     Controller(#[from] ClientError),
     #[error("the database: {0}")]
     Database(#[from] sqlx::Error),
     #[error("delete {uri}: {reason}")]
     File { uri: String, reason: String },
-    #[error("the job's arguments: {0}")]
+    #[error("invalid job arguments: {0}")]
     Arguments(#[from] serde_json::Error),
     #[error(transparent)]
     Lease(#[from] LeaseError),
 }
 
-impl Failure {
-    /// How the job ends that failed so. Others are told each time.
-    async fn ended(self, context: &Context, event: impl FnOnce(String) -> NewEvent) -> Ended {
+impl DeletionError {
+    /// Writes an event for this failed attempt and returns the job's outcome.
+    async fn report(self, context: &Context, event: impl FnOnce(String) -> NewEvent) -> JobOutcome {
         if matches!(self, Self::Lease(LeaseError::Lost)) {
-            return Ended::Lost;
+            return JobOutcome::Lost;
         }
-        let told = async { events::insert(&mut *context.pool.acquire().await?, event(self.to_string())).await };
-        if let Err(err) = told.await {
-            tracing::debug!(%err, "a failure is not told of");
+        let insert = async { event_writer::insert(&mut *context.pool.acquire().await?, event(self.to_string())).await };
+        if let Err(err) = insert.await {
+            tracing::debug!(%err, "cannot write the failure event");
         }
-        Ended::Failed(self.to_string())
+        JobOutcome::Failed(self.to_string())
     }
 }
 
-/// Ends a job together with the event that tells of it.
-async fn concluded(context: &Context, lease: &Lease, event: NewEvent) -> Result<(), LeaseError> {
+/// Deletes the job and writes its event, in one transaction.
+async fn finish_with_event(context: &Context, lease: &Lease, event: NewEvent) -> Result<(), LeaseError> {
     let mut transaction = context.pool.begin().await?;
-    lease.end(&mut transaction).await?;
-    events::insert(&mut transaction, event).await?;
+    lease.finish_in(&mut transaction).await?;
+    event_writer::insert(&mut transaction, event).await?;
     Ok(transaction.commit().await?)
 }
 
 /// Deletes a file of the blob store.
-async fn delete_file(context: &Context, uri: &str) -> Result<(), Failure> {
-    match context.files.send(http::Method::DELETE, uri).await {
+async fn delete_file(context: &Context, uri: &str) -> Result<(), DeletionError> {
+    match context.blobstore.send(http::Method::DELETE, uri).await {
         Ok(()) => Ok(()),
         Err(err) if err.is_not_found() => Ok(()),
         Err(err) => {
             let reason = err.status().map_or_else(|| err.to_string(), |status| format!("unexpected status {status}"));
-            Err(Failure::File { uri: uri.to_owned(), reason })
+            Err(DeletionError::File { uri: uri.to_owned(), reason })
         }
     }
 }

@@ -3,94 +3,96 @@
 use std::collections::BTreeSet;
 
 use flynn_types::controller::{AppGarbageCollection, AppGarbageCollectionEvent, EventType, app_meta};
+use flynn_types::id::{AppId, ReleaseId};
 use sqlx::PgPool;
 use uuid::Uuid;
 
-use super::{Failure, concluded};
+use super::{DeletionError, finish_with_event};
 use crate::Context;
-use crate::events::NewEvent;
-use crate::queue::{Ended, Job, Lease};
+use crate::event_writer::NewEvent;
+use crate::queue::{Job, JobOutcome, Lease};
 
-/// A release of the app, for which the decision is made.
+/// A release that garbage collection may delete.
 #[derive(Clone, Debug)]
 struct Candidate {
-    id: Uuid,
-    /// Some of its jobs run, or are to run.
+    id: ReleaseId,
+    /// One of its formations has a count above zero.
     is_active: bool,
     is_built: bool,
-    /// Address of its slug in the blob store, or of the image that a Dockerfile has made.
+    /// The blob store URI of its slug, or of the image built from its Dockerfile.
     slug: Option<String>,
 }
 
-/// Most inactive releases, however few slugs they share: each change of the environment makes one.
-const MOST: usize = 200;
+/// Limits inactive releases even if they share a slug, because every change of the environment creates a release.
+const MAX_INACTIVE_RELEASES: usize = 200;
 
-/// Which of these releases, newest first, are too many: all after `limit` different slugs.
-fn superfluous(candidates: &[Candidate], limit: usize) -> Vec<Uuid> {
+/// Returns the inactive built releases that come after `limit` distinct slugs. `candidates` are sorted newest first.
+fn expired_releases(candidates: &[Candidate], limit: usize) -> Vec<ReleaseId> {
     let mut slugs = BTreeSet::new();
-    let (mut kept, mut superfluous) = (0, Vec::new());
+    let mut retained = 0;
+    let mut expired = Vec::new();
     for release in candidates.iter().filter(|release| release.is_built && !release.is_active) {
-        if slugs.len() >= limit || kept >= MOST {
-            superfluous.push(release.id);
+        if slugs.len() >= limit || retained >= MAX_INACTIVE_RELEASES {
+            expired.push(release.id.clone());
         } else {
             slugs.extend(&release.slug);
-            kept += 1;
+            retained += 1;
         }
     }
-    superfluous
+    expired
 }
 
-pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> Ended {
+pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> JobOutcome {
     let app = match serde_json::from_str::<AppGarbageCollection>(&job.args) {
-        Ok(arguments) => arguments.app_id,
-        Err(err) => return Ended::Failed(Failure::from(err).to_string()),
+        Ok(arguments) => AppId::new(arguments.app_id),
+        Err(err) => return JobOutcome::Failed(DeletionError::from(err).to_string()),
     };
     let event = |deleted: Vec<String>, error: String| {
-        let collection = AppGarbageCollection { app_id: app.clone(), deleted_releases: Some(deleted) };
+        let collection = AppGarbageCollection { app_id: app.to_string(), deleted_releases: Some(deleted) };
         let data = AppGarbageCollectionEvent { app_garbage_collection: Some(collection), error };
-        NewEvent::new(EventType::AppGarbageCollection, &app, &data).app_text(&app)
+        NewEvent::new(EventType::AppGarbageCollection, app.as_str(), &data).app(&app)
     };
     match collect(context, lease, &app, &event).await {
-        Ok(ended) => ended,
-        Err(failure) => failure.ended(context, |error| event(Vec::new(), error)).await,
+        Ok(outcome) => outcome,
+        Err(failure) => failure.report(context, |error| event(Vec::new(), error)).await,
     }
 }
 
 async fn collect(
     context: &Context,
     lease: &Lease,
-    app: &str,
+    app: &AppId,
     event: &impl Fn(Vec<String>, String) -> NewEvent,
-) -> Result<Ended, Failure> {
-    let Some(known) = context.controller.app(app).await? else { return Ok(Ended::Done) };
-    let limit = match known.meta.get(app_meta::MAX_INACTIVE_RELEASES).map(String::as_str) {
-        None | Some("false") => return Ok(Ended::Done),
+) -> Result<JobOutcome, DeletionError> {
+    let Some(record) = context.controller.app(app.as_str()).await? else { return Ok(JobOutcome::Done) };
+    let limit = match record.meta.get(app_meta::MAX_INACTIVE_RELEASES).map(String::as_str) {
+        None | Some("false") => return Ok(JobOutcome::Done),
         Some(text) => text.parse::<usize>(),
     };
     let Ok(limit) = limit else {
-        // No further try helps before somebody changes it.
-        let error = format!("the app's meta {} is no number and not false", app_meta::MAX_INACTIVE_RELEASES);
-        concluded(context, lease, event(Vec::new(), error)).await?;
-        return Ok(Ended::Recorded);
+        // A retry cannot succeed until the user corrects the value.
+        let error = format!("app metadata {} is invalid: use a number or false", app_meta::MAX_INACTIVE_RELEASES);
+        finish_with_event(context, lease, event(Vec::new(), error)).await?;
+        return Ok(JobOutcome::Recorded);
     };
     let mut deleted = Vec::new();
-    for release in superfluous(&candidates(&context.pool, app).await?, limit) {
-        lease.ensure().await?;
+    for release in expired_releases(&candidates(&context.pool, app).await?, limit) {
+        lease.ensure_valid().await?;
         let release = release.to_string();
-        match context.controller.delete_release(app, &release).await {
+        match context.controller.delete_release(app.as_str(), &release).await {
             Ok(true) => deleted.push(release),
             Ok(false) => {}
             Err(err) if err.is_retryable() => return Err(err.into()),
-            // In use again, or by another app.
-            Err(err) => tracing::info!(app, release, %err, "an old release stays"),
+            // The release is in use again, or another app uses it.
+            Err(err) => tracing::info!(%app, release, %err, "cannot delete an old release"),
         }
     }
-    concluded(context, lease, event(deleted, String::new())).await?;
-    Ok(Ended::Recorded)
+    finish_with_event(context, lease, event(deleted, String::new())).await?;
+    Ok(JobOutcome::Recorded)
 }
 
 /// All releases of an app, newest first.
-async fn candidates(pool: &PgPool, app: &str) -> Result<Vec<Candidate>, sqlx::Error> {
+async fn candidates(pool: &PgPool, app: &AppId) -> Result<Vec<Candidate>, sqlx::Error> {
     let rows = sqlx::query_as::<_, (Uuid, bool, bool, Option<String>)>(
         "SELECT r.release_id,
             EXISTS (SELECT FROM formations f, jsonb_each_text(CASE jsonb_typeof(f.processes) WHEN 'object'
@@ -104,8 +106,8 @@ async fn candidates(pool: &PgPool, app: &str) -> Result<Vec<Candidate>, sqlx::Er
          FROM releases r, LATERAL (SELECT coalesce(r.meta->>'slugrunner.stack' = 'container', false) AS is_container) kind
          WHERE r.app_id = $1 AND r.deleted_at IS NULL ORDER BY r.created_at DESC, r.release_id",
     );
-    let rows = rows.bind(app.parse::<Uuid>().ok()).fetch_all(pool).await?;
-    let candidate = |(id, is_active, is_built, slug)| Candidate { id, is_active, is_built, slug };
+    let rows = rows.bind(app.uuid()).fetch_all(pool).await?;
+    let candidate = |(id, is_active, is_built, slug)| Candidate { id: ReleaseId::from(id), is_active, is_built, slug };
     Ok(rows.into_iter().map(candidate).collect())
 }
 
@@ -116,7 +118,7 @@ mod tests {
     #[test]
     fn active_ones_do_not_count_and_a_slug_counts_once() {
         let release = |number: u128, is_active, slug: &str| Candidate {
-            id: Uuid::from_u128(number),
+            id: ReleaseId::from(Uuid::from_u128(number)),
             is_active,
             is_built: true,
             slug: Some(slug.to_owned()),
@@ -131,11 +133,18 @@ mod tests {
             release(1, false, "d"),
         ];
         releases.push(Candidate { is_built: false, ..release(0, false, "z") });
-        let numbers = |limit| superfluous(&releases, limit).iter().map(Uuid::as_u128).collect::<Vec<_>>();
+        let numbers = |limit| {
+            expired_releases(&releases, limit).iter().map(|id| id.uuid().unwrap().as_u128()).collect::<Vec<_>>()
+        };
         assert_eq!(numbers(3), [2, 1]);
         assert_eq!(numbers(0), [7, 5, 4, 3, 2, 1]);
         assert_eq!(numbers(10), []);
-        let many: Vec<_> = (0..=MOST).rev().map(|number| release(number as u128, false, "same")).collect();
-        assert_eq!(superfluous(&many, 3), [Uuid::from_u128(0)], "changes of the environment alone");
+        let many: Vec<_> =
+            (0..=MAX_INACTIVE_RELEASES).rev().map(|number| release(number as u128, false, "same")).collect();
+        assert_eq!(
+            expired_releases(&many, 3),
+            [ReleaseId::from(Uuid::from_u128(0))],
+            "changes of the environment alone"
+        );
     }
 }

@@ -1,54 +1,55 @@
-//! Deletes the files that only a deleted release used, or only builds that are over.
+//! Deletes the files that only a deleted release or a finished build used.
 
 use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
+use flynn_types::id::{AppId, ReleaseId};
 use serde::Deserialize;
 
-use super::{Failure, concluded, delete_file};
+use super::{DeletionError, delete_file, finish_with_event};
 use crate::Context;
-use crate::events::NewEvent;
-use crate::queue::{Ended, Job, Lease};
+use crate::event_writer::NewEvent;
+use crate::queue::{Job, JobOutcome, Lease};
 
-/// As existing rows have them.
+/// The field names match the rows of existing clusters.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Arguments {
     #[serde(rename = "AppID")]
-    app: String,
+    app: AppId,
     #[serde(rename = "ReleaseID")]
-    release: String,
+    release: ReleaseId,
     #[serde(rename = "FileURIs", default)]
     files: Option<Vec<String>>,
 }
 
-pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> Ended {
+pub(crate) async fn run(context: &Context, job: &Job, lease: &Lease) -> JobOutcome {
     let arguments = match serde_json::from_str::<Arguments>(&job.args) {
         Ok(arguments) => arguments,
-        Err(err) => return Ended::Failed(Failure::from(err).to_string()),
+        Err(err) => return JobOutcome::Failed(DeletionError::from(err).to_string()),
     };
     let event = |files: Vec<String>, error: String| {
         let deletion = ReleaseDeletion {
-            app_id: arguments.app.clone(),
-            release_id: arguments.release.clone(),
+            app_id: arguments.app.to_string(),
+            release_id: arguments.release.to_string(),
             remaining_apps: None,
             deleted_files: Some(files),
         };
         let data = ReleaseDeletionEvent { release_deletion: Some(deletion), error };
-        NewEvent::new(EventType::ReleaseDeletion, &arguments.release, &data).app_text(&arguments.app)
+        NewEvent::new(EventType::ReleaseDeletion, arguments.release.as_str(), &data).app(&arguments.app)
     };
     let deleted = async {
         let files = arguments.files.clone().unwrap_or_default();
         for uri in &files {
-            lease.ensure().await?;
+            lease.ensure_valid().await?;
             delete_file(context, uri).await?;
         }
-        if arguments.release.is_empty() {
-            return Ok(Ended::Done);
+        if arguments.release.as_str().is_empty() {
+            return Ok(JobOutcome::Done);
         }
-        concluded(context, lease, event(files, String::new())).await?;
-        Ok::<_, Failure>(Ended::Recorded)
+        finish_with_event(context, lease, event(files, String::new())).await?;
+        Ok::<_, DeletionError>(JobOutcome::Recorded)
     };
     match deleted.await {
-        Ok(ended) => ended,
-        Err(failure) => failure.ended(context, |error| event(Vec::new(), error)).await,
+        Ok(outcome) => outcome,
+        Err(failure) => failure.report(context, |error| event(Vec::new(), error)).await,
     }
 }

@@ -1,13 +1,13 @@
-//! How the peers of a replicated database are replaced. Pure, like all of `next`.
+//! Chooses the next step in replacing the peers of a replicated database. Pure, like `rollout_planner`.
 //!
-//! One peer at a time leaves its cluster, its job ends, and a job of the new release takes over its volume: the same data
-//! under the new release, so that nothing is copied and the cluster is never larger than it was. Asyncs go first, then the
-//! sync, then the primary, and nobody leaves before all others have everything. What is done next follows from who is
-//! registered and what formations say, so that any worker goes on with it, and the way back is the same way.
+//! One peer at a time leaves its cluster, its job stops, and a job of the new release takes over its volume. So no data
+//! is copied and the cluster never grows. The asyncs go first, then the sync, then the primary. No peer leaves until
+//! all others have caught up. Each step depends only on the registered peers and the formations, so any worker can
+//! resume, and a rollback uses the same steps.
 
 use flynn_types::sirenia::Role;
 
-use super::next::{Next, ObservedState, Plan, Release, Then, goal, scale};
+use super::rollout_planner::{AfterScale, NextStep, ObservedState, Plan, Release, goal, scale};
 
 /// The database of an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,183 +20,185 @@ pub struct Database {
 
 /// How much of the cluster's data a peer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Data {
-    /// Everything, as the peer before it says. Of the primary: it takes writes.
+pub enum Replication {
+    /// A standby has caught up, according to its upstream. A primary accepts writes.
     Complete,
     Behind,
-    /// It is getting a copy, which takes as long as there is data.
+    /// The peer is copying all data, which takes longer the larger the database is.
     Copying,
 }
 
 /// A registered peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Where its database is.
+    /// The address of its database server.
     pub addr: String,
-    /// `None` for a release that the deployment knows nothing of.
+    /// `None` if it runs neither the old nor the new release.
     pub release: Option<Release>,
     pub role: Role,
-    pub data: Data,
+    pub data: Replication,
 }
 
-/// What is seen of a database's cluster.
+/// The observed state of a database cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers {
-    /// Registered ones, in the order of roles: primary, sync, asyncs as they follow each other, others.
+    /// The registered peers in order: primary, sync, asyncs in replication order, others.
     pub list: Vec<Peer>,
-    /// Why nothing changes in it by itself. A single peer's always is, and that is no obstacle.
+    /// Why the cluster is frozen. `None` for a singleton, whose permanent freeze does not block a deployment.
     pub frozen: Option<String>,
-    /// There is a state that says who does what.
+    /// Discovery holds a cluster state.
     pub has_state: bool,
 }
 
 /// Why no peer may leave yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unsettled {
-    /// As clients know it.
-    pub why: String,
-    /// A copy is under way: more patience.
+    /// The error text for clients.
+    pub reason: String,
+    /// A peer is copying all data, so the longer timeout applies.
     pub copying: bool,
 }
 
 impl Unsettled {
-    fn health(why: &str) -> Self {
-        Self { why: format!("sirenia cluster in unhealthy state ({why})"), copying: false }
+    fn unhealthy(reason: &str) -> Self {
+        Self { reason: format!("sirenia cluster in unhealthy state ({reason})"), copying: false }
     }
 }
 
 impl Peers {
-    fn with(&self, role: Role) -> impl DoubleEndedIterator<Item = &Peer> {
+    fn with_role(&self, role: Role) -> impl DoubleEndedIterator<Item = &Peer> {
         self.list.iter().filter(move |peer| peer.role == role)
     }
 
-    fn of(&self, release: Release) -> i64 {
+    fn count_of(&self, release: Release) -> i64 {
         let ours = self.list.iter().filter(|peer| peer.release == Some(release));
         i64::try_from(ours.count()).unwrap_or(i64::MAX)
     }
 
-    /// Whether commits are acknowledged, by the primary and by its sync.
-    fn writes(&self) -> Result<(), Unsettled> {
+    /// Fails unless the primary and its sync acknowledge commits.
+    fn check_writable(&self) -> Result<(), Unsettled> {
         if !self.has_state {
-            return Err(Unsettled { why: "missing sirenia cluster state".into(), copying: false });
+            return Err(Unsettled { reason: "missing sirenia cluster state".into(), copying: false });
         }
         if let Some(reason) = &self.frozen {
-            return Err(Unsettled::health(&format!("is frozen: {reason}")));
+            return Err(Unsettled::unhealthy(&format!("is frozen: {reason}")));
         }
         for (role, missing) in [(Role::Primary, "has no primary"), (Role::Sync, "has no sync")] {
-            self.has_all(self.with(role).next().ok_or_else(|| Unsettled::health(missing))?)?;
+            self.check_caught_up(self.with_role(role).next().ok_or_else(|| Unsettled::unhealthy(missing))?)?;
         }
         Ok(())
     }
 
-    /// Whether any one of this many peers may leave, and nobody misses it.
-    fn settled(&self, total: i64) -> Result<(), Unsettled> {
-        self.writes()?;
+    /// Fails unless any one of the `total` peers can leave safely.
+    fn check_settled(&self, total: i64) -> Result<(), Unsettled> {
+        self.check_writable()?;
         if let Some(peer) = self.list.iter().find(|peer| peer.release.is_none()) {
-            let why = format!("sirenia cluster in unexpected state: {} is of another release", peer.addr);
-            return Err(Unsettled { why, copying: false });
+            let reason = format!("sirenia cluster in unexpected state: {} is of another release", peer.addr);
+            return Err(Unsettled { reason, copying: false });
         }
-        self.with(Role::Async).try_for_each(|peer| self.has_all(peer))?;
-        match i64::try_from(self.with(Role::Async).count()).unwrap_or(i64::MAX) {
-            0 => Err(Unsettled::health("has no asyncs")),
-            asyncs if asyncs < total - 2 => Err(Unsettled::health("too few asyncs")),
+        self.with_role(Role::Async).try_for_each(|peer| self.check_caught_up(peer))?;
+        match i64::try_from(self.with_role(Role::Async).count()).unwrap_or(i64::MAX) {
+            0 => Err(Unsettled::unhealthy("has no asyncs")),
+            asyncs if asyncs < total - 2 => Err(Unsettled::unhealthy("too few asyncs")),
             _ => Ok(()),
         }
     }
 
-    fn has_all(&self, peer: &Peer) -> Result<(), Unsettled> {
-        let lacks = match (peer.data, peer.role) {
-            (Data::Complete, _) => return Ok(()),
+    fn check_caught_up(&self, peer: &Peer) -> Result<(), Unsettled> {
+        let problem = match (peer.data, peer.role) {
+            (Replication::Complete, _) => return Ok(()),
             (_, Role::Primary) => "takes no writes",
-            _ => "has not everything",
+            _ => "has not caught up",
         };
-        let copying = peer.data == Data::Copying;
-        Err(Unsettled { copying, ..Unsettled::health(&format!("{} {} {lacks}", peer.role, peer.addr)) })
+        let copying = peer.data == Replication::Copying;
+        Err(Unsettled { copying, ..Unsettled::unhealthy(&format!("{} {} {problem}", peer.role, peer.addr)) })
     }
 }
 
-/// The next step with the database, `None` once all of its peers are of the new release and have everything.
-pub(super) fn next(plan: &Plan, database: &Database, seen: &ObservedState) -> Option<Next> {
+/// Returns the next step, or `None` once all peers run the new release and have caught up.
+pub(super) fn next(plan: &Plan, database: &Database, observed: &ObservedState) -> Option<NextStep> {
     let kind = &database.kind;
     let total = goal(plan, kind);
     if total == 0 {
-        return None; // it does not run: there is nothing to keep
+        return None; // the database is scaled to zero
     }
-    let (old, new) = (seen.old.count(kind), seen.new.count(kind));
-    if total == 1 { alone(plan, kind, seen, (old, new)) } else { rolling(plan, kind, seen, total, (old, new)) }
+    if total == 1 { replace_singleton(plan, kind, observed) } else { replace_next_peer(plan, kind, observed, total) }
 }
 
-/// A single peer. The controller's own database may be what goes away here: so the job that comes is ordered first, and
-/// waits for the volume; nobody could order it later.
-fn alone(plan: &Plan, kind: &str, seen: &ObservedState, (old, new): (i64, i64)) -> Option<Next> {
-    if old > 0 && new == 0 && !seen.tried && !plan.returns {
-        return Some(Next::Try);
+/// Replaces a singleton. It may be the controller's own database, and no job can be requested while that is down. So
+/// the new job is requested first and waits for the volume.
+fn replace_singleton(plan: &Plan, kind: &str, observed: &ObservedState) -> Option<NextStep> {
+    let (old, new) = (observed.old.count(kind), observed.new.count(kind));
+    if old > 0 && new == 0 && !observed.preflight_passed && !plan.is_rollback {
+        return Some(NextStep::Preflight);
     }
     if new != 1 {
-        let then = if old > 0 { Then::GoOn } else { Then::Wait };
-        return Some(one(plan, kind, seen, (Release::New, new, 1), then));
+        let then = if old > 0 { AfterScale::Continue } else { AfterScale::Wait };
+        return Some(scale_peers(plan, kind, observed, Release::New, 1, then));
     }
     if old > 0 {
-        return Some(one(plan, kind, seen, (Release::Old, old, 0), Then::GoOn));
+        return Some(scale_peers(plan, kind, observed, Release::Old, 0, AfterScale::Continue));
     }
-    if plan.returns && seen.new.pending.is_none() {
+    if plan.is_rollback && observed.new.pending.is_none() {
         return None;
     }
-    seen.pending().or_else(|| {
-        let writes = |peer: &&Peer| peer.release == Some(Release::New) && peer.data == Data::Complete;
-        let primary = seen.peers.with(Role::Primary).find(writes);
-        primary.is_none().then(|| Next::Settle(Unsettled::health("the new primary does not take writes")))
+    observed.pending().or_else(|| {
+        let writes = |peer: &&Peer| peer.release == Some(Release::New) && peer.data == Replication::Complete;
+        let primary = observed.peers.with_role(Role::Primary).find(writes);
+        primary.is_none().then(|| NextStep::Settle(Unsettled::unhealthy("the new primary does not take writes")))
     })
 }
 
-fn rolling(plan: &Plan, kind: &str, seen: &ObservedState, total: i64, (old, new): (i64, i64)) -> Option<Next> {
-    let peers = &seen.peers;
-    // One has left, and its job waits for its end.
-    let has_left = peers.of(Release::Old) < old;
-    match seen.pending() {
-        // On the way back it may be the very request that is given up: that this job starts.
-        Some(Next::Await { release: Release::Old, .. }) if plan.returns && has_left => {}
+fn replace_next_peer(plan: &Plan, kind: &str, observed: &ObservedState, total: i64) -> Option<NextStep> {
+    let (old, new) = (observed.old.count(kind), observed.new.count(kind));
+    let peers = &observed.peers;
+    // A peer has left the cluster, and its job has yet to be stopped.
+    let has_left = peers.count_of(Release::Old) < old;
+    match observed.pending() {
+        // In a rollback, the pending request may be the failed one that was to start this job.
+        Some(NextStep::Await { release: Release::Old, .. }) if plan.is_rollback && has_left => {}
         Some(wait) => return Some(wait),
         None => {}
     }
-    // On the way back nobody waits for a database that may have been ill before.
-    if plan.returns && old == 0 && new == total {
+    // A rollback does not wait for health: the database may have been unhealthy before the deployment.
+    if plan.is_rollback && old == 0 && new == total {
         return None;
     }
-    // A volume is free: its peer comes back first of all.
+    // A volume is free: start its peer before anything else.
     if old + new < total {
-        return Some(one(plan, kind, seen, (Release::New, new, new + 1), Then::Wait));
+        return Some(scale_peers(plan, kind, observed, Release::New, new + 1, AfterScale::Wait));
     }
-    if let Err(why) = peers.writes() {
-        return Some(Next::Settle(why));
+    if let Err(reason) = peers.check_writable() {
+        return Some(NextStep::Settle(reason));
     }
     if has_left {
-        return Some(one(plan, kind, seen, (Release::Old, old, old - 1), Then::Wait));
+        return Some(scale_peers(plan, kind, observed, Release::Old, old - 1, AfterScale::Wait));
     }
-    // It had left when the deployment turned back, and comes again.
-    if plan.returns && peers.of(Release::New) < new {
-        return Some(one(plan, kind, seen, (Release::New, new, new - 1), Then::Wait));
+    // This peer had already left when the rollback started. Stop its job, so that the next step restarts it.
+    if plan.is_rollback && peers.count_of(Release::New) < new {
+        return Some(scale_peers(plan, kind, observed, Release::New, new - 1, AfterScale::Wait));
     }
-    if let Err(why) = peers.settled(total) {
-        return Some(Next::Settle(why));
+    if let Err(reason) = peers.check_settled(total) {
+        return Some(NextStep::Settle(reason));
     }
     let is_old = |peer: &&Peer| peer.release == Some(Release::Old);
-    let asyncs = peers.with(Role::Async).rev().find(is_old);
+    let asyncs = peers.with_role(Role::Async).rev().find(is_old);
     let leaves =
-        asyncs.or_else(|| [Role::Sync, Role::Primary].into_iter().find_map(|role| peers.with(role).find(is_old)));
-    leaves.map(|peer| Next::Leave(peer.addr.clone()))
+        asyncs.or_else(|| [Role::Sync, Role::Primary].into_iter().find_map(|role| peers.with_role(role).find(is_old)));
+    leaves.map(|peer| NextStep::Leave(peer.addr.clone()))
 }
 
-fn one(
+fn scale_peers(
     plan: &Plan,
     kind: &str,
-    seen: &ObservedState,
-    (release, before, count): (Release, i64, i64),
-    then: Then,
-) -> Next {
-    let rising = release == Release::New && count > before;
-    match scale(plan, seen, release, [(kind.to_owned(), count)].into(), rising) {
-        Next::Scale { change, rising, .. } => Next::Scale { change, rising, then },
+    observed: &ObservedState,
+    release: Release,
+    count: i64,
+    then: AfterScale,
+) -> NextStep {
+    let scales_up = release == Release::New && count > observed.new.count(kind);
+    match scale(plan, observed, release, [(kind.to_owned(), count)].into(), scales_up) {
+        NextStep::Scale { change, scales_up, .. } => NextStep::Scale { change, scales_up, then },
         other => other,
     }
 }

@@ -1,47 +1,46 @@
-//! Why a deployment failed, in words that help: the sentence that clients know, then what else is known.
+//! Builds the error message of a failed deployment: the sentence that clients know, followed by details.
 
 use std::time::Duration;
 
-use super::driver::Driver;
-use super::step::Down;
-use super::store;
+use super::queries;
+use super::state_machine::DownJob;
+use super::state_machine_driver::Driver;
 
 const UNREGISTERED: &str =
     "it is not registered with its service; does it listen on its port, and pass its health check?";
-/// What is not known within this is left out.
+/// The details are omitted if they take longer to look up.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Adds to a reason what is known of the job that went down, or of those that did not come up.
-pub(super) async fn with(driver: &Driver, reason: String, culprit: Option<&Down>) -> String {
-    let known = async {
-        match culprit {
-            Some(down) => of_job(driver, down).await,
-            None if reason.starts_with("timed out") => of_missing(driver).await,
+/// Appends details about the job that went down, or about the jobs that did not come up.
+pub(super) async fn with_details(driver: &Driver, reason: String, failed_job: Option<&DownJob>) -> String {
+    let details = async {
+        match failed_job {
+            Some(down) => describe_failed_job(driver, down).await,
+            None if reason.starts_with("timed out") => describe_missing_jobs(driver).await,
             None => Vec::new(),
         }
     };
-    let known = tokio::time::timeout(LOOKUP_TIMEOUT, known).await.unwrap_or_default();
-    std::iter::once(reason).chain(known).collect::<Vec<_>>().join("\n")
+    let details = tokio::time::timeout(LOOKUP_TIMEOUT, details).await.unwrap_or_default();
+    std::iter::once(reason).chain(details).collect::<Vec<_>>().join("\n")
 }
 
-async fn of_job(driver: &Driver, down: &Down) -> Vec<String> {
-    if down.job.is_empty() {
-        return Vec::new(); // it never had a host
-    }
-    let mut known = Vec::new();
+async fn describe_failed_job(driver: &Driver, down: &DownJob) -> Vec<String> {
+    let Some(job) = &down.job else { return Vec::new() };
+    let mut details = Vec::new();
     if let Some(status) = down.exit_status {
-        known.push(format!("job {} exited with status {status}", down.job));
+        details.push(format!("job {job} exited with status {status}"));
     }
     let app = driver.deployment.app.to_string();
-    known.extend(driver.controller.last_words(&app, &down.job).await);
-    known
+    details.extend(driver.controller.last_words(&app, job.as_str()).await);
+    details
 }
 
-async fn of_missing(driver: &Driver) -> Vec<String> {
+async fn describe_missing_jobs(driver: &Driver) -> Vec<String> {
     let deployment = &driver.deployment;
-    let missing = store::missing(&driver.pool, deployment.app, deployment.new_release).await.unwrap_or_default();
-    let text = |job: &store::Missing| {
-        // A job that its host runs is up when its service is: the only thing that it can still wait for.
+    let missing =
+        queries::missing_jobs(&driver.pool, &deployment.app, &deployment.new_release).await.unwrap_or_default();
+    let text = |job: &queries::MissingJob| {
+        // A starting job already runs on its host, so it can only be waiting for its service registration.
         let unregistered = (job.state == "starting").then_some(UNREGISTERED);
         let reason = job.reason.as_deref().or(unregistered);
         let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();

@@ -1,20 +1,21 @@
-//! Deployments: the way from one release of an app to the next.
+//! Deployments: replace the jobs of an app's old release with jobs of the new one.
 //!
-//! [`next::next`] says what is to be done, given what runs; [`step::step`] is the course of a deployment as a pure state
-//! machine; the driver does what it says. What runs is read, not remembered, so that a deployment which a worker left
-//! goes on with another one where it was. Only that it goes back, and why, is kept in the deployment's row.
-//! Peers of a replicated database are replaced as [`peers`] says, which needs [`cluster`] to see them.
+//! [`rollout_planner`] chooses the next step from the observed state, and [`database_rollout_planner`] does so for the
+//! peers of a replicated database. [`state_machine`] adds waiting, failure and rollback; its driver does the I/O.
+//!
+//! Progress is observed, not stored, so any worker can resume a deployment. Only the reason for a rollback is stored,
+//! in the deployment's row.
 
-mod cluster;
+mod database_cluster_client;
 mod database_preflight;
 mod database_rollback;
-mod driver;
+pub mod database_rollout_planner;
 mod failure_report;
-pub mod next;
-pub mod peers;
-pub mod step;
-mod store;
-mod strategy;
+mod queries;
+pub mod rollout_planner;
+pub mod state_machine;
+mod state_machine_driver;
+mod strategy_selection;
 #[cfg(test)]
 mod tests;
 
@@ -25,51 +26,51 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::Context;
-use crate::queue::{Ended, Job, Lease, LeaseError};
-use cluster::Cluster;
-use driver::{Driver, Paused};
-use next::Rollout;
-use store::Deployment;
+use crate::queue::{Job, JobOutcome, Lease, LeaseError};
+use database_cluster_client::ClusterClient;
+use queries::Deployment;
+use rollout_planner::Rollout;
+use state_machine_driver::{Driver, Interrupted};
 
-/// Failures after which a deployment is given up: it blocks its app until then.
-const TRIES: i32 = 5;
+/// A deployment is rolled back after this many failed attempts, because it blocks its app until it finishes.
+const MAX_ATTEMPTS: i32 = 5;
 
-/// Arguments of the job, with capital letters as existing rows have them.
+/// The field name matches the rows of existing clusters.
 #[derive(Deserialize)]
 struct Arguments {
     #[serde(rename = "ID")]
     id: Uuid,
 }
 
-/// Works on a deployment until it is over, or until another worker shall.
-pub(crate) async fn run(context: &Context, job: &Job, lease: Arc<Lease>, stop: CancellationToken) -> Ended {
+/// Runs a deployment until it finishes or another worker has to take over.
+pub(crate) async fn run(context: &Context, job: &Job, lease: Arc<Lease>, stop: CancellationToken) -> JobOutcome {
     let Arguments { id } = match serde_json::from_str(&job.args) {
         Ok(arguments) => arguments,
-        Err(err) => return Ended::Failed(format!("the job's arguments: {err}")),
+        Err(err) => return JobOutcome::Failed(format!("invalid job arguments: {err}")),
     };
-    let deployment = match store::unfinished(&context.pool, id).await {
+    let deployment = match queries::load_unfinished(&context.pool, id.into()).await {
         Ok(Some(deployment)) => deployment,
-        Ok(None) => return Ended::Done, // it is over, or its app is gone with all that it had
-        Err(err) => return Ended::Failed(err.to_string()),
+        Ok(None) => return JobOutcome::Done, // it has finished, or its app was deleted
+        Err(err) => return JobOutcome::Failed(err.to_string()),
     };
-    match begin(context, job, deployment, lease, stop.clone()).await {
-        Ok(()) => Ended::Recorded,
-        Err(Paused::Lease(LeaseError::Lost)) => Ended::Lost,
-        Err(_) if stop.is_cancelled() => Ended::Released,
-        Err(err) => Ended::Failed(err.to_string()),
+    match plan_and_run(context, job, deployment, lease, stop.clone()).await {
+        Ok(()) => JobOutcome::Recorded,
+        Err(Interrupted::Lease(LeaseError::Lost)) => JobOutcome::Lost,
+        Err(_) if stop.is_cancelled() => JobOutcome::Released,
+        Err(err) => JobOutcome::Failed(err.to_string()),
     }
 }
 
-async fn begin(
+async fn plan_and_run(
     context: &Context,
     job: &Job,
     deployment: Deployment,
     lease: Arc<Lease>,
     stop: CancellationToken,
-) -> Result<(), Paused> {
-    let given_up = (job.error_count >= TRIES).then(|| format!("given up after {TRIES} tries"));
+) -> Result<(), Interrupted> {
+    let given_up = (job.error_count >= MAX_ATTEMPTS).then(|| format!("given up after {MAX_ATTEMPTS} tries"));
     let mut failure = deployment.failure.clone();
-    let plan = match strategy::plan(context, &deployment).await? {
+    let plan = match strategy_selection::plan(context, &deployment).await? {
         Ok(plan) => plan,
         Err(reason) => {
             failure = failure.or(Some(reason));
@@ -77,8 +78,11 @@ async fn begin(
         }
     };
     let cluster = plan.database.as_ref().zip(context.discovery.as_ref());
-    let cluster = cluster.map(|(database, discovery)| Cluster::new(discovery, database));
-    let (pool, controller, subscription) = (context.pool.clone(), context.controller.clone(), context.wake.subscribe());
-    let driver = Driver { pool, controller, lease, stop, subscription, deployment, plan, cluster, tried: false };
+    let cluster = cluster.map(|(database, discovery)| ClusterClient::new(discovery, database));
+    let pool = context.pool.clone();
+    let controller = context.controller.clone();
+    let subscription = context.notifications.subscribe();
+    let driver =
+        Driver { pool, controller, lease, stop, subscription, deployment, plan, cluster, preflight_passed: false };
     driver.run(failure.or(given_up)).await
 }

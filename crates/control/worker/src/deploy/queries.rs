@@ -1,64 +1,72 @@
-//! What the database knows of a deployment.
+//! The SQL queries of a deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 use flynn_types::controller::{DeploymentEvent, DeploymentStatus, EventType, ProcessType, Processes, Strategy, Tags};
+use flynn_types::id::{AppId, DeploymentId, JobId, ReleaseId};
 use serde_json::value::RawValue;
 use sqlx::types::Json;
 use sqlx::{PgPool, Row as _};
 use uuid::Uuid;
 
-use super::next::{Formation, ObservedState, Plan, Rollout};
-use super::peers::Database;
-use super::step::Outcome;
-use crate::events::{self, NewEvent};
-use crate::queue::{Lease, LeaseError, storable};
+use super::database_rollout_planner::Database;
+use super::rollout_planner::{Formation, ObservedState, Plan, Release, Rollout};
+use super::state_machine::Outcome;
+use crate::event_writer::{self, NewEvent};
+use crate::queue::{Lease, LeaseError, sanitize_text};
 
-/// Events read at once.
-const PAGE: i64 = 200;
+/// The number of events read per query.
+const EVENT_PAGE_SIZE: i64 = 200;
 
-/// A deployment that is not over.
+/// An unfinished deployment.
 #[derive(Clone, Debug)]
 pub(super) struct Deployment {
-    pub(super) id: Uuid,
-    pub(super) app: Uuid,
-    pub(super) old_release: Option<Uuid>,
-    pub(super) new_release: Uuid,
+    pub(super) id: DeploymentId,
+    pub(super) app: AppId,
+    pub(super) old_release: Option<ReleaseId>,
+    pub(super) new_release: ReleaseId,
     pub(super) strategy: String,
     pub(super) counts: Processes,
     pub(super) tags: Tags,
-    /// For each step.
+    /// The timeout of each step.
     pub(super) timeout_seconds: u64,
     pub(super) batch_size: Option<i32>,
     pub(super) created_at: DateTime<Utc>,
-    /// Why it goes back, if it does.
+    /// The reason for the rollback, if one has started.
     pub(super) failure: Option<String>,
     /// Types of the new release.
     types: Vec<String>,
 }
 
 impl Deployment {
-    /// What it is to reach.
     pub(super) fn plan(&self, rollout: Rollout) -> Plan {
         Plan {
             rollout,
             database: None,
             rolling: BTreeSet::new(),
-            returns: false,
+            is_rollback: false,
             counts: self.counts.clone(),
             types: self.types.iter().cloned().collect(),
             tags: self.tags.clone(),
-            same_release: self.old_release == Some(self.new_release),
+            same_release: self.old_release.as_ref() == Some(&self.new_release),
         }
     }
 
-    /// An event of the deployment: `data` with what all of them have.
+    /// Builds an event from `data`, filling in the ids and the status.
     fn event(&self, status: DeploymentStatus, data: DeploymentEvent) -> NewEvent {
         let release_id = if data.release_id.is_empty() { self.new_release.to_string() } else { data.release_id };
-        let (app_id, deployment_id) = (self.app.to_string(), self.id.to_string());
+        let app_id = self.app.to_string();
+        let deployment_id = self.id.to_string();
         let data = DeploymentEvent { app_id, deployment_id, release_id, status: Some(status), ..data };
-        NewEvent::new(EventType::Deployment, &data.deployment_id, &data).app(self.app).update()
+        NewEvent::new(EventType::Deployment, &data.deployment_id, &data).app(&self.app).update()
+    }
+
+    pub(super) fn release_id(&self, release: Release) -> Option<&ReleaseId> {
+        match release {
+            Release::Old => self.old_release.as_ref(),
+            Release::New => Some(&self.new_release),
+        }
     }
 
     pub(super) fn strategy(&self) -> Option<Strategy> {
@@ -66,9 +74,9 @@ impl Deployment {
     }
 }
 
-/// A deployment, if it is not over: one that is will not be run again.
-pub(super) async fn unfinished(pool: &PgPool, id: Uuid) -> Result<Option<Deployment>, sqlx::Error> {
-    let found = sqlx::query(
+/// Loads a deployment. Returns `None` if it has finished, so that it never runs twice.
+pub(super) async fn load_unfinished(pool: &PgPool, id: DeploymentId) -> Result<Option<Deployment>, sqlx::Error> {
+    let query = sqlx::query(
         "SELECT d.app_id, d.old_release_id, d.new_release_id, d.strategy, d.processes, d.tags, d.deploy_timeout,
             d.deploy_batch_size, d.created_at, d.failure,
             ARRAY(SELECT jsonb_object_keys(CASE jsonb_typeof(r.processes) WHEN 'object' THEN r.processes ELSE '{}' END))
@@ -76,14 +84,14 @@ pub(super) async fn unfinished(pool: &PgPool, id: Uuid) -> Result<Option<Deploym
          FROM deployments d JOIN releases r ON r.release_id = d.new_release_id
          WHERE d.deployment_id = $1 AND d.finished_at IS NULL",
     );
-    let Some(row) = found.bind(id).fetch_optional(pool).await? else { return Ok(None) };
+    let Some(row) = query.bind(id.uuid()).fetch_optional(pool).await? else { return Ok(None) };
     let timeout: i32 = row.try_get("deploy_timeout")?;
     let timeout = if timeout > 0 { timeout } else { flynn_types::controller::DEFAULT_DEPLOY_TIMEOUT };
     Ok(Some(Deployment {
         id,
-        app: row.try_get("app_id")?,
-        old_release: row.try_get("old_release_id")?,
-        new_release: row.try_get("new_release_id")?,
+        app: row.try_get::<Uuid, _>("app_id")?.into(),
+        old_release: row.try_get::<Option<Uuid>, _>("old_release_id")?.map(ReleaseId::from),
+        new_release: row.try_get::<Uuid, _>("new_release_id")?.into(),
         strategy: row.try_get("strategy")?,
         counts: counts(row.try_get("processes")?),
         tags: row.try_get::<Option<Json<Tags>>, _>("tags")?.map(|tags| tags.0).unwrap_or_default(),
@@ -95,16 +103,20 @@ pub(super) async fn unfinished(pool: &PgPool, id: Uuid) -> Result<Option<Deploym
     }))
 }
 
-/// The database whose peers an app's jobs are, by what its releases say.
+/// Returns the database process type and service that the releases declare.
 pub(super) async fn database(pool: &PgPool, deployment: &Deployment) -> Result<Option<Database>, sqlx::Error> {
-    let found = sqlx::query_as::<_, (Option<String>, Option<String>)>(
+    let query = sqlx::query_as::<_, (Option<String>, Option<String>)>(
         "SELECT found.kind, coalesce(new.processes->found.kind->>'service', old.processes->found.kind->>'service')
          FROM releases new LEFT JOIN releases old ON old.release_id = $2,
             LATERAL (SELECT coalesce(nullif(old.env->>'SIRENIA_PROCESS', ''), new.env->>'SIRENIA_PROCESS') AS kind) found
          WHERE new.release_id = $1",
     );
-    let found = found.bind(deployment.new_release).bind(deployment.old_release).fetch_optional(pool).await?;
-    Ok(found.and_then(|(kind, service)| {
+    let row = query
+        .bind(deployment.new_release.uuid())
+        .bind(deployment.old_release.as_ref().and_then(ReleaseId::uuid))
+        .fetch_optional(pool)
+        .await?;
+    Ok(row.and_then(|(kind, service)| {
         let kind = kind.filter(|kind| !kind.is_empty())?;
         let service = service.filter(|service| !service.is_empty()).unwrap_or_else(|| kind.clone());
         Some(Database { kind, service })
@@ -114,12 +126,12 @@ pub(super) async fn database(pool: &PgPool, deployment: &Deployment) -> Result<O
 /// Returns the types of a release that have a job on each host, with volumes that outlast it.
 pub(super) async fn omni_types_with_volumes(
     pool: &PgPool,
-    release: Option<Uuid>,
+    release: Option<&ReleaseId>,
 ) -> Result<BTreeSet<String>, sqlx::Error> {
-    let found = sqlx::query_scalar::<_, Json<BTreeMap<String, ProcessType>>>(
+    let query = sqlx::query_scalar::<_, Json<BTreeMap<String, ProcessType>>>(
         "SELECT processes FROM releases WHERE release_id = $1 AND jsonb_typeof(processes) = 'object'",
     );
-    let processes = found.bind(release).fetch_optional(pool).await?.unwrap_or_default().0;
+    let processes = query.bind(release.and_then(ReleaseId::uuid)).fetch_optional(pool).await?.unwrap_or_default().0;
     let keeps_data = |process: &ProcessType| match &process.volumes[..] {
         [] => process.deprecated_data,
         volumes => volumes.iter().any(|volume| !volume.delete_on_stop),
@@ -128,43 +140,50 @@ pub(super) async fn omni_types_with_volumes(
 }
 
 /// A process type of a release.
-pub(super) async fn process(pool: &PgPool, release: Uuid, kind: &str) -> Result<Option<ProcessType>, sqlx::Error> {
-    let found = sqlx::query_scalar::<_, Option<Json<ProcessType>>>(
+pub(super) async fn process(
+    pool: &PgPool,
+    release: &ReleaseId,
+    kind: &str,
+) -> Result<Option<ProcessType>, sqlx::Error> {
+    let query = sqlx::query_scalar::<_, Option<Json<ProcessType>>>(
         "SELECT processes->$2 FROM releases WHERE release_id = $1 AND jsonb_typeof(processes->$2) = 'object'",
     );
-    let found = found.bind(release).bind(kind).fetch_optional(pool).await?;
-    Ok(found.flatten().map(|process| process.0))
+    let row = query.bind(release.uuid()).bind(kind).fetch_optional(pool).await?;
+    Ok(row.flatten().map(|process| process.0))
 }
 
-/// How a job ended, if it has.
-pub(super) async fn ending(pool: &PgPool, job: &str) -> Result<Option<String>, sqlx::Error> {
-    let found = sqlx::query_as::<_, (Option<String>, Option<i32>)>(
+/// Describes how a job exited. Returns `None` if it has not.
+pub(super) async fn exit_reason(pool: &PgPool, job: &JobId) -> Result<Option<String>, sqlx::Error> {
+    let query = sqlx::query_as::<_, (Option<String>, Option<i32>)>(
         "SELECT host_error, exit_status FROM job_cache
          WHERE job_id = $1 AND state IN ('down', 'crashed', 'failed')",
     );
-    let uuid = job.split_once('-').and_then(|(_, uuid)| uuid.parse::<Uuid>().ok());
-    let found = found.bind(uuid).fetch_optional(pool).await?;
-    Ok(found.map(|(error, status)| match (error, status) {
+    let row = query.bind(job.uuid()).fetch_optional(pool).await?;
+    Ok(row.map(|(error, status)| match (error, status) {
         (Some(error), _) => error,
         (None, Some(status)) => format!("it exited with status {status}"),
         (None, None) => "it ended".into(),
     }))
 }
 
-/// Tells of a deployment that goes on.
-pub(super) async fn tell(pool: &PgPool, deployment: &Deployment, event: DeploymentEvent) -> Result<(), sqlx::Error> {
+/// Writes a progress event of a running deployment.
+pub(super) async fn report_progress(
+    pool: &PgPool,
+    deployment: &Deployment,
+    event: DeploymentEvent,
+) -> Result<(), sqlx::Error> {
     let event = deployment.event(DeploymentStatus::Running, event);
-    events::insert(&mut *pool.acquire().await?, event).await
+    event_writer::insert(&mut *pool.acquire().await?, event).await
 }
 
-/// The types that run at all.
+/// Returns the counts that are above zero.
 fn counts(processes: Option<Json<Option<Processes>>>) -> Processes {
     let processes = processes.and_then(|json| json.0).unwrap_or_default();
     processes.into_iter().filter(|(_, count)| *count > 0).collect()
 }
 
-/// Both formations and what is asked of them, at one moment.
-pub(super) async fn look(pool: &PgPool, deployment: &Deployment) -> Result<ObservedState, sqlx::Error> {
+/// Reads both formations and their pending scale requests in one snapshot.
+pub(super) async fn observe(pool: &PgPool, deployment: &Deployment) -> Result<ObservedState, sqlx::Error> {
     let rows = sqlx::query(
         "SELECT d.cancelled_at IS NOT NULL AS cancelled, a.release_id IS NOT DISTINCT FROM d.new_release_id AS switched,
             f.release_id, f.processes, s.scale_request_id, s.created_at,
@@ -175,41 +194,45 @@ pub(super) async fn look(pool: &PgPool, deployment: &Deployment) -> Result<Obser
          LEFT JOIN scale_requests s ON s.app_id = f.app_id AND s.release_id = f.release_id AND s.state = 'pending'
          WHERE d.deployment_id = $1 ORDER BY s.created_at",
     );
-    let mut seen = ObservedState::default();
+    let mut observed = ObservedState::default();
     let timeout = deployment.timeout_seconds as f64;
-    for row in rows.bind(deployment.id).bind(timeout).fetch_all(pool).await? {
-        (seen.cancelled, seen.switched) = (row.try_get("cancelled")?, row.try_get("switched")?);
+    for row in rows.bind(deployment.id.uuid()).bind(timeout).fetch_all(pool).await? {
+        (observed.cancelled, observed.switched) = (row.try_get("cancelled")?, row.try_get("switched")?);
         let Some(release) = row.try_get::<Option<Uuid>, _>("release_id")? else { continue };
-        let is_new = release == deployment.new_release;
-        // Requests of the old release from before are none of the deployment's: they may never be fulfilled. Nor may its
-        // own be, and then the new release goes on without that. Only a database needs each of its peers to leave.
-        let asked: Option<DateTime<Utc>> = row.try_get("created_at")?;
+        let is_new = ReleaseId::from(release) == deployment.new_release;
+        // Ignore requests for the old release that predate the deployment: they may never complete. Also ignore the
+        // deployment's own once they have timed out, except for a database, where every old peer must stop.
+        let requested_at: Option<DateTime<Utc>> = row.try_get("created_at")?;
         let is_late = row.try_get::<Option<bool>, _>("is_late")?.unwrap_or(false);
-        let is_ours = asked.is_some_and(|at| at >= deployment.created_at);
+        let is_ours = requested_at.is_some_and(|at| at >= deployment.created_at);
         let is_awaited = is_new || (is_ours && (!is_late || deployment.strategy() == Some(Strategy::Sirenia)));
         let request = row.try_get::<Option<Uuid>, _>("scale_request_id")?.filter(|_| is_awaited);
         let counts = counts(row.try_get("processes")?);
         let formation = Formation { exists: true, counts, pending: request.map(|id| id.to_string()) };
-        *(if is_new { &mut seen.new } else { &mut seen.old }) = formation;
+        *(if is_new { &mut observed.new } else { &mut observed.old }) = formation;
     }
-    Ok(seen)
+    Ok(observed)
 }
 
-pub(super) async fn is_cancelled(pool: &PgPool, deployment: Uuid) -> Result<bool, sqlx::Error> {
+pub(super) async fn is_cancelled(pool: &PgPool, deployment: &DeploymentId) -> Result<bool, sqlx::Error> {
     let cancelled = sqlx::query_scalar("SELECT cancelled_at IS NOT NULL FROM deployments WHERE deployment_id = $1");
-    Ok(cancelled.bind(deployment).fetch_optional(pool).await?.unwrap_or(false))
+    Ok(cancelled.bind(deployment.uuid()).fetch_optional(pool).await?.unwrap_or(false))
 }
 
-/// From here on the deployment goes back. Returns the reason that counts: the first one.
-pub(super) async fn save_failure(pool: &PgPool, deployment: Uuid, reason: &str) -> Result<String, sqlx::Error> {
+/// Commits the deployment to rolling back. Returns the stored reason, which is the first one saved.
+pub(super) async fn save_failure(
+    pool: &PgPool,
+    deployment: &DeploymentId,
+    reason: &str,
+) -> Result<String, sqlx::Error> {
     let save = sqlx::query_scalar(
         "UPDATE deployments SET failure = coalesce(failure, $2) WHERE deployment_id = $1 RETURNING failure",
     );
-    save.bind(deployment).bind(storable(reason)).fetch_one(pool).await
+    save.bind(deployment.uuid()).bind(sanitize_text(reason)).fetch_one(pool).await
 }
 
-/// Whether a request has ended, and with it being fulfilled; `None` while it is pending.
-pub(super) async fn ended(pool: &PgPool, request: Uuid) -> Result<Option<bool>, sqlx::Error> {
+/// Returns whether a scale request completed, or `None` while it is pending.
+pub(super) async fn scale_request_result(pool: &PgPool, request: Uuid) -> Result<Option<bool>, sqlx::Error> {
     let state = sqlx::query_scalar::<_, String>("SELECT state FROM scale_requests WHERE scale_request_id = $1");
     Ok(match state.bind(request).fetch_optional(pool).await?.as_deref() {
         Some("pending") => None,
@@ -217,8 +240,8 @@ pub(super) async fn ended(pool: &PgPool, request: Uuid) -> Result<Option<bool>, 
     })
 }
 
-/// The event with which a request began: what follows it belongs to the request's step.
-pub(super) async fn begin_of(pool: &PgPool, request: &str) -> Result<i64, sqlx::Error> {
+/// Returns the id of a scale request's first event. Later events belong to the request's step.
+pub(super) async fn first_event_id(pool: &PgPool, request: &str) -> Result<i64, sqlx::Error> {
     let first = sqlx::query_scalar(
         "SELECT coalesce(min(event_id), 0) FROM events WHERE object_type = 'scale_request' AND object_id = $1",
     );
@@ -233,15 +256,15 @@ pub(super) struct AppEvent {
     pub(super) data: Box<RawValue>,
 }
 
-/// What was told of an app's jobs and scale requests after an event, oldest first.
-pub(super) async fn told(pool: &PgPool, app: Uuid, after: i64) -> Result<Vec<AppEvent>, sqlx::Error> {
+/// Returns a page of the app's job and scale request events after the event id `after`, oldest first.
+pub(super) async fn app_events(pool: &PgPool, app: &AppId, after: i64) -> Result<Vec<AppEvent>, sqlx::Error> {
     let rows = sqlx::query(
         "SELECT event_id, object_type = 'job' AS is_job, object_id, data FROM events
          WHERE app_id = $1 AND event_id > $2 AND object_type IN ('job', 'scale_request') AND data IS NOT NULL
          ORDER BY event_id LIMIT $3",
     );
-    let rows = rows.bind(app).bind(after).bind(PAGE).fetch_all(pool).await?;
-    let told = rows.iter().map(|row| {
+    let rows = rows.bind(app.uuid()).bind(after).bind(EVENT_PAGE_SIZE).fetch_all(pool).await?;
+    let app_events = rows.iter().map(|row| {
         Ok(AppEvent {
             id: row.try_get("event_id")?,
             is_job: row.try_get("is_job")?,
@@ -249,32 +272,37 @@ pub(super) async fn told(pool: &PgPool, app: Uuid, after: i64) -> Result<Vec<App
             data: row.try_get::<Json<_>, _>("data")?.0,
         })
     });
-    told.collect()
+    app_events.collect()
 }
 
 /// A job of a release that is not up, and why.
-pub(super) struct Missing {
+pub(super) struct MissingJob {
     pub(super) kind: String,
     pub(super) state: String,
     pub(super) reason: Option<String>,
 }
 
-/// Jobs of a release that shall run and do not, and what is known of why.
-pub(super) async fn missing(pool: &PgPool, app: Uuid, release: Uuid) -> Result<Vec<Missing>, sqlx::Error> {
+/// Returns up to five jobs of a release that are pending, blocked or starting.
+pub(super) async fn missing_jobs(
+    pool: &PgPool,
+    app: &AppId,
+    release: &ReleaseId,
+) -> Result<Vec<MissingJob>, sqlx::Error> {
     let rows = sqlx::query(
         "SELECT coalesce(process_type, '') AS kind, state, host_error FROM job_cache
          WHERE app_id = $1 AND release_id = $2 AND state IN ('pending', 'blocked', 'starting')
          ORDER BY process_type, created_at LIMIT 5",
     );
-    let rows = rows.bind(app).bind(release).fetch_all(pool).await?;
+    let rows = rows.bind(app.uuid()).bind(release.uuid()).fetch_all(pool).await?;
     let missing = rows.iter().map(|row| {
-        let (kind, state) = (row.try_get("kind")?, row.try_get("state")?);
-        Ok(Missing { kind, state, reason: row.try_get("host_error")? })
+        let kind = row.try_get("kind")?;
+        let state = row.try_get("state")?;
+        Ok(MissingJob { kind, state, reason: row.try_get("host_error")? })
     });
     missing.collect()
 }
 
-/// Ends a deployment: that it is over, its last event and the end of the job, or none of it.
+/// Marks the deployment as finished, writes its last event and deletes its job, in one transaction.
 pub(super) async fn finish(
     pool: &PgPool,
     deployment: &Deployment,
@@ -282,24 +310,24 @@ pub(super) async fn finish(
     lease: &Lease,
 ) -> Result<(), LeaseError> {
     let mut transaction = pool.begin().await?;
-    // In the order in which the controller locks.
+    // Lock in the same order as the controller, to avoid deadlocks.
     let lock = sqlx::query("SELECT FROM apps WHERE app_id = $1 FOR NO KEY UPDATE");
-    lock.bind(deployment.app).execute(&mut *transaction).await?;
-    lease.end(&mut transaction).await?;
+    lock.bind(deployment.app.uuid()).execute(&mut *transaction).await?;
+    lease.finish_in(&mut transaction).await?;
     let finished = sqlx::query(
         "UPDATE deployments SET finished_at = now() WHERE deployment_id = $1 AND finished_at IS NULL RETURNING 1",
     );
-    if finished.bind(deployment.id).fetch_optional(&mut *transaction).await?.is_some() {
+    if finished.bind(deployment.id.uuid()).fetch_optional(&mut *transaction).await?.is_some() {
         let (status, error) = match outcome {
             Outcome::Complete => (DeploymentStatus::Complete, String::new()),
-            Outcome::Failed(reason) => (DeploymentStatus::Failed, storable(reason)),
+            Outcome::Failed(reason) => (DeploymentStatus::Failed, sanitize_text(reason)),
         };
         if *outcome == Outcome::Complete {
             let args = serde_json::json!({ "app_id": deployment.app, "deleted_releases": null });
             crate::queue::enqueue(&mut transaction, "app_garbage_collection", &args).await?;
         }
         let event = deployment.event(status, DeploymentEvent { error, ..DeploymentEvent::default() });
-        events::insert(&mut transaction, event).await?;
+        event_writer::insert(&mut transaction, event).await?;
     }
     Ok(transaction.commit().await?)
 }

@@ -1,12 +1,13 @@
-//! What is to be done next, given what runs. Nothing of it is remembered: whoever takes up a deployment finds the same.
+//! Chooses the next step of a rollout from the observed formations. It keeps no state, so every worker chooses the
+//! same.
 
 use std::collections::BTreeSet;
 
 use flynn_types::controller::{Processes, Tags};
 
-use super::peers::{self, Database, Peers, Unsettled};
+use super::database_rollout_planner::{self, Database, Peers, Unsettled};
 
-/// Which of two releases.
+/// One of the two releases of a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
     Old,
@@ -25,29 +26,29 @@ impl Release {
 /// How jobs are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rollout {
-    /// All new ones, then all old ones away.
+    /// Starts all new jobs, then stops all old ones.
     AllAtOnce,
-    /// Up to `batch` at a time, type by type in the order of names.
+    /// Replaces up to `batch` jobs at a time, one process type after another in alphabetical order.
     Stepwise { first: Release, batch: i64 },
 }
 
-/// What a deployment is to reach.
+/// The goal of a deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub rollout: Rollout,
-    /// Its peers are replaced first, in a way of their own.
+    /// The app's database. Its peers are replaced first, by [`database_rollout_planner`].
     pub database: Option<Database>,
     /// Types that the scheduler replaces one host at a time: omni types with volumes in both releases.
     pub rolling: BTreeSet<String>,
-    /// It is the way back of another plan: what runs may be less than well.
-    pub returns: bool,
-    /// Number of jobs by type, as they ran when the deployment was ordered.
+    /// This plan rolls another one back, so the running jobs may be unhealthy.
+    pub is_rollback: bool,
+    /// The number of jobs per type when the deployment was created.
     pub counts: Processes,
-    /// Types of the new release: what it does not have is only stopped, what only it has is not started.
+    /// The process types of the new release. Removed types are only stopped; added types are not started.
     pub types: BTreeSet<String>,
-    /// For the new release's formation.
+    /// Tags for the new release's formation.
     pub tags: Tags,
-    /// Both releases are the same one: nothing is to be replaced.
+    /// The old and the new release are the same, so no job is replaced.
     pub same_release: bool,
 }
 
@@ -56,7 +57,7 @@ pub struct Plan {
 pub struct Formation {
     pub exists: bool,
     pub counts: Processes,
-    /// A change of it that the deployment has to wait for.
+    /// The id of a scale request that the deployment must wait for.
     pub pending: Option<String>,
 }
 
@@ -66,26 +67,26 @@ impl Formation {
     }
 }
 
-/// What is there.
+/// The current state of the app.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedState {
     pub old: Formation,
     pub new: Formation,
-    /// The app has the new release.
+    /// The app's current release is the new one.
     pub switched: bool,
-    /// Somebody wants the deployment to end.
+    /// A user has cancelled the deployment.
     pub cancelled: bool,
-    /// Of the plan's database.
+    /// The peers of the plan's database.
     pub peers: Peers,
-    /// The new release of a single database has shown that it starts.
-    pub tried: bool,
+    /// The new release of a singleton database has started once.
+    pub preflight_passed: bool,
 }
 
 impl ObservedState {
-    /// The wait for a change that was asked for, if there is one.
-    pub(super) fn pending(&self) -> Option<Next> {
+    /// Returns the step that waits for a pending scale request, if there is one.
+    pub(super) fn pending(&self) -> Option<NextStep> {
         let of = |release, formation: &Formation| {
-            formation.pending.as_ref().map(|request| Next::Await { release, request: request.clone() })
+            formation.pending.as_ref().map(|request| NextStep::Await { release, request: request.clone() })
         };
         of(Release::New, &self.new).or_else(|| of(Release::Old, &self.old))
     }
@@ -100,113 +101,133 @@ pub struct Change {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
-    /// A change that was asked for is under way.
+pub enum NextStep {
+    /// Wait for a pending scale request.
     Await {
         release: Release,
         request: String,
     },
     Scale {
         change: Change,
-        rising: bool,
-        then: Then,
+        scales_up: bool,
+        then: AfterScale,
     },
-    /// Have a peer of the database leave its cluster; by its address.
+    /// Ask the database peer at this address to leave its cluster.
     Leave(String),
-    /// Have the new release of a single database show that it starts.
-    Try,
-    /// The database's peers do something that must be over first.
+    /// Check that the new release of a singleton database starts.
+    Preflight,
+    /// Wait until the database cluster is healthy.
     Settle(Unsettled),
     Done,
 }
 
-/// What follows when a change of a formation is accepted.
+/// The action that follows an accepted scale request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Then {
-    /// Nothing until it is fulfilled.
+pub enum AfterScale {
+    /// Wait until the request completes.
     Wait,
-    /// The next step, without which it may never be fulfilled.
-    GoOn,
-    /// The end: it will be fulfilled some time.
+    /// Take the next step at once, because the request may depend on it.
+    Continue,
+    /// Switch the app's release without waiting for the request.
     Switch,
 }
 
-/// The next step.
-pub fn next(plan: &Plan, seen: &ObservedState) -> Next {
+/// Returns the next step of the rollout.
+pub fn next(plan: &Plan, observed: &ObservedState) -> NextStep {
     if plan.same_release {
-        return Next::Done;
+        return NextStep::Done;
     }
-    if let Some(step) = plan.database.as_ref().and_then(|database| peers::next(plan, database, seen)) {
+    if let Some(step) =
+        plan.database.as_ref().and_then(|database| database_rollout_planner::next(plan, database, observed))
+    {
         return step;
     }
-    if let Some(step) = begin_rolling(plan, seen) {
+    if let Some(step) = start_rolling(plan, observed) {
         return step;
     }
-    // All at once does not wait for the end of old jobs, whoever goes on with it.
-    let goes_on =
-        |wait: &Next| plan.rollout == Rollout::AllAtOnce && matches!(wait, Next::Await { release: Release::Old, .. });
-    if let Some(wait) = seen.pending().filter(|wait| !goes_on(wait)) {
+    // All-at-once never waits for old jobs to stop, even if another worker resumes it.
+    let can_skip = |wait: &NextStep| {
+        plan.rollout == Rollout::AllAtOnce && matches!(wait, NextStep::Await { release: Release::Old, .. })
+    };
+    if let Some(wait) = observed.pending().filter(|wait| !can_skip(wait)) {
         return wait;
     }
     match plan.rollout {
-        Rollout::AllAtOnce => all_at_once(plan, seen),
-        Rollout::Stepwise { first, batch } => stepwise(plan, seen, first, batch.max(1)),
+        Rollout::AllAtOnce => all_at_once(plan, observed),
+        Rollout::Stepwise { first, batch } => stepwise(plan, observed, first, batch.max(1)),
     }
 }
 
-/// How many jobs of a type the new release shall have.
+/// Returns the desired number of jobs of a type in the new release.
 pub(super) fn goal(plan: &Plan, kind: &str) -> i64 {
     if plan.types.contains(kind) { plan.counts.get(kind).copied().unwrap_or_default() } else { 0 }
 }
 
-/// Orders the replacement of [`Plan::rolling`]. Neither request can be fulfilled without the other. The new release comes
-/// first: without it, the scheduler would stop all old jobs at once.
-fn begin_rolling(plan: &Plan, seen: &ObservedState) -> Option<Next> {
+/// Orders the replacement of [`Plan::rolling`]. Neither request can be fulfilled without the other. The new release
+/// comes first: without it, the scheduler would stop all old jobs at once.
+fn start_rolling(plan: &Plan, observed: &ObservedState) -> Option<NextStep> {
     let goals = || plan.rolling.iter().map(|kind| (kind.clone(), goal(plan, kind))).filter(|(_, goal)| *goal > 0);
-    let (release, counts) = if goals().any(|(kind, goal)| seen.new.count(&kind) != goal) {
+    let (release, counts) = if goals().any(|(kind, goal)| observed.new.count(&kind) != goal) {
         (Release::New, goals().collect())
-    } else if goals().any(|(kind, _)| seen.old.count(&kind) > 0) {
+    } else if goals().any(|(kind, _)| observed.old.count(&kind) > 0) {
         (Release::Old, goals().map(|(kind, _)| (kind, 0)).collect())
     } else {
         return None;
     };
-    Some(Next::Scale { change: change(plan, seen, release, counts), rising: release == Release::New, then: Then::GoOn })
+    Some(NextStep::Scale {
+        change: change(plan, observed, release, counts),
+        scales_up: release == Release::New,
+        then: AfterScale::Continue,
+    })
 }
 
-fn all_at_once(plan: &Plan, seen: &ObservedState) -> Next {
+fn all_at_once(plan: &Plan, observed: &ObservedState) -> NextStep {
     let goals = plan.types.iter().map(|kind| (kind.clone(), goal(plan, kind)));
-    let missing = goals.filter(|(kind, goal)| seen.new.count(kind) != *goal);
+    let missing = goals.filter(|(kind, goal)| observed.new.count(kind) != *goal);
     let counts: Processes = missing.collect();
     if counts.is_empty() {
-        return stop_old(seen, Then::Switch);
+        return stop_old(observed, AfterScale::Switch);
     }
-    let rising = counts.iter().any(|(kind, count)| *count > seen.new.count(kind));
-    scale(plan, seen, Release::New, counts, rising)
+    let scales_up = counts.iter().any(|(kind, count)| *count > observed.new.count(kind));
+    scale(plan, observed, Release::New, counts, scales_up)
 }
 
-/// What is left of the old release: also types that were scaled up meanwhile.
-fn stop_old(seen: &ObservedState, then: Then) -> Next {
-    let running = seen.old.counts.iter().filter(|(_, count)| **count > 0);
+/// Stops the remaining jobs of the old release, including types that were scaled up during the deployment.
+fn stop_old(observed: &ObservedState, then: AfterScale) -> NextStep {
+    let running = observed.old.counts.iter().filter(|(_, count)| **count > 0);
     let counts: Processes = running.map(|(kind, _)| (kind.clone(), 0)).collect();
     if counts.is_empty() {
-        return Next::Done;
+        return NextStep::Done;
     }
-    Next::Scale { change: Change { release: Release::Old, counts, tags: None }, rising: false, then }
+    NextStep::Scale { change: Change { release: Release::Old, counts, tags: None }, scales_up: false, then }
 }
 
-fn stepwise(plan: &Plan, seen: &ObservedState, first: Release, batch: i64) -> Next {
+fn stepwise(plan: &Plan, observed: &ObservedState, first: Release, batch: i64) -> NextStep {
     for (kind, total) in &plan.counts {
-        let (old, new) = (seen.old.count(kind), seen.new.count(kind));
-        if let Some((release, count)) = of_type(first, batch, (*total, goal(plan, kind)), (old, new)) {
-            let rising = release == Release::New && count > new;
-            return scale(plan, seen, release, [(kind.clone(), count)].into(), rising);
+        let (old, new) = (observed.old.count(kind), observed.new.count(kind));
+        let progress = Progress { total: *total, goal: goal(plan, kind), old, new };
+        if let Some((release, count)) = next_count(first, batch, progress) {
+            let scales_up = release == Release::New && count > new;
+            return scale(plan, observed, release, [(kind.clone(), count)].into(), scales_up);
         }
     }
-    stop_old(seen, Then::Wait)
+    stop_old(observed, AfterScale::Wait)
 }
 
-/// The next count of a type, of which `total` ran and `goal` shall run of the new release.
-fn of_type(first: Release, batch: i64, (total, goal): (i64, i64), (old, new): (i64, i64)) -> Option<(Release, i64)> {
+/// The job counts of one process type during a rollout.
+#[derive(Clone, Copy)]
+struct Progress {
+    /// The count when the deployment was created.
+    total: i64,
+    /// The desired count of the new release.
+    goal: i64,
+    old: i64,
+    new: i64,
+}
+
+/// Returns which release to scale next for one type, and to which count.
+fn next_count(first: Release, batch: i64, progress: Progress) -> Option<(Release, i64)> {
+    let Progress { total, goal, old, new } = progress;
     let fewer = || (old > 0).then(|| (Release::Old, (old - batch).max(0)));
     if new > goal {
         return Some((Release::New, goal));
@@ -222,22 +243,28 @@ fn of_type(first: Release, batch: i64, (total, goal): (i64, i64), (old, new): (i
     }
 }
 
-pub(super) fn scale(plan: &Plan, seen: &ObservedState, release: Release, mut counts: Processes, rising: bool) -> Next {
-    if rising && plan.database.is_none() {
-        // The scheduler waits for the types that a request names: those that were started before have to run still.
-        for (kind, count) in &seen.new.counts {
+pub(super) fn scale(
+    plan: &Plan,
+    observed: &ObservedState,
+    release: Release,
+    mut counts: Processes,
+    scales_up: bool,
+) -> NextStep {
+    if scales_up && plan.database.is_none() {
+        // The scheduler waits only for the types that a request names. Types started earlier must still be running.
+        for (kind, count) in &observed.new.counts {
             counts.entry(kind.clone()).or_insert(*count);
         }
     }
-    Next::Scale { change: change(plan, seen, release, counts), rising, then: Then::Wait }
+    NextStep::Scale { change: change(plan, observed, release, counts), scales_up, then: AfterScale::Wait }
 }
 
 /// The first change of the new release's formation gives it its tags.
-fn change(plan: &Plan, seen: &ObservedState, release: Release, counts: Processes) -> Change {
-    let is_made = release == Release::New && !seen.new.exists;
-    let tags = is_made.then(|| {
-        let known = plan.tags.iter().filter(|(kind, _)| plan.types.contains(*kind));
-        known.map(|(kind, tags)| (kind.clone(), tags.clone())).collect::<Tags>()
+fn change(plan: &Plan, observed: &ObservedState, release: Release, counts: Processes) -> Change {
+    let creates_formation = release == Release::New && !observed.new.exists;
+    let tags = creates_formation.then(|| {
+        let applicable = plan.tags.iter().filter(|(kind, _)| plan.types.contains(*kind));
+        applicable.map(|(kind, tags)| (kind.clone(), tags.clone())).collect::<Tags>()
     });
     let tags = tags.filter(|tags| !tags.is_empty());
     Change { release, counts, tags }

@@ -1,23 +1,24 @@
-//! The course of a deployment, as a state machine: [`step`] takes a state and what happened, and gives the next state and
-//! what to do. Every effect is answered by an event; without an effect the machine waits for what others do.
+//! A deployment as a pure state machine: [`step`] takes a state and an event, and returns the next state and an effect.
+//! Every effect results in an event. Without an effect, the machine waits for the scheduler or for database peers.
 
 use flynn_types::controller::Processes;
+use flynn_types::id::JobId;
 
 use super::database_rollback;
-use super::next::{Change, Next, ObservedState, Plan, Release, Then, next};
-use super::peers::Unsettled;
+use super::database_rollout_planner::Unsettled;
+use super::rollout_planner::{AfterScale, Change, NextStep, ObservedState, Plan, Release, next};
 
-/// How often a job of the new release may be started again. The scheduler mostly says before that it keeps crashing.
-const RESTARTS: i32 = 5;
+/// How often a job of the new release may restart. The scheduler usually reports the crash loop sooner.
+const MAX_RESTARTS: i32 = 5;
 
 /// A job that went down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Down {
+pub struct DownJob {
     pub release: Release,
     pub kind: String,
-    /// As its host knows it.
-    pub job: String,
-    /// What its host said.
+    /// `None` if the job was never placed on a host.
+    pub job: Option<JobId>,
+    /// The error that its host reported.
     pub error: Option<String>,
     pub exit_status: Option<i32>,
     /// How often its predecessors went down before it.
@@ -26,55 +27,55 @@ pub struct Down {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    Seen(ObservedState),
-    /// A change of a formation was accepted.
+    Observed(ObservedState),
+    /// The controller accepted a scale request with this id.
     Requested(String),
-    /// A request ended: fulfilled, or replaced by another.
-    Ended {
+    /// A scale request completed, or another one replaced it.
+    ScaleFinished {
         request: String,
         fulfilled: bool,
     },
-    Down(Down),
-    /// The scheduler says why a request is not fulfilled, and will not be soon.
+    Down(DownJob),
+    /// The scheduler reported why a scale request will not complete soon.
     Stuck {
         request: String,
         reason: String,
     },
-    /// What was waited for did not come; with the wait's length in seconds.
+    /// A wait timed out after this many seconds.
     TimedOut(u64),
-    /// Somebody wants the deployment to end.
+    /// A user cancelled the deployment.
     Cancelled,
-    /// The app has the new release.
+    /// The app's current release is now the new one.
     Switched,
-    /// The reason of the failure is recorded, in full.
-    Saved(String),
-    /// The new release's formation is gone.
+    /// The failure is stored, with this full text.
+    FailureSaved(String),
+    /// The new release's formation is deleted.
     Removed,
-    /// The database's peer was told, or is gone.
-    Told,
-    /// What was to be done cannot be done, and trying again is of no use.
+    /// The peer has left, or the preflight check has passed.
+    PeerActionDone,
+    /// The effect failed permanently.
     Refused(String),
     Finished,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// See what runs.
-    Look,
+    /// Read the current state.
+    Observe,
     Scale(Change),
-    /// Give the app its new release.
+    /// Make the new release the app's current one.
     Switch,
-    /// Record why the deployment failed, with what is known of a job that went down.
-    Save {
+    /// Store why the deployment failed, with details about the job that went down.
+    SaveFailure {
         reason: String,
-        culprit: Option<Down>,
+        failed_job: Option<DownJob>,
     },
     /// Delete the new release's formation.
-    Remove,
-    /// Have a peer of the database leave its cluster; by its address.
+    RemoveFormation,
+    /// Ask the database peer at this address to leave its cluster.
     Leave(String),
-    /// Have the new release of a single database show that it starts.
-    Try,
+    /// Check that the new release of a singleton database starts.
+    Preflight,
     Finish(Outcome),
 }
 
@@ -87,76 +88,76 @@ pub enum Outcome {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    Looking,
+    Observing,
     Scaling {
-        rising: bool,
-        then: Then,
+        scales_up: bool,
+        then: AfterScale,
     },
     Waiting {
         request: String,
-        rising: bool,
+        scales_up: bool,
     },
-    /// A peer of the database is being told something.
-    Telling,
-    /// The database's peers are looked at until nothing keeps the next one from leaving.
+    /// A database peer is being asked to leave, or the preflight check is running.
+    PeerAction,
+    /// Polls the database's peers until the next one can leave safely.
     Settling(Unsettled),
     Switching,
-    /// From here on it only goes back.
-    Saving,
+    /// Stores the failure. From here on the deployment only rolls back.
+    SavingFailure,
     Restoring {
         reason: String,
         request: Option<String>,
     },
-    /// A database's peers go back as they came.
-    Returning {
+    /// Runs the database rollout with the releases exchanged.
+    RollingBack {
         reason: String,
-        way: Box<State>,
+        inner: Box<State>,
     },
-    /// They could not: how far did they get?
-    Stranded {
+    /// The database rollback failed. Observes which jobs of the new release remain.
+    RollbackFailed {
         reason: String,
     },
     Removing {
         reason: String,
     },
     Finishing,
-    Over,
+    Finished,
 }
 
-/// How long a state may last.
+/// Selects the timeout of a waiting state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
-    /// The app's own for a step.
+pub enum Timeout {
+    /// The app's deploy timeout.
     Step,
-    /// The same, of a step that nobody can cancel: it goes back already.
-    Returning,
-    /// That for jobs which come back.
+    /// The app's deploy timeout, for a rollback step, which cannot be cancelled.
+    RollingBack,
+    /// For old jobs to start again.
     Restoring,
-    /// That for a database to have everything everywhere.
+    /// For all database peers to catch up.
     Settling,
-    /// The same while data is copied.
+    /// Like `Settling`, while a peer copies all data.
     Copying,
 }
 
-/// What a state waits for.
+/// The condition that a state waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited<'a> {
-    /// A request of somebody else to be fulfilled.
+    /// The completion of a scale request.
     Request(&'a str),
-    /// Something that only another look shows.
+    /// A change of the database's peers, which must be polled.
     Peers,
 }
 
 impl State {
-    /// What the state waits for, and how long.
-    pub fn awaited(&self) -> Option<(Awaited<'_>, Limit)> {
+    /// Returns the condition that this state waits for, and its timeout.
+    pub fn awaited(&self) -> Option<(Awaited<'_>, Timeout)> {
         match self {
-            Self::Waiting { request, .. } => Some((Awaited::Request(request), Limit::Step)),
-            Self::Settling(Unsettled { copying: false, .. }) => Some((Awaited::Peers, Limit::Settling)),
-            Self::Settling(Unsettled { copying: true, .. }) => Some((Awaited::Peers, Limit::Copying)),
-            Self::Restoring { request: Some(request), .. } => Some((Awaited::Request(request), Limit::Restoring)),
-            Self::Returning { way, .. } => way.awaited().map(|(awaited, limit)| match limit {
-                Limit::Step => (awaited, Limit::Returning),
+            Self::Waiting { request, .. } => Some((Awaited::Request(request), Timeout::Step)),
+            Self::Settling(Unsettled { copying: false, .. }) => Some((Awaited::Peers, Timeout::Settling)),
+            Self::Settling(Unsettled { copying: true, .. }) => Some((Awaited::Peers, Timeout::Copying)),
+            Self::Restoring { request: Some(request), .. } => Some((Awaited::Request(request), Timeout::Restoring)),
+            Self::RollingBack { inner, .. } => inner.awaited().map(|(awaited, limit)| match limit {
+                Timeout::Step => (awaited, Timeout::RollingBack),
                 limit => (awaited, limit),
             }),
             _ => None,
@@ -164,137 +165,145 @@ impl State {
     }
 }
 
-pub(super) type Stepped = (State, Option<Effect>);
+pub(super) type Transition = (State, Option<Effect>);
 
-/// How a deployment begins, or goes on: back, if it has failed before.
-pub fn begin(plan: &Plan, failure: Option<String>) -> Stepped {
+/// Returns the initial state. A deployment that has already failed resumes its rollback.
+pub fn start(plan: &Plan, failure: Option<String>) -> Transition {
     match failure {
         Some(reason) => restore(plan, reason),
-        None => look(),
+        None => observe(),
     }
 }
 
-/// What follows. An event that means nothing in a state changes nothing.
-pub fn step(plan: &Plan, state: State, event: Event) -> Stepped {
+/// Returns the next state and effect. Ignores events that do not apply to the state.
+pub fn step(plan: &Plan, state: State, event: Event) -> Transition {
     match (state, event) {
-        // Too late for an app that has its new release already.
-        (State::Looking | State::Settling(_), Event::Seen(seen)) if seen.cancelled && !seen.switched => cancelled(),
-        (State::Looking | State::Settling(_), Event::Seen(seen)) => decide(plan, &seen),
-        (State::Settling(unsettled), Event::TimedOut(_)) => fail(unsettled.why, None),
-        (State::Telling, Event::Told) => look(),
-        (State::Scaling { rising, then }, Event::Requested(request)) => match then {
-            Then::Wait => (State::Waiting { request, rising }, None),
-            Then::GoOn => look(),
-            Then::Switch => switch(),
+        // It is too late to cancel once the app has switched to the new release.
+        (State::Observing | State::Settling(_), Event::Observed(observed))
+            if observed.cancelled && !observed.switched =>
+        {
+            cancelled()
+        }
+        (State::Observing | State::Settling(_), Event::Observed(observed)) => decide(plan, &observed),
+        (State::Settling(unsettled), Event::TimedOut(_)) => fail(unsettled.reason, None),
+        (State::PeerAction, Event::PeerActionDone) => observe(),
+        (State::Scaling { scales_up, then }, Event::Requested(request)) => match then {
+            AfterScale::Wait => (State::Waiting { request, scales_up }, None),
+            AfterScale::Continue => observe(),
+            AfterScale::Switch => switch(),
         },
-        // The new jobs are up, and stay.
-        (State::Scaling { then: Then::Switch, .. }, Event::Refused(reason)) => finish(Outcome::Failed(reason)),
+        // The new jobs are up, so do not roll back.
+        (State::Scaling { then: AfterScale::Switch, .. }, Event::Refused(reason)) => finish(Outcome::Failed(reason)),
         (State::Waiting { .. }, Event::Cancelled) => cancelled(),
-        (State::Waiting { request, rising }, event) => waiting(plan, request, rising, event),
+        (State::Waiting { request, scales_up }, event) => step_waiting(plan, request, scales_up, event),
         (State::Switching, Event::Switched) => finish(Outcome::Complete),
         (State::Switching, Event::Cancelled) => cancelled(),
-        (State::Saving, Event::Saved(reason)) => restore(plan, reason),
+        (State::SavingFailure, Event::FailureSaved(reason)) => restore(plan, reason),
         (State::Restoring { reason, .. }, Event::Requested(request)) => {
             (State::Restoring { reason, request: Some(request) }, None)
         }
-        (State::Restoring { reason, request }, event) => restoring(reason, request, &event),
-        (State::Returning { reason, way }, event) => database_rollback::step(plan, reason, *way, event),
-        (State::Stranded { reason }, Event::Seen(seen)) => database_rollback::stranded(reason, &seen),
-        (State::Removing { reason }, Event::Removed) => finish(Outcome::Failed(reason)),
-        (State::Removing { reason }, Event::Refused(also)) => {
-            finish(Outcome::Failed(format!("{reason}\nthe new release's formation stays: {also}")))
+        (State::Restoring { reason, request }, event) => step_restoring(reason, request, &event),
+        (State::RollingBack { reason, inner }, event) => database_rollback::step(plan, reason, *inner, event),
+        (State::RollbackFailed { reason }, Event::Observed(observed)) => {
+            database_rollback::finish_incomplete(reason, &observed)
         }
-        (State::Finishing, Event::Finished) => (State::Over, None),
+        (State::Removing { reason }, Event::Removed) => finish(Outcome::Failed(reason)),
+        (State::Removing { reason }, Event::Refused(cause)) => {
+            finish(Outcome::Failed(format!("{reason}\ncannot delete the new release's formation: {cause}")))
+        }
+        (State::Finishing, Event::Finished) => (State::Finished, None),
         (
-            State::Looking | State::Scaling { .. } | State::Telling | State::Settling(_) | State::Switching,
+            State::Observing | State::Scaling { .. } | State::PeerAction | State::Settling(_) | State::Switching,
             Event::Refused(reason),
         ) => fail(reason, None),
         (state, _) => (state, None),
     }
 }
 
-fn decide(plan: &Plan, seen: &ObservedState) -> Stepped {
-    match next(plan, seen) {
-        Next::Await { release, request } => (State::Waiting { request, rising: release == Release::New }, None),
-        Next::Scale { change, rising, then } => (State::Scaling { rising, then }, Some(Effect::Scale(change))),
-        Next::Leave(peer) => (State::Telling, Some(Effect::Leave(peer))),
-        Next::Try => (State::Telling, Some(Effect::Try)),
-        Next::Settle(unsettled) => (State::Settling(unsettled), None),
-        Next::Done => switch(),
+fn decide(plan: &Plan, observed: &ObservedState) -> Transition {
+    match next(plan, observed) {
+        NextStep::Await { release, request } => (State::Waiting { request, scales_up: release == Release::New }, None),
+        NextStep::Scale { change, scales_up, then } => {
+            (State::Scaling { scales_up, then }, Some(Effect::Scale(change)))
+        }
+        NextStep::Leave(peer) => (State::PeerAction, Some(Effect::Leave(peer))),
+        NextStep::Preflight => (State::PeerAction, Some(Effect::Preflight)),
+        NextStep::Settle(unsettled) => (State::Settling(unsettled), None),
+        NextStep::Done => switch(),
     }
 }
 
-fn waiting(plan: &Plan, request: String, rising: bool, event: Event) -> Stepped {
+fn step_waiting(plan: &Plan, request: String, scales_up: bool, event: Event) -> Transition {
     match event {
-        Event::Ended { request: ended, fulfilled } if ended == request => {
+        Event::ScaleFinished { request: ended, fulfilled } if ended == request => {
             if fulfilled {
-                look()
+                observe()
             } else {
                 fail("scale request cancelled".into(), None)
             }
         }
-        // A database's peer may have to wait until the one before gives its volume back.
-        Event::Stuck { request: stuck, reason } if rising && stuck == request && plan.database.is_none() => {
+        // A database peer may have to wait until its predecessor releases the volume.
+        Event::Stuck { request: stuck, reason } if scales_up && stuck == request && plan.database.is_none() => {
             fail(reason, None)
         }
-        Event::Down(down) if rising && down.release == Release::New && down.restarts >= RESTARTS => {
+        Event::Down(down) if scales_up && down.release == Release::New && down.restarts >= MAX_RESTARTS => {
             let error = down.error.as_deref().unwrap_or("got down job event");
             fail(format!("{} job failed to start: {error}", down.kind), Some(down))
         }
-        // Whatever keeps jobs of the old release from their end: those of the new one run.
-        Event::TimedOut(_) if !rising && plan.database.is_none() => look(),
+        // Old jobs that do not stop in time do not fail the deployment.
+        Event::TimedOut(_) if !scales_up && plan.database.is_none() => observe(),
         Event::TimedOut(seconds) => {
             fail(format!("timed out waiting for scale to complete (waited {seconds} seconds)"), None)
         }
-        _ => (State::Waiting { request, rising }, None),
+        _ => (State::Waiting { request, scales_up }, None),
     }
 }
 
-fn restoring(reason: String, request: Option<String>, event: &Event) -> Stepped {
-    let goes_on = match event {
-        // Whether old jobs are back or not: the new ones are of no use.
-        Event::Ended { request: ended, .. } => request.as_ref() == Some(ended),
+fn step_restoring(reason: String, request: Option<String>, event: &Event) -> Transition {
+    let is_done = match event {
+        // Remove the new jobs whether or not the old ones have restarted.
+        Event::ScaleFinished { request: ended, .. } => request.as_ref() == Some(ended),
         Event::TimedOut(_) | Event::Refused(_) => true,
         _ => false,
     };
-    if goes_on {
-        return (State::Removing { reason }, Some(Effect::Remove));
+    if is_done {
+        return (State::Removing { reason }, Some(Effect::RemoveFormation));
     }
     (State::Restoring { reason, request }, None)
 }
 
-fn look() -> Stepped {
-    (State::Looking, Some(Effect::Look))
+fn observe() -> Transition {
+    (State::Observing, Some(Effect::Observe))
 }
 
-fn switch() -> Stepped {
+fn switch() -> Transition {
     (State::Switching, Some(Effect::Switch))
 }
 
-fn cancelled() -> Stepped {
+fn cancelled() -> Transition {
     fail("deployment cancelled".into(), None)
 }
 
-fn fail(reason: String, culprit: Option<Down>) -> Stepped {
-    (State::Saving, Some(Effect::Save { reason, culprit }))
+fn fail(reason: String, failed_job: Option<DownJob>) -> Transition {
+    (State::SavingFailure, Some(Effect::SaveFailure { reason, failed_job }))
 }
 
-/// The old release gets its jobs back, as they were when the deployment was ordered.
-fn restore(plan: &Plan, reason: String) -> Stepped {
+/// Scales the old release back to its counts at the start of the deployment.
+fn restore(plan: &Plan, reason: String) -> Transition {
     if plan.same_release {
         return finish(Outcome::Failed(reason));
     }
     if plan.database.is_some() {
-        return database_rollback::begin(reason);
+        return database_rollback::start(reason);
     }
     let counts: Processes = plan.counts.clone();
     if counts.is_empty() {
-        return (State::Removing { reason }, Some(Effect::Remove));
+        return (State::Removing { reason }, Some(Effect::RemoveFormation));
     }
     let change = Change { release: Release::Old, counts, tags: None };
     (State::Restoring { reason, request: None }, Some(Effect::Scale(change)))
 }
 
-pub(super) fn finish(outcome: Outcome) -> Stepped {
+pub(super) fn finish(outcome: Outcome) -> Transition {
     (State::Finishing, Some(Effect::Finish(outcome)))
 }

@@ -1,28 +1,32 @@
-//! Which way a deployment goes, by its strategy.
+//! Turns a deployment's strategy into a rollout plan.
 
 use flynn_types::controller::{App, DeploymentEvent, Strategy, app_meta};
 
-use super::driver::Paused;
-use super::next::{Plan, Release, Rollout};
-use super::peers::Database;
-use super::store::{self, Deployment};
+use super::database_rollout_planner::Database;
+use super::queries::{self, Deployment};
+use super::rollout_planner::{Plan, Release, Rollout};
+use super::state_machine_driver::Interrupted;
 use crate::Context;
 
-/// The app that is discovery in clusters of the Go implementation.
-const DISCOVERY: &str = "discoverd";
-const DISCOVERY_IS_PART: &str =
+/// The app that runs service discovery in clusters of the Go implementation.
+const DISCOVERD_APP: &str = "discoverd";
+const DISCOVERD_NOTICE: &str =
     "discovery is part of flynn-host in this cluster, and is updated with it: no job of this app is needed";
 
-/// What a deployment is to do, or why it cannot.
-pub(super) async fn plan(context: &Context, deployment: &Deployment) -> Result<Result<Plan, String>, Paused> {
+/// Returns the plan. The inner error says why the deployment is impossible.
+pub(super) async fn plan(context: &Context, deployment: &Deployment) -> Result<Result<Plan, String>, Interrupted> {
     let mut plan = match by_strategy(context, deployment).await? {
         Ok(plan) if plan.database.is_none() => plan,
         other => return Ok(other),
     };
-    let types = async |release| store::omni_types_with_volumes(&context.pool, release).await.map_err(Paused::Database);
-    let old = types(deployment.old_release).await?;
+    let types = async |release: Release| {
+        queries::omni_types_with_volumes(&context.pool, deployment.release_id(release))
+            .await
+            .map_err(Interrupted::Database)
+    };
+    let old = types(Release::Old).await?;
     if !old.is_empty() {
-        plan.rolling = &old & &types(Some(deployment.new_release)).await?;
+        plan.rolling = &old & &types(Release::New).await?;
     }
     if old.difference(&plan.rolling).any(|kind| plan.types.contains(kind)) {
         // The type is no longer omni. Started beside its old jobs, a new one would get an empty volume.
@@ -31,7 +35,7 @@ pub(super) async fn plan(context: &Context, deployment: &Deployment) -> Result<R
     Ok(Ok(plan))
 }
 
-async fn by_strategy(context: &Context, deployment: &Deployment) -> Result<Result<Plan, String>, Paused> {
+async fn by_strategy(context: &Context, deployment: &Deployment) -> Result<Result<Plan, String>, Interrupted> {
     let stepwise = |first, batch| deployment.plan(Rollout::Stepwise { first, batch });
     Ok(match deployment.strategy() {
         Some(Strategy::AllAtOnce) => Ok(deployment.plan(Rollout::AllAtOnce)),
@@ -41,22 +45,23 @@ async fn by_strategy(context: &Context, deployment: &Deployment) -> Result<Resul
             Some(size) => Ok(stepwise(Release::New, i64::from(size))),
             None => {
                 let hosts = context.controller.host_count().await;
-                let hosts = hosts.inspect_err(|err| tracing::warn!(%err, "the hosts are not known: one job at a time"));
+                let hosts = hosts.inspect_err(|err| tracing::warn!(%err, "cannot count hosts: using batches of one"));
                 Ok(stepwise(Release::New, i64::try_from(hosts.unwrap_or(1)).unwrap_or(1)))
             }
         },
         Some(Strategy::Sirenia) => {
-            let database = store::database(&context.pool, deployment).await.map_err(Paused::Database)?;
-            of_database(stepwise(Release::New, 1), database, context.discovery.is_some())
+            let database = queries::database(&context.pool, deployment).await.map_err(Interrupted::Database)?;
+            with_database(stepwise(Release::New, 1), database, context.discovery.is_some())
         }
         Some(Strategy::DiscoverdMeta) => {
             let app = deployment.app.to_string();
-            match context.controller.app(&app).await.map_err(Paused::Controller)? {
+            match context.controller.app(&app).await.map_err(Interrupted::Controller)? {
                 Some(app) if is_discovery(&app) => {
-                    retire(context, deployment, app).await?;
+                    retire_discoverd_app(context, deployment, app).await?;
                     Ok(Plan { types: Default::default(), ..deployment.plan(Rollout::AllAtOnce) })
                 }
-                // What the strategy waits for is written by new discoverds only. That a job is up, its service tells.
+                // Only a new discoverd writes the metadata that this strategy waits for. Other jobs are up once they
+                // register.
                 _ => Ok(stepwise(Release::New, 1)),
             }
         }
@@ -64,8 +69,8 @@ async fn by_strategy(context: &Context, deployment: &Deployment) -> Result<Resul
     })
 }
 
-/// `plan` with the peers of the database apart, if it runs at all.
-fn of_database(plan: Plan, database: Option<Database>, has_discovery: bool) -> Result<Plan, String> {
+/// Adds the database to `plan`, unless it is scaled to zero.
+fn with_database(plan: Plan, database: Option<Database>, has_discovery: bool) -> Result<Plan, String> {
     let Some(database) = database else { return Err("unable to determine sirenia process type".into()) };
     if !plan.counts.contains_key(&database.kind) {
         return Ok(plan);
@@ -80,17 +85,17 @@ fn of_database(plan: Plan, database: Option<Database>, has_discovery: bool) -> R
 }
 
 fn is_discovery(app: &App) -> bool {
-    app.name == DISCOVERY && app.is_system()
+    app.name == DISCOVERD_APP && app.is_system()
 }
 
-/// A restored cluster still has the app: its jobs would want the ports of `flynn-host`. As long as it is critical, the
-/// scheduler would keep them.
-async fn retire(context: &Context, deployment: &Deployment, mut app: App) -> Result<(), Paused> {
+/// Removes the critical flag, so that the scheduler stops the app's jobs. A restored cluster still has this app, and
+/// its jobs would conflict with the ports of `flynn-host`.
+async fn retire_discoverd_app(context: &Context, deployment: &Deployment, mut app: App) -> Result<(), Interrupted> {
     if app.meta.remove(app_meta::CRITICAL).is_some() {
-        context.controller.set_app_meta(&app.id, &app.meta).await.map_err(Paused::Controller)?;
+        context.controller.set_app_meta(&app.id, &app.meta).await.map_err(Interrupted::Controller)?;
     }
-    let event = DeploymentEvent { error: DISCOVERY_IS_PART.to_owned(), ..DeploymentEvent::default() };
-    store::tell(&context.pool, deployment, event).await.map_err(Paused::Database)
+    let event = DeploymentEvent { error: DISCOVERD_NOTICE.to_owned(), ..DeploymentEvent::default() };
+    queries::report_progress(&context.pool, deployment, event).await.map_err(Interrupted::Database)
 }
 
 #[cfg(test)]
@@ -99,16 +104,16 @@ mod tests {
     use crate::deploy::tests::{ONE_BY_ONE, plan};
 
     #[test]
-    fn a_deployment_of_a_database_that_cannot_be_says_why_before_anything_is_done() {
-        let known = || Some(Database { kind: "postgres".into(), service: "postgres".into() });
+    fn an_impossible_database_deployment_fails_before_any_change() {
+        let postgres = || Some(Database { kind: "postgres".into(), service: "postgres".into() });
         let running = plan(ONE_BY_ONE, &[("postgres", 3), ("web", 2)]);
         let without = Plan { types: ["web".to_owned()].into(), ..running.clone() };
-        let refused = |plan: &Plan, database, discovery| of_database(plan.clone(), database, discovery).unwrap_err();
+        let refused = |plan: &Plan, database, discovery| with_database(plan.clone(), database, discovery).unwrap_err();
         assert_eq!(refused(&running, None, true), "unable to determine sirenia process type");
-        assert_eq!(refused(&without, known(), true), "sirenia process type not present in new release");
-        assert!(refused(&running, known(), false).contains("DISCOVERD"));
-        assert_eq!(of_database(running, known(), true).unwrap().database, known());
+        assert_eq!(refused(&without, postgres(), true), "sirenia process type not present in new release");
+        assert!(refused(&running, postgres(), false).contains("DISCOVERD"));
+        assert_eq!(with_database(running, postgres(), true).unwrap().database, postgres());
         let dormant = plan(ONE_BY_ONE, &[("web", 2)]);
-        assert_eq!(of_database(dormant.clone(), known(), true).unwrap(), dormant, "a count of 0");
+        assert_eq!(with_database(dormant.clone(), postgres(), true).unwrap(), dormant, "a count of 0");
     }
 }

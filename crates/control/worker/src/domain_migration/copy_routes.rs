@@ -1,35 +1,36 @@
-//! Routes of the old domain get siblings in the new one.
+//! Copies the routes of the old domain to the new one.
 
 use std::collections::BTreeSet;
 
 use flynn_types::controller::{DomainMigration, TlsCert};
 use flynn_types::router::{Certificate, Route, RouteKind};
 
-use super::{Failure, Working};
+use super::{MigrationError, Migrator};
 
-/// What makes a route another one.
+/// Identifies an HTTP route: domain, port and path.
 type RouteKey = (String, u16, String);
 
-fn place(route: &Route) -> RouteKey {
+fn route_key(route: &Route) -> RouteKey {
     (route.domain.to_lowercase(), route.port, route.path.clone())
 }
 
-/// The domain with the new one at its end; `None` for one that is elsewhere.
-fn moved(domain: &str, old: &str, new: &str) -> Option<String> {
-    let (domain, old) = (domain.to_lowercase(), old.to_lowercase());
+/// Replaces the suffix `old` with `new`. Returns `None` if `domain` is not under `old`.
+fn replace_suffix(domain: &str, old: &str, new: &str) -> Option<String> {
+    let domain = domain.to_lowercase();
+    let old = old.to_lowercase();
     let name = domain.strip_suffix(&old)?;
     (name.is_empty() || name.ends_with('.')).then(|| format!("{name}{new}"))
 }
 
-/// The routes to create, those of whole domains before those of paths, which need them.
-fn siblings(routes: &[Route], migration: &DomainMigration, certificate: &TlsCert) -> Vec<Route> {
-    let mut taken: BTreeSet<RouteKey> = routes.iter().map(place).collect();
+/// Returns the routes to create. A domain's root route comes before its path routes, which require it.
+fn route_copies(routes: &[Route], migration: &DomainMigration, certificate: &TlsCert) -> Vec<Route> {
+    let mut existing: BTreeSet<RouteKey> = routes.iter().map(route_key).collect();
     let old_certificate = migration.old_tls_cert.as_ref().map(|old| old.cert.trim()).filter(|cert| !cert.is_empty());
     let mut sorted: Vec<_> = routes.iter().filter(|route| route.kind == RouteKind::Http).collect();
-    sorted.sort_by_key(|route| (route.path.len(), place(route)));
-    let mut siblings = Vec::new();
+    sorted.sort_by_key(|route| (route.path.len(), route_key(route)));
+    let mut copies = Vec::new();
     for route in sorted {
-        let Some(domain) = moved(&route.domain, &migration.old_domain, &migration.domain) else { continue };
+        let Some(domain) = replace_suffix(&route.domain, &migration.old_domain, &migration.domain) else { continue };
         let own = route.key_pair().map(|(cert, key)| (cert.to_owned(), key.to_owned()));
         let pair = match own {
             Some((cert, _)) if Some(cert.trim()) == old_certificate => {
@@ -38,7 +39,7 @@ fn siblings(routes: &[Route], migration: &DomainMigration, certificate: &TlsCert
             own => own,
         };
         let is_managed = !route.managed_certificate_domain.is_empty();
-        let sibling = Route {
+        let copy = Route {
             kind: RouteKind::Http,
             parent_ref: route.parent_ref.clone(),
             service: route.service.clone(),
@@ -54,7 +55,7 @@ fn siblings(routes: &[Route], migration: &DomainMigration, certificate: &TlsCert
             proxy_protocol: route.proxy_protocol.clone(),
             https_redirect: route.https_redirect,
             hsts: route.hsts,
-            // One that is ordered is ordered for the new domain too.
+            // A route with a managed certificate gets one for the new domain too.
             managed_certificate_domain: if is_managed { domain.clone() } else { String::new() },
             certificate: pair.filter(|_| !is_managed).map(|(cert, key)| Certificate {
                 cert,
@@ -64,28 +65,32 @@ fn siblings(routes: &[Route], migration: &DomainMigration, certificate: &TlsCert
             domain,
             ..Route::default()
         };
-        if taken.insert(place(&sibling)) {
-            siblings.push(sibling);
+        if existing.insert(route_key(&copy)) {
+            copies.push(copy);
         }
     }
-    siblings
+    copies
 }
 
-impl Working<'_> {
-    pub(super) async fn add_routes(&self, migration: &DomainMigration, certificate: &TlsCert) -> Result<(), Failure> {
+impl Migrator<'_> {
+    pub(super) async fn add_routes(
+        &self,
+        migration: &DomainMigration,
+        certificate: &TlsCert,
+    ) -> Result<(), MigrationError> {
         let controller = &self.context.controller;
-        let known = self.patiently(async || controller.routes().await).await?;
-        let readable = known
-            .into_iter()
-            .filter_map(|route| route.inspect_err(|err| tracing::warn!(%err, "a route stays as it is")).ok());
-        for route in siblings(&readable.collect::<Vec<_>>(), migration, certificate) {
-            self.go_on().await?;
+        let routes = self.retry(async || controller.routes().await).await?;
+        let readable = routes.into_iter().filter_map(|route| {
+            route.inspect_err(|err| tracing::warn!(%err, "cannot read a route: not migrated")).ok()
+        });
+        for route in route_copies(&readable.collect::<Vec<_>>(), migration, certificate) {
+            self.ensure_active().await?;
             let Some(app) = route.parent_ref.strip_prefix("controller/apps/").map(str::to_owned) else { continue };
-            match self.patiently(async || controller.create_route(&app, &route).await).await {
+            match self.retry(async || controller.create_route(&app, &route).await).await {
                 Ok(_) => {}
-                // Its app is gone, or somebody made it.
-                Err(Failure::Controller(err)) if err.is_not_found() || err.status() == Some(409) => {
-                    tracing::info!(domain = route.domain, %err, "a route is not made");
+                // The app was deleted, or the route already exists.
+                Err(MigrationError::Controller(err)) if err.is_not_found() || err.status() == Some(409) => {
+                    tracing::info!(domain = route.domain, %err, "route not copied to the new domain");
                 }
                 Err(err) => return Err(err),
             }
@@ -111,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_of_the_old_domain_get_siblings() {
+    fn routes_of_the_old_domain_are_copied() {
         let cert = |text: &str| TlsCert { cert: text.into(), key: format!("{text}-key"), ..TlsCert::default() };
         let migration = DomainMigration {
             old_domain: "old.example".into(),
@@ -131,14 +136,14 @@ mod tests {
             Route { kind: RouteKind::Tcp, ..route("", "", "") },
             Route { managed_certificate_domain: "m.old.example".into(), ..route("m.old.example", "/", "ISSUED") },
         ];
-        let made = siblings(&routes, &migration, &cert("NEW"));
+        let copies = route_copies(&routes, &migration, &cert("NEW"));
         let text = |route: &Route| {
             let cert = route.certificate.as_ref().map_or("-", |certificate| &certificate.cert);
             let managed = &route.managed_certificate_domain;
             assert!(route.sticky && route.service == "s");
             format!("{}{} {cert} {managed}", route.domain, route.path)
         };
-        let made: Vec<_> = made.iter().map(text).collect();
+        let copies: Vec<_> = copies.iter().map(text).collect();
         let expected = [
             "m.new.example/ - m.new.example",
             "new.example/ - ",
@@ -146,6 +151,6 @@ mod tests {
             "shop.new.example/ NEW ",
             "shop.new.example/deep/ NEW ",
         ];
-        assert_eq!(made, expected);
+        assert_eq!(copies, expected);
     }
 }

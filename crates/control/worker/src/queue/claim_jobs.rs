@@ -1,4 +1,4 @@
-//! The session that takes jobs, and holds an advisory lock on each while it is worked on.
+//! Claims due jobs, and holds an advisory lock on each while it runs.
 
 use std::collections::BTreeSet;
 
@@ -8,16 +8,16 @@ use sqlx::{PgConnection, PgPool, Row as _};
 use super::Job;
 use super::lease::{LEASE_SECONDS, QUERY_TIMEOUT};
 
-/// Jobs that are looked at when one is to be taken: more than other sessions hold with a lease that has run out.
-const LOOKED_AT: i64 = 100;
+/// The number of jobs examined per claim. It exceeds the number that other sessions lock with an expired lease.
+const MAX_CANDIDATES: i64 = 100;
 
-/// A job with its lease's end, by which the lease is known.
+/// A job and the expiry time that identifies its lease.
 pub(crate) struct ClaimedJob {
     pub(crate) job: Job,
     pub(crate) locked_until: DateTime<Utc>,
 }
 
-/// A connection that is made when it is needed, and again when it broke.
+/// The connection that holds the advisory locks. It connects on demand and after errors.
 pub(crate) struct Session {
     pool: PgPool,
     connection: Option<PgConnection>,
@@ -29,17 +29,17 @@ impl Session {
         Self { pool, connection: None, locked: BTreeSet::new() }
     }
 
-    /// Takes the first job that is due and free, but none of `except`.
-    pub(crate) async fn take(&mut self, except: &[&str]) -> Result<Option<ClaimedJob>, sqlx::Error> {
-        let taken = tokio::time::timeout(QUERY_TIMEOUT, self.try_take(except)).await;
-        let taken = taken.unwrap_or(Err(sqlx::Error::PoolTimedOut));
-        if taken.is_err() {
+    /// Claims the first job that is due and unlocked, skipping the classes in `except`.
+    pub(crate) async fn claim(&mut self, except: &[&str]) -> Result<Option<ClaimedJob>, sqlx::Error> {
+        let claimed = tokio::time::timeout(QUERY_TIMEOUT, self.try_claim(except)).await;
+        let claimed = claimed.unwrap_or(Err(sqlx::Error::PoolTimedOut));
+        if claimed.is_err() {
             self.connection = None;
         }
-        taken
+        claimed
     }
 
-    async fn try_take(&mut self, except: &[&str]) -> Result<Option<ClaimedJob>, sqlx::Error> {
+    async fn try_claim(&mut self, except: &[&str]) -> Result<Option<ClaimedJob>, sqlx::Error> {
         let own: Vec<i64> = self.locked.iter().copied().collect();
         let sql = self.connection().await?;
         let due = sqlx::query(
@@ -48,13 +48,13 @@ impl Session {
                 AND job_class <> ALL($2)
              ORDER BY priority, run_at, job_id LIMIT $3",
         );
-        let due = due.bind(own).bind(except).bind(LOOKED_AT).fetch_all(&mut *sql).await?;
+        let due = due.bind(own).bind(except).bind(MAX_CANDIDATES).fetch_all(&mut *sql).await?;
         for row in due {
             let (id, run_at): (i64, DateTime<Utc>) = (row.try_get("job_id")?, row.try_get("run_at")?);
             if !sqlx::query_scalar("SELECT pg_try_advisory_lock($1)").bind(id).fetch_one(&mut *sql).await? {
                 continue;
             }
-            // It may have been worked on since it was read.
+            // Another worker may have run it since it was read.
             let lease = sqlx::query(
                 "UPDATE que_jobs SET locked_until = now() + make_interval(secs => $4)
                  WHERE queue = '' AND job_id = $1 AND run_at = $2 AND locked_until = $3
@@ -65,8 +65,9 @@ impl Session {
                 sqlx::query("SELECT pg_advisory_unlock($1)").bind(id).execute(&mut *sql).await?;
                 continue;
             };
-            let (class, args, error_count) =
-                (row.try_get("job_class")?, row.try_get("args")?, row.try_get("error_count")?);
+            let class = row.try_get("job_class")?;
+            let args = row.try_get("args")?;
+            let error_count = row.try_get("error_count")?;
             let locked_until = row.try_get("locked_until")?;
             self.locked.insert(id);
             return Ok(Some(ClaimedJob { job: Job { id, class, args, error_count }, locked_until }));
@@ -74,7 +75,7 @@ impl Session {
         Ok(None)
     }
 
-    /// Lets others take a job, once nobody works on it here any more. With the connection, its locks are gone anyway.
+    /// Releases a job's advisory lock. On an error it drops the connection, which releases all locks.
     pub(crate) async fn release(&mut self, id: i64) {
         self.locked.remove(&id);
         let Some(connection) = &mut self.connection else { return };
@@ -87,7 +88,7 @@ impl Session {
     async fn connection(&mut self) -> Result<&mut PgConnection, sqlx::Error> {
         if self.connection.is_none() {
             let mut connection = self.pool.acquire().await?.detach();
-            // Those that are worked on: their leases hold, their locks went with the connection before.
+            // Running jobs still have their leases, but lost their locks with the previous connection.
             for id in &self.locked {
                 sqlx::query("SELECT pg_try_advisory_lock($1)").bind(id).execute(&mut connection).await?;
             }

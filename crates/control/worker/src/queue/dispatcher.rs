@@ -1,10 +1,10 @@
-//! Takes jobs and has them worked on, several at a time.
+//! Claims jobs and runs several of them at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use sqlx::PgPool;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -12,81 +12,80 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use super::notifications::{Notification, Wake};
-use super::session::{ClaimedJob, Session};
+use super::claim_jobs::{ClaimedJob, Session};
+use super::pg_notify_listener::{Notification, NotifyListener};
 use super::{Job, Lease, LeaseError};
 
-/// How often the queue is looked at when nothing is heard of: jobs to be tried again are not told of.
+/// How often to poll the queue. No notification is sent when a retry becomes due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Longest pause after the database failed.
+/// The longest delay after a database error.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How long the end of a job may take to be recorded; then its lease ends it.
+/// How long to try to record a job's outcome. After that, its lease expires and it runs again.
 const RECORDING_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How work on a job ended.
+/// The result of one attempt at a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
-    /// It is done, and its row is still there.
+pub(crate) enum JobOutcome {
+    /// The job succeeded, and its row must be deleted.
     Done,
-    /// Its row is gone, with what it did.
+    /// The job has deleted its row, in the transaction that stored its result.
     Recorded,
-    /// It shall go on elsewhere.
+    /// Another worker should resume the job.
     Released,
-    /// It shall be tried again later.
+    /// The job should be retried later.
     Failed(String),
-    /// Another worker has it.
+    /// Another worker has claimed the job.
     Lost,
 }
 
-/// What a dispatcher needs.
-pub(crate) struct Dispatch {
+pub(crate) struct Dispatcher {
     pub(crate) pool: PgPool,
-    /// Jobs at a time.
+    /// The maximum number of concurrent jobs.
     pub(crate) slots: usize,
-    /// Jobs of a class at a time, where they wait for others.
+    /// Lower limits for job classes that wait for other jobs.
     pub(crate) limits: &'static [(&'static str, usize)],
     pub(crate) shutdown: CancellationToken,
 }
 
-impl Dispatch {
-    /// Takes jobs until the shutdown, and then waits for those that are worked on.
-    pub(crate) async fn run<F>(self, wake: &Wake, work: impl Fn(Job, Arc<Lease>) -> F)
+impl Dispatcher {
+    /// Claims jobs until shutdown, then waits for the running ones.
+    pub(crate) async fn run<F>(self, notifications: &NotifyListener, work: impl Fn(Job, Arc<Lease>) -> F)
     where
-        F: Future<Output = Ended> + Send + 'static,
+        F: Future<Output = JobOutcome> + Send + 'static,
     {
         let mut session = Session::new(self.pool.clone());
         let mut running = Running::default();
-        let mut subscription = wake.subscribe();
+        let mut subscription = notifications.subscribe();
         let mut backoff = Backoff::new(Duration::from_millis(100), MAX_RETRY_DELAY);
         let mut failed = false;
         loop {
-            let mut pause = POLL_INTERVAL;
+            let mut delay = POLL_INTERVAL;
             while !self.shutdown.is_cancelled() && running.tasks.len() < self.slots {
-                let asked = Instant::now();
-                match session.take(&running.full(self.limits)).await {
+                let requested_at = Instant::now();
+                match session.claim(&running.full_classes(self.limits)).await {
                     Ok(Some(ClaimedJob { job, locked_until })) => {
-                        let lease = Arc::new(Lease::new(self.pool.clone(), job.id, locked_until, asked));
+                        let lease = Arc::new(Lease::new(self.pool.clone(), job.id, locked_until, requested_at));
                         running.start(job.clone(), Arc::clone(&lease), work(job, lease));
                     }
                     Ok(None) => break,
                     Err(err) => {
                         if !std::mem::replace(&mut failed, true) {
-                            warn!(%err, "jobs cannot be taken");
+                            warn!(%err, "cannot claim jobs from the queue");
                         }
-                        pause = backoff.pause();
+                        delay = backoff.pause();
                         break;
                     }
                 }
                 backoff.reset();
                 if std::mem::take(&mut failed) {
-                    info!("jobs can be taken again");
+                    info!("the queue is reachable again");
                 }
             }
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 Some(id) = running.next() => session.release(id).await,
-                () = subscription.wait(|heard| heard == Notification::Jobs) => {}
-                () = tokio::time::sleep(pause) => {}
+                () = subscription.wait(|notification| *notification == Notification::Jobs) => {}
+                () = tokio::time::sleep(delay) => {}
             }
         }
         while let Some(id) = running.next().await {
@@ -103,19 +102,20 @@ struct Running {
 }
 
 impl Running {
-    /// Classes of which no more may be started.
-    fn full(&self, limits: &[(&'static str, usize)]) -> Vec<&'static str> {
+    /// Returns the classes that have reached their limit.
+    fn full_classes(&self, limits: &[(&'static str, usize)]) -> Vec<&'static str> {
         let number = |class: &str| self.jobs.values().filter(|(_, running)| running == class).count();
         limits.iter().filter(|(class, limit)| number(class) >= *limit).map(|(class, _)| *class).collect()
     }
 
-    fn start(&mut self, job: Job, lease: Arc<Lease>, work: impl Future<Output = Ended> + Send + 'static) {
-        let (id, class) = (job.id, job.class.clone());
-        let task = self.tasks.spawn(supervised(job, lease, work));
+    fn start(&mut self, job: Job, lease: Arc<Lease>, work: impl Future<Output = JobOutcome> + Send + 'static) {
+        let id = job.id;
+        let class = job.class.clone();
+        let task = self.tasks.spawn(supervise(job, lease, work));
         self.jobs.insert(task.id(), (id, class));
     }
 
-    /// The id of the next job that ends; `None` when none is worked on.
+    /// Waits until a job finishes and returns its id. Returns `None` if no job is running.
     async fn next(&mut self) -> Option<i64> {
         let task = match self.tasks.join_next_with_id().await? {
             Ok((task, ())) => task,
@@ -125,44 +125,45 @@ impl Running {
     }
 }
 
-/// Keeps the lease while a job is worked on, and records how it ended.
-async fn supervised(job: Job, lease: Arc<Lease>, work: impl Future<Output = Ended> + Send + 'static) {
-    let keeping = AbortOnDropHandle::new(tokio::spawn({
+/// Renews the lease while a job runs, then records the outcome.
+async fn supervise(job: Job, lease: Arc<Lease>, work: impl Future<Output = JobOutcome> + Send + 'static) {
+    let renewal = AbortOnDropHandle::new(tokio::spawn({
         let lease = Arc::clone(&lease);
-        async move { lease.keep().await }
+        async move { lease.renew_until_lost().await }
     }));
     info!(job = job.id, class = job.class, errors = job.error_count, "job");
-    // A task of its own: one that panics is a job that failed.
-    let mut working = AbortOnDropHandle::new(tokio::spawn(work));
-    let ended = tokio::select! {
+    // A separate task turns a panic into a failed job.
+    let mut task = AbortOnDropHandle::new(tokio::spawn(work));
+    let outcome = tokio::select! {
         biased;
-        ended = &mut working => ended.unwrap_or_else(|err| Ended::Failed(format!("the worker crashed: {err}"))),
-        () = lease.lost.cancelled() => Ended::Lost,
+        outcome = &mut task => outcome.unwrap_or_else(|err| JobOutcome::Failed(format!("the worker crashed: {err}"))),
+        () = lease.lost.cancelled() => JobOutcome::Lost,
     };
-    drop(working);
-    drop(keeping);
-    match &ended {
-        Ended::Failed(err) => warn!(job = job.id, class = job.class, err, "job failed, and is tried again later"),
-        ended => info!(job = job.id, class = job.class, ?ended, "job ended"),
+    drop(task);
+    drop(renewal);
+    match &outcome {
+        JobOutcome::Failed(err) => warn!(job = job.id, class = job.class, err, "job failed and will be retried"),
+        outcome => info!(job = job.id, class = job.class, ?outcome, "job ended"),
     }
-    if tokio::time::timeout(RECORDING_TIMEOUT, record(&lease, &ended)).await.is_err() {
-        warn!(job = job.id, "the end of a job is not recorded: its lease ends it");
+    if tokio::time::timeout(RECORDING_TIMEOUT, record(&lease, &outcome)).await.is_err() {
+        warn!(job = job.id, "cannot record the job's outcome: it runs again when its lease expires");
     }
 }
 
-async fn record(lease: &Lease, ended: &Ended) {
+async fn record(lease: &Lease, outcome: &JobOutcome) {
     let cancel = CancellationToken::new(); // the caller drops this future instead
     let backoff = Backoff::new(Duration::from_millis(100), MAX_RETRY_DELAY);
     let attempt = || async {
-        match ended {
-            Ended::Recorded | Ended::Lost => Ok(()),
-            Ended::Done => match lease.finish().await {
+        match outcome {
+            JobOutcome::Recorded | JobOutcome::Lost => Ok(()),
+            JobOutcome::Done => match lease.finish().await {
                 Err(LeaseError::Database(err)) => Err(err),
                 Ok(()) | Err(LeaseError::Lost) => Ok(()),
             },
-            Ended::Released => lease.give_up(None).await,
-            Ended::Failed(err) => lease.give_up(Some(err)).await,
+            JobOutcome::Released => lease.release(None).await,
+            JobOutcome::Failed(err) => lease.release(Some(err)).await,
         }
     };
-    let _ = flynn_http::retry(backoff, RECORDING_TIMEOUT, &cancel, |_| true, attempt).await; // its lease ends it, then
+    // If this fails, the lease expires.
+    let _ = flynn_tasks::retry(backoff, RECORDING_TIMEOUT, &cancel, |_| true, attempt).await;
 }

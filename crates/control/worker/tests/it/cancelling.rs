@@ -1,13 +1,13 @@
-//! Deployments that somebody wants to end, at any of their steps.
+//! Cancels deployments at each of their steps.
 
 use std::collections::BTreeMap;
 
 use flynn_types::controller::{App, Deployment, DeploymentStatus, Release};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Scheduler, until};
+use crate::cluster::{Cluster, Scheduler, wait_until};
 
-/// What a deployment of two jobs by `one-by-one` asks of the scheduler.
+/// The scale requests of a `one-by-one` deployment of two jobs.
 const STEPS: [&str; 4] = ["new web=1", "old web=1", "new web=2", "old web=0"];
 const RESTORES: &str = "old web=2";
 
@@ -18,33 +18,35 @@ struct Held {
     deployment: Deployment,
 }
 
-/// A deployment that is to be at a step, of which the scheduler has done nothing yet.
+/// Runs a deployment until it has requested `step`, and pauses the scheduler there.
 async fn held(cluster: &Cluster, scheduler: &Scheduler, name: &str, step: usize) -> Held {
     let (app, old) = cluster.running(name, "one-by-one", &[("web", 2)]).await;
     scheduler.hold();
     let new = cluster.release(&app, &["web"]).await;
     let deployment = cluster.deploy(&app, &new).await;
     for done in 1..step {
-        asked(cluster, &deployment, done).await;
+        wait_for_requests(cluster, &deployment, done).await;
         scheduler.allow(2); // a request, and its end
     }
-    asked(cluster, &deployment, step).await;
+    wait_for_requests(cluster, &deployment, step).await;
     Held { app, old, new, deployment }
 }
 
-async fn asked(cluster: &Cluster, deployment: &Deployment, number: usize) {
-    until("the next step is asked for", async || (cluster.requests(deployment).await.len() >= number).then_some(()))
-        .await;
+async fn wait_for_requests(cluster: &Cluster, deployment: &Deployment, number: usize) {
+    wait_until("the next step is asked for", async || {
+        (cluster.requests(deployment).await.len() >= number).then_some(())
+    })
+    .await;
 }
 
 async fn cancel(cluster: &Cluster, deployment: &Deployment) {
-    let asked = cluster.controller().cancel_deployment(&deployment.id).await;
-    assert!(asked.expect("cancelled"), "there is such a deployment");
+    let response = cluster.controller().cancel_deployment(&deployment.id).await;
+    assert!(response.expect("cancelled"), "there is such a deployment");
 }
 
-/// All is as it was before, and told so.
+/// Asserts that the old state is restored and the cancellation is reported.
 async fn assert_rolled_back(cluster: &Cluster, held: &Held) {
-    let end = cluster.over(&held.deployment).await;
+    let end = cluster.wait_until_finished(&held.deployment).await;
     assert_eq!((end.status, end.error.as_str()), (Some(DeploymentStatus::Failed), "deployment cancelled"));
     assert_eq!(cluster.get::<App>(&format!("/apps/{}", held.app.id)).await.release_id, held.old.id);
     assert_eq!(cluster.counts(&held.app, &held.old).await, Some(BTreeMap::from([("web".to_owned(), 2)])));
@@ -63,29 +65,33 @@ async fn a_deployment_is_cancelled_at_any_step() {
     for step in 1..=STEPS.len() {
         let held = held(&cluster, &scheduler, &format!("app{step}"), step).await;
         cancel(&cluster, &held.deployment).await;
-        // The worker hears of it at once, and not when the scheduler has done its step.
-        asked(&cluster, &held.deployment, step + 1).await;
+        // The worker reacts at once, without waiting for the scheduler.
+        wait_for_requests(&cluster, &held.deployment, step + 1).await;
         scheduler.allow(1000);
         assert_rolled_back(&cluster, &held).await;
         let requests = cluster.requests(&held.deployment).await;
         assert_eq!(requests[..step], STEPS[..step]);
         assert_eq!(requests[step], RESTORES);
         let again = cluster.deploy(&held.app, &held.new).await;
-        assert_eq!(cluster.over(&again).await.status, Some(DeploymentStatus::Complete), "a new one can be made");
+        assert_eq!(
+            cluster.wait_until_finished(&again).await.status,
+            Some(DeploymentStatus::Complete),
+            "a new one can be made"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_worker_that_is_killed_while_it_takes_a_deployment_back_leaves_that_to_the_next() {
+async fn the_next_worker_resumes_an_interrupted_rollback() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let worker = cluster.worker().await;
     let held = held(&cluster, &scheduler, "app", 3).await;
     cancel(&cluster, &held.deployment).await;
-    asked(&cluster, &held.deployment, 4).await; // it wants the old jobs back
+    wait_for_requests(&cluster, &held.deployment, 4).await; // it requests the old jobs again
     worker.kill().await;
     let worker = cluster.worker().await;
-    asked(&cluster, &held.deployment, 5).await; // so does the next: at worst it asks again for what there is
+    wait_for_requests(&cluster, &held.deployment, 5).await; // the next worker repeats that request
     worker.kill().await;
     scheduler.allow(1000);
     let _worker = cluster.worker().await;
@@ -99,7 +105,7 @@ async fn a_worker_that_is_killed_while_it_takes_a_deployment_back_leaves_that_to
 }
 
 #[tokio::test]
-async fn what_no_worker_has_taken_yet_or_waits_to_be_tried_again_is_cancelled_too() {
+async fn a_queued_deployment_can_be_cancelled() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let (app, old) = cluster.running("app", "one-by-one", &[("web", 2)]).await;

@@ -31,28 +31,28 @@ pub(crate) const KEY: &str = "test-key";
 const FILES_KEY: &str = "key";
 const FILES_AUTHORIZATION: &[u8] = b"Basic OmtleQ==";
 
-pub(crate) fn patience() -> Duration {
+pub(crate) fn wait_timeout() -> Duration {
     flynn_test_support::timeout::seconds(60)
 }
 
-/// Waits until there is something.
-pub(crate) async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + patience();
+/// Polls until `poll` returns a value.
+pub(crate) async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + wait_timeout();
     loop {
-        if let Some(seen) = look().await {
-            return seen;
+        if let Some(value) = poll().await {
+            return value;
         }
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// What runs for a test. It ends with the test.
+/// The servers of one test. They stop when it is dropped.
 pub(crate) struct Cluster {
     pub(crate) database: Database,
     pub(crate) http: Client,
     url: String,
-    /// Where files are kept.
+    /// The URL of the blob store.
     pub(crate) files: String,
     /// Paths of files that were deleted.
     pub(crate) deleted: Arc<Mutex<Vec<String>>>,
@@ -66,7 +66,7 @@ impl Cluster {
         Self::start_with(|_| {}).await
     }
 
-    /// With settings of the controller.
+    /// Starts with modified controller settings.
     pub(crate) async fn start_with(change: impl FnOnce(&mut flynn_controller::Config)) -> Self {
         let database = Database::create(|options| async move {
             let mut connection = sqlx::PgConnection::connect_with(&options).await.expect("connect");
@@ -75,7 +75,7 @@ impl Cluster {
         Self::on(database.await, None, change).await
     }
 
-    /// With a database that is there, and the controller's schema in it.
+    /// Starts on an existing database that has the controller's schema.
     pub(crate) async fn on(
         database: Database,
         discovery: Option<Discovery>,
@@ -85,13 +85,15 @@ impl Cluster {
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let mut config = flynn_controller::Config::new(KEY);
         change(&mut config);
-        let found = discovery.clone().map(|client| flynn_controller::Discovery { client, instance: instance(&url) });
-        let serving = flynn_controller::serve(config, database.options(), listener, found, CancellationToken::new());
+        let registration =
+            discovery.clone().map(|client| flynn_controller::Discovery { client, instance: instance(&url) });
+        let serving =
+            flynn_controller::serve(config, database.options(), listener, registration, CancellationToken::new());
         let serving = AbortOnDropHandle::new(tokio::spawn(async move { serving.await.expect("serve") }));
         let http = Client::new(&url).with_basic_auth(KEY).with_connect_patience(Duration::from_secs(5));
         let deleted = Arc::default();
-        let (files, keeping) = keep_files("127.0.0.1:0", Arc::clone(&deleted)).await;
-        Self { database, http, url, files, deleted, discovery, _serving: [serving, keeping] }
+        let (files, blobstore) = start_blobstore("127.0.0.1:0", Arc::clone(&deleted)).await;
+        Self { database, http, url, files, deleted, discovery, _serving: [serving, blobstore] }
     }
 
     pub(crate) fn controller(&self) -> ControllerClient {
@@ -120,7 +122,7 @@ impl Cluster {
         self.send(Method::POST, "/releases", &self.release_body(app, types).await).await
     }
 
-    /// What makes such a release, with an artifact that exists.
+    /// Creates an artifact and returns the request body for a release of it.
     pub(crate) async fn release_body(&self, app: &App, types: &[&str]) -> Value {
         let manifest = json!({ "_type": "application/vnd.flynn.image.manifest.v1+json" });
         let artifact =
@@ -148,7 +150,7 @@ impl Cluster {
         let processes: BTreeMap<_, _> = counts.iter().copied().collect();
         let path = format!("/apps/{}/formations/{}", app.id, release.id);
         let _: Formation = self.send(Method::PUT, &path, &json!({ "processes": processes })).await;
-        until("the app runs", async || self.pending_requests().await.is_empty().then_some(())).await;
+        wait_until("the app runs", async || self.pending_requests().await.is_empty().then_some(())).await;
     }
 
     async fn pending_requests(&self) -> Vec<(Uuid,)> {
@@ -156,9 +158,9 @@ impl Cluster {
         rows.fetch_all(&mut self.database.connect().await).await.expect("scale requests")
     }
 
-    /// The last event of a deployment, once it is over.
-    pub(crate) async fn over(&self, deployment: &Deployment) -> DeploymentEvent {
-        until("the deployment is over", async || {
+    /// Waits until a deployment finishes and returns its last event.
+    pub(crate) async fn wait_until_finished(&self, deployment: &Deployment) -> DeploymentEvent {
+        wait_until("the deployment is over", async || {
             let path = format!("/events?object_types=deployment&object_id={}", deployment.id);
             let events: Vec<Event> = self.http.get_json(&path).await.ok()?;
             let events: Vec<DeploymentEvent> = events.iter().map(data).collect();
@@ -174,30 +176,30 @@ impl Cluster {
 
     /// Counts of a release; `None` without a formation.
     pub(crate) async fn counts(&self, app: &App, release: &Release) -> Option<BTreeMap<String, i64>> {
-        let answer = self.http.get_json::<Formation>(&format!("/apps/{}/formations/{}", app.id, release.id)).await;
-        match answer {
+        let response = self.http.get_json::<Formation>(&format!("/apps/{}/formations/{}", app.id, release.id)).await;
+        match response {
             Ok(formation) => Some(formation.processes),
             Err(err) if err.is_not_found() => None,
             Err(err) => panic!("{err}"),
         }
     }
 
-    /// What the scheduler was asked for, in order: `old` or `new`, with the counts.
+    /// Returns the deployment's scale requests in order: `old` or `new`, with the counts.
     pub(crate) async fn requests(&self, deployment: &Deployment) -> Vec<String> {
         let path = format!("/events?object_types=scale_request&app_id={}", deployment.app_id);
         let mut events: Vec<Event> = self.get(&path).await;
         events.reverse();
         let requests = events.iter().map(data::<ScaleRequest>);
-        let began = deployment.created_at.expect("a time");
-        let asked = requests.filter(|request| {
-            request.state == ScaleRequestState::Pending && request.created_at.is_some_and(|at| at > began)
+        let started_at = deployment.created_at.expect("a time");
+        let pending = requests.filter(|request| {
+            request.state == ScaleRequestState::Pending && request.created_at.is_some_and(|at| at > started_at)
         });
         let text = |request: ScaleRequest| {
             let which = if request.release_id == deployment.new_release_id { "new" } else { "old" };
             let counts = request.new_processes.unwrap_or_default();
             format!("{which} {}", counts.iter().map(|(kind, count)| format!("{kind}={count}")).collect::<String>())
         };
-        asked.map(text).collect()
+        pending.map(text).collect()
     }
 
     /// Rows of the queue: class, failures and last error.
@@ -216,8 +218,11 @@ fn instance(url: &str) -> Instance {
     Instance::new("http", &url["http://".len()..], BTreeMap::new())
 }
 
-/// A blob store that has every file, as far as deleting them shows.
-pub(crate) async fn keep_files(address: &str, deleted: Arc<Mutex<Vec<String>>>) -> (String, AbortOnDropHandle<()>) {
+/// Starts a blob store that accepts and records every deletion.
+pub(crate) async fn start_blobstore(
+    address: &str,
+    deleted: Arc<Mutex<Vec<String>>>,
+) -> (String, AbortOnDropHandle<()>) {
     let listener = TcpListener::bind(address).await.expect("bind");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let delete = move |method: Method, uri: http::Uri, headers: http::HeaderMap| {
@@ -260,73 +265,74 @@ impl Worker {
         Self { shutdown, task, url }
     }
 
-    /// As by SIGKILL: nothing is given back.
+    /// Like SIGKILL: no lease is released.
     pub(crate) async fn kill(self) {
         self.task.abort();
         assert!(self.task.await.expect_err("it was aborted").is_cancelled());
     }
 
-    /// As by SIGTERM.
+    /// Like SIGTERM.
     pub(crate) async fn stop(self) {
         self.shutdown.cancel();
-        tokio::time::timeout(patience(), self.task).await.expect("it ends in time").expect("no panic");
+        tokio::time::timeout(wait_timeout(), self.task).await.expect("it ends in time").expect("no panic");
     }
 }
 
-/// What the scheduler makes of jobs.
-pub(crate) type Fate = Arc<dyn Fn(&str, &Job) -> What + Send + Sync>;
+/// Decides how each job behaves.
+pub(crate) type JobBehavior = Arc<dyn Fn(&str, &Job) -> StartResult + Send + Sync>;
 
-/// What becomes of a job that shall start.
+/// The result of starting a job.
 #[derive(Clone, Debug)]
-pub(crate) enum What {
+pub(crate) enum StartResult {
     Up,
     /// It goes down at once, and is started again.
     Down(Option<String>),
     /// It waits, for this reason.
     Pending(String),
-    /// So long that whoever asked for it is told why.
+    /// It waits long enough that the scale request gets this explanation.
     Stuck(String),
 }
 
-/// Does as formations say: reports jobs up and down, and requests fulfilled.
+/// A fake scheduler: follows formations, reports jobs as up or down, and completes scale requests.
 pub(crate) struct Scheduler {
-    /// What it did, in order: `up` or `down`, release, type.
+    /// The reported jobs in order: state, release, type.
     done: Arc<Mutex<Vec<(JobState, String, String)>>>,
-    /// Changes of formations that it may still look at.
-    may: Arc<Semaphore>,
+    /// One permit per formation change that it may handle.
+    permits: Arc<Semaphore>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Scheduler {
     /// All jobs come up.
     pub(crate) fn start(cluster: &Cluster) -> Self {
-        Self::with_fate(cluster, Arc::new(|_, _| What::Up))
+        Self::with_behavior(cluster, Arc::new(|_, _| StartResult::Up))
     }
 
-    pub(crate) fn with_fate(cluster: &Cluster, fate: Fate) -> Self {
-        let (done, may) = (Arc::default(), Arc::new(Semaphore::new(Semaphore::MAX_PERMITS)));
-        let acting = Acting {
+    pub(crate) fn with_behavior(cluster: &Cluster, behavior: JobBehavior) -> Self {
+        let done = Arc::default();
+        let permits = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
+        let task = SchedulerTask {
             controller: cluster.controller(),
-            fate,
+            behavior,
             jobs: BTreeMap::new(),
             stuck: None,
             done: Arc::clone(&done),
-            may: Arc::clone(&may),
+            permits: Arc::clone(&permits),
         };
-        Self { done, may, _task: AbortOnDropHandle::new(tokio::spawn(acting.run())) }
+        Self { done, permits, _task: AbortOnDropHandle::new(tokio::spawn(task.run())) }
     }
 
-    /// From now on it does nothing unless it is let.
+    /// Pauses until [`Self::allow`] is called.
     pub(crate) fn hold(&self) {
-        self.may.forget_permits(Semaphore::MAX_PERMITS);
+        self.permits.forget_permits(Semaphore::MAX_PERMITS);
     }
 
-    /// Lets it look at this many changes.
+    /// Lets it handle this many changes.
     pub(crate) fn allow(&self, changes: usize) {
-        self.may.add_permits(changes);
+        self.permits.add_permits(changes);
     }
 
-    /// What it did with jobs of a deployment: for example `up new web`.
+    /// Returns the reports about a deployment's jobs, for example `up new web`.
     pub(crate) fn done(&self, deployment: &Deployment) -> Vec<String> {
         let done = self.done.lock().expect("no panic");
         let ours = done.iter().filter_map(|(state, release, kind)| {
@@ -350,33 +356,33 @@ impl Scheduler {
     }
 }
 
-struct Acting {
+struct SchedulerTask {
     controller: ControllerClient,
-    fate: Fate,
+    behavior: JobBehavior,
     /// Jobs that are up, by app, release and type.
     jobs: BTreeMap<(String, String, String), Vec<Job>>,
     /// Why a request cannot be met.
     stuck: Option<String>,
     done: Arc<Mutex<Vec<(JobState, String, String)>>>,
-    may: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-impl Acting {
+impl SchedulerTask {
     async fn run(mut self) {
         let mut feed = self.controller.formations();
         let mut handled = BTreeSet::new();
         loop {
             let Fed::Item(formation) = feed.next().await else { continue };
-            self.may.acquire().await.expect("it is never closed").forget();
-            // Events may come late and twice: what counts is how it is now.
-            let (app, release) =
-                (formation.app.expect("an app").id, formation.release.expect("a release of a formation").id);
+            self.permits.acquire().await.expect("it is never closed").forget();
+            // Events may be late or repeated, so read the current formation.
+            let app = formation.app.expect("an app").id;
+            let release = formation.release.expect("a release of a formation").id;
             let Ok(now) = retried(|| self.controller.formation(&app, &release)).await else { continue };
-            self.meet(&app, &release, now.as_ref()).await;
+            self.reconcile(&app, &release, now.as_ref()).await;
             let Some(request) = now.and_then(|formation| formation.pending_scale_request) else { continue };
             if let Some(error) = self.stuck.take() {
-                let told = ScaleRequestEvent { request, error };
-                let _ = retried(|| self.controller.explain_scale(&told)).await;
+                let event = ScaleRequestEvent { request, error };
+                let _ = retried(|| self.controller.explain_scale(&event)).await;
             } else if handled.insert(request.id.clone()) && self.is_met(&app, &release, &request) {
                 let request = ScaleRequest { state: ScaleRequestState::Complete, ..request };
                 let _ = retried(|| self.controller.put_scale(&request)).await;
@@ -384,19 +390,19 @@ impl Acting {
         }
     }
 
-    async fn meet(&mut self, app: &str, release: &str, formation: Option<&ExpandedFormation>) {
+    async fn reconcile(&mut self, app: &str, release: &str, formation: Option<&ExpandedFormation>) {
         let key = |kind: &str| (app.to_owned(), release.to_owned(), kind.to_owned());
-        let wanted = formation.map(|formation| formation.processes.clone()).unwrap_or_default();
-        for (kind, count) in &wanted {
+        let desired = formation.map(|formation| formation.processes.clone()).unwrap_or_default();
+        for (kind, count) in &desired {
             for _ in self.jobs.entry(key(kind)).or_default().len()..usize::try_from(*count).unwrap_or_default() {
                 self.start(app, release, kind).await;
             }
         }
-        let ours: Vec<_> = self.jobs.keys().filter(|known| (&*known.0, &*known.1) == (app, release)).cloned().collect();
-        for known in ours {
-            let wanted = usize::try_from(wanted.get(&known.2).copied().unwrap_or_default()).unwrap_or_default();
-            while self.jobs[&known].len() > wanted {
-                let job = self.jobs.get_mut(&known).and_then(Vec::pop).expect("there are more");
+        let ours: Vec<_> = self.jobs.keys().filter(|group| (&*group.0, &*group.1) == (app, release)).cloned().collect();
+        for group in ours {
+            let desired = usize::try_from(desired.get(&group.2).copied().unwrap_or_default()).unwrap_or_default();
+            while self.jobs[&group].len() > desired {
+                let job = self.jobs.get_mut(&group).and_then(Vec::pop).expect("there are more");
                 self.report(&Job { state: Some(JobState::Down), ..job }).await;
             }
         }
@@ -415,18 +421,18 @@ impl Acting {
                 restarts: Some(restarts),
                 ..Job::default()
             };
-            match (self.fate)(release, &job) {
-                What::Up => {
+            match (self.behavior)(release, &job) {
+                StartResult::Up => {
                     let job = Job { state: Some(JobState::Up), ..job };
                     self.report(&job).await;
                     return self.jobs.entry((app.into(), release.into(), kind.into())).or_default().push(job);
                 }
-                What::Down(host_error) => {
+                StartResult::Down(host_error) => {
                     let exit_status = host_error.is_none().then_some(1);
                     self.report(&Job { state: Some(JobState::Down), host_error, exit_status, ..job }).await;
                 }
-                What::Stuck(reason) => return self.stuck = Some(reason),
-                What::Pending(reason) => {
+                StartResult::Stuck(reason) => return self.stuck = Some(reason),
+                StartResult::Pending(reason) => {
                     self.report(&Job { state: Some(JobState::Pending), host_error: Some(reason), ..job }).await;
                     return;
                 }
@@ -442,16 +448,16 @@ impl Acting {
 
     fn is_met(&self, app: &str, release: &str, request: &ScaleRequest) -> bool {
         let up = |kind: &str| self.jobs.get(&(app.to_owned(), release.to_owned(), kind.to_owned())).map_or(0, Vec::len);
-        let wanted = request.new_processes.iter().flatten();
-        wanted.into_iter().all(|(kind, count)| usize::try_from(*count).is_ok_and(|count| up(kind) == count))
+        let desired = request.new_processes.iter().flatten();
+        desired.into_iter().all(|(kind, count)| usize::try_from(*count).is_ok_and(|count| up(kind) == count))
     }
 }
 
-/// Repeats a request while the controller cannot answer it.
+/// Retries a request while the controller is unavailable.
 pub(crate) async fn retried<T: Debug, F>(request: impl FnMut() -> F) -> Result<T, ClientError>
 where
     F: Future<Output = Result<T, ClientError>>,
 {
-    let backoff = flynn_http::Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
-    flynn_http::retry(backoff, patience(), &CancellationToken::new(), ClientError::is_retryable, request).await
+    let backoff = flynn_tasks::Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+    flynn_tasks::retry(backoff, wait_timeout(), &CancellationToken::new(), ClientError::is_retryable, request).await
 }

@@ -1,5 +1,4 @@
-//! Deployments of a replicated database that the controller itself stands on, while
-//! clients write.
+//! Deploys the controller's own replicated database while clients write.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -15,11 +14,11 @@ use sqlx::{Connection as _, Executor as _, PgConnection};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use crate::cluster::{Cluster, data, until};
-use crate::peers::{BROKEN, Hosts, KIND, Machines};
+use crate::cluster::{Cluster, data, wait_until};
+use crate::database_hosts::{BROKEN, Hosts, KIND, Machines};
 
-/// Longest that clients may not be able to write: a primary is replaced by its sync.
-const OUTAGE: u64 = 15;
+/// The longest allowed write outage while the sync replaces the primary.
+const MAX_OUTAGE_SECONDS: u64 = 15;
 /// Longest time for one commit; after it, the connection is given up.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -36,7 +35,7 @@ impl Writer {
         let acknowledged = Arc::new(Mutex::new(Vec::new()));
         let task = AbortOnDropHandle::new(tokio::spawn(write(leader, Arc::clone(&acknowledged))));
         let writer = Self { acknowledged, _task: task };
-        writer.until_more(50).await;
+        writer.wait_for_commits(50).await;
         writer
     }
 
@@ -44,12 +43,12 @@ impl Writer {
         self.acknowledged.lock().expect("no panic").len()
     }
 
-    async fn until_more(&self, count: usize) {
-        let wanted = self.count() + count;
-        until("more is written", async || (self.count() >= wanted).then_some(())).await;
+    async fn wait_for_commits(&self, count: usize) {
+        let desired = self.count() + count;
+        wait_until("more is written", async || (self.count() >= desired).then_some(())).await;
     }
 
-    /// Everything that was acknowledged is there; returns the longest time in which nothing was.
+    /// Asserts that every acknowledged row exists. Returns the longest gap between commits.
     async fn check(&self, leader: &PgConnectOptions) -> Duration {
         let acknowledged = self.acknowledged.lock().expect("no panic").clone();
         let mut connection = PgConnection::connect_with(leader).await.expect("connect");
@@ -93,10 +92,11 @@ struct Rig {
 impl Rig {
     async fn start(peers: u8) -> Self {
         let machines = Arc::new(Machines::new().await);
-        let (app, release) = (Uuid::new_v4().to_string(), Uuid::new_v4().to_string());
+        let app = Uuid::new_v4().to_string();
+        let release = Uuid::new_v4().to_string();
         let leader = machines.leader();
-        let hosts = Hosts::begin(Arc::clone(&machines), (&app, &release), peers).await;
-        until("the database takes writes", async || {
+        let hosts = Hosts::begin(Arc::clone(&machines), &app, &release, peers).await;
+        wait_until("the database takes writes", async || {
             let mut connection = PgConnection::connect_with(&leader).await.ok()?;
             flynn_controller::migrate(&mut connection).await.ok()
         })
@@ -118,8 +118,8 @@ impl Rig {
         (new, deployment)
     }
 
-    /// What was told of the deployment so far: `starting N`, `up N`, `stopping O`, `down O`.
-    async fn told(&self, deployment: &Deployment) -> Option<Vec<String>> {
+    /// Returns the deployment's progress events: `starting N`, `up N`, `stopping O`, `down O`.
+    async fn progress(&self, deployment: &Deployment) -> Option<Vec<String>> {
         let path = format!("/events?object_types=deployment&object_id={}", deployment.id);
         let mut events: Vec<Event> = self.cluster.http.get_json(&path).await.ok()?;
         events.reverse();
@@ -137,7 +137,7 @@ impl Rig {
         ClusterState::from_meta(&meta).expect("it is one").expect("a cluster")
     }
 
-    /// Releases of all members, with who is deposed.
+    /// Returns the releases of all members, including deposed ones.
     async fn releases(&self) -> Vec<String> {
         let of = |member: &flynn_types::discoverd::Instance| member.meta["FLYNN_RELEASE_ID"].clone();
         self.state().await.members().map(of).collect()
@@ -170,16 +170,19 @@ async fn deployed(peers: u8, kills: &[usize]) {
     let (new, deployment) = rig.deploy(peers).await;
     for events in kills {
         let worker = rig.cluster.worker().await;
-        until("the deployment is so far", async || (rig.told(&deployment).await?.len() >= *events).then_some(())).await;
+        wait_until("the deployment is so far", async || {
+            (rig.progress(&deployment).await?.len() >= *events).then_some(())
+        })
+        .await;
         worker.kill().await;
     }
     let worker = rig.cluster.worker().await;
-    let end = rig.cluster.over(&deployment).await;
+    let end = rig.cluster.wait_until_finished(&deployment).await;
     assert_eq!((end.status, end.error.as_str()), (Some(DeploymentStatus::Complete), ""));
-    writer.until_more(50).await;
+    writer.wait_for_commits(50).await;
     let outage = writer.check(&leader).await;
     eprintln!("{peers} peers: {} commits, none lost; longest pause {outage:?}", writer.count());
-    assert!(outage < flynn_test_support::timeout::seconds(OUTAGE), "nobody could write for {outage:?}");
+    assert!(outage < flynn_test_support::timeout::seconds(MAX_OUTAGE_SECONDS), "writes failed for {outage:?}");
     assert_eq!(rig.releases().await, vec![new.id.clone(); usize::from(peers)]);
     assert_eq!(rig.machines.discovery.instances(KIND).await.expect("discovery").len(), usize::from(peers));
     assert!(rig.state().await.deposed.is_empty());
@@ -207,7 +210,7 @@ async fn five_peers_and_a_worker_that_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_database_gets_to_its_next_release_although_nobody_can_be_asked_meanwhile() {
+async fn a_singleton_is_deployed_although_its_controller_is_down_meanwhile() {
     deployed(1, &[1]).await;
 }
 
@@ -216,7 +219,7 @@ async fn a_release_whose_peers_do_not_start_is_taken_back_and_no_commit_is_lost(
     broken(3, "postgres job failed to start: got down job event").await;
 }
 
-/// Nobody could take it back if the controller's database were gone.
+/// A rollback would be impossible without the controller's database.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_database_is_not_touched_for_a_release_that_does_not_start() {
     broken(1, "the new release does not start: ").await;
@@ -231,10 +234,10 @@ async fn broken(peers: u8, reason: &str) {
     let new: Release = rig.cluster.send(Method::POST, "/releases", &release).await;
     let deployment = rig.cluster.deploy(&rig.app, &new).await;
     let worker = rig.cluster.worker().await;
-    let end = rig.cluster.over(&deployment).await;
+    let end = rig.cluster.wait_until_finished(&deployment).await;
     assert_eq!(end.status, Some(DeploymentStatus::Failed));
     assert!(end.error.starts_with(reason), "{}", end.error);
-    writer.until_more(50).await;
+    writer.wait_for_commits(50).await;
     writer.check(&leader).await;
     assert_eq!(rig.releases().await, vec![rig.old.id.clone(); usize::from(peers)]);
     assert_eq!(rig.cluster.counts(&rig.app, &new).await, None);

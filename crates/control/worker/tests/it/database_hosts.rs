@@ -1,4 +1,4 @@
-//! Hosts and a scheduler in small: as many real database peers as formations say, each on a volume, with its server.
+//! Fake hosts and scheduler that run real database peers, each on its own volume, according to the formations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use crate::cluster::{patience, retried};
+use crate::cluster::{retried, wait_timeout};
 
 /// Service and process type of the peers.
 pub(crate) const KIND: &str = "postgres";
@@ -40,7 +40,7 @@ fn address(last: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 144 + high % 100, low, last)
 }
 
-/// Discovery, and the folder of the volumes.
+/// Discovery, and the directory of the volumes.
 pub(crate) struct Machines {
     pub(crate) discovery: Discovery,
     volumes: tempfile::TempDir,
@@ -49,7 +49,7 @@ pub(crate) struct Machines {
     _leader: AbortOnDropHandle<()>,
     port: u16,
     /// One-off jobs: peers beside those of the formations.
-    trials: Mutex<Vec<Node>>,
+    one_off_jobs: Mutex<Vec<Node>>,
 }
 
 impl Machines {
@@ -64,7 +64,7 @@ impl Machines {
         open_to_all(volumes.path());
         let listener = TcpListener::bind((address(251), 0)).await.expect("bind");
         let port = listener.local_addr().expect("an address").port();
-        let leader = AbortOnDropHandle::new(tokio::spawn(lead(listener, discovery.clone())));
+        let leader = AbortOnDropHandle::new(tokio::spawn(proxy_to_leader(listener, discovery.clone())));
         Self {
             discovery,
             volumes,
@@ -72,17 +72,17 @@ impl Machines {
             _store: store,
             _leader: leader,
             port,
-            trials: Mutex::default(),
+            one_off_jobs: Mutex::default(),
         }
     }
 
-    /// To whoever leads, as by the name `leader.postgres.discoverd`.
+    /// Returns options that connect to the current leader, like `leader.postgres.discoverd`.
     pub(crate) fn leader(&self) -> PgConnectOptions {
         let options = PgConnectOptions::new_without_pgpass().host(&address(251).to_string()).port(self.port);
         options.ssl_mode(PgSslMode::Disable).username("flynn").password(PASSWORD).database("postgres")
     }
 
-    /// Serves what the controller asks of a host for one-off jobs, until the test ends.
+    /// Serves the part of the host API that the controller needs for one-off jobs.
     pub(crate) async fn run_one_off_jobs(self: &Arc<Self>) -> AbortOnDropHandle<()> {
         let listener = TcpListener::bind((address(252), 0)).await.expect("bind");
         let addr = listener.local_addr().expect("an address").to_string();
@@ -96,15 +96,16 @@ impl Machines {
                 );
             }
             let volume = machines.volumes.path().join(&job.config.volumes[0].volume);
-            let last = 200 + u8::try_from(machines.trials.lock().expect("no panic").len()).expect("few");
-            let node = machines.start(&volume, last, (&id, &job.config.env["FLYNN_RELEASE_ID"], ""), true).await;
-            machines.trials.lock().expect("no panic").push(node);
+            let last = 200 + u8::try_from(machines.one_off_jobs.lock().expect("no panic").len()).expect("few");
+            let node = machines.start(&volume, last, &id, &job.config.env["FLYNN_RELEASE_ID"], "", true).await;
+            machines.one_off_jobs.lock().expect("no panic").push(node);
             (StatusCode::OK, Json(json!({})))
         };
         let volume = || async { Json(json!({ "id": Uuid::new_v4() })) };
         let router =
             Router::new().route("/host/jobs/{id}", put(add)).route("/storage/providers/default/volumes", post(volume));
-        let (discovery, registration) = (self.discovery.clone(), host);
+        let discovery = self.discovery.clone();
+        let registration = host;
         AbortOnDropHandle::new(tokio::spawn(async move {
             let _registration = discovery.register("flynn-host", registration);
             axum::serve(listener, router).await.expect("serve");
@@ -112,13 +113,7 @@ impl Machines {
     }
 
     /// Starts a peer on a volume, as a job of a release and a type.
-    async fn start(
-        &self,
-        volume: &FilePath,
-        last: u8,
-        (id, release, kind): (&str, &str, &str),
-        singleton: bool,
-    ) -> Node {
+    async fn start(&self, volume: &FilePath, last: u8, id: &str, release: &str, kind: &str, singleton: bool) -> Node {
         let ip = IpAddr::V4(address(last));
         let meta = [("FLYNN_RELEASE_ID", release), ("FLYNN_PROCESS_TYPE", kind), ("FLYNN_JOB_ID", id)];
         let meta = meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -146,24 +141,24 @@ impl Machines {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(patience(), registered).await.expect("a peer registers in time");
+        tokio::time::timeout(wait_timeout(), registered).await.expect("a peer registers in time");
         Node { id: id.to_owned(), instance, volume: volume.to_owned(), stop, task }
     }
 
     async fn is_registered(&self, instance: &Instance) -> bool {
-        let known = self.discovery.instances(KIND).await.unwrap_or_default();
-        known.iter().any(|known| known.addr == instance.addr)
+        let instances = self.discovery.instances(KIND).await.unwrap_or_default();
+        instances.iter().any(|other| other.addr == instance.addr)
     }
 }
 
 /// The server's user has to get to its volume.
-fn open_to_all(folder: &FilePath) {
+fn open_to_all(directory: &FilePath) {
     use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).expect("open a folder to all");
+    std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o755)).expect("open a folder to all");
 }
 
 /// Connects clients to the leader of the moment.
-async fn lead(listener: TcpListener, discovery: Discovery) {
+async fn proxy_to_leader(listener: TcpListener, discovery: Discovery) {
     while let Ok((mut client, _)) = listener.accept().await {
         let discovery = discovery.clone();
         tokio::spawn(async move {
@@ -184,35 +179,35 @@ struct Node {
 }
 
 impl Node {
-    /// Ends it as its host does.
-    async fn end(self) {
+    /// Stops the peer as its host would.
+    async fn shut_down(self) {
         self.stop.cancel();
-        let ended = tokio::time::timeout(patience(), self.task).await.expect("a peer ends in time");
+        let ended = tokio::time::timeout(wait_timeout(), self.task).await.expect("a peer ends in time");
         ended.expect("no panic").expect("a peer ends well");
     }
 }
 
-/// What runs of a release: peers, and how many jobs of other types.
+/// The jobs of a release: its peers, and the counts of other types.
 #[derive(Default)]
 struct Running {
     peers: Vec<Node>,
     others: BTreeMap<String, i64>,
 }
 
-/// Does as the formations of an app say.
+/// Starts and stops peers to match an app's formations.
 pub(crate) struct Hosts {
     machines: Arc<Machines>,
     app: String,
     singleton: bool,
     running: BTreeMap<String, Running>,
-    wanted: BTreeMap<String, (Processes, Option<ScaleRequest>)>,
+    desired: BTreeMap<String, (Processes, Option<ScaleRequest>)>,
     free: Vec<PathBuf>,
     /// How many peers have been started.
     started: u8,
-    told: BTreeSet<String>,
+    completed: BTreeSet<String>,
     /// Releases whose peers do not start.
     broken: BTreeSet<String>,
-    /// To the controller, in order, however long it is away.
+    /// Delivered to the controller in order, with retries.
     reports: mpsc::Sender<Report>,
     inbox: Option<mpsc::Receiver<Report>>,
 }
@@ -224,17 +219,17 @@ enum Report {
 
 impl Hosts {
     /// Peers of a first release, before there is a controller.
-    pub(crate) async fn begin(machines: Arc<Machines>, (app, release): (&str, &str), count: u8) -> Self {
+    pub(crate) async fn begin(machines: Arc<Machines>, app: &str, release: &str, count: u8) -> Self {
         let (reports, inbox) = mpsc::channel(1000);
         let mut hosts = Self {
             machines,
             app: app.to_owned(),
             singleton: count == 1,
             running: BTreeMap::new(),
-            wanted: BTreeMap::new(),
+            desired: BTreeMap::new(),
             free: Vec::new(),
             started: 0,
-            told: BTreeSet::new(),
+            completed: BTreeSet::new(),
             broken: BTreeSet::new(),
             reports,
             inbox: Some(inbox),
@@ -260,14 +255,14 @@ impl Hosts {
             if release.env.contains_key(BROKEN) {
                 self.broken.insert(release.id.clone());
             }
-            self.wanted.insert(release.id, (formation.processes, formation.pending_scale_request));
-            // First what is too much: its volumes are for those that are missing.
-            for (release, (counts, _)) in self.wanted.clone() {
+            self.desired.insert(release.id, (formation.processes, formation.pending_scale_request));
+            // Stop surplus peers first: the missing ones need their volumes.
+            for (release, (counts, _)) in self.desired.clone() {
                 self.stop_surplus(&release, counts.get(KIND).copied().unwrap_or_default()).await;
             }
-            for (release, (counts, request)) in self.wanted.clone() {
-                self.meet(&release, &counts).await;
-                self.tell(&release, &counts, request).await;
+            for (release, (counts, request)) in self.desired.clone() {
+                self.reconcile(&release, &counts).await;
+                self.complete_if_met(&release, &counts, request).await;
             }
         }
     }
@@ -275,7 +270,7 @@ impl Hosts {
     async fn start(&mut self, release: &str, volume: &FilePath) {
         self.started += 1;
         let id = format!("host-{}", Uuid::new_v4());
-        let node = self.machines.start(volume, self.started, (&id, release, KIND), self.singleton).await;
+        let node = self.machines.start(volume, self.started, &id, release, KIND, self.singleton).await;
         self.report(&node.id, release, JobState::Up, 0).await;
         self.running.entry(release.to_owned()).or_default().peers.push(node);
     }
@@ -295,24 +290,25 @@ impl Hosts {
     }
 
     /// Those that have left their cluster go first, then the newest.
-    async fn stop_surplus(&mut self, release: &str, wanted: i64) {
-        let wanted = usize::try_from(wanted).expect("a count");
-        while self.running.get(release).is_some_and(|running| running.peers.len() > wanted) {
+    async fn stop_surplus(&mut self, release: &str, desired: i64) {
+        let desired = usize::try_from(desired).expect("a count");
+        while self.running.get(release).is_some_and(|running| running.peers.len() > desired) {
             let registered = self.machines.discovery.instances(KIND).await.expect("discovery");
             let peers = &mut self.running.get_mut(release).expect("it runs").peers;
-            let has_left = |node: &Node| registered.iter().all(|known| known.addr != node.instance.addr);
-            let place = peers.iter().position(has_left).unwrap_or(peers.len() - 1);
-            let node = peers.remove(place);
-            let (id, volume) = (node.id.clone(), node.volume.clone());
-            node.end().await;
+            let has_left = |node: &Node| registered.iter().all(|other| other.addr != node.instance.addr);
+            let index = peers.iter().position(has_left).unwrap_or(peers.len() - 1);
+            let node = peers.remove(index);
+            let id = node.id.clone();
+            let volume = node.volume.clone();
+            node.shut_down().await;
             self.free.push(volume);
             self.report(&id, release, JobState::Down, 0).await;
         }
     }
 
-    async fn meet(&mut self, release: &str, counts: &Processes) {
-        let wanted = usize::try_from(counts.get(KIND).copied().unwrap_or_default()).expect("a count");
-        while self.running.entry(release.to_owned()).or_default().peers.len() < wanted {
+    async fn reconcile(&mut self, release: &str, counts: &Processes) {
+        let desired = usize::try_from(counts.get(KIND).copied().unwrap_or_default()).expect("a count");
+        while self.running.entry(release.to_owned()).or_default().peers.len() < desired {
             if self.broken.contains(release) {
                 for restarts in 0..8 {
                     let id = format!("host-{}", Uuid::new_v4());
@@ -328,11 +324,11 @@ impl Hosts {
         self.running.entry(release.to_owned()).or_default().others = others.collect();
     }
 
-    async fn tell(&mut self, release: &str, counts: &Processes, request: Option<ScaleRequest>) {
+    async fn complete_if_met(&mut self, release: &str, counts: &Processes, request: Option<ScaleRequest>) {
         let peers = self.running.get(release).map_or(0, |running| running.peers.len());
         let is_met = i64::try_from(peers).ok() == Some(counts.get(KIND).copied().unwrap_or_default());
         let Some(request) = request.filter(|_| is_met) else { return };
-        if self.told.insert(request.id.clone()) {
+        if self.completed.insert(request.id.clone()) {
             let request = ScaleRequest { state: ScaleRequestState::Complete, ..request };
             self.reports.send(Report::Scale(Box::new(request))).await.expect("it reports");
         }
@@ -341,10 +337,10 @@ impl Hosts {
 
 async fn report(controller: Controller, mut inbox: mpsc::Receiver<Report>) {
     while let Some(report) = inbox.recv().await {
-        let told = match &report {
+        let result = match &report {
             Report::Job(job) => retried(|| controller.put_job(job)).await,
             Report::Scale(request) => retried(|| controller.put_scale(request)).await,
         };
-        told.expect("the controller takes a report");
+        result.expect("the controller takes a report");
     }
 }

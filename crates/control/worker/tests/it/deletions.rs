@@ -1,4 +1,4 @@
-//! The end of apps and releases.
+//! Deletion of apps and releases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use flynn_types::router::Route;
 use http::Method;
 use serde_json::json;
 
-use crate::cluster::{Cluster, Scheduler, data, keep_files, until};
+use crate::cluster::{Cluster, Scheduler, data, start_blobstore, wait_until};
 
 impl Cluster {
     /// A release with a slug in the blob store.
@@ -17,7 +17,7 @@ impl Cluster {
         self.built(app, &["runner", slug], json!({ "git": "true" })).await
     }
 
-    /// A release of what a build has made: the last of these images.
+    /// Creates a release whose last image is the output of a build.
     async fn built(&self, app: &App, images: &[&str], meta: serde_json::Value) -> Release {
         let manifest = json!({ "_type": "application/vnd.flynn.image.manifest.v1+json" });
         let mut artifacts = Vec::new();
@@ -32,13 +32,13 @@ impl Cluster {
         self.send(Method::POST, "/releases", &release).await
     }
 
-    async fn told(&self, kind: &str) -> Vec<Event> {
+    async fn events(&self, kind: &str) -> Vec<Event> {
         self.get(&format!("/events?object_types={kind}")).await
     }
 }
 
 #[tokio::test]
-async fn an_app_goes_with_all_that_it_has_and_its_name_is_free() {
+async fn deleting_an_app_deletes_its_objects_and_frees_its_name() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;
@@ -51,12 +51,12 @@ async fn an_app_goes_with_all_that_it_has_and_its_name_is_free() {
     let tcp = json!({ "type": "tcp", "service": "app-web" });
     let _: Route = cluster.send(Method::POST, "/apps/app/routes", &tcp).await;
     cluster.http.send(Method::DELETE, "/apps/app").await.expect("ordered");
-    let event = until("the app is gone", async || cluster.told("app_deletion").await.pop()).await;
+    let event = wait_until("the app is gone", async || cluster.events("app_deletion").await.pop()).await;
     let AppDeletionEvent { app_deletion: Some(deleted), error } = data(&event) else { panic!("no data") };
     assert_eq!((error.as_str(), deleted.app_id.as_str(), &event.object_id), ("", &*app.id, &app.id));
     assert_eq!(deleted.deleted_routes.expect("routes").len(), 4);
-    // Routers hear of each.
-    assert_eq!(cluster.told("route_deletion").await.len(), 4);
+    // Routers get an event for each route.
+    assert_eq!(cluster.events("route_deletion").await.len(), 4);
     assert!(cluster.get::<Vec<Route>>("/routes").await.is_empty());
     let releases: Vec<_> = deleted.deleted_releases.expect("releases").into_iter().map(|release| release.id).collect();
     assert_eq!(releases, [slug.id, release.id]);
@@ -66,35 +66,35 @@ async fn an_app_goes_with_all_that_it_has_and_its_name_is_free() {
     for file in of_app.iter().map(String::as_str).chain(["/slug.json"]) {
         assert!(files.iter().any(|deleted| deleted == file), "{file} is not deleted: {files:?}");
     }
-    until("its jobs are down", async || (scheduler.count("down") == 2).then_some(())).await;
+    wait_until("its jobs are down", async || (scheduler.count("down") == 2).then_some(())).await;
     let again: App = cluster.send(Method::POST, "/apps", &json!({ "name": "app" })).await;
     assert_ne!(again.id, app.id);
-    until("the queue is empty", async || cluster.queue().await.is_empty().then_some(())).await;
+    wait_until("the queue is empty", async || cluster.queue().await.is_empty().then_some(())).await;
 }
 
 #[tokio::test]
-async fn a_blob_store_that_is_away_for_a_moment_fails_no_deletion() {
+async fn a_short_blob_store_outage_fails_no_deletion() {
     let mut cluster = Cluster::start().await;
     let address = format!("127.0.0.1:{}", flynn_test_support::port::reserve());
     cluster.files = format!("http://{address}");
     let _worker = cluster.worker().await;
     cluster.app("app", "one-by-one").await;
     cluster.http.send(Method::DELETE, "/apps/app").await.expect("ordered");
-    // It is away for a second, as after a power cut, in which nothing is told.
-    let told = until("something is told", async || cluster.told("app_deletion").await.pop());
-    assert!(tokio::time::timeout(Duration::from_secs(1), told).await.is_err());
-    let _files = keep_files(&address, Arc::clone(&cluster.deleted)).await;
-    let event = until("the app is gone", async || cluster.told("app_deletion").await.pop()).await;
+    // The blob store is down for a second, as after a power cut. No event may appear meanwhile.
+    let first_event = wait_until("an event is written", async || cluster.events("app_deletion").await.pop());
+    assert!(tokio::time::timeout(Duration::from_secs(1), first_event).await.is_err());
+    let _files = start_blobstore(&address, Arc::clone(&cluster.deleted)).await;
+    let event = wait_until("the app is gone", async || cluster.events("app_deletion").await.pop()).await;
     assert_eq!(data::<AppDeletionEvent>(&event).error, "");
 }
 
 #[tokio::test]
-async fn old_releases_go_and_the_files_that_only_they_used() {
+async fn old_releases_are_deleted_with_their_unshared_files() {
     let cluster = Cluster::start().await;
     let _worker = cluster.worker().await;
     let meta = json!({ "name": "app", "meta": { "gc.max_inactive_slug_releases": "3" } });
     let app: App = cluster.send(Method::POST, "/apps", &meta).await;
-    // By a Dockerfile: there is nothing below it.
+    // A Dockerfile build has no stack image.
     let mut releases = vec![cluster.built(&app, &["a"], json!({ "slugrunner.stack": "container" })).await];
     for slug in ["b", "c", "d", "e", "b"] {
         releases.push(cluster.git_release(&app, slug).await);
@@ -103,7 +103,7 @@ async fn old_releases_go_and_the_files_that_only_they_used() {
     let path = format!("/apps/app/formations/{}", releases[5].id);
     let _: serde_json::Value = cluster.send(Method::PUT, &path, &json!({ "processes": { "web": 1 } })).await;
     cluster.http.send(Method::POST, "/apps/app/gc").await.expect("ordered");
-    let event = until("it is collected", async || cluster.told("app_garbage_collection").await.pop()).await;
+    let event = wait_until("it is collected", async || cluster.events("app_garbage_collection").await.pop()).await;
     let AppGarbageCollectionEvent { app_garbage_collection: Some(collected), error } = data(&event) else {
         panic!("no data")
     };
@@ -111,8 +111,8 @@ async fn old_releases_go_and_the_files_that_only_they_used() {
         (error.as_str(), collected.deleted_releases),
         ("", Some(vec![releases[1].id.clone(), releases[0].id.clone()]))
     );
-    let events = until("both are told of", async || {
-        let events = cluster.told("release_deletion").await;
+    let events = wait_until("both are reported", async || {
+        let events = cluster.events("release_deletion").await;
         (events.len() == 2).then_some(events)
     });
     let mut files = Vec::new();

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use flynn_types::controller::{App, DeploymentEvent, DeploymentStatus, Event};
 use serde_json::json;
 
-use crate::cluster::{Cluster, Scheduler, What, data};
+use crate::cluster::{Cluster, Scheduler, StartResult, data};
 
-/// Deploys a second release and gives what the scheduler did.
+/// Deploys a second release and returns the scheduler's reports.
 async fn deployed(strategy: &str, count: i64, settings: serde_json::Value) -> Vec<String> {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
@@ -18,7 +18,7 @@ async fn deployed(strategy: &str, count: i64, settings: serde_json::Value) -> Ve
     scheduler.forget();
     let second = cluster.release(&app, &["printer"]).await;
     let deployment = cluster.deploy(&app, &second).await;
-    let end = cluster.over(&deployment).await;
+    let end = cluster.wait_until_finished(&deployment).await;
     assert_eq!((end.status, end.error.as_str()), (Some(DeploymentStatus::Complete), ""));
     assert_eq!(
         (end.release_id, end.app_id, end.deployment_id),
@@ -28,8 +28,10 @@ async fn deployed(strategy: &str, count: i64, settings: serde_json::Value) -> Ve
     assert_eq!(cluster.counts(&app, &second).await, Some(BTreeMap::from([("printer".to_owned(), count)])));
     assert_eq!(cluster.counts(&app, &first).await, Some(BTreeMap::from([("printer".to_owned(), 0)])));
     let expected = usize::try_from(count).expect("small") * 2;
-    crate::cluster::until("old jobs are down", async || (scheduler.done(&deployment).len() == expected).then_some(()))
-        .await;
+    crate::cluster::wait_until("old jobs are down", async || {
+        (scheduler.done(&deployment).len() == expected).then_some(())
+    })
+    .await;
     scheduler.done(&deployment)
 }
 
@@ -75,11 +77,11 @@ async fn jobs_with_volumes_that_are_no_longer_omni_are_stopped_before_new_ones_s
     cluster.scale(&app, &old, &[("web", 1)]).await;
     scheduler.forget();
     let deployment = cluster.deploy(&app, &release(false).await).await;
-    assert_eq!(cluster.over(&deployment).await.status, Some(DeploymentStatus::Complete));
+    assert_eq!(cluster.wait_until_finished(&deployment).await.status, Some(DeploymentStatus::Complete));
     assert_eq!(scheduler.done(&deployment), ["down old web", "up new web"]);
 }
 
-/// In a restored cluster the app `discoverd` is still there, and nobody writes what its strategy waits for.
+/// A restored cluster still has the app `discoverd`, but nothing writes the metadata that its strategy waits for.
 #[tokio::test]
 async fn discovery_needs_no_jobs_and_other_apps_with_its_strategy_go_one_by_one() {
     assert_eq!(deployed("discoverd-meta", 2, json!({})).await, [UP, DOWN, UP, DOWN]);
@@ -91,37 +93,37 @@ async fn discovery_needs_no_jobs_and_other_apps_with_its_strategy_go_one_by_one(
     let _: App = cluster.send(http::Method::POST, "/apps/discoverd", &json!({ "meta": meta })).await;
     let new = cluster.release(&app, &["app"]).await;
     let deployment = cluster.deploy(&app, &new).await;
-    let end = cluster.over(&deployment).await;
+    let end = cluster.wait_until_finished(&deployment).await;
     assert_eq!((end.status, end.error.as_str()), (Some(DeploymentStatus::Complete), ""));
     let events: Vec<Event> = cluster.get(&format!("/events?object_types=deployment&object_id={}", deployment.id)).await;
-    let told: Vec<_> = events.iter().map(|event| data::<DeploymentEvent>(event).error).collect();
-    assert!(told.iter().any(|text| text.starts_with("discovery is part of flynn-host")), "{told:?}");
-    crate::cluster::until("its jobs are down", async || (scheduler.count("down") == 3).then_some(())).await;
+    let errors: Vec<_> = events.iter().map(|event| data::<DeploymentEvent>(event).error).collect();
+    assert!(errors.iter().any(|text| text.starts_with("discovery is part of flynn-host")), "{errors:?}");
+    crate::cluster::wait_until("its jobs are down", async || (scheduler.count("down") == 3).then_some(())).await;
     assert_eq!(cluster.counts(&app, &new).await, None);
     assert_eq!(cluster.counts(&app, &old).await, Some(BTreeMap::from([("app".to_owned(), 0)])));
     let app: App = cluster.get("/apps/discoverd").await;
     assert_eq!((app.release_id, app.meta.contains_key("flynn-system-critical")), (new.id, false));
 }
 
-/// Deploys a release whose jobs have this fate, and gives the error; nothing is left of it.
-async fn failed(what: What, timeout: i32) -> String {
+/// Deploys a release whose jobs fail to start, checks the rollback and returns the error.
+async fn failed(result: StartResult, timeout: i32) -> String {
     let cluster = Cluster::start().await;
     let first = Arc::new(std::sync::OnceLock::<String>::new());
-    let fate = {
+    let behavior = {
         let first = Arc::clone(&first);
         Arc::new(
             move |release: &str, _: &_| {
-                if first.get_or_init(|| release.to_owned()) == release { What::Up } else { what.clone() }
+                if first.get_or_init(|| release.to_owned()) == release { StartResult::Up } else { result.clone() }
             },
         )
     };
-    let scheduler = Scheduler::with_fate(&cluster, fate);
+    let scheduler = Scheduler::with_behavior(&cluster, behavior);
     let _worker = cluster.worker().await;
     let (app, old) = cluster.running("printer", "one-by-one", &[("printer", 2)]).await;
     let _: App = cluster.send(http::Method::POST, "/apps/printer", &json!({ "deploy_timeout": timeout })).await;
     let bad = cluster.release(&app, &["printer"]).await;
     let deployment = cluster.deploy(&app, &bad).await;
-    let end = cluster.over(&deployment).await;
+    let end = cluster.wait_until_finished(&deployment).await;
     assert_eq!((end.status, &end.release_id), (Some(DeploymentStatus::Failed), &bad.id));
     assert_eq!(cluster.get::<App>("/apps/printer").await.release_id, old.id);
     assert_eq!(cluster.counts(&app, &old).await, Some(BTreeMap::from([("printer".to_owned(), 2)])));
@@ -129,34 +131,34 @@ async fn failed(what: What, timeout: i32) -> String {
     assert!(!scheduler.done(&deployment).iter().any(|done| done == DOWN), "an old job was stopped");
     let again = cluster.deploy(&app, &bad).await;
     assert_eq!(again.status, Some(DeploymentStatus::Pending));
-    cluster.over(&again).await;
+    cluster.wait_until_finished(&again).await;
     end.error
 }
 
 #[tokio::test]
 async fn a_command_that_does_not_exist_is_rolled_back_and_named() {
     let host = r#"exec: "this-is-gonna-fail": executable file not found in $PATH"#;
-    let error = failed(What::Down(Some(host.to_owned())), 120).await;
+    let error = failed(StartResult::Down(Some(host.to_owned())), 120).await;
     assert_eq!(error, format!("printer job failed to start: {host}"));
 }
 
 #[tokio::test]
 async fn jobs_that_do_not_stay_up_are_rolled_back_and_a_new_deployment_can_be_made() {
-    let error = failed(What::Down(None), 120).await;
+    let error = failed(StartResult::Down(None), 120).await;
     let (first, rest) = error.split_once('\n').expect("the reason, and what is known of the job");
     assert_eq!(first, "printer job failed to start: got down job event");
     assert!(rest.starts_with("job host-") && rest.ends_with("exited with status 1"), "{rest}");
 }
 
 #[tokio::test]
-async fn what_the_scheduler_says_of_jobs_that_do_not_come_up_is_why_a_deployment_failed() {
+async fn a_stuck_deployment_fails_with_the_schedulers_reason() {
     let reason = "cannot start a printer job: no host has tag disk=ssd";
-    assert_eq!(failed(What::Stuck(reason.to_owned()), 120).await, reason);
+    assert_eq!(failed(StartResult::Stuck(reason.to_owned()), 120).await, reason);
 }
 
 #[tokio::test]
-async fn what_does_not_come_up_in_time_is_rolled_back_with_what_it_waits_for() {
-    let error = failed(What::Pending("no host has the tag disk=ssd".to_owned()), 5).await;
+async fn a_timeout_rolls_back_and_names_the_pending_jobs() {
+    let error = failed(StartResult::Pending("no host has the tag disk=ssd".to_owned()), 5).await;
     let expected = "timed out waiting for scale to complete (waited 5 seconds)\n\
                     a printer job is pending: no host has the tag disk=ssd";
     assert_eq!(error, expected);

@@ -8,12 +8,12 @@ use http::Method;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::cluster::{Cluster, Scheduler, data, until};
+use crate::cluster::{Cluster, Scheduler, data, wait_until};
 
 const OLD: &str = "old.example";
 const NEW: &str = "new.example";
 
-/// An app of the platform that runs, with these variables.
+/// Creates a running system app with these environment variables.
 async fn system_app(cluster: &Cluster, name: &str, env: &Value) -> App {
     let app = json!({ "name": name, "meta": { "flynn-system-app": "true" } });
     let app: App = cluster.send(Method::POST, "/apps", &app).await;
@@ -45,8 +45,8 @@ async fn events(cluster: &Cluster, id: &str) -> Vec<DomainMigrationEvent> {
     events.iter().map(data).collect()
 }
 
-async fn done(cluster: &Cluster, id: &str) -> DomainMigration {
-    until("the domain is changed", async || {
+async fn wait_until_migrated(cluster: &Cluster, id: &str) -> DomainMigration {
+    wait_until("the domain is changed", async || {
         let last = events(cluster, id).await.pop()?;
         assert_eq!(last.error, "");
         last.domain_migration.filter(|migration| migration.finished_at.is_some())
@@ -54,8 +54,8 @@ async fn done(cluster: &Cluster, id: &str) -> DomainMigration {
     .await
 }
 
-/// The controller of the test keeps its domain: it is asked for the way back as by another one.
-async fn order_back(cluster: &Cluster) -> String {
+/// Enqueues the reverse migration directly, because the test's controller still runs with the old domain.
+async fn enqueue_reverse_migration(cluster: &Cluster) -> String {
     let id = Uuid::new_v4().to_string();
     let insert =
         format!("INSERT INTO domain_migrations (migration_id, old_domain, domain) VALUES ('{id}', '{NEW}', '{OLD}')");
@@ -81,10 +81,10 @@ async fn a_domain_is_changed_there_and_back_although_workers_are_killed() {
     scheduler.hold();
     let order = json!({ "old_domain": OLD, "domain": NEW });
     let ordered: DomainMigration = cluster.send(Method::PUT, "/domain", &order).await;
-    // Killed while the controller's app is deployed, again and again: one release is made of each app.
+    // Kill the worker repeatedly while it deploys the controller. Each app must get only one new release.
     for _ in 0..3 {
         let worker = cluster.worker().await;
-        until("the controller is deployed", async || {
+        wait_until("the controller is deployed", async || {
             let releases: Vec<Release> = cluster.get("/apps/controller/releases").await;
             (releases.len() == 3).then_some(())
         })
@@ -93,16 +93,16 @@ async fn a_domain_is_changed_there_and_back_although_workers_are_killed() {
     }
     scheduler.allow(1000);
     let worker = cluster.worker().await;
-    let migration = done(&cluster, &ordered.id).await;
-    let told = events(&cluster, &ordered.id).await;
-    assert_eq!(told.len(), 2, "the begin and the end");
-    let made = migration.tls_cert.expect("one was made");
+    let migration = wait_until_migrated(&cluster, &ordered.id).await;
+    let recorded = events(&cluster, &ordered.id).await;
+    assert_eq!(recorded.len(), 2, "the begin and the end");
+    let issued = migration.tls_cert.expect("one was made");
     assert_eq!(migration.old_tls_cert.expect("the router's").cert, certificate.cert);
     let controller = env(&cluster, "controller").await;
-    assert_eq!((controller["DEFAULT_ROUTE_DOMAIN"].as_str(), &controller["CA_CERT"]), (NEW, &made.ca_cert));
+    assert_eq!((controller["DEFAULT_ROUTE_DOMAIN"].as_str(), &controller["CA_CERT"]), (NEW, &issued.ca_cert));
     assert_eq!(controller["OTHER"], "kept");
     let router = env(&cluster, "router").await;
-    assert_eq!((&router["TLSCERT"], &router["TLSKEY"]), (&made.cert, &made.key));
+    assert_eq!((&router["TLSCERT"], &router["TLSKEY"]), (&issued.cert, &issued.key));
     for app in ["controller", "router"] {
         assert_eq!(cluster.get::<Vec<Release>>(&format!("/apps/{app}/releases")).await.len(), 3, "{app}");
     }
@@ -110,10 +110,10 @@ async fn a_domain_is_changed_there_and_back_although_workers_are_killed() {
     assert_eq!(domains(&cluster).await, expected.map(str::to_owned).into());
     let routes: Vec<Route> = cluster.get("/routes").await;
     let moved = routes.iter().find(|route| route.domain == "own.new.example").expect("made");
-    assert_eq!(moved.certificate.as_ref().expect("with a certificate").cert.trim(), made.cert.trim());
-    // And back: no route is made that is there.
-    let back = order_back(&cluster).await;
-    done(&cluster, &back).await;
+    assert_eq!(moved.certificate.as_ref().expect("with a certificate").cert.trim(), issued.cert.trim());
+    // Migrating back creates no duplicate routes.
+    let back = enqueue_reverse_migration(&cluster).await;
+    wait_until_migrated(&cluster, &back).await;
     assert_eq!(env(&cluster, "controller").await["DEFAULT_ROUTE_DOMAIN"], OLD);
     assert_eq!(domains(&cluster).await.len(), expected.len());
     let first: Option<bool> = sqlx::query_scalar("SELECT bool_and(finished_at IS NOT NULL) FROM domain_migrations")
@@ -125,7 +125,7 @@ async fn a_domain_is_changed_there_and_back_although_workers_are_killed() {
 }
 
 #[tokio::test]
-async fn a_failure_is_told_and_tried_again_and_what_is_done_is_not_repeated() {
+async fn a_failed_migration_is_reported_and_retried_until_it_finishes() {
     let cluster = Cluster::start_with(|config| config.default_route_domain = OLD.into()).await;
     let _scheduler = Scheduler::start(&cluster);
     let _worker = cluster.worker().await;
@@ -135,16 +135,16 @@ async fn a_failure_is_told_and_tried_again_and_what_is_done_is_not_repeated() {
     cluster.sql(&insert).await;
     let job = format!(r#"INSERT INTO que_jobs (job_class, args) VALUES ('domain_migration', '{{"id":"{id}"}}')"#);
     cluster.sql(&job).await;
-    let error = until("a failure is told", async || events(&cluster, &id).await.pop()).await.error;
+    let error = wait_until("a failure is reported", async || events(&cluster, &id).await.pop()).await.error;
     assert!(error.starts_with("make a certificate for ünï"), "{error}");
     cluster.sql(&format!("UPDATE domain_migrations SET domain = '{NEW}' WHERE migration_id = '{id}'")).await;
-    let finished = until("it is done at a later try", async || {
+    let finished = wait_until("it is done at a later try", async || {
         events(&cluster, &id).await.pop()?.domain_migration.filter(|migration| migration.finished_at.is_some())
     })
     .await;
     assert_eq!(finished.domain, NEW);
-    let told = events(&cluster, &id).await.len();
+    let recorded = events(&cluster, &id).await.len();
     cluster.sql(&job).await;
-    until("the queue is empty", async || cluster.queue().await.is_empty().then_some(())).await;
-    assert_eq!(events(&cluster, &id).await.len(), told);
+    wait_until("the queue is empty", async || cluster.queue().await.is_empty().then_some(())).await;
+    assert_eq!(events(&cluster, &id).await.len(), recorded);
 }

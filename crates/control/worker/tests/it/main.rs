@@ -1,14 +1,14 @@
-//! The worker with a real PostgreSQL, the real controller, and a scheduler that does as it is told.
+//! Tests the worker with a real PostgreSQL, the real controller and a fake scheduler.
 
 #![forbid(unsafe_code)]
 
 mod cancelling;
 mod cluster;
 mod database;
+mod database_hosts;
 mod deletions;
 mod deployments;
 mod domain;
-mod peers;
 mod queue;
 mod resuming;
 mod retention;

@@ -3,10 +3,10 @@
 use flynn_types::controller::{Deployment, DeploymentStatus};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Scheduler, until};
+use crate::cluster::{Cluster, Scheduler, wait_until};
 
 #[tokio::test]
-async fn poisoned_rows_are_tried_later_and_keep_nobody_waiting() {
+async fn poisoned_rows_are_retried_later_and_block_no_other_job() {
     let cluster = Cluster::start().await;
     let _scheduler = Scheduler::start(&cluster);
     let (app, _) = cluster.running("app", "one-by-one", &[("web", 1)]).await;
@@ -19,15 +19,15 @@ async fn poisoned_rows_are_tried_later_and_keep_nobody_waiting() {
     cluster.sql(poison).await;
     let deployment = cluster.deploy(&app, &release).await;
     let worker = cluster.worker().await;
-    assert_eq!(cluster.over(&deployment).await.status, Some(DeploymentStatus::Complete));
-    until("all were tried", async || {
+    assert_eq!(cluster.wait_until_finished(&deployment).await.status, Some(DeploymentStatus::Complete));
+    wait_until("all were tried", async || {
         let queue = cluster.queue().await;
         queue.iter().all(|(_, errors, err)| *errors > 0 && err.is_some()).then_some(())
     })
     .await;
-    let known = cluster.queue().await;
-    assert_eq!(known[0].2.as_deref(), Some(r#"unknown job type: "nothing known""#));
-    // What failed too often is tried no more, and says so.
+    let rows = cluster.queue().await;
+    assert_eq!(rows[0].2.as_deref(), Some(r#"unknown job type: "nothing known""#));
+    // Jobs that failed too often are abandoned, and the status reports them.
     let given_up = sqlx::query_as::<_, (String, i64)>(
         "SELECT job_class, count(*) FROM que_jobs WHERE queue = 'failed' GROUP BY 1",
     );
@@ -49,26 +49,26 @@ async fn poisoned_rows_are_tried_later_and_keep_nobody_waiting() {
 }
 
 #[tokio::test]
-async fn what_is_over_is_not_run_again_and_what_is_unknown_is_nothing_to_do() {
+async fn finished_and_unknown_deployments_are_skipped() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let (app, _) = cluster.running("app", "one-by-one", &[("web", 1)]).await;
     let release = cluster.release(&app, &["web"]).await;
     let _worker = cluster.worker().await;
     let deployment = cluster.deploy(&app, &release).await;
-    cluster.over(&deployment).await;
+    cluster.wait_until_finished(&deployment).await;
     let done = scheduler.done(&deployment);
     for id in [deployment.id.as_str(), "00000000-0000-4000-8000-000000000000"] {
         let again = format!(r#"INSERT INTO que_jobs (job_class, args) VALUES ('deployment', '{{"ID":"{id}"}}')"#);
         cluster.sql(&again).await;
     }
-    until("the queue is empty of deployments", async || {
+    wait_until("the queue is empty of deployments", async || {
         let queue = cluster.queue().await;
         queue.iter().all(|(class, ..)| class != "deployment").then_some(())
     })
     .await;
     assert_eq!(scheduler.done(&deployment), done);
-    cluster.over(&deployment).await; // there is one end
+    cluster.wait_until_finished(&deployment).await; // there is one end
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn two_workers_run_each_deployment_once() {
         deployments.push(cluster.deploy(&app, &release).await);
     }
     for deployment in deployments {
-        assert_eq!(cluster.over(&deployment).await.status, Some(DeploymentStatus::Complete));
+        assert_eq!(cluster.wait_until_finished(&deployment).await.status, Some(DeploymentStatus::Complete));
         assert_eq!(cluster.requests(&deployment).await, ["new web=1", "old web=1", "new web=2", "old web=0"]);
         let done = scheduler.done(&deployment); // first, what ran before
         assert_eq!(done[2..], ["up new web", "down old web", "up new web", "down old web"]);

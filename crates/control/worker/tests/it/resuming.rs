@@ -1,8 +1,8 @@
-//! Deployments that go on although workers, connections or the database's server do not.
+//! Deployments resume after the loss of workers or database connections.
 
 use flynn_types::controller::{App, Deployment, DeploymentStatus, Release};
 
-use crate::cluster::{Cluster, Scheduler, until};
+use crate::cluster::{Cluster, Scheduler, wait_until};
 
 const STEPS: [&str; 4] = ["new web=1", "old web=1", "new web=2", "old web=0"];
 
@@ -16,12 +16,14 @@ async fn held(cluster: &Cluster, scheduler: &Scheduler) -> (App, Release, Deploy
 }
 
 async fn steps(cluster: &Cluster, deployment: &Deployment, number: usize) {
-    until("the next step is asked for", async || (cluster.requests(deployment).await.len() >= number).then_some(()))
-        .await;
+    wait_until("the next step is asked for", async || {
+        (cluster.requests(deployment).await.len() >= number).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
-async fn a_worker_that_is_told_to_end_leaves_its_deployment_to_the_next() {
+async fn a_worker_that_shuts_down_leaves_its_deployment_to_the_next() {
     let cluster = Cluster::start().await;
     let scheduler = Scheduler::start(&cluster);
     let (_, _, deployment) = held(&cluster, &scheduler).await;
@@ -33,7 +35,7 @@ async fn a_worker_that_is_told_to_end_leaves_its_deployment_to_the_next() {
         scheduler.allow(2); // a request, and its end
     }
     let _worker = cluster.worker().await;
-    assert_eq!(cluster.over(&deployment).await.status, Some(DeploymentStatus::Complete));
+    assert_eq!(cluster.wait_until_finished(&deployment).await.status, Some(DeploymentStatus::Complete));
     assert_eq!(cluster.requests(&deployment).await, STEPS);
 }
 
@@ -49,7 +51,7 @@ async fn a_worker_that_is_killed_at_any_step_costs_no_step_and_repeats_none() {
         scheduler.allow(2);
     }
     let _worker = cluster.worker().await;
-    assert_eq!(cluster.over(&deployment).await.status, Some(DeploymentStatus::Complete));
+    assert_eq!(cluster.wait_until_finished(&deployment).await.status, Some(DeploymentStatus::Complete));
     assert_eq!(cluster.requests(&deployment).await, STEPS);
 }
 
@@ -62,10 +64,10 @@ async fn connections_that_are_cut_at_every_step_cost_no_step_and_repeat_none() {
     for number in 1..=STEPS.len() {
         steps(&cluster, &deployment, number).await;
         cluster.database.cut_connections().await;
-        scheduler.allow(5); // the stream, which begins anew twice, repeats the last formation
+        scheduler.allow(5); // the stream, which reconnects twice, repeats the last formation
         cluster.database.cut_connections().await;
     }
-    scheduler.allow(100); // the controller's stream began anew
-    assert_eq!(cluster.over(&deployment).await.status, Some(DeploymentStatus::Complete));
+    scheduler.allow(100); // the controller's stream reconnected
+    assert_eq!(cluster.wait_until_finished(&deployment).await.status, Some(DeploymentStatus::Complete));
     assert_eq!(cluster.requests(&deployment).await, STEPS);
 }

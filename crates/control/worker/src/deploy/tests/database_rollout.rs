@@ -3,15 +3,15 @@
 use flynn_types::sirenia::Role;
 
 use super::*;
-use crate::deploy::next::{Formation, ObservedState};
-use crate::deploy::peers::{Data, Database, Peer, Peers};
-use crate::deploy::step::{Awaited, Down, Effect, Event, Outcome, State, begin, step};
+use crate::deploy::database_rollout_planner::{Database, Peer, Peers, Replication};
+use crate::deploy::rollout_planner::{Formation, ObservedState};
+use crate::deploy::state_machine::{Awaited, DownJob, Effect, Event, Outcome, State, start, step};
 
 const HISTORIES: u64 = 3000;
-/// Longest that nobody may be able to write, in moments of the simulation.
-const OUTAGE: usize = 12;
-/// Of so many moments, a peer that comes back has everything after one.
-const CATCHING_UP: u64 = 15;
+/// The longest allowed write outage, in ticks.
+const MAX_OUTAGE_TICKS: usize = 12;
+/// A restarted peer catches up with a chance of one in this number per tick.
+const CATCH_UP_ODDS: u64 = 15;
 const KIND: &str = "postgres";
 
 /// A peer: its volume, and the job that has it.
@@ -20,14 +20,14 @@ struct Volume {
     job: Option<Job>,
     /// How many commits it has.
     log: u64,
-    /// Has had everything since it got its place.
+    /// It has caught up since it got its role.
     synced: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Job {
     release: Release,
-    /// When it was made: the scheduler stops the newest first.
+    /// The creation order. The scheduler stops the newest job first.
     number: u64,
     registered: bool,
 }
@@ -43,13 +43,13 @@ struct World {
     deposed: Vec<usize>,
     acknowledged: u64,
     /// The controller's own database is the one that is deployed.
-    own: bool,
+    is_controller_database: bool,
     new_jobs_crash: bool,
-    /// The scheduler may not have heard yet who has left.
-    deaf: bool,
-    /// Peers say that they have everything as soon as they are there.
-    boasting: bool,
-    tried: bool,
+    /// The scheduler may not know yet which peer has left.
+    stale_scheduler: bool,
+    /// Peers claim to have caught up as soon as they register.
+    false_catch_up: bool,
+    preflight_passed: bool,
     app_is_new: bool,
     cancelled: bool,
     failure: Option<String>,
@@ -57,11 +57,11 @@ struct World {
     numbers: u64,
     /// Releases of primary, sync and asyncs, each time they changed: `O,O,[O]`.
     states: Vec<String>,
-    /// What ran at most.
+    /// In ticks.
     longest_outage: usize,
 }
 
-fn place(release: Release) -> usize {
+fn index(release: Release) -> usize {
     usize::from(release == Release::New)
 }
 
@@ -90,8 +90,8 @@ impl World {
         synced(self.primary) && (self.volumes.len() == 1 || self.sync.is_some_and(synced))
     }
 
-    /// What the peers do in a moment, as `flynn_sirenia` decides it.
-    fn moment(&mut self, dice: &mut Dice) {
+    /// Advances the peers by one tick, following the rules of `flynn_sirenia`.
+    fn tick(&mut self, rng: &mut Rng) {
         let present: Vec<bool> = (0..self.volumes.len()).map(|volume| self.present(volume)).collect();
         let first = self.asyncs.iter().position(|volume| present[*volume]);
         if !present[self.primary] {
@@ -107,7 +107,7 @@ impl World {
             {
                 self.sync = Some(self.asyncs.remove(first));
             }
-            // Who was deposed comes back as an async, with a copy of what the others have.
+            // A deposed peer rejoins as an async and copies the data again.
             for volume in self.deposed.extract_if(.., |volume| present[*volume]) {
                 (self.volumes[volume].log, self.volumes[volume].synced) = (0, false);
             }
@@ -122,7 +122,7 @@ impl World {
                 (0..present.len()).filter(|volume| present[*volume] && !listed(self, *volume)).collect();
             self.asyncs.extend(others);
         }
-        self.replicate(dice);
+        self.replicate(rng);
         let letter = |volume: usize| {
             self.volumes[volume].job.map_or('-', |job| if job.release == Release::Old { 'O' } else { 'N' })
         };
@@ -134,14 +134,14 @@ impl World {
         }
     }
 
-    fn replicate(&mut self, dice: &mut Dice) {
+    fn replicate(&mut self, rng: &mut Rng) {
         if self.present(self.primary) {
             let log = self.volumes[self.primary].log;
             assert!(log >= self.acknowledged, "the primary has what was acknowledged");
             self.volumes[self.primary].synced = true;
             let chain: Vec<_> = self.sync.iter().chain(&self.asyncs).copied().collect();
             for volume in chain {
-                if self.present(volume) && (self.volumes[volume].synced || dice.one_in(CATCHING_UP)) {
+                if self.present(volume) && (self.volumes[volume].synced || rng.one_in(CATCH_UP_ODDS)) {
                     (self.volumes[volume].log, self.volumes[volume].synced) = (log, true);
                 }
             }
@@ -154,24 +154,23 @@ impl World {
         }
     }
 
-    /// What the scheduler does about the formations: first what is too much, then what is missing, on volumes that are
-    /// free.
-    fn schedule(&mut self, dice: &mut Dice) {
+    /// Acts as the scheduler: stops surplus jobs, then starts missing ones on free volumes.
+    fn schedule(&mut self, rng: &mut Rng) {
         for release in [Release::Old, Release::New] {
-            let wanted = usize::try_from(self.counts[place(release)].count(KIND)).unwrap();
-            while self.jobs(release).len() > wanted {
-                let deaf = self.deaf && dice.one_in(3);
+            let desired = usize::try_from(self.counts[index(release)].count(KIND)).unwrap();
+            while self.jobs(release).len() > desired {
+                let stale_scheduler = self.stale_scheduler && rng.one_in(3);
                 let missed = |volume: &usize| {
                     let job = self.volumes[*volume].job.expect("it has one");
-                    (job.registered && !deaf, std::cmp::Reverse(job.number))
+                    (job.registered && !stale_scheduler, std::cmp::Reverse(job.number))
                 };
                 let stopped = self.jobs(release).into_iter().min_by_key(missed).expect("there are too many");
                 self.volumes[stopped] = Volume { job: None, synced: false, ..self.volumes[stopped] };
             }
         }
         for release in [Release::Old, Release::New] {
-            let wanted = usize::try_from(self.counts[place(release)].count(KIND)).unwrap();
-            while self.jobs(release).len() < wanted {
+            let desired = usize::try_from(self.counts[index(release)].count(KIND)).unwrap();
+            while self.jobs(release).len() < desired {
                 let Some(free) = self.volumes.iter_mut().find(|volume| volume.job.is_none()) else {
                     assert_eq!(self.volumes.len(), 1, "a peer would begin with an empty volume");
                     return; // it waits for the volume
@@ -183,9 +182,9 @@ impl World {
         }
         for release in [Release::Old, Release::New] {
             let crashes = self.new_jobs_crash && release == Release::New && !self.jobs(release).is_empty();
-            let wanted = usize::try_from(self.counts[place(release)].count(KIND)).unwrap();
-            if self.jobs(release).len() == wanted && !crashes {
-                self.counts[place(release)].pending = None;
+            let desired = usize::try_from(self.counts[index(release)].count(KIND)).unwrap();
+            if self.jobs(release).len() == desired && !crashes {
+                self.counts[index(release)].pending = None;
             }
         }
     }
@@ -195,7 +194,7 @@ impl World {
         (0..self.volumes.len()).filter(of).collect()
     }
 
-    fn look(&self) -> ObservedState {
+    fn observe(&self) -> ObservedState {
         let listed = |volume: usize| match volume {
             _ if self.deposed.contains(&volume) => Role::Deposed,
             _ if self.primary == volume => Role::Primary,
@@ -209,8 +208,8 @@ impl World {
         let peer = |volume: usize| {
             let release = self.volumes[volume].job.map(|job| job.release);
             let complete =
-                if volume == self.primary { self.writes() } else { self.volumes[volume].synced } || self.boasting;
-            let data = if complete { Data::Complete } else { Data::Behind };
+                if volume == self.primary { self.writes() } else { self.volumes[volume].synced } || self.false_catch_up;
+            let data = if complete { Replication::Complete } else { Replication::Behind };
             Peer { addr: volume.to_string(), release, role: listed(volume), data }
         };
         let list = order.chain(others).filter(|volume| self.present(*volume)).map(peer).collect();
@@ -220,29 +219,29 @@ impl World {
             switched: self.app_is_new,
             cancelled: self.cancelled,
             peers: Peers { list, frozen: None, has_state: true },
-            tried: self.tried,
+            preflight_passed: self.preflight_passed,
         }
     }
 
-    /// The controller answers only while its database takes writes. It does again without anybody's help.
-    fn until_answered(&mut self, dice: &mut Dice) {
-        let mut moments = 0;
-        while self.own && !self.writes() {
-            self.schedule(dice);
-            self.moment(dice);
-            moments += 1;
-            assert!(moments < 500, "the controller's database does not come back: {self:?}");
+    /// The controller responds only while its database accepts writes. The database must recover without the worker.
+    fn wait_for_controller(&mut self, rng: &mut Rng) {
+        let mut ticks = 0;
+        while self.is_controller_database && !self.writes() {
+            self.schedule(rng);
+            self.tick(rng);
+            ticks += 1;
+            assert!(ticks < 500, "the controller's database does not come back: {self:?}");
         }
-        self.longest_outage = self.longest_outage.max(moments);
+        self.longest_outage = self.longest_outage.max(ticks);
     }
 
-    fn perform(&mut self, effect: &Effect, dice: &mut Dice) -> Event {
-        self.until_answered(dice);
+    fn perform(&mut self, effect: &Effect, rng: &mut Rng) -> Event {
+        self.wait_for_controller(rng);
         match effect {
-            Effect::Look => Event::Seen(self.look()),
+            Effect::Observe => Event::Observed(self.observe()),
             Effect::Scale(change) => {
                 self.numbers += 1;
-                let formation = &mut self.counts[place(change.release)];
+                let formation = &mut self.counts[index(change.release)];
                 formation.exists = true;
                 formation.counts.extend(change.counts.clone());
                 formation.pending = Some(self.numbers.to_string());
@@ -253,23 +252,25 @@ impl World {
                 if let Some(job) = &mut self.volumes[volume].job {
                     job.registered = false;
                 }
-                self.check_that_others_go_on(dice.0);
-                Event::Told
+                self.check_writes_resume(rng.0);
+                Event::PeerActionDone
             }
-            Effect::Try => {
+            Effect::Preflight => {
                 assert_eq!((self.jobs(Release::Old).len(), self.jobs(Release::New).len()), (1, 0));
                 if self.new_jobs_crash {
                     return Event::Refused("it does not start".into());
                 }
-                self.tried = true;
-                Event::Told
+                self.preflight_passed = true;
+                Event::PeerActionDone
             }
             Effect::Switch => {
                 self.app_is_new = true;
                 Event::Switched
             }
-            Effect::Save { reason, .. } => Event::Saved(self.failure.get_or_insert_with(|| reason.clone()).clone()),
-            Effect::Remove => {
+            Effect::SaveFailure { reason, .. } => {
+                Event::FailureSaved(self.failure.get_or_insert_with(|| reason.clone()).clone())
+            }
+            Effect::RemoveFormation => {
                 assert_eq!(self.counts[1].count(KIND), 0, "peers that run are not removed");
                 self.counts[1] = Formation::default();
                 Event::Removed
@@ -281,25 +282,26 @@ impl World {
         }
     }
 
-    /// After somebody has left, writes go on soon, although nobody does anything.
-    fn check_that_others_go_on(&self, seed: u64) {
-        let (mut alone, mut dice) = (self.clone(), Dice(seed));
-        for _ in 0..OUTAGE {
-            alone.moment(&mut dice);
+    /// Checks that writes resume soon after a peer has left, without help from the worker or the scheduler.
+    fn check_writes_resume(&self, seed: u64) {
+        let mut alone = self.clone();
+        let mut rng = Rng(seed);
+        for _ in 0..MAX_OUTAGE_TICKS {
+            alone.tick(&mut rng);
         }
-        assert!(alone.writes(), "nobody can write without the one that left: {self:?}");
+        assert!(alone.writes(), "writes fail without the peer that left: {self:?}");
     }
 }
 
 #[derive(Clone, Copy, Default)]
-struct Weather {
+struct Faults {
     /// The worker is killed once in this many events.
-    worker_ends: Option<u64>,
+    worker_killed: Option<u64>,
     cancelled: Option<u64>,
     new_jobs_crash: bool,
-    deaf: bool,
-    boasting: bool,
-    others: bool,
+    stale_scheduler: bool,
+    false_catch_up: bool,
+    is_app_database: bool,
 }
 
 fn database(peers: usize) -> Plan {
@@ -307,77 +309,78 @@ fn database(peers: usize) -> Plan {
     Plan { database, ..plan(ONE_BY_ONE, &[(KIND, i64::try_from(peers).unwrap())]) }
 }
 
-fn run(peers: usize, weather: Weather, dice: &mut Dice) -> World {
+fn run(peers: usize, faults: Faults, rng: &mut Rng) -> World {
     let plan = database(peers);
     let mut world = World::new(peers);
-    (world.own, world.new_jobs_crash, world.deaf) = (!weather.others, weather.new_jobs_crash, weather.deaf);
-    world.boasting = weather.boasting;
-    let chance = |dice: &mut Dice, sides: Option<u64>| sides.is_some_and(|sides| dice.one_in(sides));
-    let (mut state, mut effect) = begin(&plan, None);
-    let mut looks = 0;
+    (world.is_controller_database, world.new_jobs_crash, world.stale_scheduler) =
+        (!faults.is_app_database, faults.new_jobs_crash, faults.stale_scheduler);
+    world.false_catch_up = faults.false_catch_up;
+    let chance = |rng: &mut Rng, bound: Option<u64>| bound.is_some_and(|bound| rng.one_in(bound));
+    let (mut state, mut effect) = start(&plan, None);
+    let mut polls = 0;
     for _ in 0..20_000 {
-        if chance(dice, weather.cancelled) {
+        if chance(rng, faults.cancelled) {
             world.cancelled = true;
         }
-        if dice.one_in(2) {
-            world.schedule(dice);
+        if rng.one_in(2) {
+            world.schedule(rng);
         }
-        world.moment(dice);
-        if chance(dice, weather.worker_ends) {
-            if let Some(effect) = effect.take().filter(|_| dice.one_in(2)) {
-                world.perform(&effect, dice);
+        world.tick(rng);
+        if chance(rng, faults.worker_killed) {
+            if let Some(effect) = effect.take().filter(|_| rng.one_in(2)) {
+                world.perform(&effect, rng);
             }
             if world.over.is_some() {
                 return world;
             }
-            world.until_answered(dice);
-            world.tried = false;
-            (state, effect) = begin(&plan, world.failure.clone());
+            world.wait_for_controller(rng);
+            world.preflight_passed = false;
+            (state, effect) = start(&plan, world.failure.clone());
             continue;
         }
         let event = match (effect.take(), state.awaited()) {
             (Some(effect), _) => {
-                looks = 0;
-                world.perform(&effect, dice)
+                polls = 0;
+                world.perform(&effect, rng)
             }
-            (None, Some((Awaited::Peers, _))) if looks > 300 => Event::TimedOut(180),
+            (None, Some((Awaited::Peers, _))) if polls > 300 => Event::TimedOut(180),
             (None, Some((Awaited::Peers, _))) => {
-                looks += 1;
-                world.perform(&Effect::Look, dice)
+                polls += 1;
+                world.perform(&Effect::Observe, rng)
             }
             (None, Some((Awaited::Request(request), _))) => {
-                world.schedule(dice);
+                world.schedule(rng);
                 let pending = world.counts.iter().any(|formation| formation.pending.as_deref() == Some(request));
-                let down = Down {
+                let down = DownJob {
                     release: Release::New,
                     kind: KIND.into(),
-                    job: String::new(),
+                    job: None,
                     error: None,
                     exit_status: None,
                     restarts: 5,
                 };
                 match pending {
-                    true if weather.new_jobs_crash => Event::Down(down),
+                    true if faults.new_jobs_crash => Event::Down(down),
                     true => continue,
-                    false => Event::Ended { request: request.to_owned(), fulfilled: true },
+                    false => Event::ScaleFinished { request: request.to_owned(), fulfilled: true },
                 }
             }
-            (None, None) => panic!("it waits for nobody: {state:?}"),
+            (None, None) => panic!("the state has no effect and waits for nothing: {state:?}"),
         };
         (state, effect) = step(&plan, state, event);
-        if state == State::Over {
+        if state == State::Finished {
             return world;
         }
     }
     panic!("no end: {state:?} {world:?}");
 }
 
-fn histories(weather: Weather, check: impl Fn(usize, &World)) {
+fn histories(faults: Faults, check: impl Fn(usize, &World)) {
     for seed in 0..HISTORIES {
         let failed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let mut dice = Dice(seed);
-            let peers = [1, 3, 4, 5][usize::try_from(dice.below(4)).unwrap()];
-            check(peers, &run(peers, weather, &mut dice));
+            let mut rng = Rng(seed);
+            let peers = [1, 3, 4, 5][usize::try_from(rng.below(4)).unwrap()];
+            check(peers, &run(peers, faults, &mut rng));
         }));
         assert!(failed.is_ok(), "the history of seed {seed} went wrong");
     }
@@ -389,7 +392,7 @@ fn complete(peers: usize, world: &World) {
     assert_eq!((world.jobs(Release::New).len(), world.volumes.len()), (peers, peers));
 }
 
-fn back(peers: usize, world: &World) {
+fn rolled_back(peers: usize, world: &World) {
     let Some(Outcome::Failed(reason)) = &world.over else { panic!("{world:?}") };
     assert!(!reason.contains('\n'), "it came back whole: {reason}");
     assert!(!world.app_is_new && world.counts[1] == Formation::default());
@@ -398,12 +401,12 @@ fn back(peers: usize, world: &World) {
 
 /// States may be skipped, and asyncs be fewer for a while, but the order stays.
 #[test]
-fn peers_are_replaced_in_the_order_of_the_specification() {
+fn asyncs_are_replaced_first_and_the_primary_last() {
     let three = ["O,O,[O]", "O,O,[N]", "O,N,[N]", "N,N,[N]"];
     let five = ["O,O,[O O O]", "O,O,[O O N]", "O,O,[O N N]", "O,O,[N N N]", "O,N,[N N N]", "N,N,[N N N]"];
     for seed in 0..100 {
         for (peers, expected) in [(3, &three[..]), (5, &five[..])] {
-            let world = run(peers, Weather::default(), &mut Dice(seed));
+            let world = run(peers, Faults::default(), &mut Rng(seed));
             complete(peers, &world);
             let whole = expected[0].len();
             let states: Vec<_> =
@@ -415,70 +418,83 @@ fn peers_are_replaced_in_the_order_of_the_specification() {
 
 #[test]
 fn no_commit_is_lost_and_no_outage_is_long_whenever_the_worker_is_killed() {
-    for weather in [Weather::default(), Weather { worker_ends: Some(4), ..Weather::default() }] {
-        histories(weather, |peers, world| {
+    for faults in [Faults::default(), Faults { worker_killed: Some(4), ..Faults::default() }] {
+        histories(faults, |peers, world| {
             complete(peers, world);
-            assert!(world.longest_outage <= OUTAGE, "{} moments", world.longest_outage);
+            assert!(world.longest_outage <= MAX_OUTAGE_TICKS, "{} moments", world.longest_outage);
         });
     }
 }
 
-/// The rule that nobody leaves before all others have everything is what keeps outages short.
+/// Outages are short only because no peer leaves until all others have caught up.
 #[test]
 fn the_simulation_notices_peers_that_leave_too_early() {
-    let weather = Weather { boasting: true, ..Weather::default() };
-    let fails = |seed| std::panic::catch_unwind(|| run(3, weather, &mut Dice(seed))).is_err();
+    let faults = Faults { false_catch_up: true, ..Faults::default() };
+    let fails = |seed| std::panic::catch_unwind(|| run(3, faults, &mut Rng(seed))).is_err();
     assert!((0..100).any(fails));
 }
 
 #[test]
 fn a_scheduler_that_stops_the_wrong_peer_loses_nothing() {
-    histories(Weather { deaf: true, worker_ends: Some(10), ..Weather::default() }, complete);
+    histories(Faults { stale_scheduler: true, worker_killed: Some(10), ..Faults::default() }, complete);
 }
 
 #[test]
 fn a_release_that_does_not_come_up_goes_and_the_old_one_has_its_volume_back() {
-    let weather = Weather { new_jobs_crash: true, others: true, ..Weather::default() };
-    for weather in [weather, Weather { worker_ends: Some(30), ..weather }] {
-        histories(weather, back);
+    let faults = Faults { new_jobs_crash: true, is_app_database: true, ..Faults::default() };
+    for faults in [faults, Faults { worker_killed: Some(30), ..faults }] {
+        histories(faults, rolled_back);
     }
 }
 
 #[test]
 fn a_cancelled_deployment_of_a_database_ends_complete_or_as_it_began() {
     histories(
-        Weather { cancelled: Some(15), worker_ends: Some(15), ..Weather::default() },
+        Faults { cancelled: Some(15), worker_killed: Some(15), ..Faults::default() },
         |peers, world| match &world.over {
             Some(Outcome::Complete) => complete(peers, world),
-            _ => back(peers, world),
+            _ => rolled_back(peers, world),
         },
     );
 }
 
-/// What is told of a cluster that nobody may touch.
 #[test]
-fn a_cluster_that_is_not_well_is_left_alone_and_named() {
+fn an_unhealthy_cluster_is_reported_and_not_changed() {
     let plan = database(3);
     let world = World::new(3);
     let why = |change: &dyn Fn(&mut ObservedState)| {
-        let mut seen = world.look();
-        change(&mut seen);
-        let (state, effect) = step(&plan, State::Looking, Event::Seen(seen));
+        let mut observed = world.observe();
+        change(&mut observed);
+        let (state, effect) = step(&plan, State::Observing, Event::Observed(observed));
         assert_eq!(effect, None, "{state:?}");
         match step(&plan, state, Event::TimedOut(180)) {
-            (State::Saving, Some(Effect::Save { reason, .. })) => reason,
+            (State::SavingFailure, Some(Effect::SaveFailure { reason, .. })) => reason,
             other => panic!("{other:?}"),
         }
     };
     let unhealthy = |why: &str| format!("sirenia cluster in unhealthy state ({why})");
-    assert_eq!(why(&|seen| seen.peers = Peers::default()), "missing sirenia cluster state");
-    assert_eq!(why(&|seen| seen.peers.list[2].role = Role::Unassigned), unhealthy("has no asyncs"));
-    assert_eq!(why(&|seen| seen.peers.frozen = Some("by me".into())), unhealthy("is frozen: by me"));
-    assert_eq!(why(&|seen| seen.peers.list[0].data = Data::Behind), unhealthy("primary 0 takes no writes"));
-    assert_eq!(why(&|seen| seen.peers.list[1].data = Data::Behind), unhealthy("sync 1 has not everything"));
-    assert_eq!(why(&|seen| seen.peers.list[2].data = Data::Copying), unhealthy("async 2 has not everything"));
-    let stranger = why(&|seen| {
-        seen.peers.list.push(Peer { addr: "9".into(), release: None, role: Role::Async, data: Data::Complete });
+    assert_eq!(why(&|observed| observed.peers = Peers::default()), "missing sirenia cluster state");
+    assert_eq!(why(&|observed| observed.peers.list[2].role = Role::Unassigned), unhealthy("has no asyncs"));
+    assert_eq!(why(&|observed| observed.peers.frozen = Some("by me".into())), unhealthy("is frozen: by me"));
+    assert_eq!(
+        why(&|observed| observed.peers.list[0].data = Replication::Behind),
+        unhealthy("primary 0 takes no writes")
+    );
+    assert_eq!(
+        why(&|observed| observed.peers.list[1].data = Replication::Behind),
+        unhealthy("sync 1 has not caught up")
+    );
+    assert_eq!(
+        why(&|observed| observed.peers.list[2].data = Replication::Copying),
+        unhealthy("async 2 has not caught up")
+    );
+    let stranger = why(&|observed| {
+        observed.peers.list.push(Peer {
+            addr: "9".into(),
+            release: None,
+            role: Role::Async,
+            data: Replication::Complete,
+        });
     });
     assert_eq!(stranger, "sirenia cluster in unexpected state: 9 is of another release");
 }

@@ -1,10 +1,10 @@
 //! Tests of the decisions, without a database or a clock.
 
-mod peers;
+mod database_rollout;
 mod simulation;
 mod table;
 
-use super::next::{Plan, Release, Rollout};
+use super::rollout_planner::{Plan, Release, Rollout};
 use flynn_types::controller::Processes;
 
 pub(super) const ONE_BY_ONE: Rollout = batches(1);
@@ -26,7 +26,7 @@ pub(super) fn plan(rollout: Rollout, running: &[(&str, i64)]) -> Plan {
         rollout,
         database: None,
         rolling: Default::default(),
-        returns: false,
+        is_rollback: false,
         counts,
         types,
         tags: Default::default(),
@@ -35,17 +35,17 @@ pub(super) fn plan(rollout: Rollout, running: &[(&str, i64)]) -> Plan {
 }
 
 /// A small generator (splitmix64), so that a seed means the same everywhere.
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Dice {
-    pub(super) fn below(&mut self, sides: u64) -> u64 {
+impl Rng {
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % sides
+        (mixed ^ (mixed >> 31)) % bound
     }
 
-    pub(super) fn one_in(&mut self, sides: u64) -> bool {
-        self.below(sides) == 0
+    pub(super) fn one_in(&mut self, bound: u64) -> bool {
+        self.below(bound) == 0
     }
 }

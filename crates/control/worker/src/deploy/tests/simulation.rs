@@ -1,15 +1,14 @@
-//! Deployments in a world that goes wrong at random: jobs crash, workers end in the middle, answers get lost. The seed of a
-//! failure is in its message.
+//! Deployments with random faults: jobs crash, workers are killed, responses get lost. A failure prints its seed.
 
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::deploy::next::{Change, Formation, ObservedState};
-use crate::deploy::step::{Awaited, Effect, Event, Outcome, State, begin, step};
+use crate::deploy::rollout_planner::{Change, Formation, ObservedState};
+use crate::deploy::state_machine::{Awaited, Effect, Event, Outcome, State, start, step};
 
 const HISTORIES: u64 = 3000;
 
-/// What the controller and the scheduler know.
+/// The state of the controller and the scheduler.
 #[derive(Default)]
 struct World {
     old: Formation,
@@ -19,7 +18,7 @@ struct World {
     over: Option<Outcome>,
     requests: u64,
     cancelled: bool,
-    /// Changes of formations, in order, without those of the way back.
+    /// The formation changes in order, excluding those of a rollback.
     steps: Vec<(Release, Processes)>,
 }
 
@@ -47,7 +46,7 @@ impl World {
 
     fn perform(&mut self, effect: &Effect) -> Event {
         match effect {
-            Effect::Look => Event::Seen(ObservedState {
+            Effect::Observe => Event::Observed(ObservedState {
                 old: self.old.clone(),
                 new: self.new.clone(),
                 switched: self.app_is_new,
@@ -59,12 +58,14 @@ impl World {
                 self.app_is_new = true;
                 Event::Switched
             }
-            Effect::Save { reason, .. } => Event::Saved(self.failure.get_or_insert_with(|| reason.clone()).clone()),
-            Effect::Remove => {
+            Effect::SaveFailure { reason, .. } => {
+                Event::FailureSaved(self.failure.get_or_insert_with(|| reason.clone()).clone())
+            }
+            Effect::RemoveFormation => {
                 self.new = Formation::default();
                 Event::Removed
             }
-            Effect::Leave(_) | Effect::Try => panic!("there is no database"),
+            Effect::Leave(_) | Effect::Preflight => panic!("there is no database"),
             Effect::Finish(outcome) => {
                 assert_eq!(self.over.replace(outcome.clone()), None, "a deployment ends once");
                 Event::Finished
@@ -73,61 +74,61 @@ impl World {
     }
 }
 
-/// What may go wrong, each once in this many events; `None` never.
+/// The faults to inject. A number means once in that many events; `None` means never.
 #[derive(Clone, Copy)]
-struct Weather {
-    worker_ends: Option<u64>,
+struct Faults {
+    worker_killed: Option<u64>,
     new_jobs_crash: bool,
     cancelled: Option<u64>,
 }
 
-fn run(plan: &Plan, weather: Weather, dice: &mut Dice) -> World {
+fn run(plan: &Plan, faults: Faults, rng: &mut Rng) -> World {
     let old = Formation { exists: true, counts: plan.counts.clone(), pending: None };
     let mut world = World { old, ..World::default() };
-    let chance = |dice: &mut Dice, sides: Option<u64>| sides.is_some_and(|sides| dice.one_in(sides));
-    let (mut state, mut effect) = begin(plan, None);
+    let chance = |rng: &mut Rng, bound: Option<u64>| bound.is_some_and(|bound| rng.one_in(bound));
+    let (mut state, mut effect) = start(plan, None);
     for _ in 0..10_000 {
-        if chance(dice, weather.cancelled) {
+        if chance(rng, faults.cancelled) {
             world.cancelled = true;
         }
-        if chance(dice, weather.worker_ends) {
-            // Sometimes just after something was done, and before its answer was read.
-            if let Some(effect) = effect.take().filter(|_| dice.one_in(2)) {
+        if chance(rng, faults.worker_killed) {
+            // Sometimes the worker dies after an effect, before it reads the response.
+            if let Some(effect) = effect.take().filter(|_| rng.one_in(2)) {
                 world.perform(&effect);
             }
             if world.over.is_some() {
                 return world; // its job is gone with it
             }
-            (state, effect) = begin(plan, world.failure.clone());
+            (state, effect) = start(plan, world.failure.clone());
             continue;
         }
         let event = match (effect.take(), state.awaited()) {
             (Some(effect), _) => world.perform(&effect),
-            (None, Some((Awaited::Request(request), _))) => awaited(&mut world, request, weather, dice),
-            (None, _) => panic!("it waits for nobody: {state:?}"),
+            (None, Some((Awaited::Request(request), _))) => awaited(&mut world, request, faults, rng),
+            (None, _) => panic!("the state has no effect and waits for nothing: {state:?}"),
         };
         check_capacity(plan, &world);
         (state, effect) = step(plan, state, event);
-        if state == State::Over {
+        if state == State::Finished {
             return world;
         }
     }
     panic!("no end");
 }
 
-fn awaited(world: &mut World, request: &str, weather: Weather, dice: &mut Dice) -> Event {
-    let rising = world.new.pending.as_deref() == Some(request);
-    if world.cancelled && dice.one_in(3) {
+fn awaited(world: &mut World, request: &str, faults: Faults, rng: &mut Rng) -> Event {
+    let scales_up = world.new.pending.as_deref() == Some(request);
+    if world.cancelled && rng.one_in(3) {
         return Event::Cancelled;
     }
-    if weather.new_jobs_crash && rising && !dice.one_in(20) {
+    if faults.new_jobs_crash && scales_up && !rng.one_in(20) {
         return Event::Stuck { request: request.to_owned(), reason: "web job failed to start".to_owned() };
     }
     world.fulfil(request);
-    Event::Ended { request: request.to_owned(), fulfilled: true }
+    Event::ScaleFinished { request: request.to_owned(), fulfilled: true }
 }
 
-/// How many jobs run, while it goes forward.
+/// Checks the number of running jobs, except during a rollback.
 fn check_capacity(plan: &Plan, world: &World) {
     if world.failure.is_some() {
         return;
@@ -135,33 +136,33 @@ fn check_capacity(plan: &Plan, world: &World) {
     for (kind, total) in &plan.counts {
         let count = |formation: &Formation| formation.counts.get(kind).copied().unwrap_or_default();
         let running = count(&world.old) + count(&world.new);
-        let (least, most) = match plan.rollout {
+        let (min, max) = match plan.rollout {
             Rollout::AllAtOnce => (*total, total * 2),
             Rollout::Stepwise { first: Release::New, batch } => (*total, total + batch),
             Rollout::Stepwise { first: Release::Old, batch } => (total - batch, *total),
         };
-        assert!((least..=most).contains(&running), "{running} {kind} jobs run, {least} to {most} should");
+        assert!((min..=max).contains(&running), "{running} {kind} jobs run, {min} to {max} should");
     }
 }
 
-fn random_plan(dice: &mut Dice) -> Plan {
-    let rollout = match dice.below(4) {
+fn random_plan(rng: &mut Rng) -> Plan {
+    let rollout = match rng.below(4) {
         0 => Rollout::AllAtOnce,
         1 => ONE_BY_ONE,
         2 => DOWN_FIRST,
-        _ => batches(i64::try_from(dice.below(5)).expect("small") + 1),
+        _ => batches(i64::try_from(rng.below(5)).expect("small") + 1),
     };
-    let kinds = ["web", "worker", "clock"].into_iter().take(usize::try_from(dice.below(3)).expect("small") + 1);
-    let counts: Vec<_> = kinds.map(|kind| (kind, i64::try_from(dice.below(5)).expect("small") + 1)).collect();
+    let kinds = ["web", "worker", "clock"].into_iter().take(usize::try_from(rng.below(3)).expect("small") + 1);
+    let counts: Vec<_> = kinds.map(|kind| (kind, i64::try_from(rng.below(5)).expect("small") + 1)).collect();
     plan(rollout, &counts)
 }
 
-fn histories(weather: Weather, check: impl Fn(&Plan, &World)) {
+fn histories(faults: Faults, check: impl Fn(&Plan, &World)) {
     for seed in 0..HISTORIES {
         let failed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let mut dice = Dice(seed);
-            let plan = random_plan(&mut dice);
-            let world = run(&plan, weather, &mut dice);
+            let mut rng = Rng(seed);
+            let plan = random_plan(&mut rng);
+            let world = run(&plan, faults, &mut rng);
             check(&plan, &world);
         }));
         assert!(failed.is_ok(), "the history of seed {seed} went wrong");
@@ -180,20 +181,20 @@ fn rolled_back(plan: &Plan, world: &World) {
     assert_eq!(world.old.counts, plan.counts);
 }
 
-const FAIR: Weather = Weather { worker_ends: None, new_jobs_crash: false, cancelled: None };
+const NO_FAULTS: Faults = Faults { worker_killed: None, new_jobs_crash: false, cancelled: None };
 
 #[test]
-fn a_worker_that_ends_anywhere_costs_no_step_and_repeats_none() {
+fn a_killed_worker_skips_and_repeats_no_step() {
     let mut expected = BTreeMap::new();
     for seed in 0..HISTORIES {
-        let mut dice = Dice(seed);
-        let plan = random_plan(&mut dice);
-        expected.insert(seed, run(&plan, FAIR, &mut dice).steps);
+        let mut rng = Rng(seed);
+        let plan = random_plan(&mut rng);
+        expected.insert(seed, run(&plan, NO_FAULTS, &mut rng).steps);
     }
     for (seed, expected) in expected {
-        let mut dice = Dice(seed);
-        let plan = random_plan(&mut dice);
-        let world = run(&plan, Weather { worker_ends: Some(3), ..FAIR }, &mut dice);
+        let mut rng = Rng(seed);
+        let plan = random_plan(&mut rng);
+        let world = run(&plan, Faults { worker_killed: Some(3), ..NO_FAULTS }, &mut rng);
         complete(&plan, &world);
         assert_eq!(world.steps, expected, "seed {seed}");
     }
@@ -201,21 +202,21 @@ fn a_worker_that_ends_anywhere_costs_no_step_and_repeats_none() {
 
 #[test]
 fn new_jobs_that_crash_bring_the_old_release_back() {
-    let crashing = Weather { new_jobs_crash: true, ..FAIR };
-    for weather in [crashing, Weather { worker_ends: Some(20), ..crashing }] {
+    let crashing = Faults { new_jobs_crash: true, ..NO_FAULTS };
+    for faults in [crashing, Faults { worker_killed: Some(20), ..crashing }] {
         let check = |plan: &Plan, world: &World| match &world.over {
-            // A few get up all the same.
+            // A few deployments succeed despite the crashes.
             Some(Outcome::Complete) => complete(plan, world),
             _ => rolled_back(plan, world),
         };
-        histories(weather, check);
+        histories(faults, check);
     }
 }
 
 #[test]
 fn a_cancelled_deployment_ends_complete_or_rolled_back_and_says_which() {
-    let weather = Weather { worker_ends: Some(10), cancelled: Some(5), ..FAIR };
-    histories(weather, |plan, world| match &world.over {
+    let faults = Faults { worker_killed: Some(10), cancelled: Some(5), ..NO_FAULTS };
+    histories(faults, |plan, world| match &world.over {
         Some(Outcome::Complete) => complete(plan, world),
         Some(Outcome::Failed(reason)) => {
             assert_eq!(reason, "deployment cancelled");
