@@ -16,19 +16,19 @@ use serde_json::json;
 use crate::driver::{Database, Handle};
 use crate::health;
 
-/// Longest time that the database may take to say how it is.
+/// The timeout for querying the database's status.
 const INFO_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time until new tunables are in the cluster's state.
+/// How long to wait for new tunables to appear in the cluster state.
 const TUNE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What the API tells about.
+/// The shared state of the request handlers.
 pub struct Api<P> {
     pub peer: Handle,
     pub database: Arc<dyn Database<P>>,
     pub key: IdKey,
-    /// Of the program, for `GET /.well-known/status`.
+    /// The program's version, for `GET /.well-known/status`.
     pub version: String,
-    /// What the tunables are as long as nobody changed them, and which there are.
+    /// The names of all tunables, with their default values.
     pub default_tunables: Tunables,
 }
 
@@ -46,15 +46,15 @@ pub fn router<P: crate::Position>(api: Api<P>) -> Router {
 
 impl<P: crate::Position> Api<P> {
     async fn status(&self) -> Status {
-        let known = self.peer.known();
+        let snapshot = self.peer.snapshot();
         let info = tokio::time::timeout(INFO_TIMEOUT, self.database.info()).await;
-        let info = info.unwrap_or_default(); // what is not known keeps its zero
-        let database = DatabaseInfo { config: known.config, synced_downstream: known.synced_downstream, ..info };
-        Status { peer: Some(known.peer), database: Some(database) }
+        let info = info.unwrap_or_default(); // after a timeout, the fields keep their defaults
+        let database = DatabaseInfo { config: snapshot.config, synced_downstream: snapshot.synced_downstream, ..info };
+        Status { peer: Some(snapshot.peer), database: Some(database) }
     }
 
     fn tunables(&self) -> Tunables {
-        let cluster = self.peer.known().peer.state;
+        let cluster = self.peer.snapshot().peer.state;
         cluster.and_then(|cluster| cluster.tunables).unwrap_or_else(|| self.default_tunables.clone())
     }
 }
@@ -89,28 +89,31 @@ async fn tunables<P: crate::Position>(State(api): Shared<P>) -> Json<Tunables> {
 
 async fn tune<P: crate::Position>(
     State(api): Shared<P>,
-    flynn_http::Json(wanted): flynn_http::Json<Tunables>,
+    flynn_http::Json(desired): flynn_http::Json<Tunables>,
 ) -> Result<Json<Tunables>, Failure> {
     let refuse = |text: String| Failure(ApiError::validation("", &text));
-    if api.peer.known().peer.role != Role::Primary {
+    if api.peer.snapshot().peer.role != Role::Primary {
         return Err(refuse("peer is not primary, can't update tunables".into()));
     }
     let current = api.tunables().version;
-    if wanted.version <= current {
+    if desired.version <= current {
         return Err(refuse(format!("new tunables version must be greater than current version: {current}")));
     }
-    let known = &api.default_tunables.data;
-    if let Some(unknown) = wanted.data.keys().find(|name| !known.contains_key(*name)) {
+    let defaults = &api.default_tunables.data;
+    if let Some(unknown) = desired.data.keys().find(|name| !defaults.contains_key(*name)) {
         return Err(refuse(format!("unknown tunable: {unknown}")));
     }
-    if !api.peer.tune(wanted.clone()) {
+    if !api.peer.tune(desired.clone()) {
         return Err(refuse("concurrent tunable updates not allowed".into()));
     }
     let mut watch = api.peer.watch();
-    let in_force = watch
-        .wait_for(|known| known.peer.state.as_ref().is_some_and(|cluster| cluster.tunables.as_ref() == Some(&wanted)));
-    match tokio::time::timeout(TUNE_TIMEOUT, in_force).await {
-        Ok(Ok(_)) => Ok(Json(wanted)),
-        _ => Err(ApiError::unavailable("the tunables could not be written yet; look at them, then try again").into()),
+    let applied = watch.wait_for(|snapshot| {
+        snapshot.peer.state.as_ref().is_some_and(|cluster| cluster.tunables.as_ref() == Some(&desired))
+    });
+    match tokio::time::timeout(TUNE_TIMEOUT, applied).await {
+        Ok(Ok(_)) => Ok(Json(desired)),
+        _ => {
+            Err(ApiError::unavailable("timed out writing the tunables: check their current values, then retry").into())
+        }
     }
 }

@@ -1,11 +1,11 @@
-//! What follows for the database from the cluster's state and the peer's role in it. Pure.
+//! Derives the database's configuration from the cluster state and the peer's role. Pure.
 
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Config, IdKey, PeerId, Role};
 
 use crate::declare::Peers;
 
-/// What `id` is in a cluster.
+/// Returns the role of peer `id`.
 pub(crate) fn role_in(cluster: &ClusterState, key: &IdKey, id: &PeerId) -> Role {
     let is_me = |entry: &Instance| key.peer(entry) == *id;
     if cluster.primary.as_ref().is_some_and(is_me) {
@@ -23,16 +23,15 @@ pub(crate) fn role_in(cluster: &ClusterState, key: &IdKey, id: &PeerId) -> Role 
     }
 }
 
-/// What the database of the peer with this role is told to be. Neighbours are named with the
-/// addresses at which they are now.
+/// Returns the database configuration for a role, with the current addresses of upstream and downstream.
 pub(crate) fn config_of(role: Role, id: &PeerId, cluster: &ClusterState, key: &IdKey, peers: &Peers<'_>) -> Config {
-    let place = cluster.asyncs.iter().position(|entry| key.peer(entry) == *id);
-    let (upstream, downstream) = match (role, place) {
+    let position = cluster.asyncs.iter().position(|entry| key.peer(entry) == *id);
+    let (upstream, downstream) = match (role, position) {
         (Role::Primary, _) => (None, cluster.sync.as_ref()),
         (Role::Sync, _) => (cluster.primary.as_ref(), cluster.asyncs.first()),
-        (Role::Async, Some(place)) => {
-            let before = place.checked_sub(1).and_then(|before| cluster.asyncs.get(before));
-            (before.or(cluster.sync.as_ref()), cluster.asyncs.get(place + 1))
+        (Role::Async, Some(position)) => {
+            let before = position.checked_sub(1).and_then(|before| cluster.asyncs.get(before));
+            (before.or(cluster.sync.as_ref()), cluster.asyncs.get(position + 1))
         }
         _ => return stopped(),
     };
@@ -41,27 +40,27 @@ pub(crate) fn config_of(role: Role, id: &PeerId, cluster: &ClusterState, key: &I
     Config { role, upstream, downstream, tunables: cluster.tunables.clone(), state: Some(cluster.clone()) }
 }
 
-/// A database that does not run.
+/// Returns the configuration of a stopped database.
 pub(crate) fn stopped() -> Config {
     Config { role: Role::None, ..Config::default() }
 }
 
-/// Whether a database that is configured as the one needs nothing to be as the other.
+/// Whether changing from one configuration to the other requires no action.
 pub(crate) fn same(one: &Config, other: &Config, key: &IdKey) -> bool {
-    let place = |instance: &Instance| (key.peer(instance), instance.addr.clone(), instance.proto.clone());
-    let essence = |config: &Config| {
+    let endpoint = |instance: &Instance| (key.peer(instance), instance.addr.clone(), instance.proto.clone());
+    let relevant_fields = |config: &Config| {
         let cluster = config.state.as_ref();
         (
             config.role,
-            config.upstream.as_ref().map(place),
-            config.downstream.as_ref().map(place),
+            config.upstream.as_ref().map(endpoint),
+            config.downstream.as_ref().map(endpoint),
             config.tunables.as_ref().map_or(0, |tunables| tunables.version),
             cluster.map(|cluster| {
-                let members: Vec<_> = cluster.members().map(place).collect();
-                // The number of asyncs tells which of the members are deposed.
+                let members: Vec<_> = cluster.members().map(endpoint).collect();
+                // The number of asyncs determines which of the members are deposed.
                 (cluster.generation, cluster.singleton, cluster.asyncs.len(), members)
             }),
         )
     };
-    essence(one) == essence(other)
+    relevant_fields(one) == relevant_fields(other)
 }

@@ -1,4 +1,4 @@
-//! New cluster states. Pure: from who is registered and what was, to what shall be.
+//! Computes the next cluster state from the previous one and the registered peers. Pure.
 
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Freeze, IdKey, PeerId};
@@ -14,12 +14,12 @@ pub(crate) struct Peers<'a> {
 }
 
 impl<'a> Peers<'a> {
-    /// Of two instances of one peer the newer counts: the other is what is left of a job that is gone.
+    /// Keeps the newer of a peer's two instances: the older one belongs to a job that has exited.
     pub(crate) fn new(key: &'a IdKey, instances: &'a [Instance]) -> Self {
         let mut list: Vec<&Instance> = Vec::new();
         for instance in instances {
-            match list.iter_mut().find(|known| key.same(known, instance)) {
-                Some(known) if known.index < instance.index => *known = instance,
+            match list.iter_mut().find(|existing| key.same(existing, instance)) {
+                Some(existing) if existing.index < instance.index => *existing = instance,
                 Some(_) => {}
                 None => list.push(instance),
             }
@@ -36,12 +36,12 @@ impl<'a> Peers<'a> {
         self.live(instance).is_some()
     }
 
-    /// Where a listed peer is registered now.
+    /// Returns the current registration of a cluster member.
     pub(crate) fn live(&self, instance: &Instance) -> Option<&'a Instance> {
         self.find(&self.key.peer(instance))
     }
 
-    /// The entry of a listed peer, with its present address if it has one.
+    /// Returns the member's current registration, or the old entry if it has none.
     pub(crate) fn refreshed(&self, entry: &Instance) -> Instance {
         self.live(entry).unwrap_or(entry).clone()
     }
@@ -50,19 +50,19 @@ impl<'a> Peers<'a> {
         self.list.first().copied()
     }
 
-    fn present(&self, entries: &[Instance]) -> Vec<Instance> {
+    fn registered(&self, entries: &[Instance]) -> Vec<Instance> {
         entries.iter().filter_map(|entry| self.live(entry)).cloned().collect()
     }
 
-    fn others(&self, listed: &ClusterState) -> Vec<Instance> {
-        let known: Vec<PeerId> = listed.members().map(|member| self.key.peer(member)).collect();
-        self.list.iter().filter(|peer| !known.contains(&self.key.peer(peer))).map(|peer| (*peer).clone()).collect()
+    fn unassigned(&self, listed: &ClusterState) -> Vec<Instance> {
+        let existing: Vec<PeerId> = listed.members().map(|member| self.key.peer(member)).collect();
+        self.list.iter().filter(|peer| !existing.contains(&self.key.peer(peer))).map(|peer| (*peer).clone()).collect()
     }
 }
 
-/// The first state of a cluster whose database is empty. The first peer makes it; without `singleton` it needs
-/// a second one.
-pub(crate) fn first(peers: &Peers<'_>, singleton: bool, zero: String, at: GoTime) -> Option<ClusterState> {
+/// Returns the initial state of an empty cluster. The oldest peer is primary; without `singleton` it needs a second
+/// peer.
+pub(crate) fn initial_state(peers: &Peers<'_>, singleton: bool, zero: String, at: GoTime) -> Option<ClusterState> {
     let mut list = peers.list.iter().map(|peer| (*peer).clone());
     let primary = list.next()?;
     let start = ClusterState { generation: 1, init_wal: zero, primary: Some(primary), ..ClusterState::default() };
@@ -73,13 +73,13 @@ pub(crate) fn first(peers: &Peers<'_>, singleton: bool, zero: String, at: GoTime
     Some(ClusterState { sync: Some(list.next()?), asyncs: list.collect(), ..start })
 }
 
-/// `me` declares itself primary of the next generation, with the first other peer that is present as its sync: an async
-/// if there is one. Without one there is nobody to keep what would be acknowledged.
+/// Returns the next generation with `me` as primary and the first other registered peer as sync, preferring an async.
+/// Returns `None` without such a peer, because commits could not be replicated.
 ///
-/// A peer that no list has yet will do as well: it acknowledges nothing before it has everything, and the one who would
-/// have put it into the list may never come back.
+/// An unassigned peer qualifies too: it acknowledges nothing until it has caught up, and the primary that would have
+/// made it an async may never return.
 pub(crate) fn takeover(before: &ClusterState, me: &Instance, peers: &Peers<'_>) -> Option<ClusterState> {
-    let ClusterState { asyncs, mut deposed, .. } = asyncs_as_present(before, peers);
+    let ClusterState { asyncs, mut deposed, .. } = with_registered_asyncs(before, peers);
     let mut asyncs = asyncs.into_iter();
     let sync = asyncs.next()?;
     let replaced = before.primary.as_ref().filter(|primary| !peers.key.same(primary, me));
@@ -88,9 +88,9 @@ pub(crate) fn takeover(before: &ClusterState, me: &Instance, peers: &Peers<'_>) 
     Some(ClusterState { deposed, ..next_generation(before, me, sync, asyncs) })
 }
 
-/// A primary that wrote alone gets the first other peer as its sync.
+/// Returns the generation in which a singleton primary gets the first other peer as its sync.
 pub(crate) fn normal_mode(before: &ClusterState, me: &Instance, peers: &Peers<'_>) -> Option<ClusterState> {
-    let mut others = peers.others(before).into_iter();
+    let mut others = peers.unassigned(before).into_iter();
     let sync = others.next()?;
     Some(ClusterState { singleton: false, ..next_generation(before, me, sync, others.collect()) })
 }
@@ -106,8 +106,7 @@ fn next_generation(before: &ClusterState, me: &Instance, sync: Instance, asyncs:
     }
 }
 
-/// The same with the addresses at which primary, sync and asyncs are now. Asyncs that are gone stay: removing them is
-/// another decision.
+/// Updates the addresses of primary, sync and asyncs. Unregistered asyncs stay: removing them is a separate decision.
 pub(crate) fn refreshed(before: &ClusterState, peers: &Peers<'_>) -> ClusterState {
     let entry = |entry: &Option<Instance>| entry.as_ref().map(|entry| peers.refreshed(entry));
     ClusterState {
@@ -118,12 +117,12 @@ pub(crate) fn refreshed(before: &ClusterState, peers: &Peers<'_>) -> ClusterStat
     }
 }
 
-/// Without asyncs that are gone; with the peers that are in no list, and then the deposed ones that are back, at the end. What a deposed peer alone holds was never acknowledged, and it gives that up only for a complete
-/// copy of more.
-pub(crate) fn asyncs_as_present(before: &ClusterState, peers: &Peers<'_>) -> ClusterState {
-    let mut asyncs = peers.present(&before.asyncs);
-    asyncs.extend(peers.others(before));
-    asyncs.extend(peers.present(&before.deposed));
+/// Removes unregistered asyncs, then appends unassigned peers and deposed peers that have returned. Data that only a
+/// deposed peer holds was never acknowledged, and the peer discards it only for a complete copy that is further ahead.
+pub(crate) fn with_registered_asyncs(before: &ClusterState, peers: &Peers<'_>) -> ClusterState {
+    let mut asyncs = peers.registered(&before.asyncs);
+    asyncs.extend(peers.unassigned(before));
+    asyncs.extend(peers.registered(&before.deposed));
     let deposed = before.deposed.iter().filter(|entry| !peers.has(entry)).cloned().collect();
     ClusterState { asyncs, deposed, ..before.clone() }
 }

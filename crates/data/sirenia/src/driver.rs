@@ -1,6 +1,6 @@
-//! Drives the state machine of one peer: carries out its effects and tells it what became of them.
+//! Drives one peer's state machine: performs its effects and feeds the results back as events.
 
-mod work;
+mod effects;
 
 use std::io;
 use std::sync::Arc;
@@ -16,97 +16,96 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument as _, error, info};
 
 use crate::{Event, FenceFailure, Position, State, View, WriteFailure, next};
-use work::Work;
+use effects::EffectRunner;
 
-/// The service as it changes.
+/// A stream of snapshots of the service in discovery.
 #[async_trait]
 pub trait Views: Send + 'static {
-    /// The next view, the first one as soon as there is one. Cancel safe. Views may be passed over.
+    /// Waits for the next view. Cancel safe. Intermediate views may be skipped.
     async fn next(&mut self) -> View;
 }
 
-/// Where the cluster's state and the peer's registration are.
+/// Stores the cluster state and the peer's registration.
 #[async_trait]
 pub trait Discovery: Send + Sync + 'static {
     /// See [`crate::Effect::Write`]. Returns the new index.
     async fn write(&self, index: u64, cluster: &ClusterState, leader: &str) -> Result<u64, WriteFailure>;
-    /// Takes the peer's registration back. Tries for a bounded time; it expires otherwise.
-    async fn withdraw(&self);
+    /// Deregisters the peer. Gives up after a bounded time, and the registration then expires.
+    async fn deregister(&self);
 }
 
 /// The database of a peer.
 ///
-/// At most one of `configure`, `fence`, `caught_up` and `open` is called at a time. Any of them may be dropped before
-/// it is ready: what was begun may then be done, half done or go on, and the next call has to cope with that.
+/// At most one of `configure`, `fence`, `caught_up` and `open` runs at a time. Any of them may be cancelled. Its work
+/// may then be finished, half finished or still running, and the next call must handle that.
 #[async_trait]
 pub trait Database<P>: Send + Sync + 'static {
-    /// Makes the database what `config` says, and lifts a fence; ready when it runs so (or is stopped).
+    /// Applies `config` and lifts any fence. Returns once the database runs with it, or has stopped.
     ///
-    /// * A primary takes no writes of clients before [`Database::open`]. It refuses to lead with a log that ends before
-    ///   the `init_wal` of `config.state`. Before anything else of the generation it writes the generation into its log
-    ///   (see [`crate::InHistory`]). From the first moment on it acknowledges commits only when the downstream has them
-    ///   on disk, and only the downstream's identity counts, not its address.
-    /// * A standby starts also while its upstream is away, if it has data. It replicates from nobody but the peer named
-    ///   as upstream: whoever answers at the address must say that it is this peer. It replaces its data only by that of
-    ///   an upstream whose position is further, and only when the copy is complete.
-    /// * What stays as it is goes on undisturbed: a change that concerns other peers interrupts nothing.
+    /// * A primary accepts no client writes before [`Database::open`]. It refuses the role if its log ends before the
+    ///   `init_wal` of `config.state`. Its first log record in a generation is the generation's number (see
+    ///   [`crate::InHistory`]). From the start, it acknowledges a commit only when the downstream has it on disk. It
+    ///   recognizes the downstream by identity, not by address.
+    /// * A standby that has data starts even while its upstream is unreachable. It replicates only from the named
+    ///   upstream: the server at that address must identify itself as that peer. It replaces its data only with a
+    ///   complete copy from an upstream whose position is further ahead.
+    /// * A change that concerns only other peers interrupts nothing.
     ///
     /// # Errors
-    /// In words; tried again every second until it succeeds or something else is wanted.
+    /// The driver retries every second until the call succeeds or the desired configuration changes.
     async fn configure(&self, config: &Config) -> Result<(), String>;
 
-    /// See [`crate::Effect::Fence`]. When this is ready, no commit is acknowledged and nothing is received any more,
-    /// and the position covers all that was.
+    /// See [`crate::Effect::Fence`]. After this returns, the database acknowledges and receives nothing, and the
+    /// position covers everything before.
     async fn fence(&self, at_least: &P) -> Result<P, FenceFailure<P>>;
 
-    /// Waits until the downstream of `config` has everything that the database has, however long that takes.
+    /// Waits, without a timeout, until the downstream of `config` has caught up.
     ///
     /// # Errors
-    /// In words; asked again.
+    /// The driver retries the call.
     async fn caught_up(&self, config: &Config) -> Result<(), String>;
 
-    /// Takes writes from now on, as the primary that it is configured as.
+    /// Makes the configured primary accept writes.
     async fn open(&self) -> Result<(), String>;
 
-    /// What the database says of itself. The driver knows better what it was told to be and whether its downstream has
-    /// everything, and fills in `config` and `synced_downstream`.
+    /// Returns the database's status. The driver fills in `config` and `synced_downstream`.
     async fn info(&self) -> DatabaseInfo;
 }
 
-/// What is kept on the peer's volume.
+/// Stores the peer's newest generation on its volume.
 #[async_trait]
-pub trait Memory: Send + Sync + 'static {
-    /// See [`crate::Effect::Remember`]: on disk when this is ready.
-    async fn remember(&self, generation: u64) -> io::Result<()>;
+pub trait GenerationStore: Send + Sync + 'static {
+    /// See [`crate::Effect::SaveGeneration`]. Returns once the number is on disk.
+    async fn save_generation(&self, generation: u64) -> io::Result<()>;
 }
 
-/// The world of a peer.
+/// The interfaces through which a peer does I/O.
 pub struct World<P> {
     pub discovery: Arc<dyn Discovery>,
     pub database: Arc<dyn Database<P>>,
-    pub memory: Arc<dyn Memory>,
+    pub memory: Arc<dyn GenerationStore>,
 }
 
-// By hand: `P` itself need not be cloned.
+// Not derived, because that would require `P: Clone`.
 impl<P> Clone for World<P> {
     fn clone(&self) -> Self {
         Self { discovery: self.discovery.clone(), database: self.database.clone(), memory: self.memory.clone() }
     }
 }
 
-/// What is known about a running peer.
+/// The state of a running peer.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PeerSnapshot {
     pub peer: PeerInfo,
-    /// What the database was told to be last.
+    /// The configuration that the database was last given.
     pub config: Option<Config>,
-    /// The downstream, once it has everything.
+    /// The downstream, once it has caught up.
     pub synced_downstream: Option<Instance>,
     /// Whether the peer has left its cluster.
     pub left: bool,
 }
 
-/// Why a peer ended that nobody stopped.
+/// Why a peer exited without being stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFailed {
     #[error("{0}")]
@@ -115,11 +114,11 @@ pub enum PeerFailed {
     Task,
 }
 
-/// A running peer. Dropping it ends the driver at once and leaves the database as it is.
+/// A running peer. Dropping it stops the driver at once and leaves the database as it is.
 #[derive(Debug)]
 pub struct Peer {
     commands: mpsc::Sender<Command>,
-    known: watch::Receiver<PeerSnapshot>,
+    snapshot: watch::Receiver<PeerSnapshot>,
     task: JoinHandle<Result<(), PeerFailed>>,
     _stop: DropGuard,
 }
@@ -130,53 +129,53 @@ enum Command {
     Tune(Tunables),
 }
 
-/// Asks things of a running peer. Cheap to clone.
+/// Queries and controls a running peer. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Handle {
     commands: mpsc::Sender<Command>,
-    known: watch::Receiver<PeerSnapshot>,
+    snapshot: watch::Receiver<PeerSnapshot>,
 }
 
 impl Peer {
     /// Starts a peer whose database is stopped.
     pub fn start<P: Position>(state: State, views: impl Views, world: World<P>) -> Self {
         let (commands, inbox) = mpsc::channel(4); // one operator at a time; more wait
-        let (tell, known) = watch::channel(PeerSnapshot::default());
+        let (publisher, snapshot) = watch::channel(PeerSnapshot::default());
         let stop = CancellationToken::new();
         let span = tracing::info_span!("peer", id = %state.me().id);
-        let driver = Driver { state, work: Work::new(world), tell, retry_pending: None, failed: None };
+        let driver = Driver { state, effects: EffectRunner::new(world), publisher, retry_pending: None, failed: None };
         let task = tokio::spawn(driver.run(views, inbox, stop.clone()).instrument(span));
-        Self { commands, known, task, _stop: stop.drop_guard() }
+        Self { commands, snapshot, task, _stop: stop.drop_guard() }
     }
 
     pub fn handle(&self) -> Handle {
-        Handle { commands: self.commands.clone(), known: self.known.clone() }
+        Handle { commands: self.commands.clone(), snapshot: self.snapshot.clone() }
     }
 
-    /// Waits for the peer's end: after [`Handle::stop`], or when it must not run. Cancel safe.
+    /// Waits until the peer exits: after [`Handle::stop`], or on a fatal error. Cancel safe.
     pub async fn ended(&mut self) -> Result<(), PeerFailed> {
         (&mut self.task).await.unwrap_or(Err(PeerFailed::Task))
     }
 }
 
 impl Handle {
-    pub fn known(&self) -> PeerSnapshot {
-        self.known.borrow().clone()
+    pub fn snapshot(&self) -> PeerSnapshot {
+        self.snapshot.borrow().clone()
     }
 
-    /// Follows what is known.
+    /// Subscribes to changes of the snapshot.
     pub fn watch(&self) -> watch::Receiver<PeerSnapshot> {
-        self.known.clone()
+        self.snapshot.clone()
     }
 
-    /// Stops the database, withdraws the registration, and waits for both. The same again is fine.
+    /// Stops the database, deregisters, and waits for both. Safe to repeat.
     pub async fn stop(&self) {
-        let _ = self.commands.send(Command::Stop).await; // an error: it has ended before
-        let mut known = self.known.clone();
-        let _ = known.wait_for(|known| known.left).await;
+        let _ = self.commands.send(Command::Stop).await; // fails if the peer has already exited
+        let mut snapshot = self.snapshot.clone();
+        let _ = snapshot.wait_for(|snapshot| snapshot.left).await;
     }
 
-    /// Hands new tunables to the primary's machine; returns whether it will hear of them.
+    /// Sends new tunables to the state machine. Returns `false` if its queue is full or it has exited.
     pub fn tune(&self, tunables: Tunables) -> bool {
         self.commands.try_send(Command::Tune(tunables)).is_ok()
     }
@@ -184,8 +183,8 @@ impl Handle {
 
 struct Driver<P> {
     state: State,
-    work: Work<P>,
-    tell: watch::Sender<PeerSnapshot>,
+    effects: EffectRunner<P>,
+    publisher: watch::Sender<PeerSnapshot>,
     retry_pending: Option<GoTime>,
     failed: Option<&'static str>,
 }
@@ -198,12 +197,12 @@ impl<P: Position> Driver<P> {
         stop: CancellationToken,
     ) -> Result<(), PeerFailed> {
         loop {
-            self.tell();
-            if self.state.ended() {
+            self.publish();
+            if self.state.has_exited() {
                 return self.failed.map_or(Ok(()), |reason| Err(PeerFailed::Setup(reason)));
             }
             let event = tokio::select! {
-                biased; // what discovery tells is taken in before anything is decided
+                biased; // apply news from discovery before any other event
                 () = stop.cancelled() => return Ok(()),
                 view = views.next() => Some(Event::Discovered(Box::new(view))),
                 command = inbox.recv() => match command {
@@ -211,28 +210,29 @@ impl<P: Position> Driver<P> {
                     Some(Command::Tune(tunables)) => Some(Event::Tune(tunables)),
                     None => return Ok(()),
                 },
-                event = self.work.next() => event,
+                event = self.effects.next() => event,
             };
             if let Some(event) = event {
-                // Not to be given up half way: a fenced database or an unremembered generation would be forgotten.
-                self.hear(event).await;
+                // Outside `select!`, because cancelling this could lose track of a fence or an unsaved generation.
+                self.handle_event(event).await;
             }
         }
     }
 
-    async fn hear(&mut self, event: Event<P>) {
+    async fn handle_event(&mut self, event: Event<P>) {
         if let Event::Configured(_, result) = &event {
             self.retry_pending = result.is_err().then(|| Utc::now().into());
         }
-        let (role, generation) = (self.state.role(), self.generation());
+        let role = self.state.role();
+        let generation = self.generation();
         let (state, effects) = next(&self.state, event);
         self.state = state;
         if (role, generation) != (self.state.role(), self.generation()) {
             info!(role = %self.state.role(), generation = self.generation(), "role in the cluster");
         }
         for effect in effects {
-            if let Some(reason) = self.work.begin(effect).await {
-                error!(reason, "this peer must not run");
+            if let Some(reason) = self.effects.start(effect).await {
+                error!(reason, "this peer cannot join the cluster and exits");
                 self.failed = Some(reason);
             }
         }
@@ -242,8 +242,8 @@ impl<P: Position> Driver<P> {
         self.state.cluster().map_or(0, |(_, cluster)| cluster.generation)
     }
 
-    fn tell(&self) {
-        let known = PeerSnapshot {
+    fn publish(&self) {
+        let snapshot = PeerSnapshot {
             peer: PeerInfo {
                 id: self.state.me().id.clone(),
                 role: self.state.role(),
@@ -252,13 +252,13 @@ impl<P: Position> Driver<P> {
                 peers: self.state.peers().unwrap_or_default().to_vec(),
                 waiting_for: self.state.retry_reason().map(str::to_owned).or_else(|| self.state.waiting_for()),
             },
-            config: self.work.config().cloned(),
-            synced_downstream: self.work.synced_downstream().cloned(),
-            left: self.state.ended(),
+            config: self.effects.config().cloned(),
+            synced_downstream: self.effects.synced_downstream().cloned(),
+            left: self.state.has_exited(),
         };
-        self.tell.send_if_modified(|told| {
-            let changed = *told != known;
-            *told = known;
+        self.publisher.send_if_modified(|current| {
+            let changed = *current != snapshot;
+            *current = snapshot;
             changed
         });
     }

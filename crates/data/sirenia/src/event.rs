@@ -1,22 +1,22 @@
-//! What the state machine hears, and what it asks for.
+//! The inputs and outputs of the state machine.
 
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Config, Tunables};
 use flynn_types::time::GoTime;
 
-/// The service as discoverd tells it. Always the whole: events of single peers may be lost, a view cannot be.
+/// A complete snapshot of the service in discoverd. Unlike with per-peer events, losing one does no harm.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
-    /// Who is registered, in any order.
+    /// The registered peers, in any order.
     pub peers: Vec<Instance>,
     /// Index of the state's last write, 0 when there never was one.
     pub index: u64,
     pub cluster: Option<ClusterState>,
-    /// When this was seen; only written down, never compared.
+    /// The time of the snapshot. It is only recorded, never compared.
     pub at: GoTime,
 }
 
-/// Numbers what was asked for, so that a late answer is known as one.
+/// Identifies an operation, so that the result of a cancelled one can be ignored.
 pub type Ticket = u64;
 
 /// Why a state was not written.
@@ -24,7 +24,7 @@ pub type Ticket = u64;
 pub enum WriteFailure {
     /// Certainly not written: the index is no longer the current one.
     Refused,
-    /// The answer was lost. The write may have been applied, and **may still be applied later**.
+    /// The response was lost. The write may have been applied, and **may still be applied later**.
     Uncertain,
 }
 
@@ -33,52 +33,52 @@ pub enum WriteFailure {
 pub enum FenceFailure<P> {
     /// It does not run. Nothing changed.
     Offline,
-    /// Its log ends here, before what was demanded. Nothing changed.
+    /// Its log ends at this position, before the required one. Nothing changed.
     Behind(P),
     /// Whether it is fenced is unknown.
     Failed(String),
 }
 
-/// What happened.
+/// An input of the state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event<P> {
     Discovered(Box<View>),
-    /// Answer to [`Effect::Fence`].
+    /// The result of [`Effect::Fence`].
     Fenced(Ticket, Result<P, FenceFailure<P>>),
-    /// Answer to [`Effect::Write`]: the new index.
+    /// The result of [`Effect::Write`]: the new index.
     Written(Ticket, Result<u64, WriteFailure>),
-    /// Answer to [`Effect::Configure`]; an error says why, in words.
+    /// The result of [`Effect::Configure`].
     Configured(Ticket, Result<(), String>),
-    /// Answer to [`Effect::Retry`].
+    /// The delay of [`Effect::Retry`] has passed.
     Timer,
-    /// An operator changes the tunables. Only the primary takes this, and only with a higher version.
+    /// An operator changes the tunables. Only the primary accepts this, and only with a higher version.
     Tune(Tunables),
-    /// The peer is to leave its cluster. The machine does nothing else any more.
+    /// The peer must leave its cluster. The machine does nothing else from then on.
     Stop,
 }
 
-/// What is to be done, in this order.
+/// An action for the driver. Effects are performed in order.
 ///
-/// At most one of `Fence`, `Write` and `Configure` is under way. A new one replaces the one before it, which is then
-/// abandoned at whatever point it is; its answer is of no interest.
+/// At most one of `Fence`, `Write` and `Configure` is in flight. A new one cancels the previous one at any point, and
+/// the previous result is ignored.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect<P> {
-    /// Puts the generation on the volume, durably, before any later effect. Given to [`crate::State::new`] after a
+    /// Stores the generation durably on the volume before any later effect. [`crate::State::new`] gets it after a
     /// restart.
-    Remember(u64),
-    /// From the answer on, until the next `Configure`: the primary acknowledges no commit, a standby takes nothing from
-    /// its upstream. The answer is the position at which the log stays.
+    SaveGeneration(u64),
+    /// Fences the database until the next `Configure`: a primary acknowledges no commit, and a standby receives nothing
+    /// from its upstream. The result is the log's final position.
     ///
     /// A database whose log ends before `at_least` is left as it is.
     Fence { ticket: Ticket, at_least: P },
     /// Writes the state if its index is still this one, and makes `leader` (an instance's id) the service's leader.
     Write { ticket: Ticket, index: u64, cluster: Box<ClusterState>, leader: String },
-    /// Makes the database what this says, and lifts a fence.
+    /// Applies the configuration to the database and lifts any fence.
     Configure { ticket: Ticket, config: Box<Config> },
-    /// Tells [`Event::Timer`] in [`crate::RETRY`]. While one runs, a second one is not started.
+    /// Sends [`Event::Timer`] after [`crate::RETRY_DELAY`]. At most one timer runs at a time.
     Retry,
-    /// The database is stopped: the registration is to be withdrawn.
-    Withdraw,
-    /// The peer must not run: it ends with this message.
+    /// Deregisters the peer, whose database has stopped.
+    Deregister,
+    /// The peer must exit with this message.
     Fail(&'static str),
 }

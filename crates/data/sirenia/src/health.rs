@@ -1,4 +1,4 @@
-//! Whether a peer is well. Pure.
+//! The health check of a peer. Pure.
 
 use flynn_types::sirenia::{Role, Status};
 
@@ -7,11 +7,11 @@ use flynn_types::sirenia::{Role, Status};
 pub enum Unhealthy {
     #[error("there is no cluster state")]
     NoState,
-    #[error("the database could not be configured, it is tried again")]
+    #[error("the database could not be configured; retrying")]
     RetryPending,
     #[error("the peer is neither primary nor sync nor async")]
     Role,
-    #[error("the database cannot be asked")]
+    #[error("the database's status is unavailable")]
     NoDatabase,
     #[error("the database does not run")]
     NotRunning,
@@ -19,7 +19,7 @@ pub enum Unhealthy {
     NoUser,
     #[error("the primary does not accept writes")]
     ReadOnly,
-    #[error("the sync has not everything that the primary has")]
+    #[error("the sync has not caught up with the primary")]
     NotSynced,
 }
 
@@ -73,10 +73,10 @@ mod tests {
             synced_downstream: sync("2"),
             ..DatabaseInfo::default()
         };
-        let well = Status { peer: Some(peer), database: Some(database) };
-        assert_eq!(health(&well, &key), Ok(()));
-        type Spoil = fn(&mut PeerInfo, &mut DatabaseInfo);
-        let cases: [(Unhealthy, Spoil); 7] = [
+        let healthy = Status { peer: Some(peer), database: Some(database) };
+        assert_eq!(health(&healthy, &key), Ok(()));
+        type Fault = fn(&mut PeerInfo, &mut DatabaseInfo);
+        let cases: [(Unhealthy, Fault); 7] = [
             (Unhealthy::NoState, |peer, _| peer.state = None),
             (Unhealthy::RetryPending, |peer, _| peer.retry_pending = Some(Default::default())),
             (Unhealthy::Role, |peer, _| peer.role = Role::Deposed),
@@ -85,17 +85,17 @@ mod tests {
             (Unhealthy::ReadOnly, |_, database| database.read_write = false),
             (Unhealthy::NotSynced, |_, database| database.synced_downstream = None),
         ];
-        for (expected, spoil) in cases {
-            let mut status = well.clone();
-            spoil(status.peer.as_mut().unwrap(), status.database.as_mut().unwrap());
+        for (expected, inject) in cases {
+            let mut status = healthy.clone();
+            inject(status.peer.as_mut().unwrap(), status.database.as_mut().unwrap());
             assert_eq!(health(&status, &key), Err(expected));
         }
-        let mut other = well.clone();
+        let mut other = healthy.clone();
         other.database.as_mut().unwrap().synced_downstream = sync("3");
         assert_eq!(health(&other, &key), Err(Unhealthy::NotSynced), "another peer at the sync's address");
         let cluster = other.peer.as_mut().unwrap().state.as_mut().unwrap();
         (cluster.singleton, cluster.sync) = (true, None);
         assert_eq!(health(&other, &key), Ok(()), "alone");
-        assert_eq!(health(&Status { database: None, ..well }, &key), Err(Unhealthy::NoDatabase));
+        assert_eq!(health(&Status { database: None, ..healthy }, &key), Err(Unhealthy::NoDatabase));
     }
 }

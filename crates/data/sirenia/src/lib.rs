@@ -1,28 +1,29 @@
-//! The high availability of database appliances: who is primary, sync and async, and what follows for each database.
+//! High availability for database appliances: decides which peer is primary, sync and async, and configures each
+//! database accordingly.
 //!
-//! [`next`] is the state machine of one peer: a pure function of its [`State`] and an [`Event`], giving [`Effect`]s.
-//! [`Peer`] drives it, over a [`Discovery`] and a [`Database`]; [`api`] serves what is known about it. The peers have no
-//! quorum of their own: discoverd's compare-and-set on the cluster state decides, and replication is synchronous to one
-//! standby, the *sync*.
+//! [`next`] is the state machine of one peer: a pure function from its [`State`] and an [`Event`] to [`Effect`]s.
+//! [`Peer`] drives it with a [`Discovery`] and a [`Database`], and [`api`] serves its status. The peers have no quorum
+//! of their own: discoverd's compare-and-set on the cluster state decides. Replication is synchronous to one standby,
+//! the *sync*.
 //!
 //! # Why no acknowledged commit is lost
 //!
-//! 1. A primary acknowledges a commit when its sync has it on disk. So all acknowledged commits are in two logs, the
-//!    primary's and the sync's, of which the state names both.
-//! 2. Who declares a generation fences its own database first: nothing is acknowledged or received after the position that
-//!    it reads. Then it writes the state at the index that it knew. So what earlier generations acknowledged ends at that
-//!    position, `init_wal`.
-//! 3. Only the recorded sync takes over, and only with a log that has all up to `init_wal`, in the order of
-//!    [`Position`]. What was acknowledged since then, it has itself.
-//! 4. A write whose outcome is unknown may still be applied. Until another write of the same peer succeeded, or a newer
-//!    state was seen, neither primary nor sync goes on.  A peer that just started does not know what its predecessor had
-//!    under way: before it acts as primary or sync it writes the state that it sees once more.
-//! 5. A volume remembers the newest generation that it was part of, and follows no older one.
+//! 1. A primary acknowledges a commit when its sync has it on disk. So every acknowledged commit is in two logs, the
+//!    primary's and the sync's, and the cluster state names both peers.
+//! 2. A peer fences its own database before it declares a generation: nothing is acknowledged or received after the
+//!    position that it reads. Then it writes the state at the index that it last saw. So all commits acknowledged in
+//!    earlier generations end at that position, `init_wal`.
+//! 3. Only the recorded sync takes over, and only if its log reaches `init_wal` in the order of [`Position`]. As the
+//!    sync, it also has every commit acknowledged since then.
+//! 4. A write with an unknown outcome may still be applied. Its author does not resume as primary or sync until another
+//!    of its writes succeeds or it sees a newer state. A restarted peer does not know which writes its previous process
+//!    had in flight, so it rewrites the current state before it acts as primary or sync.
+//! 5. A volume stores the newest generation that it was part of, and follows no older one.
 //!
 //! **Invariant:** [`next`] reads no clock and no socket, and `State` is all that it knows.
 //! **Invariant:** the state is only ever written with the index at which it was read.
-//! **Invariant:** no peer needs an operator to be part of its cluster again: one that was deposed becomes an async.
-//! **Invariant:** nothing starts a cluster over data: an empty state with a full volume waits for an operator.
+//! **Invariant:** no peer needs an operator to rejoin its cluster: a deposed one becomes an async.
+//! **Invariant:** no new cluster starts on existing data: a used volume without a cluster state waits for an operator.
 
 #![forbid(unsafe_code)]
 
@@ -40,7 +41,7 @@ mod volume;
 
 use std::time::Duration;
 
-pub use driver::{Database, Discovery, Handle, Memory, Peer, Views, World};
+pub use driver::{Database, Discovery, GenerationStore, Handle, Peer, Views, World};
 pub use event::{Effect, Event, FenceFailure, Ticket, View, WriteFailure};
 pub use health::{Unhealthy, health};
 pub use machine::next;
@@ -49,5 +50,5 @@ pub use service::{Service, ServiceViews};
 pub use state::{Me, State, Volume};
 pub use volume::{VolumeError, VolumeFiles};
 
-/// Pause before what failed is tried again.
+/// The delay before a failed operation is retried.
 pub const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -14,10 +14,10 @@ impl<T: Clone + Ord + Debug + Default + Display + FromStr<Err: Display> + Send +
 
 /// An offset together with the generation that wrote last before it.
 ///
-/// A primary writes a record with its generation into its log before anything else of that generation. Logs that end in
-/// the same generation have one writer, so that one continues the other; otherwise the later generation's log began with
-/// every commit that was ever acknowledged. It is the comparison of Raft's elections ("In Search of an Understandable
-/// Consensus Algorithm", section 5.4.1).
+/// A primary's first log record in a generation holds the generation's number. Two logs that end in the same generation
+/// have the same writer, so one is a prefix of the other. Otherwise the later generation's log started with every
+/// commit acknowledged before. Raft's elections use the same comparison ("In Search of an Understandable Consensus
+/// Algorithm", section 5.4.1).
 ///
 /// Written `<offset>` in generation 0, which is what peers of the Go implementation wrote, and else
 /// `<generation>@<offset>`.
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_later_generation_wrote_is_further_than_any_offset_of_an_earlier_one() {
+    fn a_later_generation_is_ahead_of_any_offset_of_an_earlier_one() {
         let at = |generation, offset: u64| InHistory { generation, offset };
         assert!(at(2, 5) > at(1, 900) && at(2, 6) > at(2, 5) && at(0, 1) > InHistory::default());
         for (position, text) in [(at(0, 7), "7"), (at(12, 7), "12@7")] {

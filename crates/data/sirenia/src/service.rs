@@ -1,4 +1,4 @@
-//! A discoverd service as the place of the cluster's state and of the registration.
+//! Stores the cluster state and the peer's registration in a discoverd service.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tracing::error;
 use crate::driver::{Discovery, Views};
 use crate::{View, WriteFailure};
 
-/// Longest time for a write: a database is fenced meanwhile.
+/// Short, because the database may be fenced during a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The service that a peer is part of.
@@ -25,7 +25,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Makes the service if there is none (who leads is told, not elected), and registers the peer.
+    /// Creates the service if needed, with a manually set leader, and registers the peer.
     pub async fn join(client: &Client, name: &str, instance: Instance) -> Result<Self, DiscoverdError> {
         client.add_service(name, &ServiceConfig { leader_type: LeaderType::Manual }).await?;
         let registration = Mutex::new(Some(client.register(name, instance)));
@@ -33,7 +33,7 @@ impl Service {
         Ok(Self { client, name: name.to_owned(), registration })
     }
 
-    /// What is seen of the service.
+    /// Starts watching the service.
     pub fn views(&self) -> ServiceViews {
         ServiceViews { watch: self.client.watch(&self.name), complete: false, last: View::default() }
     }
@@ -51,14 +51,15 @@ impl Discovery for Service {
             Ok(written) => Ok(written.index),
             Err(err) if err.is_conflict() => Err(WriteFailure::Refused),
             Err(err) => {
-                // Also what discoverd certainly refused for other reasons: to call that uncertain costs one more write.
+                // This includes definite refusals for other reasons. Treating them as uncertain only costs one more
+                // write.
                 error!(service = self.name, err = &err as &dyn std::error::Error, "the cluster state was not written");
                 Err(WriteFailure::Uncertain)
             }
         }
     }
 
-    async fn withdraw(&self) {
+    async fn deregister(&self) {
         let registration = self.registration.lock().await.take();
         if let Some(registration) = registration {
             registration.deregister().await;
@@ -66,7 +67,7 @@ impl Discovery for Service {
     }
 }
 
-/// Views of a service, as its event stream tells them.
+/// Builds views from a service's event stream.
 pub struct ServiceViews {
     watch: Watch,
     /// Whether the first replay is over.
@@ -89,14 +90,16 @@ impl Views for ServiceViews {
 
 impl ServiceViews {
     fn view(&mut self) -> View {
-        let seen = self.watch.view();
-        self.last.peers = seen.instances.values().cloned().collect();
+        let current = self.watch.view();
+        self.last.peers = current.instances.values().cloned().collect();
         self.last.at = Utc::now().into();
-        if let Some(meta) = &seen.meta {
+        if let Some(meta) = &current.meta {
             match ClusterState::from_meta(meta) {
                 Ok(cluster) => (self.last.index, self.last.cluster) = (meta.index, cluster),
-                // The last good one stays in force; writes are refused until somebody repairs the document.
-                Err(err) => error!(index = meta.index, %err, "the service's metadata is no cluster state, repair it"),
+                // The last valid state stays in effect. Writes are refused until an operator repairs the document.
+                Err(err) => {
+                    error!(index = meta.index, %err, "service metadata is not a valid cluster state: repair it")
+                }
             }
         }
         self.last.clone()

@@ -1,4 +1,4 @@
-//! All that the state machine knows.
+//! The state of a peer's state machine.
 
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Config, IdKey, PeerId, Role, Tunables};
@@ -7,20 +7,20 @@ use crate::config::same;
 use crate::declare::Peers;
 use crate::{Ticket, View};
 
-/// Who a peer is and how it is set up.
+/// The identity and mode of this peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Me {
     pub id: PeerId,
-    /// Where instances name their peer.
+    /// The metadata key that holds an instance's peer id.
     pub key: IdKey,
-    /// Whether the operator wants one peer that writes alone.
+    /// Whether the operator configured a single peer without replication.
     pub singleton: bool,
 }
 
-/// What a peer found on its volume when it started.
+/// The contents of a peer's volume at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Volume {
-    /// The last that [`crate::Effect::Remember`] put there; 0 on a new one.
+    /// The last generation stored by [`crate::Effect::SaveGeneration`], or 0 on a new volume.
     pub generation: u64,
     /// Whether there is a database.
     pub has_data: bool,
@@ -31,26 +31,26 @@ pub struct Volume {
 pub struct State {
     pub(crate) me: Me,
     pub(crate) volume: Volume,
-    /// Before discoverd told anything there is none.
+    /// `None` until the first view arrives.
     pub(crate) view: Option<View>,
     pub(crate) role: Role,
-    /// What is under way.
+    /// The operation in flight.
     pub(crate) operation: Option<Operation>,
-    /// The last that was given out.
+    /// The ticket of the latest operation.
     pub(crate) ticket: Ticket,
-    /// What the database certainly is; nothing while it is fenced or being configured, and at first.
+    /// The database's confirmed configuration. `None` at startup, and while it is fenced or being configured.
     pub(crate) applied: Option<Config>,
-    /// What the database could not be made, until the timer.
+    /// A configuration that failed. It is not retried before the timer fires.
     pub(crate) failed: Option<Config>,
     pub(crate) hold: Hold,
-    pub(crate) settled: Settled,
+    pub(crate) uncertain_write: UncertainWrite,
     pub(crate) timer: bool,
-    pub(crate) life: Life,
-    /// What an operator wants.
+    pub(crate) lifecycle: Lifecycle,
+    /// The tunables that an operator requested.
     pub(crate) tunables: Option<Tunables>,
     /// The last error of the database that still matters.
     pub(crate) retry_reason: Option<String>,
-    pub(crate) waiting: Option<Waiting>,
+    pub(crate) waiting: Option<WaitReason>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -63,15 +63,15 @@ pub(crate) enum Operation {
 /// A generation to be declared, once the database is fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
-    /// By the sync.
-    PrimaryGone,
-    /// By the primary.
-    SyncGone,
-    /// By a primary that wrote alone.
+    /// The sync takes over.
+    ReplacePrimary,
+    /// The primary chooses a new sync.
+    ReplaceSync,
+    /// A singleton primary gets its first sync.
     NormalMode,
 }
 
-/// What must not be tried before the timer, or a newer state.
+/// The operations that are suspended until the timer fires or a newer state arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Hold {
     Nothing,
@@ -81,43 +81,43 @@ pub(crate) enum Hold {
     Everything,
 }
 
-/// Whether a write of this peer may still be applied that it does not know the outcome of.
+/// Whether this peer has a write with an unknown outcome that may still be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Settled {
-    Yes,
-    /// One at this index.
-    UnlessAt(u64),
-    /// One of an earlier process of this peer, at any index.
+pub(crate) enum UncertainWrite {
+    None,
+    /// It has one at this index.
+    At(u64),
+    /// An earlier process of this peer may have left one, at any index.
     Unknown,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Life {
-    Runs,
-    Stops,
+pub(crate) enum Lifecycle {
+    Running,
+    Stopping,
     /// Stopped, or failed for good.
-    Ended,
+    Exited,
 }
 
-/// Why a peer is not further than it is.
+/// The condition that a peer waits for. Most texts continue the words "waiting for".
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub(crate) enum Waiting {
+pub(crate) enum WaitReason {
     #[error("a second peer, to start the cluster")]
     SecondPeer,
     #[error("the first peer, to start the cluster")]
     FirstPeer,
     #[error(
         "an operator: there is no cluster state, but this volume was part of generation {0}; restore the state, or remove \
-         the volume of every peer to begin anew"
+         the volume of every peer to start over"
     )]
     StateLost(u64),
     #[error(
-        "an operator: the cluster state is of generation {found}, this volume was part of generation {known}; restore the \
+        "an operator: the cluster state is of generation {found}, this volume was part of generation {saved}; restore the \
          newer state, or give this peer an empty volume"
     )]
-    OlderState { found: u64, known: u64 },
+    OlderState { found: u64, saved: u64 },
     #[error("an operator: the cluster's only peer {0} is gone; bring its volume back, no other has the data")]
-    SingletonGone(PeerId),
+    SingletonLost(PeerId),
     #[error("the primary that replaced this peer, to be added to the asyncs")]
     Deposed,
     #[error("the primary, to be added to the asyncs")]
@@ -134,7 +134,7 @@ pub(crate) enum Waiting {
     Malformed { position: String, reason: String },
     #[error("the database to stop acknowledging: {0}")]
     Fence(String),
-    #[error("discoverd, whose answer to a write was lost")]
+    #[error("discoverd, whose response to a write was lost")]
     Uncertain,
     #[error("the newer cluster state, which another peer wrote")]
     Newer,
@@ -153,9 +153,9 @@ impl State {
             applied: None,
             failed: None,
             hold: Hold::Nothing,
-            settled: Settled::Unknown,
+            uncertain_write: UncertainWrite::Unknown,
             timer: false,
-            life: Life::Runs,
+            lifecycle: Lifecycle::Running,
             tunables: None,
             retry_reason: None,
             waiting: None,
@@ -181,32 +181,32 @@ impl State {
         self.view.as_ref().map(|view| view.peers.as_slice())
     }
 
-    /// Why the database is not as it should be, if that was tried.
+    /// Returns the error of the last attempt to configure the database, if it failed.
     pub fn retry_reason(&self) -> Option<&str> {
         self.retry_reason.as_deref()
     }
 
-    /// What the peer waits for, in words.
+    /// Describes what the peer waits for.
     pub fn waiting_for(&self) -> Option<String> {
-        self.waiting.as_ref().map(Waiting::to_string)
+        self.waiting.as_ref().map(WaitReason::to_string)
     }
 
-    /// What the database is, as far as the machine knows: nothing while that changes.
+    /// Returns the database's confirmed configuration, or `None` while it changes.
     pub fn applied(&self) -> Option<&Config> {
         self.applied.as_ref()
     }
 
     /// Whether the peer has left its cluster, or failed.
-    pub fn ended(&self) -> bool {
-        self.life == Life::Ended
+    pub fn has_exited(&self) -> bool {
+        self.lifecycle == Lifecycle::Exited
     }
 
-    pub(crate) fn present<'a>(&'a self, view: &'a View) -> Peers<'a> {
+    pub(crate) fn registered_peers<'a>(&'a self, view: &'a View) -> Peers<'a> {
         Peers::new(&self.me.key, &view.peers)
     }
 
-    /// Whether the database runs and is as it was told to be.
-    pub(crate) fn runs(&self) -> bool {
+    /// Whether the database runs with a confirmed configuration.
+    pub(crate) fn is_database_running(&self) -> bool {
         self.applied.as_ref().is_some_and(|config| config.role.runs())
     }
 

@@ -1,4 +1,4 @@
-//! What a peer keeps on its volume beside its database: who it is and which generation it was part of.
+//! The files beside the database on a peer's volume: its id and its newest generation.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,17 +7,17 @@ use async_trait::async_trait;
 use flynn_durable::AtomicFile;
 use flynn_types::sirenia::PeerId;
 
-use crate::driver::Memory;
+use crate::driver::GenerationStore;
 
 /// The peer's identity.
-const IDENTITY: &str = "instance_id";
+const ID_FILE: &str = "instance_id";
 /// The newest generation that the volume was part of.
-const GENERATION: &str = "cluster_generation";
+const GENERATION_FILE: &str = "cluster_generation";
 
 /// The files of a peer on its volume.
 #[derive(Clone, Debug)]
 pub struct VolumeFiles {
-    folder: PathBuf,
+    directory: PathBuf,
     id: PeerId,
     generation: u64,
 }
@@ -25,37 +25,37 @@ pub struct VolumeFiles {
 /// Why a volume cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
-    #[error("read or write {}", path.display())]
+    #[error("cannot read or write {}", path.display())]
     File {
         path: PathBuf,
         #[source]
         err: io::Error,
     },
-    #[error("{} holds no generation; look which the cluster state has, and write that number into it", path.display())]
+    #[error("{} holds no generation; find it in the cluster state and write that number into it", path.display())]
     Generation { path: PathBuf },
 }
 
 impl VolumeFiles {
     /// Reads a volume's files; a new volume gets its identity.
-    pub async fn open(folder: &Path) -> Result<Self, VolumeError> {
-        let at = |name: &str| folder.join(name);
+    pub async fn open(directory: &Path) -> Result<Self, VolumeError> {
+        let at = |name: &str| directory.join(name);
         let failed = |path: PathBuf| |err| VolumeError::File { path, err };
-        let id = read(&at(IDENTITY)).await.map_err(failed(at(IDENTITY)))?.filter(|id| !id.is_empty());
+        let id = read(&at(ID_FILE)).await.map_err(failed(at(ID_FILE)))?.filter(|id| !id.is_empty());
         let id = match id {
             Some(id) => id,
             None => {
                 let id = uuid::Uuid::new_v4().to_string();
-                write(folder, IDENTITY, &id).await.map_err(failed(at(IDENTITY)))?;
+                write(directory, ID_FILE, &id).await.map_err(failed(at(ID_FILE)))?;
                 id
             }
         };
-        let generation = read(&at(GENERATION)).await.map_err(failed(at(GENERATION)))?;
+        let generation = read(&at(GENERATION_FILE)).await.map_err(failed(at(GENERATION_FILE)))?;
         let generation = generation.map_or(Ok(0), |text| text.parse());
-        let generation = generation.map_err(|_| VolumeError::Generation { path: at(GENERATION) })?;
-        Ok(Self { folder: folder.to_owned(), id: PeerId(id), generation })
+        let generation = generation.map_err(|_| VolumeError::Generation { path: at(GENERATION_FILE) })?;
+        Ok(Self { directory: directory.to_owned(), id: PeerId(id), generation })
     }
 
-    /// Who the volume's peer is.
+    /// Returns the id of the volume's peer.
     pub fn id(&self) -> &PeerId {
         &self.id
     }
@@ -67,9 +67,9 @@ impl VolumeFiles {
 }
 
 #[async_trait]
-impl Memory for VolumeFiles {
-    async fn remember(&self, generation: u64) -> io::Result<()> {
-        write(&self.folder, GENERATION, &generation.to_string()).await
+impl GenerationStore for VolumeFiles {
+    async fn save_generation(&self, generation: u64) -> io::Result<()> {
+        write(&self.directory, GENERATION_FILE, &generation.to_string()).await
     }
 }
 
@@ -81,11 +81,11 @@ async fn read(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// New file, sync, rename, sync of the folder: after a power cut there is the old text or the new one.
-async fn write(folder: &Path, name: &str, text: &str) -> io::Result<()> {
-    let path = folder.join(name);
+/// Replaces a file atomically: after a power cut it holds the old text or the new one.
+async fn write(directory: &Path, name: &str, text: &str) -> io::Result<()> {
+    let path = directory.join(name);
     let line = format!("{text}\n");
-    tokio::task::spawn_blocking(move || AtomicFile::new(&path).write(line)).await?
+    flynn_tasks::blocking(move || AtomicFile::new(&path).write(line)).await?
 }
 
 #[cfg(test)]
@@ -94,17 +94,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_volume_keeps_its_identity_and_its_generation() {
-        let folder = tempfile::tempdir().unwrap();
-        let new = VolumeFiles::open(folder.path()).await.unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let new = VolumeFiles::open(directory.path()).await.unwrap();
         assert_eq!(new.generation(), 0);
-        new.remember(7).await.unwrap();
-        let again = VolumeFiles::open(folder.path()).await.unwrap();
+        new.save_generation(7).await.unwrap();
+        let again = VolumeFiles::open(directory.path()).await.unwrap();
         assert_eq!((again.id(), again.generation()), (new.id(), 7));
-        let text = std::fs::read_to_string(folder.path().join(IDENTITY)).unwrap();
+        let text = std::fs::read_to_string(directory.path().join(ID_FILE)).unwrap();
         assert_eq!(text.trim().len(), 36, "a UUID");
-        std::fs::write(folder.path().join(GENERATION), "x").unwrap();
-        let wrong = VolumeFiles::open(folder.path()).await.unwrap_err();
+        std::fs::write(directory.path().join(GENERATION_FILE), "x").unwrap();
+        let wrong = VolumeFiles::open(directory.path()).await.unwrap_err();
         assert!(wrong.to_string().contains("write that number into it"), "{wrong}");
-        assert!(VolumeFiles::open(&folder.path().join("missing")).await.is_err());
+        assert!(VolumeFiles::open(&directory.path().join("missing")).await.is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! What a peer has under way.
+//! Performs a peer's effects, and holds those that are in flight.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,19 +9,19 @@ use flynn_types::sirenia::{Config, Role};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::{Memory, World};
+use super::{GenerationStore, World};
 use crate::{Effect, Event, FenceFailure, Position, RETRY_DELAY};
 
-/// Longest time for a fence: writes wait for it.
+/// Client writes are blocked for as long as fencing takes.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Operation<P> = Pin<Box<dyn Future<Output = Event<P>> + Send>>;
 
-pub(super) struct Work<P> {
+pub(super) struct EffectRunner<P> {
     world: World<P>,
-    /// The one operation; a new one takes its place.
+    /// The operation in flight. A new one cancels it.
     operation: Option<Operation<P>>,
-    /// What is being made of the database, or was made.
+    /// The configuration that is being applied, or was applied last.
     config: Option<Config>,
     /// Waits for the downstream and opens the primary for writes.
     opening: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
@@ -29,7 +29,7 @@ pub(super) struct Work<P> {
     timer: Option<Instant>,
 }
 
-impl<P: Position> Work<P> {
+impl<P: Position> EffectRunner<P> {
     pub(super) fn new(world: World<P>) -> Self {
         Self { world, operation: None, config: None, opening: None, synced: false, timer: None }
     }
@@ -38,22 +38,23 @@ impl<P: Position> Work<P> {
         self.config.as_ref()
     }
 
-    /// The downstream, once it has everything.
+    /// Returns the downstream, once it has caught up.
     pub(super) fn synced_downstream(&self) -> Option<&Instance> {
         self.config.as_ref().filter(|_| self.synced)?.downstream.as_ref()
     }
 
-    /// Begins what is asked for; what must be done before anything else, it does. Returns the reason for an end.
-    pub(super) async fn begin(&mut self, effect: Effect<P>) -> Option<&'static str> {
+    /// Starts an effect, and awaits it if later effects depend on it. Returns the reason if the peer must exit.
+    pub(super) async fn start(&mut self, effect: Effect<P>) -> Option<&'static str> {
         match effect {
-            Effect::Remember(generation) => remember(self.world.memory.clone(), generation).await,
+            Effect::SaveGeneration(generation) => save_generation(self.world.memory.clone(), generation).await,
             Effect::Fence { ticket, at_least } => {
-                self.close();
+                self.cancel_all();
                 let database = self.world.database.clone();
                 self.operation = Some(Box::pin(async move {
                     let fence = tokio::time::timeout(FENCE_TIMEOUT, database.fence(&at_least)).await;
-                    let late = |_| Err(FenceFailure::Failed(format!("no answer in {} s", FENCE_TIMEOUT.as_secs())));
-                    Event::Fenced(ticket, fence.unwrap_or_else(late))
+                    let timed_out =
+                        |_| Err(FenceFailure::Failed(format!("timed out after {} s", FENCE_TIMEOUT.as_secs())));
+                    Event::Fenced(ticket, fence.unwrap_or_else(timed_out))
                 }));
             }
             Effect::Write { ticket, index, cluster, leader } => {
@@ -64,36 +65,36 @@ impl<P: Position> Work<P> {
                     ));
             }
             Effect::Configure { ticket, config } => {
-                self.close();
+                self.cancel_all();
                 self.config = Some((*config).clone());
                 let database = self.world.database.clone();
                 self.operation =
                     Some(Box::pin(async move { Event::Configured(ticket, database.configure(&config).await) }));
             }
             Effect::Retry => self.timer = Some(Instant::now() + RETRY_DELAY),
-            Effect::Withdraw => self.world.discovery.withdraw().await,
+            Effect::Deregister => self.world.discovery.deregister().await,
             Effect::Fail(reason) => return Some(reason),
         }
         None
     }
 
-    fn close(&mut self) {
+    fn cancel_all(&mut self) {
         (self.operation, self.opening, self.synced) = (None, None, false);
     }
 
-    /// Waits for the next thing to be ready; returns what the machine has to hear of it. Cancel safe: what is under way
-    /// lives here.
+    /// Waits until an effect completes and returns its event, if it has one. Cancel safe, because `self` owns the
+    /// futures.
     pub(super) async fn next(&mut self) -> Option<Event<P>> {
         let timer = self.timer;
         tokio::select! {
-            event = ready(&mut self.operation) => {
+            event = wait_for(&mut self.operation) => {
                 self.operation = None;
                 if let Event::Configured(_, Ok(())) = &event {
                     self.opening = self.config.as_ref().and_then(|config| self.opening(config.clone()));
                 }
                 Some(event)
             }
-            () = ready(&mut self.opening) => {
+            () = wait_for(&mut self.opening) => {
                 (self.opening, self.synced) = (None, true);
                 None
             }
@@ -105,8 +106,8 @@ impl<P: Position> Work<P> {
     }
 
     fn opening(&self, config: Config) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
-        let leads = config.role == Role::Primary;
-        if !config.role.runs() || (config.downstream.is_none() && !leads) {
+        let is_primary = config.role == Role::Primary;
+        if !config.role.runs() || (config.downstream.is_none() && !is_primary) {
             return None;
         }
         let database = self.world.database.clone();
@@ -117,7 +118,7 @@ impl<P: Position> Work<P> {
                     None => Ok(()),
                 };
                 let done = match caught_up {
-                    Ok(()) if leads => database.open().await,
+                    Ok(()) if is_primary => database.open().await,
                     other => other,
                 };
                 let Err(reason) = done else { return };
@@ -128,18 +129,18 @@ impl<P: Position> Work<P> {
     }
 }
 
-/// The future's result; nothing, for ever, without one.
-async fn ready<T>(future: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -> T {
+/// Awaits the future, or waits forever if there is none.
+async fn wait_for<T>(future: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -> T {
     match future {
         Some(future) => future.await,
         None => std::future::pending().await,
     }
 }
 
-/// Goes on trying: a peer that acts in a generation that its volume may forget could follow an older one later.
-async fn remember(memory: Arc<dyn Memory>, generation: u64) {
-    while let Err(err) = memory.remember(generation).await {
-        warn!(generation, %err, "the volume cannot be written, nothing goes on without it");
+/// Retries forever: a peer that acts in an unsaved generation could follow an older one after a restart.
+async fn save_generation(store: Arc<dyn GenerationStore>, generation: u64) {
+    while let Err(err) = store.save_generation(generation).await {
+        warn!(generation, %err, "cannot save the generation to the volume: the peer is blocked until this succeeds");
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -1,4 +1,4 @@
-//! What the present state calls for, whatever event led to it.
+//! Decides what the current state requires, regardless of the event that led to it.
 
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Role};
@@ -6,14 +6,14 @@ use flynn_types::sirenia::{ClusterState, Role};
 use super::Step;
 use crate::config::role_in;
 use crate::declare;
-use crate::state::{Hold, Life, Plan, Settled, Waiting};
+use crate::state::{Hold, Lifecycle, Plan, UncertainWrite, WaitReason};
 use crate::{Effect, Position, View};
 
 const MODE_MISMATCH: &str = "configured for singleton mode but cluster found in normal mode";
 
 impl<P: Position> Step<P> {
     pub(super) fn evaluate(&mut self) {
-        if self.state.life == Life::Stops {
+        if self.state.lifecycle == Lifecycle::Stopping {
             return self.leave();
         }
         let Some(view) = self.state.view.clone() else { return };
@@ -33,52 +33,52 @@ impl<P: Position> Step<P> {
     fn without_state(&mut self, view: &View) -> bool {
         let volume = self.state.volume;
         if volume.generation > 0 || volume.has_data {
-            self.state.waiting = Some(Waiting::StateLost(volume.generation));
-            // A database that runs goes on: what was decided is still in force, as far as anybody knows.
+            self.state.waiting = Some(WaitReason::StateLost(volume.generation));
+            // A running database keeps its role: the last known state still applies.
             if self.state.role == Role::Unknown {
                 self.state.role = Role::Unassigned;
             }
             return self.state.role == Role::Unassigned;
         }
-        let peers = self.state.present(view);
+        let peers = self.state.registered_peers(view);
         let me = peers.find(&self.state.me.id);
         let is_first = me.is_some() && peers.first() == me;
-        let first = declare::first(&peers, self.state.me.singleton, P::default().to_string(), view.at);
+        let first = declare::initial_state(&peers, self.state.me.singleton, P::default().to_string(), view.at);
         self.state.role = Role::Unassigned;
         match (is_first, first) {
             (true, Some(cluster)) => self.write(view.index, cluster),
-            (true, None) => self.state.waiting = Some(Waiting::SecondPeer),
-            (false, _) => self.state.waiting = Some(Waiting::FirstPeer),
+            (true, None) => self.state.waiting = Some(WaitReason::SecondPeer),
+            (false, _) => self.state.waiting = Some(WaitReason::FirstPeer),
         }
         true
     }
 
     /// Returns whether the role is known.
     fn follow(&mut self, cluster: &ClusterState, view: &View) -> bool {
-        let known = self.state.volume.generation;
-        if cluster.generation < known {
-            self.state.waiting = Some(Waiting::OlderState { found: cluster.generation, known });
+        let saved = self.state.volume.generation;
+        if cluster.generation < saved {
+            self.state.waiting = Some(WaitReason::OlderState { found: cluster.generation, saved });
             return false;
         }
         if self.state.me.singleton && !cluster.singleton {
-            self.state.life = Life::Ended;
+            self.state.lifecycle = Lifecycle::Exited;
             self.effects.push(Effect::Fail(MODE_MISMATCH));
             return false;
         }
-        if cluster.generation > known {
+        if cluster.generation > saved {
             self.state.volume.generation = cluster.generation;
-            self.effects.push(Effect::Remember(cluster.generation));
+            self.effects.push(Effect::SaveGeneration(cluster.generation));
         }
         self.state.role = role_in(cluster, &self.state.me.key, &self.state.me.id);
         match self.state.role {
             Role::Primary => self.as_primary(cluster, view),
             Role::Sync => self.as_sync(cluster, view),
-            Role::Deposed => self.wait(Waiting::Deposed),
+            Role::Deposed => self.wait(WaitReason::Deposed),
             Role::Unassigned => self.wait(match &cluster.primary {
-                Some(primary) if cluster.singleton && !self.state.present(view).has(primary) => {
-                    Waiting::SingletonGone(self.state.me.key.peer(primary))
+                Some(primary) if cluster.singleton && !self.state.registered_peers(view).has(primary) => {
+                    WaitReason::SingletonLost(self.state.me.key.peer(primary))
                 }
-                _ => Waiting::Primary,
+                _ => WaitReason::Primary,
             }),
             Role::Async | Role::Unknown | Role::None => {}
         }
@@ -86,63 +86,63 @@ impl<P: Position> Step<P> {
     }
 
     fn as_primary(&mut self, cluster: &ClusterState, view: &View) {
-        if self.busy() {
+        if self.is_busy() {
             return;
         }
-        let peers = self.state.present(view);
+        let peers = self.state.registered_peers(view);
         let mut current = declare::refreshed(cluster, &peers);
         let version = |cluster: &ClusterState| cluster.tunables.as_ref().map_or(0, |tunables| tunables.version);
-        if self.state.tunables.as_ref().is_some_and(|wanted| wanted.version > version(cluster)) {
+        if self.state.tunables.as_ref().is_some_and(|desired| desired.version > version(cluster)) {
             current.tunables.clone_from(&self.state.tunables);
         }
-        if self.state.settled != Settled::Yes || current != *cluster {
+        if self.state.uncertain_write != UncertainWrite::None || current != *cluster {
             return self.write(view.index, current);
         }
         if let Some(freeze) = &cluster.freeze {
-            return self.wait(Waiting::Freeze(freeze.reason.clone()));
+            return self.wait(WaitReason::Freeze(freeze.reason.clone()));
         }
-        let plan = self.primarys_plan(cluster, &peers);
-        let asyncs = declare::asyncs_as_present(cluster, &peers);
+        let plan = self.primary_plan(cluster, &peers);
+        let asyncs = declare::with_registered_asyncs(cluster, &peers);
         match plan {
-            Some(plan) if self.state.runs() => self.fence(plan),
+            Some(plan) if self.state.is_database_running() => self.fence(plan),
             Some(_) => {}
             None if !cluster.singleton && asyncs != *cluster => self.write(view.index, asyncs),
             None => {}
         }
     }
 
-    fn primarys_plan(&self, cluster: &ClusterState, peers: &declare::Peers<'_>) -> Option<Plan> {
+    fn primary_plan(&self, cluster: &ClusterState, peers: &declare::Peers<'_>) -> Option<Plan> {
         let plan = match &cluster.sync {
             _ if cluster.singleton && self.state.me.singleton => return None,
             _ if cluster.singleton => Plan::NormalMode,
             Some(sync) if peers.has(sync) => return None,
-            _ => Plan::SyncGone,
+            _ => Plan::ReplaceSync,
         };
         self.declared(plan, cluster, peers).map(|_| plan)
     }
 
     fn as_sync(&mut self, cluster: &ClusterState, view: &View) {
-        if self.busy() {
+        if self.is_busy() {
             return;
         }
-        if self.state.settled != Settled::Yes {
+        if self.state.uncertain_write != UncertainWrite::None {
             return self.write(view.index, cluster.clone());
         }
-        let peers = self.state.present(view);
+        let peers = self.state.registered_peers(view);
         if cluster.primary.as_ref().is_none_or(|primary| peers.has(primary)) {
             return;
         }
         if let Some(freeze) = &cluster.freeze {
-            return self.wait(Waiting::Freeze(freeze.reason.clone()));
+            return self.wait(WaitReason::Freeze(freeze.reason.clone()));
         }
-        match self.declared(Plan::PrimaryGone, cluster, &peers) {
-            None => self.wait(Waiting::Async),
-            Some(_) if self.state.runs() => self.fence(Plan::PrimaryGone),
-            Some(_) => self.wait(Waiting::Offline),
+        match self.declared(Plan::ReplacePrimary, cluster, &peers) {
+            None => self.wait(WaitReason::Async),
+            Some(_) if self.state.is_database_running() => self.fence(Plan::ReplacePrimary),
+            Some(_) => self.wait(WaitReason::Offline),
         }
     }
 
-    /// The state that a plan leads to, if there are the peers for it.
+    /// Returns the cluster state that a plan leads to, or `None` if the peers for it are missing.
     pub(super) fn declared(
         &self,
         plan: Plan,
@@ -151,34 +151,34 @@ impl<P: Position> Step<P> {
     ) -> Option<ClusterState> {
         let me: &Instance = peers.find(&self.state.me.id).or(match plan {
             // Its registration may be missing from a late view; as the sync it is in the state.
-            Plan::PrimaryGone => cluster.sync.as_ref(),
-            Plan::SyncGone | Plan::NormalMode => cluster.primary.as_ref(),
+            Plan::ReplacePrimary => cluster.sync.as_ref(),
+            Plan::ReplaceSync | Plan::NormalMode => cluster.primary.as_ref(),
         })?;
         match plan {
-            Plan::PrimaryGone | Plan::SyncGone => declare::takeover(cluster, me, peers),
+            Plan::ReplacePrimary | Plan::ReplaceSync => declare::takeover(cluster, me, peers),
             Plan::NormalMode => declare::normal_mode(cluster, me, peers),
         }
     }
 
-    /// Whether the plan is still called for, now that the database is fenced.
-    pub(super) fn still_due(&self, plan: Plan, cluster: &ClusterState, peers: &declare::Peers<'_>) -> bool {
-        let gone = |entry: &Option<Instance>| entry.as_ref().is_some_and(|entry| !peers.has(entry));
+    /// Whether the plan is still needed now that the database is fenced.
+    pub(super) fn is_still_needed(&self, plan: Plan, cluster: &ClusterState, peers: &declare::Peers<'_>) -> bool {
+        let is_missing = |entry: &Option<Instance>| entry.as_ref().is_some_and(|entry| !peers.has(entry));
         let role = role_in(cluster, &self.state.me.key, &self.state.me.id);
         cluster.freeze.is_none()
             && match plan {
-                Plan::PrimaryGone => role == Role::Sync && gone(&cluster.primary),
-                Plan::SyncGone | Plan::NormalMode => {
-                    role == Role::Primary && self.primarys_plan(cluster, peers) == Some(plan)
+                Plan::ReplacePrimary => role == Role::Sync && is_missing(&cluster.primary),
+                Plan::ReplaceSync | Plan::NormalMode => {
+                    role == Role::Primary && self.primary_plan(cluster, peers) == Some(plan)
                 }
             }
     }
 
-    fn busy(&self) -> bool {
+    fn is_busy(&self) -> bool {
         self.state.operation.is_some() || self.state.hold != Hold::Nothing
     }
 
-    /// Says what is waited for, unless something that failed is.
-    fn wait(&mut self, waiting: Waiting) {
+    /// Records why the peer waits, unless it is waiting to retry a failure.
+    fn wait(&mut self, waiting: WaitReason) {
         if self.state.hold == Hold::Nothing {
             self.state.waiting = Some(waiting);
         }

@@ -1,44 +1,44 @@
-//! Asking for things to be done.
+//! Starts the state machine's operations: fence, write and configure.
 
 use flynn_types::sirenia::{ClusterState, Role};
 
 use super::Step;
 use crate::config::{config_of, same, stopped};
-use crate::state::{Hold, Life, Operation, Plan, Settled, Waiting};
+use crate::state::{Hold, Lifecycle, Operation, Plan, UncertainWrite, WaitReason};
 use crate::{Effect, Position, Ticket};
 
 impl<P: Position> Step<P> {
-    fn begin(&mut self, operation: Operation) -> Ticket {
+    fn start_operation(&mut self, operation: Operation) -> Ticket {
         self.state.ticket += 1;
         self.state.operation = Some(operation);
         self.state.ticket
     }
 
-    /// Where the generation begins.
-    pub(super) fn initial_position(&self) -> Result<P, Waiting> {
+    /// Returns the log position at which the generation starts.
+    pub(super) fn initial_position(&self) -> Result<P, WaitReason> {
         let position = self.state.cluster().map(|(_, cluster)| cluster.init_wal.clone()).unwrap_or_default();
         if position.is_empty() {
-            return Ok(P::default()); // how some databases write their zero
+            return Ok(P::default()); // some databases write position zero as an empty string
         }
-        position.parse().map_err(|err: P::Err| Waiting::Malformed { position, reason: err.to_string() })
+        position.parse().map_err(|err: P::Err| WaitReason::Malformed { position, reason: err.to_string() })
     }
 
     pub(super) fn fence(&mut self, plan: Plan) {
         match self.initial_position() {
             Ok(at_least) => {
-                let ticket = self.begin(Operation::Fence(plan));
+                let ticket = self.start_operation(Operation::Fence(plan));
                 self.effects.push(Effect::Fence { ticket, at_least });
             }
-            Err(malformed) => self.try_later(Hold::Declaring, malformed),
+            Err(malformed) => self.retry_later(Hold::Declaring, malformed),
         }
     }
 
-    /// The database is fenced: writes the new generation if there is still a reason to.
+    /// Writes the new generation after the database is fenced, if it is still needed.
     pub(super) fn declare(&mut self, plan: Plan, position: &P) {
         let Some(view) = self.state.view.clone() else { return };
         let Some(cluster) = &view.cluster else { return };
-        let peers = self.state.present(&view);
-        if !self.still_due(plan, cluster, &peers) {
+        let peers = self.state.registered_peers(&view);
+        if !self.is_still_needed(plan, cluster, &peers) {
             return;
         }
         if let Some(declared) = self.declared(plan, cluster, &peers) {
@@ -52,49 +52,50 @@ impl<P: Position> Step<P> {
         }
         let leader = cluster.primary.as_ref().map(|primary| primary.id.clone()).unwrap_or_default();
         let cluster = Box::new(cluster);
-        let ticket = self.begin(Operation::Write { index, cluster: cluster.clone() });
+        let ticket = self.start_operation(Operation::Write { index, cluster: cluster.clone() });
         self.effects.push(Effect::Write { ticket, index, cluster, leader });
     }
 
-    /// Makes the database what the role says.
+    /// Configures the database for the peer's role, once that is safe.
     pub(super) fn configure(&mut self) {
         let Some(view) = &self.state.view else { return };
         let config = match &view.cluster {
             Some(cluster) => {
-                let peers = self.state.present(view);
+                let peers = self.state.registered_peers(view);
                 config_of(self.state.role, &self.state.me.id, cluster, &self.state.me.key, &peers)
             }
             None => stopped(),
         };
         let declares = matches!(self.state.operation, Some(Operation::Fence(_) | Operation::Write { .. }));
         let acts = matches!(config.role, Role::Primary | Role::Sync);
-        let unsettled = acts && (self.state.settled != Settled::Yes || self.state.hold == Hold::Everything);
+        let unsettled =
+            acts && (self.state.uncertain_write != UncertainWrite::None || self.state.hold == Hold::Everything);
         if declares || unsettled || self.state.same(&self.state.failed, &config) {
             return;
         }
-        self.set(config);
+        self.start_configure(config);
     }
 
-    fn set(&mut self, config: flynn_types::sirenia::Config) {
+    fn start_configure(&mut self, config: flynn_types::sirenia::Config) {
         let key = &self.state.me.key;
-        let under_way = matches!(&self.state.operation, Some(Operation::Configure(other)) if same(other, &config, key));
-        if under_way || self.state.operation.is_none() && self.state.same(&self.state.applied, &config) {
+        let in_flight = matches!(&self.state.operation, Some(Operation::Configure(other)) if same(other, &config, key));
+        if in_flight || self.state.operation.is_none() && self.state.same(&self.state.applied, &config) {
             return;
         }
         self.state.applied = None;
-        let ticket = self.begin(Operation::Configure(Box::new(config.clone())));
+        let ticket = self.start_operation(Operation::Configure(Box::new(config.clone())));
         self.effects.push(Effect::Configure { ticket, config: Box::new(config) });
     }
 
-    /// Stops the database, then withdraws.
+    /// Stops the database, then deregisters.
     pub(super) fn leave(&mut self) {
         self.state.role = Role::None;
         let config = stopped();
         if self.state.same(&self.state.applied, &config) {
-            self.state.life = Life::Ended;
-            self.effects.push(Effect::Withdraw);
+            self.state.lifecycle = Lifecycle::Exited;
+            self.effects.push(Effect::Deregister);
         } else if !self.state.same(&self.state.failed, &config) {
-            self.set(config);
+            self.start_configure(config);
         }
     }
 }

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use flynn_sirenia::{FenceFailure, Memory};
+use flynn_sirenia::{FenceFailure, GenerationStore};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{Config, DatabaseInfo};
 
 use crate::rig::KEY;
-use crate::sim::database::{At, Database, Mode};
+use crate::sim::database::{Database, LogPosition, Mode};
 
 /// Between two steps of replication.
 pub(crate) const REPLICATION_INTERVAL: Duration = Duration::from_millis(20);
@@ -36,7 +36,7 @@ impl Databases {
         &mut self.list[number]
     }
 
-    /// Everybody streams, and a client commits wherever it can.
+    /// Every standby replicates, and a client commits on every writable database.
     pub(crate) fn step(&mut self) {
         for number in 0..self.list.len() {
             self.commits += 1;
@@ -54,7 +54,7 @@ impl Databases {
             return;
         }
         match source.after(&self.list[number].log, 100) {
-            Some(news) => self.list[number].log.extend(news),
+            Some(entries) => self.list[number].log.extend(entries),
             None if source.position() > self.list[number].position() => self.list[number].log = source.log.clone(),
             None => return,
         }
@@ -82,30 +82,30 @@ pub(crate) fn number_of(instance: &Instance) -> usize {
 }
 
 /// One peer's database.
-pub(crate) struct One {
+pub(crate) struct PeerDatabase {
     pub(crate) all: Shared,
     pub(crate) number: usize,
 }
 
-impl One {
+impl PeerDatabase {
     fn with<T>(&self, work: impl FnOnce(&mut Database) -> T) -> T {
         work(self.all.lock().unwrap().of(self.number))
     }
 }
 
 #[async_trait]
-impl flynn_sirenia::Database<At> for One {
+impl flynn_sirenia::Database<LogPosition> for PeerDatabase {
     async fn configure(&self, config: &Config) -> Result<(), String> {
         self.with(|database| database.configure(config))
     }
 
-    async fn fence(&self, at_least: &At) -> Result<At, FenceFailure<At>> {
+    async fn fence(&self, at_least: &LogPosition) -> Result<LogPosition, FenceFailure<LogPosition>> {
         self.with(|database| database.fence(at_least))
     }
 
     async fn caught_up(&self, config: &Config) -> Result<(), String> {
         let downstream = config.downstream.as_ref().map(|downstream| downstream.meta[KEY].clone()).unwrap();
-        while !self.with(|database| database.is_with(&downstream)) {
+        while !self.with(|database| database.has_caught_up(&downstream)) {
             tokio::time::sleep(REPLICATION_INTERVAL).await;
         }
         Ok(())
@@ -129,14 +129,14 @@ impl flynn_sirenia::Database<At> for One {
 
 /// A volume that at first cannot be written.
 #[derive(Default)]
-pub(crate) struct Stubborn {
+pub(crate) struct FlakyVolume {
     pub(crate) refusals: AtomicU64,
     pub(crate) generation: AtomicU64,
 }
 
 #[async_trait]
-impl Memory for Stubborn {
-    async fn remember(&self, generation: u64) -> io::Result<()> {
+impl GenerationStore for FlakyVolume {
+    async fn save_generation(&self, generation: u64) -> io::Result<()> {
         let refuses = self.refusals.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         if refuses.is_ok() {
             return Err(io::ErrorKind::StorageFull.into());

@@ -11,32 +11,32 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use crate::databases::{Databases, One, REPLICATION_INTERVAL, Shared, Stubborn, name};
+use crate::databases::{Databases, FlakyVolume, PeerDatabase, REPLICATION_INTERVAL, Shared, name};
 use crate::rig::{KEY, at, text};
-use crate::sim::database::{At, Mode};
+use crate::sim::database::{LogPosition, Mode};
 use crate::sim::discovery;
 
-/// Three peers and what is around them.
+/// Peers with simulated discovery, databases and volumes.
 struct Rig {
     databases: Shared,
     discovery: Arc<Mutex<discovery::Discovery>>,
-    /// Who registers.
-    beats: Arc<Mutex<Vec<bool>>>,
-    begin: Instant,
+    /// Whether each peer sends heartbeats.
+    heartbeats: Arc<Mutex<Vec<bool>>>,
+    started_at: Instant,
     peers: Vec<Option<Peer>>,
-    memories: Vec<Arc<Stubborn>>,
+    volumes: Vec<Arc<FlakyVolume>>,
 }
 
 struct Node {
     number: usize,
     discovery: Arc<Mutex<discovery::Discovery>>,
-    beats: Arc<Mutex<Vec<bool>>>,
+    heartbeats: Arc<Mutex<Vec<bool>>>,
 }
 
-struct Looks(Arc<Mutex<discovery::Discovery>>, View);
+struct PolledViews(Arc<Mutex<discovery::Discovery>>, View);
 
 #[async_trait]
-impl Views for Looks {
+impl Views for PolledViews {
     async fn next(&mut self) -> View {
         loop {
             let view = self.0.lock().unwrap().view(&mut StdRng::seed_from_u64(0), false);
@@ -55,8 +55,8 @@ impl Discovery for Node {
         self.discovery.lock().unwrap().write(index, cluster.clone())
     }
 
-    async fn withdraw(&self) {
-        self.beats.lock().unwrap()[self.number] = false;
+    async fn deregister(&self) {
+        self.heartbeats.lock().unwrap()[self.number] = false;
     }
 }
 
@@ -65,10 +65,10 @@ impl Rig {
         Self {
             databases: Databases::new(count),
             discovery: Arc::new(Mutex::new(discovery::Discovery::new(None))),
-            beats: Arc::new(Mutex::new(vec![false; count])),
-            begin: Instant::now(),
+            heartbeats: Arc::new(Mutex::new(vec![false; count])),
+            started_at: Instant::now(),
             peers: (0..count).map(|_| None).collect(),
-            memories: (0..count).map(|_| Arc::default()).collect(),
+            volumes: (0..count).map(|_| Arc::default()).collect(),
         }
     }
 
@@ -78,24 +78,24 @@ impl Rig {
             rig.start(number, false);
             rig.step().await; // so that they are of different age
         }
-        rig.until("writes are acknowledged", |rig| rig.databases.lock().unwrap().acknowledged().len() > 3).await;
+        rig.wait_until("writes are acknowledged", |rig| rig.databases.lock().unwrap().acknowledged().len() > 3).await;
         rig
     }
 
     fn start(&mut self, number: usize, singleton: bool) -> Handle {
-        self.beats.lock().unwrap()[number] = true;
+        self.heartbeats.lock().unwrap()[number] = true;
         let me = Me { id: PeerId(name(number)), key: IdKey(KEY.into()), singleton };
         let volume = Volume {
-            generation: self.memories[number].generation.load(Ordering::SeqCst),
+            generation: self.volumes[number].generation.load(Ordering::SeqCst),
             has_data: !self.databases.lock().unwrap().of(number).log.is_empty(),
         };
-        let node = Node { number, discovery: self.discovery.clone(), beats: self.beats.clone() };
-        let world = World::<At> {
+        let node = Node { number, discovery: self.discovery.clone(), heartbeats: self.heartbeats.clone() };
+        let world = World::<LogPosition> {
             discovery: Arc::new(node),
-            database: Arc::new(One { all: self.databases.clone(), number }),
-            memory: self.memories[number].clone(),
+            database: Arc::new(PeerDatabase { all: self.databases.clone(), number }),
+            memory: self.volumes[number].clone(),
         };
-        let peer = Peer::start(State::new(me, volume), Looks(self.discovery.clone(), View::default()), world);
+        let peer = Peer::start(State::new(me, volume), PolledViews(self.discovery.clone(), View::default()), world);
         let handle = peer.handle();
         self.peers[number] = Some(peer);
         handle
@@ -104,37 +104,37 @@ impl Rig {
     /// The peer's machine loses its power.
     fn kill(&mut self, number: usize) {
         self.peers[number] = None;
-        self.beats.lock().unwrap()[number] = false;
+        self.heartbeats.lock().unwrap()[number] = false;
         self.databases.lock().unwrap().of(number).stop();
     }
 
     async fn step(&self) {
         tokio::time::sleep(REPLICATION_INTERVAL).await;
-        let now = u64::try_from(self.begin.elapsed().as_millis()).unwrap();
+        let now = u64::try_from(self.started_at.elapsed().as_millis()).unwrap();
         let mut discovery = self.discovery.lock().unwrap();
-        for (number, beats) in self.beats.lock().unwrap().iter().enumerate() {
-            if *beats {
-                discovery.beat(at(number as u64, number as u64), now);
+        for (number, heartbeats) in self.heartbeats.lock().unwrap().iter().enumerate() {
+            if *heartbeats {
+                discovery.heartbeat(at(number as u64, number as u64), now);
             }
         }
         discovery.expire(now);
         self.databases.lock().unwrap().step();
     }
 
-    async fn until(&self, what: &str, condition: impl Fn(&Self) -> bool) {
+    async fn wait_until(&self, what: &str, condition: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
         while !condition(self) {
-            assert!(Instant::now() < deadline, "in vain until {what}: {}", self.shows());
+            assert!(Instant::now() < deadline, "timed out waiting until {what}: {}", self.describe());
             self.step().await;
         }
     }
 
-    fn shows(&self) -> String {
+    fn describe(&self) -> String {
         self.discovery.lock().unwrap().cluster.as_ref().map_or("none".into(), text)
     }
 
-    fn known(&self, number: usize) -> flynn_sirenia::driver::PeerSnapshot {
-        self.peers[number].as_ref().unwrap().handle().known()
+    fn snapshot(&self, number: usize) -> flynn_sirenia::driver::PeerSnapshot {
+        self.peers[number].as_ref().unwrap().handle().snapshot()
     }
 
     fn mode(&self, number: usize) -> Mode {
@@ -145,27 +145,27 @@ impl Rig {
 #[tokio::test]
 async fn a_cluster_forms_survives_its_primary_and_loses_nothing() {
     let mut rig = Rig::cluster(3).await;
-    assert_eq!(rig.shows(), "g1 P=0 S=1 A=[2] W=0");
-    rig.until("the primary's downstream is synced", |rig| rig.known(0).synced_downstream.is_some()).await;
-    assert_eq!(rig.known(1).peer.role, Role::Sync);
+    assert_eq!(rig.describe(), "g1 P=0 S=1 A=[2] W=0");
+    rig.wait_until("the primary's downstream is synced", |rig| rig.snapshot(0).synced_downstream.is_some()).await;
+    assert_eq!(rig.snapshot(1).peer.role, Role::Sync);
 
     rig.kill(0);
-    rig.until("the sync has taken over", |rig| rig.databases.lock().unwrap().of(1).writable).await;
+    rig.wait_until("the sync has taken over", |rig| rig.databases.lock().unwrap().of(1).writable).await;
     let before = rig.databases.lock().unwrap().acknowledged().len();
-    assert!(rig.shows().starts_with("g2 P=1 S=2 D=[0] W=1@"), "{}", rig.shows());
-    rig.until("it takes writes", |rig| rig.databases.lock().unwrap().acknowledged().len() > before + 5).await;
+    assert!(rig.describe().starts_with("g2 P=1 S=2 D=[0] W=1@"), "{}", rig.describe());
+    rig.wait_until("it takes writes", |rig| rig.databases.lock().unwrap().acknowledged().len() > before + 5).await;
     assert_eq!(rig.databases.lock().unwrap().lost(1), [0; 0]);
 
     rig.start(0, false);
-    rig.until("the old primary follows", |rig| rig.known(0).peer.role == Role::Async).await;
-    assert!(rig.shows().starts_with("g2 P=1 S=2 A=[0] W=1@"), "{}", rig.shows());
+    rig.wait_until("the old primary follows", |rig| rig.snapshot(0).peer.role == Role::Async).await;
+    assert!(rig.describe().starts_with("g2 P=1 S=2 A=[0] W=1@"), "{}", rig.describe());
     let acknowledged = rig.databases.lock().unwrap().acknowledged().to_vec();
     let has_all = |rig: &Rig| {
         let mut databases = rig.databases.lock().unwrap();
         acknowledged.iter().all(|commit| databases.of(0).has(*commit))
     };
-    rig.until("it has what was acknowledged", has_all).await;
-    let generations: Vec<u64> = rig.memories.iter().map(|memory| memory.generation.load(Ordering::SeqCst)).collect();
+    rig.wait_until("it has what was acknowledged", has_all).await;
+    let generations: Vec<u64> = rig.volumes.iter().map(|memory| memory.generation.load(Ordering::SeqCst)).collect();
     assert_eq!(generations, [2, 2, 2]);
 }
 
@@ -174,27 +174,27 @@ async fn a_peer_that_is_stopped_leaves_its_place_at_once() {
     let mut rig = Rig::cluster(3).await;
     let handle = rig.peers[0].as_ref().unwrap().handle();
     handle.stop().await;
-    assert_eq!((rig.mode(0), rig.beats.lock().unwrap()[0]), (Mode::Off, false));
-    handle.stop().await; // the same again is fine
+    assert_eq!((rig.mode(0), rig.heartbeats.lock().unwrap()[0]), (Mode::Off, false));
+    handle.stop().await; // safe to repeat
     assert_eq!(rig.peers[0].as_mut().unwrap().ended().await, Ok(()));
-    rig.until("the sync has taken over", |rig| rig.databases.lock().unwrap().of(1).writable).await;
+    rig.wait_until("the sync has taken over", |rig| rig.databases.lock().unwrap().of(1).writable).await;
     assert_eq!(rig.databases.lock().unwrap().lost(1), [0; 0]);
 }
 
 #[tokio::test]
-async fn nothing_goes_on_before_the_volume_has_the_generation() {
+async fn the_database_starts_only_after_the_generation_is_saved() {
     let mut rig = Rig::new(2);
-    rig.memories[0].refusals.store(2, Ordering::SeqCst);
+    rig.volumes[0].refusals.store(2, Ordering::SeqCst);
     rig.start(0, false);
     rig.step().await;
     rig.start(1, false);
-    rig.until("there is a state", |rig| rig.shows() != "none").await;
-    while rig.memories[0].generation.load(Ordering::SeqCst) == 0 {
+    rig.wait_until("there is a state", |rig| rig.describe() != "none").await;
+    while rig.volumes[0].generation.load(Ordering::SeqCst) == 0 {
         assert_eq!(rig.mode(0), Mode::Off);
         rig.step().await;
     }
-    assert!(rig.begin.elapsed() > flynn_sirenia::RETRY_DELAY, "it was tried again");
-    rig.until("it leads", |rig| rig.databases.lock().unwrap().of(0).writable).await;
+    assert!(rig.started_at.elapsed() > flynn_sirenia::RETRY_DELAY, "it was tried again");
+    rig.wait_until("it leads", |rig| rig.databases.lock().unwrap().of(0).writable).await;
 }
 
 #[tokio::test]

@@ -13,13 +13,13 @@ use flynn_types::sirenia::{IdKey, PeerId, Role, Tunables};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::databases::{Databases, One, REPLICATION_INTERVAL, Shared, name};
+use crate::databases::{Databases, PeerDatabase, REPLICATION_INTERVAL, Shared, name};
 use crate::rig::KEY;
-use crate::sim::database::At;
+use crate::sim::database::LogPosition;
 
 const SERVICE: &str = "postgres";
 
-fn limit() -> Duration {
+fn timeout() -> Duration {
     flynn_test_support::timeout::seconds(60)
 }
 
@@ -28,7 +28,7 @@ struct Node {
     client: Client,
     _peer: Peer,
     _server: DropGuard,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 struct Cluster {
@@ -36,7 +36,7 @@ struct Cluster {
     discoverd: Discoverd,
     client: flynn_discoverd_client::Client,
     nodes: Vec<Node>,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 fn key() -> IdKey {
@@ -47,7 +47,7 @@ fn tunables(version: u64, name: &str) -> Tunables {
     Tunables { data: [(name.to_owned(), "100".to_owned())].into(), version }
 }
 
-/// A port for the API whose predecessor stands for the database's.
+/// Returns a listener for the API, and the database's address, which is one port lower.
 async fn listener() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let api = listener.local_addr().unwrap();
@@ -56,14 +56,14 @@ async fn listener() -> (TcpListener, SocketAddr) {
 
 impl Cluster {
     async fn new(count: usize) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let config = Config { register: false, ..Config::new("h1", addr, folder.path().join("raft.redb"), vec![]) };
+        let config = Config { register: false, ..Config::new("h1", addr, directory.path().join("raft.redb"), vec![]) };
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = flynn_discoverd_client::Client::from_list(&addr.to_string()).unwrap();
         let databases = Databases::new(count);
-        let mut cluster = Self { databases, discoverd, client, nodes: Vec::new(), _folder: folder };
+        let mut cluster = Self { databases, discoverd, client, nodes: Vec::new(), _directory: directory };
         for number in 0..count {
             let node = cluster.node(number).await;
             cluster.nodes.push(node);
@@ -75,17 +75,17 @@ impl Cluster {
         let (listener, addr) = listener().await;
         let meta = [(KEY.to_owned(), name(number))].into();
         let instance = Instance::new("tcp", &addr.to_string(), meta);
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let service = Service::join(&self.client, SERVICE, instance.clone()).await.unwrap();
         // Peers are of different age, so that the first one is known.
-        self.client.wait_for_instances(SERVICE, number + 1, limit()).await.unwrap();
+        self.client.wait_for_instances(SERVICE, number + 1, timeout()).await.unwrap();
         let me = Me { id: PeerId(name(number)), key: key(), singleton: false };
         let views = service.views();
-        let database = Arc::new(One { all: self.databases.clone(), number });
-        let world = World::<At> {
+        let database = Arc::new(PeerDatabase { all: self.databases.clone(), number });
+        let world = World::<LogPosition> {
             discovery: Arc::new(service),
             database: database.clone(),
-            memory: Arc::new(VolumeFiles::open(folder.path()).await.unwrap()),
+            memory: Arc::new(VolumeFiles::open(directory.path()).await.unwrap()),
         };
         let peer = Peer::start(State::new(me, Volume::default()), views, world);
         let api = api::Api {
@@ -98,7 +98,7 @@ impl Cluster {
         let stop = CancellationToken::new();
         tokio::spawn(flynn_http::serve(listener, api::router(api), stop.clone(), ServerOptions::default()));
         let client = Client::of(&instance).unwrap();
-        Node { instance, client, _peer: peer, _server: stop.drop_guard(), _folder: folder }
+        Node { instance, client, _peer: peer, _server: stop.drop_guard(), _directory: directory }
     }
 
     /// Lets the databases replicate while something is waited for.
@@ -115,11 +115,11 @@ impl Cluster {
         }
     }
 
-    async fn until_leads(&self, number: usize) {
-        let wanted = &self.nodes[number].instance.id;
+    async fn wait_until_leader(&self, number: usize) {
+        let desired = &self.nodes[number].instance.id;
         let mut leaders = self.client.watch_leader(SERVICE);
-        let found = async { while leaders.next().await.as_ref().map(|leader| &leader.id) != Some(wanted) {} };
-        self.during(tokio::time::timeout(limit(), found)).await.expect("the leader");
+        let elected = async { while leaders.next().await.as_ref().map(|leader| &leader.id) != Some(desired) {} };
+        self.during(tokio::time::timeout(timeout(), elected)).await.expect("the leader");
     }
 }
 
@@ -127,9 +127,9 @@ impl Cluster {
 async fn peers_over_a_real_discoverd_take_over_and_serve_their_api() {
     let cluster = Cluster::new(3).await;
     let [first, second, third] = &cluster.nodes[..] else { unreachable!() };
-    cluster.until_leads(0).await;
-    cluster.during(first.client.wait_for_read_write(limit())).await.unwrap();
-    cluster.during(first.client.wait_for_sync(&second.instance, Some(&key()), limit())).await.unwrap();
+    cluster.wait_until_leader(0).await;
+    cluster.during(first.client.wait_for_read_write(timeout())).await.unwrap();
+    cluster.during(first.client.wait_for_sync(&second.instance, Some(&key()), timeout())).await.unwrap();
     let never = first.client.wait_for_sync(&third.instance, None, Duration::from_millis(300));
     assert!(matches!(cluster.during(never).await, Err(PeerError::Timeout)));
 
@@ -156,8 +156,8 @@ async fn peers_over_a_real_discoverd_take_over_and_serve_their_api() {
     let plain = flynn_http::Client::new(first.client.base());
     let health = plain.get_json::<serde_json::Value>("/.well-known/status");
     assert_eq!(health.await.unwrap_err().status(), Some(500));
-    cluster.until_leads(1).await;
-    cluster.during(second.client.wait_for_read_write(limit())).await.unwrap();
+    cluster.wait_until_leader(1).await;
+    cluster.during(second.client.wait_for_read_write(timeout())).await.unwrap();
     let state = second.client.status().await.unwrap().peer.unwrap().state.unwrap();
     assert_eq!((state.generation, state.deposed.len(), state.tunables), (2, 1, Some(tunables(1, "max_connections"))));
     let lost = {

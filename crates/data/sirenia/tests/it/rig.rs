@@ -29,10 +29,10 @@ pub(crate) fn cluster(text: &str) -> ClusterState {
     let mut cluster = ClusterState { init_wal: "0".into(), ..ClusterState::default() };
     for word in text.split(' ') {
         match word.split_once('=') {
-            Some(("P", who)) => cluster.primary = list(who).pop(),
-            Some(("S", who)) => cluster.sync = list(who).pop(),
-            Some(("A", who)) => cluster.asyncs = list(who),
-            Some(("D", who)) => cluster.deposed = list(who),
+            Some(("P", members)) => cluster.primary = list(members).pop(),
+            Some(("S", members)) => cluster.sync = list(members).pop(),
+            Some(("A", members)) => cluster.asyncs = list(members),
+            Some(("D", members)) => cluster.deposed = list(members),
             Some(("W", position)) => cluster.init_wal = position.to_owned(),
             None if word == "singleton" => cluster.singleton = true,
             None if word == "frozen" => cluster.freeze = Some(Freeze { reason: "test".into(), ..Freeze::default() }),
@@ -69,19 +69,19 @@ pub(crate) struct Rig {
     pub(crate) peers: Vec<Instance>,
     pub(crate) index: u64,
     pub(crate) cluster: Option<ClusterState>,
-    /// What the database is.
+    /// The database's current configuration.
     pub(crate) config: Option<Config>,
     pub(crate) position: u64,
     pub(crate) fenced: bool,
     pub(crate) configure_fails: bool,
-    /// What becomes of the next writes.
+    /// Makes the next writes fail.
     pub(crate) write_fails: Option<WriteFailure>,
     pub(crate) failed: Option<&'static str>,
-    pub(crate) withdrawn: bool,
+    pub(crate) deregistered: bool,
     timer: bool,
-    /// Configurations that were asked for.
+    /// The number of `Configure` effects.
     pub(crate) configured: usize,
-    pub(crate) remembered: u64,
+    pub(crate) saved_generation: u64,
 }
 
 impl Rig {
@@ -102,14 +102,14 @@ impl Rig {
             configure_fails: false,
             write_fails: None,
             failed: None,
-            withdrawn: false,
+            deregistered: false,
             timer: false,
             configured: 0,
-            remembered: volume.generation,
+            saved_generation: volume.generation,
         }
     }
 
-    /// A peer that starts into this.
+    /// Starts a peer that finds this cluster state and these peers.
     pub(crate) fn start(state: &str, peers: &[u64]) -> Self {
         let mut rig = Self::new(false);
         rig.peers = peers.iter().copied().map(instance).collect();
@@ -120,52 +120,52 @@ impl Rig {
     /// These are registered from now on.
     pub(crate) fn registered(&mut self, peers: &[u64]) -> &mut Self {
         self.peers = peers.iter().copied().map(instance).collect();
-        self.tell()
+        self.send_view()
     }
 
-    /// Somebody else writes the state.
+    /// Another peer writes the state.
     pub(crate) fn declares(&mut self, state: &str) -> &mut Self {
         self.cluster = Some(cluster(state));
         self.index += 1;
-        self.tell()
+        self.send_view()
     }
 
-    pub(crate) fn tell(&mut self) -> &mut Self {
+    pub(crate) fn send_view(&mut self) -> &mut Self {
         let view =
             View { peers: self.peers.clone(), index: self.index, cluster: self.cluster.clone(), ..View::default() };
-        self.hear(Event::Discovered(Box::new(view)))
+        self.handle_event(Event::Discovered(Box::new(view)))
     }
 
-    /// A second passes; until nothing more comes of it.
+    /// Fires the retry timer up to five times.
     pub(crate) fn wait(&mut self) -> &mut Self {
         for _ in 0..5 {
             if std::mem::take(&mut self.timer) {
-                self.hear(Event::Timer);
+                self.handle_event(Event::Timer);
             }
         }
         self
     }
 
-    /// The log gets what the generation began with.
+    /// Advances the log to the start of the generation.
     pub(crate) fn catch_up(&mut self) -> &mut Self {
         self.position = self.position.max(self.cluster.as_ref().unwrap().init_wal.parse().unwrap());
         self.wait()
     }
 
-    pub(crate) fn hear(&mut self, event: Event<u64>) -> &mut Self {
+    pub(crate) fn handle_event(&mut self, event: Event<u64>) -> &mut Self {
         let (state, effects) = next(&self.state, event);
         self.state = state;
         for effect in effects {
-            if let Some(answer) = self.carry_out(effect) {
-                self.hear(answer);
+            if let Some(result) = self.perform(effect) {
+                self.handle_event(result);
             }
         }
         self
     }
 
-    fn carry_out(&mut self, effect: Effect<u64>) -> Option<Event<u64>> {
+    fn perform(&mut self, effect: Effect<u64>) -> Option<Event<u64>> {
         match effect {
-            Effect::Remember(generation) => self.remembered = generation,
+            Effect::SaveGeneration(generation) => self.saved_generation = generation,
             Effect::Fence { ticket, at_least } => return Some(Event::Fenced(ticket, self.fence(at_least))),
             Effect::Write { ticket, index, cluster, leader } => {
                 assert_eq!(
@@ -195,7 +195,7 @@ impl Rig {
                 return Some(Event::Configured(ticket, Ok(())));
             }
             Effect::Retry => self.timer = true,
-            Effect::Withdraw => self.withdrawn = true,
+            Effect::Deregister => self.deregistered = true,
             Effect::Fail(reason) => self.failed = Some(reason),
         }
         None
@@ -216,8 +216,9 @@ impl Rig {
         self.config.as_ref().is_some_and(|config| config.role.runs())
     }
 
-    /// Role, neighbours and state in one line: `sync 3>1>2 g2 P=3 S=1 A=[2] W=10`; `off` for a database that is stopped.
-    pub(crate) fn shows(&self) -> String {
+    /// Role, neighbours and state in one line: `sync 3>1>2 g2 P=3 S=1 A=[2] W=10`; `off` for a database that is
+    /// stopped.
+    pub(crate) fn describe(&self) -> String {
         let neighbour = |entry: Option<&Instance>| entry.map(number).unwrap_or_default();
         let database = match &self.config {
             Some(config) if config.role.runs() => {
@@ -231,7 +232,7 @@ impl Rig {
 
     #[track_caller]
     pub(crate) fn is(&mut self, expected: &str) -> &mut Self {
-        assert_eq!(self.shows(), expected, "waiting for {:?}", self.state.waiting_for());
+        assert_eq!(self.describe(), expected, "waiting for {:?}", self.state.waiting_for());
         self
     }
 

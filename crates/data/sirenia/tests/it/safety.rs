@@ -1,11 +1,11 @@
-//! The rules that keep commits, one by one.
+//! One test for each rule that protects acknowledged commits.
 
 use flynn_sirenia::{Volume, WriteFailure};
 
 use crate::rig::{Rig, cluster, instance};
 
 #[test]
-fn whoever_declares_a_generation_is_fenced_until_it_is_in_force() {
+fn a_declaring_peer_stays_fenced_until_the_outcome_is_known() {
     for (state, peers, left) in [("g1 P=1 S=2 A=[3]", [1, 2, 3], [1, 3]), ("g1 P=2 S=1 A=[3]", [1, 2, 3], [1, 3])] {
         let mut rig = Rig::start(state, &peers);
         rig.write_fails = Some(WriteFailure::Uncertain);
@@ -16,7 +16,7 @@ fn whoever_declares_a_generation_is_fenced_until_it_is_in_force() {
         rig.write_fails = None;
         rig.wait();
         assert!(!rig.fenced, "{state}: another write stands in its place");
-        assert_eq!(rig.cluster.as_ref().unwrap().generation, 1, "{state}: nobody is gone any more");
+        assert_eq!(rig.cluster.as_ref().unwrap().generation, 1, "{state}: all peers are back");
     }
 }
 
@@ -55,7 +55,7 @@ fn a_log_that_ends_before_the_generation_began_takes_nothing_over() {
         .wait()
         .is("sync 2>1>3 g2 P=2 S=1 A=[3] W=50")
         .waits_for("ends at 49, generation begins at 50");
-    assert!(!rig.fenced, "it goes on receiving");
+    assert!(!rig.fenced, "it keeps receiving");
     rig.catch_up().is("primary >1>3 g3 P=1 S=3 D=[2] W=50");
 }
 
@@ -68,8 +68,8 @@ fn a_malformed_position_takes_nothing_over() {
 
 #[test]
 fn a_volume_follows_no_state_older_than_it_has_seen() {
-    let seen = Volume { generation: 3, has_data: true };
-    let mut rig = Rig::with(false, seen);
+    let volume = Volume { generation: 3, has_data: true };
+    let mut rig = Rig::with(false, volume);
     rig.peers = [1, 2, 3].map(instance).to_vec();
     rig.declares("g2 P=1 S=2 A=[3]").wait();
     assert_eq!(rig.state.role().as_str(), "unknown");
@@ -77,11 +77,11 @@ fn a_volume_follows_no_state_older_than_it_has_seen() {
     assert!(rig.config.is_none(), "the database is not touched");
     rig.declares("g3 P=2 S=1 A=[3]").is("sync 2>1>3 g3 P=2 S=1 A=[3] W=0");
     rig.declares("g4 P=2 S=3 A=[1]");
-    assert_eq!(rig.remembered, 4);
+    assert_eq!(rig.saved_generation, 4);
 }
 
 #[test]
-fn a_cluster_is_not_begun_anew_over_data() {
+fn no_new_cluster_starts_on_existing_data() {
     for volume in [Volume { generation: 1, has_data: false }, Volume { generation: 0, has_data: true }] {
         for singleton in [false, true] {
             let mut rig = Rig::with(singleton, volume);
@@ -90,5 +90,5 @@ fn a_cluster_is_not_begun_anew_over_data() {
     }
     let mut running = Rig::start("g1 P=1 S=2", &[1, 2]);
     (running.cluster, running.index) = (None, 9);
-    running.tell().wait().is("primary >1>2 none").waits_for("restore the state");
+    running.send_view().wait().is("primary >1>2 none").waits_for("restore the state");
 }

@@ -36,13 +36,13 @@ fn the_first_of_two_peers_starts_a_cluster() {
 
     let mut second = Rig::new(false);
     second.peers = vec![at(2, 2), flynn_types::discoverd::Instance { index: 7, ..instance(1) }];
-    second.tell().is("unassigned off none").waits_for("the first peer");
+    second.send_view().is("unassigned off none").waits_for("the first peer");
     second.declares("g1 P=2 S=1").is("sync 2>1> g1 P=2 S=1 W=0");
 }
 
-/// The primary that would put a new peer into the list of asyncs is gone, so it need not be there
+/// A new peer can become the sync without being an async first: the primary that would add it is dead.
 #[test]
-fn without_a_third_peer_nobody_becomes_the_sync() {
+fn a_takeover_needs_a_third_peer() {
     let mut rig = Rig::start("g1 P=2 S=1", &[2, 1]);
     rig.registered(&[1]).wait().is("sync 2>1> g1 P=2 S=1 W=0").waits_for("another peer");
     rig.registered(&[1, 3]).is("primary >1>3 g2 P=1 S=3 D=[2] W=0");
@@ -50,7 +50,7 @@ fn without_a_third_peer_nobody_becomes_the_sync() {
     Rig::start("g1 P=1 S=2", &[1, 2]).registered(&[1]).wait().is("primary >1>2 g1 P=1 S=2 W=0");
 }
 
-/// Nobody takes over a lost singleton, because no other volume can have its commits
+/// No peer replaces a lost singleton, because no other volume has its commits.
 #[test]
 fn a_singleton_is_one_peer_and_no_other_takes_its_place() {
     let mut rig = Rig::new(true);
@@ -73,7 +73,7 @@ fn a_thawed_singleton_gets_a_sync() {
 }
 
 #[test]
-fn a_peer_starts_as_what_it_was() {
+fn a_restarted_peer_resumes_its_role() {
     Rig::start("g2 P=2 S=3 D=[1]", &[2, 3, 1]).is("deposed off g2 P=2 S=3 D=[1] W=0");
     let mut primary = Rig::start("g1 P=1 S=2 A=[3]", &[1, 2, 3]);
     primary.is("primary >1>2 g1 P=1 S=2 A=[3] W=0");
@@ -82,9 +82,9 @@ fn a_peer_starts_as_what_it_was() {
     Rig::start("g1 P=2 S=1 A=[3]", &[1, 2, 3]).is("sync 2>1>3 g1 P=2 S=1 A=[3] W=0");
     Rig::start("g1 P=2 S=1 A=[3]", &[1, 3]).is("primary >1>3 g2 P=1 S=3 D=[2] W=0");
     Rig::start("g1 P=2 S=1 A=[3]", &[1]).wait().is("sync 2>1>3 g1 P=2 S=1 A=[3] W=0");
-    let mut nobody = Rig::start("g1 P=2 S=3", &[1]);
-    nobody.is("unassigned off g1 P=2 S=3 W=0").registered(&[2, 3, 1]).is("unassigned off g1 P=2 S=3 W=0");
-    nobody.declares("g1 P=2 S=3 A=[1]").is("async 3>1> g1 P=2 S=3 A=[1] W=0");
+    let mut unassigned = Rig::start("g1 P=2 S=3", &[1]);
+    unassigned.is("unassigned off g1 P=2 S=3 W=0").registered(&[2, 3, 1]).is("unassigned off g1 P=2 S=3 W=0");
+    unassigned.declares("g1 P=2 S=3 A=[1]").is("async 3>1> g1 P=2 S=3 A=[1] W=0");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn one_peer_after_the_other_may_be_lost() {
 }
 
 #[test]
-fn what_is_frozen_stays_as_it_is_until_it_thaws() {
+fn a_frozen_cluster_does_not_change() {
     let mut primary = Rig::start("g1 frozen P=1 S=2 A=[3]", &[1, 2, 3]);
     for peers in [&[1_u64, 2, 3, 4][..], &[1, 3], &[1, 2]] {
         primary.registered(peers).wait().is("primary >1>2 g1 frozen P=1 S=2 A=[3] W=0").waits_for("end of the freeze");
@@ -132,7 +132,7 @@ fn another_volume_at_the_same_address_is_another_peer() {
     let mut rig = Rig::start("g1 P=1 S=2", &[1, 2]);
     let before = rig.configured;
     rig.peers = vec![instance(1), at(3, 2)];
-    rig.tell().is("primary >1>3 g2 P=1 S=3 W=10");
+    rig.send_view().is("primary >1>3 g2 P=1 S=3 W=10");
     assert_eq!(rig.configured, before + 1, "it was news to the database");
 }
 
@@ -141,23 +141,23 @@ fn a_deposed_peer_that_is_back_becomes_an_async() {
     let mut primary = Rig::start("g2 P=1 S=2 D=[3]", &[1, 2]);
     let configured = primary.configured;
     primary.registered(&[1, 2, 3]).is("primary >1>2 g2 P=1 S=2 A=[3] W=0");
-    assert_eq!(primary.configured, configured + 1, "its database is told who the members are");
+    assert_eq!(primary.configured, configured + 1, "its database gets the new members");
     let mut deposed = Rig::start("g2 P=2 S=3 D=[1]", &[1, 2, 3]);
     deposed.declares("g2 P=2 S=3").is("unassigned off g2 P=2 S=3 W=0");
     deposed.declares("g2 P=2 S=3 A=[1]").is("async 3>1> g2 P=2 S=3 A=[1] W=0");
 }
 
 #[test]
-fn an_older_state_tells_nothing() {
+fn an_older_state_is_ignored() {
     let mut rig = Rig::start("g1 P=2 S=3 A=[1]", &[1, 2, 3]);
     rig.index = 0;
     rig.cluster = Some(crate::rig::cluster("g1 P=2 S=3"));
-    rig.tell();
+    rig.send_view();
     assert_eq!(rig.state.role().as_str(), "async");
 }
 
 #[test]
-fn a_rival_who_was_first_wins() {
+fn the_first_of_two_competing_writes_wins() {
     let mut rig = Rig::new(false);
     rig.write_fails = Some(WriteFailure::Refused);
     rig.registered(&[1, 2]).is("unassigned off none");
@@ -177,7 +177,7 @@ fn a_singleton_does_not_join_a_cluster() {
     rig.declares("g1 P=2 S=1");
     assert_eq!(rig.failed, Some("configured for singleton mode but cluster found in normal mode"));
     rig.declares("g1 singleton P=1").wait();
-    assert!(rig.state.ended() && !rig.online());
+    assert!(rig.state.has_exited() && !rig.online());
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn a_database_that_cannot_be_configured_is_tried_again() {
     rig.configure_fails = true;
     rig.registered(&[1, 2]).is("primary off g1 P=1 S=2 W=0");
     let tries = rig.configured;
-    rig.tell();
+    rig.send_view();
     assert_eq!((rig.configured, rig.state.retry_reason()), (tries, Some("broken")), "not before the timer");
     rig.configure_fails = false;
     rig.wait().is("primary >1>2 g1 P=1 S=2 W=0");
@@ -197,7 +197,7 @@ fn a_database_that_cannot_be_configured_is_tried_again() {
 fn the_primary_writes_down_where_peers_are_now() {
     let mut rig = Rig::start("g1 P=1 S=2 A=[3,4]", &[1, 2, 3, 4]);
     rig.peers = vec![at(1, 11), at(2, 12), at(3, 13), at(4, 4)];
-    rig.tell().is("primary >1>2 g1 P=1 S=2 A=[3,4] W=0");
+    rig.send_view().is("primary >1>2 g1 P=1 S=2 A=[3,4] W=0");
     let written = rig.cluster.clone().unwrap();
     let addresses: Vec<_> = written.members().map(|member| member.addr.as_str()).collect();
     assert_eq!(addresses, ["10.0.0.11:5432", "10.0.0.12:5432", "10.0.0.13:5432", "10.0.0.4:5432"]);
@@ -208,15 +208,15 @@ fn the_primary_writes_down_where_peers_are_now() {
 fn the_primary_takes_newer_tunables() {
     let tunables = |version| Tunables { data: [("max_connections".to_owned(), "9".to_owned())].into(), version };
     let mut rig = Rig::start("g1 P=1 S=2", &[1, 2]);
-    rig.hear(Event::Tune(tunables(2)));
+    rig.handle_event(Event::Tune(tunables(2)));
     assert_eq!(rig.cluster.as_ref().unwrap().tunables, Some(tunables(2)));
     assert_eq!(rig.config.as_ref().unwrap().tunables, Some(tunables(2)));
     let index = rig.index;
-    rig.hear(Event::Tune(tunables(2))).hear(Event::Tune(tunables(1)));
+    rig.handle_event(Event::Tune(tunables(2))).handle_event(Event::Tune(tunables(1)));
     assert_eq!(rig.index, index, "older ones are refused");
     let mut sync = Rig::start("g1 P=2 S=1", &[1, 2]);
     let index = sync.index;
-    sync.hear(Event::Tune(tunables(1)));
+    sync.handle_event(Event::Tune(tunables(1)));
     assert_eq!(sync.index, index, "only the primary");
 }
 
@@ -224,11 +224,11 @@ fn the_primary_takes_newer_tunables() {
 fn a_peer_that_leaves_stops_its_database_first() {
     let mut rig = Rig::start("g1 P=1 S=2", &[1, 2]);
     rig.configure_fails = true;
-    rig.hear(Event::Stop);
-    assert!(rig.online() && !rig.withdrawn, "registered while it runs");
+    rig.handle_event(Event::Stop);
+    assert!(rig.online() && !rig.deregistered, "registered while it runs");
     rig.configure_fails = false;
     rig.wait();
-    assert!(!rig.online() && rig.withdrawn && rig.state.ended());
-    rig.hear(Event::Stop).registered(&[1, 2]).wait();
+    assert!(!rig.online() && rig.deregistered && rig.state.has_exited());
+    rig.handle_event(Event::Stop).registered(&[1, 2]).wait();
     assert!(!rig.online());
 }

@@ -6,12 +6,12 @@ use flynn_sirenia::{FenceFailure, InHistory};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{Config, Role};
 
-use super::Break;
+use super::Mutation;
 use crate::rig::KEY;
 
-pub(crate) type At = InHistory<u64>;
+pub(crate) type LogPosition = InHistory<u64>;
 
-/// What stands in a log: the first record of each generation is its primary's mark, with commit 0.
+/// A log record. The first record of each generation is its primary's marker, with commit 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) generation: u64,
@@ -30,22 +30,22 @@ pub(crate) enum Mode {
 pub(crate) struct Database {
     pub(crate) log: Vec<Entry>,
     pub(crate) mode: Mode,
-    /// Another with each start, promotion and change of the upstream: connections are of one run.
+    /// Incremented at each start, promotion and change of upstream. Connections last for one run.
     pub(crate) run: u64,
     pub(crate) fenced: bool,
     pub(crate) writable: bool,
     /// The log is being replaced by the upstream's.
     pub(crate) copying: bool,
     confirmed: BTreeMap<String, usize>,
-    /// Places in the log and commits whose clients wait.
+    /// The log positions and commits whose clients wait for an acknowledgement.
     pending: VecDeque<(usize, u64)>,
-    pub(crate) broken: Option<Break>,
+    pub(crate) mutation: Option<Mutation>,
     /// Whether it takes writes by itself as soon as the sync has everything.
     pub(crate) opens: bool,
 }
 
 impl Database {
-    pub(crate) fn new(broken: Option<Break>) -> Self {
+    pub(crate) fn new(mutation: Option<Mutation>) -> Self {
         Self {
             log: Vec::new(),
             mode: Mode::Off,
@@ -55,23 +55,23 @@ impl Database {
             copying: false,
             confirmed: BTreeMap::new(),
             pending: VecDeque::new(),
-            broken,
+            mutation,
             opens: true,
         }
     }
 
     /// Whether a peer has all that this database has.
-    pub(crate) fn is_with(&self, peer: &str) -> bool {
+    pub(crate) fn has_caught_up(&self, peer: &str) -> bool {
         self.confirmed.get(peer).is_some_and(|length| *length >= self.log.len())
     }
 
-    pub(crate) fn position(&self) -> At {
+    pub(crate) fn position(&self) -> LogPosition {
         let generation = self.log.last().map_or(0, |entry| entry.generation);
-        let generation = if self.broken == Some(Break::OffsetsOnly) { 0 } else { generation };
-        At { generation, offset: self.log.len() as u64 }
+        let generation = if self.mutation == Some(Mutation::OffsetsOnly) { 0 } else { generation };
+        LogPosition { generation, offset: self.log.len() as u64 }
     }
 
-    /// Ends connections, and what their clients waited for.
+    /// Closes all connections and drops their pending commits.
     fn restart(&mut self, mode: Mode) {
         (self.mode, self.writable, self.copying) = (mode, false, false);
         self.run += 1;
@@ -88,7 +88,7 @@ impl Database {
         let cluster = config.state.as_ref();
         match (config.role, &config.upstream, cluster) {
             (Role::Primary, _, Some(cluster)) => {
-                let initial: At = cluster.init_wal.parse().map_err(|_| "malformed position".to_owned())?;
+                let initial: LogPosition = cluster.init_wal.parse().map_err(|_| "malformed position".to_owned())?;
                 if self.position() < initial {
                     return Err(format!("the log ends at {}, the generation begins at {initial}", self.position()));
                 }
@@ -121,18 +121,18 @@ impl Database {
         }
     }
 
-    pub(crate) fn fence(&mut self, at_least: &At) -> Result<At, FenceFailure<At>> {
+    pub(crate) fn fence(&mut self, at_least: &LogPosition) -> Result<LogPosition, FenceFailure<LogPosition>> {
         let position = self.position();
         if self.mode == Mode::Off || self.copying {
             return Err(FenceFailure::Offline);
         }
         if position < *at_least {
-            if self.broken != Some(Break::AnyPosition) {
+            if self.mutation != Some(Mutation::AnyPosition) {
                 return Err(FenceFailure::Behind(position));
             }
-            return Ok(at_least.clone()); // says what is wanted to be heard
+            return Ok(at_least.clone()); // falsely reports the required position
         }
-        if self.broken != Some(Break::NoFence) {
+        if self.mutation != Some(Mutation::NoFence) {
             (self.fenced, self.writable) = (true, false);
         }
         Ok(position)
@@ -145,14 +145,14 @@ impl Database {
             return None;
         }
         self.log.push(Entry { generation, commit });
-        if singleton || self.broken == Some(Break::AckAlone) {
+        if singleton || self.mutation == Some(Mutation::AckAlone) {
             return Some(generation);
         }
         self.pending.push_back((self.log.len(), commit));
         None
     }
 
-    /// A standby has so much. Returns the commits that are acknowledged by that, with their generation.
+    /// Records that a standby has `length` entries. Returns the generation and the commits that this acknowledges.
     pub(crate) fn confirmed(&mut self, by: &str, length: usize) -> (u64, Vec<u64>) {
         let reached = self.confirmed.entry(by.to_owned()).or_default();
         *reached = length.max(*reached);
@@ -165,7 +165,7 @@ impl Database {
         if self.opens && length >= self.log.len() {
             self.writable = true;
         }
-        let count = self.pending.iter().take_while(|(place, _)| *place <= length).count();
+        let count = self.pending.iter().take_while(|(position, _)| *position <= length).count();
         (generation, self.pending.drain(..count).map(|(_, commit)| commit).collect())
     }
 
@@ -176,12 +176,12 @@ impl Database {
         }
     }
 
-    /// What comes next in this log for a standby; `None` for one whose log is no part of it.
-    pub(crate) fn after(&self, standby: &[Entry], most: usize) -> Option<Vec<Entry>> {
+    /// Returns the next entries for a standby, or `None` if its log has diverged.
+    pub(crate) fn after(&self, standby: &[Entry], max: usize) -> Option<Vec<Entry>> {
         let own = standby.len();
         // Entries are unique and have one writer: equal last ones have equal ones before them.
         let continues = own == 0 || self.log.get(own - 1) == standby.last();
-        continues.then(|| self.log.iter().skip(own).take(most).copied().collect())
+        continues.then(|| self.log.iter().skip(own).take(max).copied().collect())
     }
 
     pub(crate) fn has(&self, commit: u64) -> bool {

@@ -7,36 +7,37 @@ use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::ClusterState;
 use rand::Rng;
 
-use super::Break;
+use super::Mutation;
 
 /// Milliseconds after the last heartbeat.
 const TTL: u64 = 1000;
-/// This many changes the slowest reader lags behind.
-const LAG: usize = 12;
+/// The slowest reader lags behind by this many changes.
+const MAX_LAG: usize = 12;
 
 pub(crate) struct Discovery {
     index: u64,
     pub(crate) cluster_index: u64,
     pub(crate) cluster: Option<ClusterState>,
     instances: Vec<(Instance, u64)>,
-    /// What readers may see, the newest last.
+    /// The views that readers may get, newest last.
     views: VecDeque<View>,
-    pub(crate) broken: Option<Break>,
+    pub(crate) mutation: Option<Mutation>,
 }
 
 impl Discovery {
-    pub(crate) fn new(broken: Option<Break>) -> Self {
+    pub(crate) fn new(mutation: Option<Mutation>) -> Self {
         let views = VecDeque::from([View::default()]);
-        Self { index: 0, cluster_index: 0, cluster: None, instances: Vec::new(), views, broken }
+        Self { index: 0, cluster_index: 0, cluster: None, instances: Vec::new(), views, mutation }
     }
 
-    pub(crate) fn beat(&mut self, instance: Instance, now: u64) {
-        if let Some((known, beat)) = self.instances.iter_mut().find(|(known, _)| known.id == instance.id) {
-            *beat = now;
-            if known.meta == instance.meta {
+    pub(crate) fn heartbeat(&mut self, instance: Instance, now: u64) {
+        if let Some((existing, heartbeat)) = self.instances.iter_mut().find(|(existing, _)| existing.id == instance.id)
+        {
+            *heartbeat = now;
+            if existing.meta == instance.meta {
                 return;
             }
-            known.meta = instance.meta; // another peer at the address of one that is gone; it inherits the index
+            existing.meta = instance.meta; // another peer at the address of one that is gone; it inherits the index
         } else {
             self.index += 1;
             self.instances.push((Instance { index: self.index, ..instance }, now));
@@ -46,18 +47,18 @@ impl Discovery {
 
     pub(crate) fn expire(&mut self, now: u64) {
         let before = self.instances.len();
-        self.instances.retain(|(_, beat)| beat + TTL > now);
+        self.instances.retain(|(_, heartbeat)| heartbeat + TTL > now);
         if self.instances.len() != before {
             self.changed();
         }
     }
 
     pub(crate) fn write(&mut self, index: u64, mut cluster: ClusterState) -> Result<u64, WriteFailure> {
-        if index != self.cluster_index && self.broken != Some(Break::LastWriterWins) {
+        if index != self.cluster_index && self.mutation != Some(Mutation::LastWriterWins) {
             return Err(WriteFailure::Refused);
         }
-        if let (Some(Break::SameGeneration), Some(known)) = (self.broken, &self.cluster) {
-            cluster.generation = known.generation;
+        if let (Some(Mutation::SameGeneration), Some(existing)) = (self.mutation, &self.cluster) {
+            cluster.generation = existing.generation;
         }
         self.index += 1;
         (self.cluster_index, self.cluster) = (self.index, Some(cluster));
@@ -67,17 +68,18 @@ impl Discovery {
 
     fn changed(&mut self) {
         let peers = self.instances.iter().map(|(instance, _)| instance.clone()).collect();
-        let (index, cluster) = (self.cluster_index, self.cluster.clone());
+        let index = self.cluster_index;
+        let cluster = self.cluster.clone();
         self.views.push_back(View { peers, index, cluster, ..View::default() });
-        if self.views.len() > LAG {
+        if self.views.len() > MAX_LAG {
             self.views.pop_front();
         }
     }
 
-    /// What a reader sees: usually the newest, at times an older view, even one older than it saw before.
+    /// Returns the newest view, or sometimes an older one, even older than the reader's previous view.
     pub(crate) fn view(&self, rng: &mut impl Rng, lag: bool) -> View {
         let newest = self.views.len() - 1;
-        let seen = if lag && rng.random_bool(0.3) { rng.random_range(0..=newest) } else { newest };
-        self.views[seen].clone()
+        let position = if lag && rng.random_bool(0.3) { rng.random_range(0..=newest) } else { newest };
+        self.views[position].clone()
     }
 }

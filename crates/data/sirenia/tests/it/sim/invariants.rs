@@ -1,4 +1,4 @@
-//! What must hold in every history.
+//! The invariants of every history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +7,18 @@ use flynn_types::sirenia::ClusterState;
 use super::database::{Database, Mode};
 use crate::rig::{KEY, text};
 
-/// What clients were told, and what is checked against it.
+/// Records the acknowledgements that clients received, and checks the invariants against them.
 #[derive(Default)]
-pub(crate) struct Truth {
+pub(crate) struct Invariants {
     /// Acknowledged commits, with their generation.
     acknowledged: BTreeMap<u64, u64>,
-    /// Who acknowledged in a generation.
+    /// The peer that acknowledged commits in each generation.
     writers: BTreeMap<u64, usize>,
     pub(crate) violation: Option<String>,
     pub(crate) takeovers: u64,
 }
 
-impl Truth {
+impl Invariants {
     fn violated(&mut self, what: String) {
         self.violation.get_or_insert(what);
     }
@@ -27,7 +27,8 @@ impl Truth {
         self.acknowledged.len()
     }
 
-    /// (b) One writer in a generation. A peer that was replaced may still hear late of what its successor has.
+    /// (b) Each generation has one writer. A replaced primary may acknowledge late, but only commits that its successor
+    /// has.
     pub(crate) fn acknowledge(&mut self, peer: usize, generation: u64, commit: u64, databases: &[&Database]) {
         self.acknowledged.insert(commit, generation);
         let writer = *self.writers.entry(generation).or_insert(peer);
@@ -42,7 +43,7 @@ impl Truth {
         }
     }
 
-    /// (a) Who accepts writes has all that was acknowledged up to its generation.
+    /// (a) A writable peer has every commit acknowledged up to its generation.
     pub(crate) fn accepts(&mut self, peer: usize, database: &Database) {
         let Mode::Primary { generation, .. } = database.mode else { return };
         let held: BTreeSet<u64> = database.log.iter().map(|entry| entry.commit).collect();
@@ -55,13 +56,13 @@ impl Truth {
     /// (d) Generations only grow, by one with each change of primary or sync.
     pub(crate) fn declared(&mut self, before: Option<&ClusterState>, after: &ClusterState) {
         let Some(before) = before else { return };
-        let who = |cluster: &ClusterState| {
+        let members = |cluster: &ClusterState| {
             let name = |entry: &Option<_>| {
                 entry.as_ref().map(|entry: &flynn_types::discoverd::Instance| entry.meta[KEY].clone())
             };
             (name(&cluster.primary), name(&cluster.sync))
         };
-        let step = u64::from(who(before) != who(after));
+        let step = u64::from(members(before) != members(after));
         self.takeovers += step;
         if after.generation != before.generation + step {
             self.violated(format!("d: {} becomes {}", text(before), text(after)));

@@ -1,14 +1,14 @@
-//! A random world of peers: faults from a seed, and what must hold whatever happens.
+//! Simulates peers with seeded random faults, and checks invariants.
 
 pub(crate) mod database;
 pub(crate) mod discovery;
+mod invariants;
 mod runs;
-mod truth;
 mod world;
 
-/// A rule that the world breaks, to see that breaking it is found.
+/// A deliberate bug that the simulator must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Break {
+pub(crate) enum Mutation {
     /// Fencing does nothing.
     NoFence,
     /// A log that is too short is called long enough.

@@ -8,42 +8,42 @@ use flynn_types::sirenia::{ClusterState, Config, Freeze, IdKey, PeerId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::Break;
-use super::database::{At, Database, Mode};
+use super::Mutation;
+use super::database::{Database, LogPosition, Mode};
 use super::discovery::Discovery;
-use super::truth::Truth;
+use super::invariants::Invariants;
 use crate::rig::{KEY, at, text};
 
 /// Addresses that peers come back at: few, so that one gets another's.
 const ADDRESSES: u64 = 7;
 /// Lines of history that a failure shows.
-const SHOWN: usize = 60;
+const MAX_HISTORY_LINES: usize = 60;
 
 struct Peer {
     up: bool,
     /// Whether it reaches discoverd.
-    reaches: bool,
-    /// Another with each start: what an earlier process had under way does not come back to it.
-    born: u64,
+    reaches_discovery: bool,
+    /// Incremented at each start, so that results for an earlier process are dropped.
+    incarnation: u64,
     address: u64,
     state: State,
-    remembered: u64,
+    saved_generation: u64,
     database: Database,
-    /// The operation that counts.
+    /// The current operation.
     ticket: Ticket,
 }
 
 #[derive(Clone, Debug)]
-enum Happening {
-    Look { peer: usize, born: u64 },
-    Hear { peer: usize, born: u64, event: Box<Event<At>> },
-    Fence { peer: usize, born: u64, ticket: Ticket, at_least: At },
-    Configure { peer: usize, born: u64, ticket: Ticket, config: Box<Config> },
-    Land { peer: usize, born: u64, ticket: Ticket, index: u64, cluster: Box<ClusterState>, answered: bool },
+enum SimEvent {
+    Poll { peer: usize, incarnation: u64 },
+    Deliver { peer: usize, incarnation: u64, event: Box<Event<LogPosition>> },
+    Fence { peer: usize, incarnation: u64, ticket: Ticket, at_least: LogPosition },
+    Configure { peer: usize, incarnation: u64, ticket: Ticket, config: Box<Config> },
+    ApplyWrite { peer: usize, incarnation: u64, ticket: Ticket, index: u64, cluster: Box<ClusterState>, responds: bool },
     Stream { peer: usize },
     Copied { peer: usize, run: u64 },
     Confirm { to: usize, run: u64, by: usize, length: usize },
-    Beat,
+    Heartbeat,
     Commit,
     Fault,
 }
@@ -52,19 +52,19 @@ pub(crate) struct World {
     rng: StdRng,
     pub(crate) now: u64,
     sequence: u64,
-    queue: BTreeMap<(u64, u64), Happening>,
+    queue: BTreeMap<(u64, u64), SimEvent>,
     peers: Vec<Peer>,
     cut: BTreeSet<(usize, usize)>,
     discovery: Discovery,
-    pub(crate) truth: Truth,
-    broken: Option<Break>,
+    pub(crate) invariants: Invariants,
+    mutation: Option<Mutation>,
     commits: u64,
     pub(crate) faults: bool,
     history: VecDeque<String>,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, broken: Option<Break>) -> Self {
+    pub(crate) fn new(seed: u64, mutation: Option<Mutation>) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let count = rng.random_range(2..=5);
         let mut world = Self {
@@ -72,27 +72,27 @@ impl World {
             now: 0,
             sequence: 0,
             queue: BTreeMap::new(),
-            peers: (0..count).map(|number| Peer::new(number, broken)).collect(),
+            peers: (0..count).map(|number| Peer::new(number, mutation)).collect(),
             cut: BTreeSet::new(),
-            discovery: Discovery::new(broken),
-            truth: Truth::default(),
-            broken,
+            discovery: Discovery::new(mutation),
+            invariants: Invariants::default(),
+            mutation,
             commits: 0,
             faults: true,
             history: VecDeque::new(),
         };
         for peer in 0..count {
             world.start(peer);
-            world.after(50, Happening::Stream { peer });
+            world.after(50, SimEvent::Stream { peer });
         }
-        for happening in [Happening::Beat, Happening::Commit, Happening::Fault] {
-            world.after(100, happening);
+        for sim_event in [SimEvent::Heartbeat, SimEvent::Commit, SimEvent::Fault] {
+            world.after(100, sim_event);
         }
         world
     }
 
     fn note(&mut self, line: impl FnOnce() -> String) {
-        if self.history.len() == SHOWN {
+        if self.history.len() == MAX_HISTORY_LINES {
             self.history.pop_front();
         }
         let line = format!("{:>6} ms  {}", self.now, line());
@@ -103,157 +103,163 @@ impl World {
         self.history.iter().map(String::as_str).collect::<Vec<_>>().join("\n")
     }
 
-    fn after(&mut self, delay: u64, happening: Happening) {
+    fn after(&mut self, delay: u64, sim_event: SimEvent) {
         self.sequence += 1;
-        self.queue.insert((self.now + delay, self.sequence), happening);
+        self.queue.insert((self.now + delay, self.sequence), sim_event);
     }
 
-    fn soon(&mut self, most: u64, happening: Happening) {
-        let delay = self.rng.random_range(1..=most);
-        self.after(delay, happening);
+    fn within(&mut self, max: u64, sim_event: SimEvent) {
+        let delay = self.rng.random_range(1..=max);
+        self.after(delay, sim_event);
     }
 
-    /// Goes on until a time, or a violation.
+    /// Runs until the time `end`, or until a violation.
     pub(crate) fn run_until(&mut self, end: u64) {
-        while self.truth.violation.is_none() {
+        while self.invariants.violation.is_none() {
             let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= end) else { break };
             self.now = entry.key().0;
-            let happening = entry.remove();
-            self.happen(happening);
+            let sim_event = entry.remove();
+            self.dispatch(sim_event);
         }
         self.now = self.now.max(end);
     }
 
-    fn alive(&self, peer: usize, born: u64) -> bool {
-        self.peers[peer].up && self.peers[peer].born == born
+    fn alive(&self, peer: usize, incarnation: u64) -> bool {
+        self.peers[peer].up && self.peers[peer].incarnation == incarnation
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Look { peer, born } if self.alive(peer, born) => {
-                if self.peers[peer].reaches {
+    fn dispatch(&mut self, sim_event: SimEvent) {
+        match sim_event {
+            SimEvent::Poll { peer, incarnation } if self.alive(peer, incarnation) => {
+                if self.peers[peer].reaches_discovery {
                     let view = self.discovery.view(&mut self.rng, self.faults);
-                    self.hear(peer, Event::Discovered(Box::new(view)));
+                    self.handle_event(peer, Event::Discovered(Box::new(view)));
                 }
-                self.soon(300, Happening::Look { peer, born });
+                self.within(300, SimEvent::Poll { peer, incarnation });
             }
-            Happening::Hear { peer, born, event } if self.alive(peer, born) => self.hear(peer, *event),
-            Happening::Fence { peer, born, ticket, at_least } if self.counts(peer, born, ticket) => {
+            SimEvent::Deliver { peer, incarnation, event } if self.alive(peer, incarnation) => {
+                self.handle_event(peer, *event)
+            }
+            SimEvent::Fence { peer, incarnation, ticket, at_least } if self.is_current(peer, incarnation, ticket) => {
                 let result = self.peers[peer].database.fence(&at_least);
                 self.note(|| format!("{peer} is fenced: {result:?}"));
-                // Much happens meanwhile, unless it is a fence.
-                let late = if self.broken == Some(Break::NoFence) { 3000 } else { 40 };
-                self.soon(late, Happening::Hear { peer, born, event: Box::new(Event::Fenced(ticket, result)) });
+                // A long delay lets commits slip past a broken fence.
+                let late = if self.mutation == Some(Mutation::NoFence) { 3000 } else { 40 };
+                self.within(
+                    late,
+                    SimEvent::Deliver { peer, incarnation, event: Box::new(Event::Fenced(ticket, result)) },
+                );
             }
-            Happening::Configure { peer, born, ticket, config } if self.counts(peer, born, ticket) => {
+            SimEvent::Configure { peer, incarnation, ticket, config } if self.is_current(peer, incarnation, ticket) => {
                 let fails = self.faults && self.rng.random_bool(0.05);
                 let database = &mut self.peers[peer].database;
                 let result = if fails { Err("bad luck".to_owned()) } else { database.configure(&config) };
                 self.note(|| format!("{peer} is {}: {result:?}", config.role));
-                self.answer(peer, Event::Configured(ticket, result));
+                self.respond(peer, Event::Configured(ticket, result));
                 self.check_writable(peer);
             }
-            Happening::Land { peer, born, ticket, index, cluster, answered } => {
+            SimEvent::ApplyWrite { peer, incarnation, ticket, index, cluster, responds } => {
                 let before = self.discovery.cluster.clone();
                 let result = self.discovery.write(index, *cluster);
                 if let (Ok(_), Some(after)) = (&result, self.discovery.cluster.clone()) {
                     self.note(|| format!("{peer} wrote {}", text(&after)));
-                    self.truth.declared(before.as_ref(), &after);
+                    self.invariants.declared(before.as_ref(), &after);
                 }
-                if answered && self.alive(peer, born) {
-                    self.answer(peer, Event::Written(ticket, result));
+                if responds && self.alive(peer, incarnation) {
+                    self.respond(peer, Event::Written(ticket, result));
                 }
             }
-            Happening::Stream { peer } => {
+            SimEvent::Stream { peer } => {
                 self.stream(peer);
-                self.soon(80, Happening::Stream { peer });
+                self.within(80, SimEvent::Stream { peer });
             }
-            Happening::Copied { peer, run } => self.copied(peer, run),
-            Happening::Confirm { to, run, by, length } => self.confirm(to, run, by, length),
-            Happening::Beat => self.beat(),
-            Happening::Commit => self.commit(),
-            Happening::Fault if self.faults => {
+            SimEvent::Copied { peer, run } => self.copied(peer, run),
+            SimEvent::Confirm { to, run, by, length } => self.confirm(to, run, by, length),
+            SimEvent::Heartbeat => self.heartbeat(),
+            SimEvent::Commit => self.commit(),
+            SimEvent::Fault if self.faults => {
                 self.fault();
-                self.soon(3000, Happening::Fault);
+                self.within(3000, SimEvent::Fault);
             }
-            _ => {} // of a process that is gone, or abandoned
+            _ => {} // the process has exited, or the operation was cancelled
         }
     }
 
-    fn counts(&self, peer: usize, born: u64, ticket: Ticket) -> bool {
-        self.alive(peer, born) && self.peers[peer].ticket == ticket
+    fn is_current(&self, peer: usize, incarnation: u64, ticket: Ticket) -> bool {
+        self.alive(peer, incarnation) && self.peers[peer].ticket == ticket
     }
 
-    fn answer(&mut self, peer: usize, event: Event<At>) {
-        let born = self.peers[peer].born;
-        self.soon(40, Happening::Hear { peer, born, event: Box::new(event) });
+    fn respond(&mut self, peer: usize, event: Event<LogPosition>) {
+        let incarnation = self.peers[peer].incarnation;
+        self.within(40, SimEvent::Deliver { peer, incarnation, event: Box::new(event) });
     }
 
-    fn hear(&mut self, peer: usize, event: Event<At>) {
+    fn handle_event(&mut self, peer: usize, event: Event<LogPosition>) {
         let (state, effects) = next(&self.peers[peer].state, event);
         self.peers[peer].state = state;
         for effect in effects {
-            self.carry_out(peer, effect);
+            self.perform(peer, effect);
         }
     }
 
-    fn carry_out(&mut self, peer: usize, effect: Effect<At>) {
-        let born = self.peers[peer].born;
+    fn perform(&mut self, peer: usize, effect: Effect<LogPosition>) {
+        let incarnation = self.peers[peer].incarnation;
         match effect {
-            Effect::Remember(generation) => {
-                assert!(generation > self.peers[peer].remembered, "generations only grow on a volume");
-                self.peers[peer].remembered = generation;
+            Effect::SaveGeneration(generation) => {
+                assert!(generation > self.peers[peer].saved_generation, "generations only grow on a volume");
+                self.peers[peer].saved_generation = generation;
             }
             Effect::Fence { ticket, at_least } => {
                 self.peers[peer].ticket = ticket;
-                self.soon(60, Happening::Fence { peer, born, ticket, at_least });
+                self.within(60, SimEvent::Fence { peer, incarnation, ticket, at_least });
             }
             Effect::Configure { ticket, config } => {
                 self.peers[peer].ticket = ticket;
-                self.soon(150, Happening::Configure { peer, born, ticket, config });
+                self.within(150, SimEvent::Configure { peer, incarnation, ticket, config });
             }
             Effect::Write { ticket, index, cluster, .. } => {
                 self.peers[peer].ticket = ticket;
                 self.send(peer, ticket, index, cluster);
             }
-            Effect::Retry if self.broken == Some(Break::NoRetry) => {}
+            Effect::Retry if self.mutation == Some(Mutation::NoRetry) => {}
             Effect::Retry => {
                 let delay = u64::try_from(RETRY_DELAY.as_millis()).unwrap();
-                self.after(delay, Happening::Hear { peer, born, event: Box::new(Event::Timer) });
+                self.after(delay, SimEvent::Deliver { peer, incarnation, event: Box::new(Event::Timer) });
             }
-            Effect::Withdraw | Effect::Fail(_) => unreachable!("nobody is told to leave"),
+            Effect::Deregister | Effect::Fail(_) => unreachable!("no peer leaves in this simulation"),
         }
     }
 
-    /// A write on its way: what happens to the request and to the answer are different things.
+    /// Sends a write. The request and the response can each be lost.
     fn send(&mut self, peer: usize, ticket: Ticket, index: u64, cluster: Box<ClusterState>) {
-        let (born, reaches) = (self.peers[peer].born, self.peers[peer].reaches);
-        let answered = reaches && !(self.faults && self.rng.random_bool(0.1));
-        let lands = answered || self.rng.random_bool(0.7);
+        let incarnation = self.peers[peer].incarnation;
+        let reaches_discovery = self.peers[peer].reaches_discovery;
+        let responds = reaches_discovery && !(self.faults && self.rng.random_bool(0.1));
+        let lands = responds || self.rng.random_bool(0.7);
         if lands {
-            let most = if answered { 60 } else { 4000 };
-            self.soon(most, Happening::Land { peer, born, ticket, index, cluster, answered });
+            let max = if responds { 60 } else { 4000 };
+            self.within(max, SimEvent::ApplyWrite { peer, incarnation, ticket, index, cluster, responds });
         }
-        if !answered {
+        if !responds {
             let event = Box::new(Event::Written(ticket, Err(WriteFailure::Uncertain)));
-            self.soon(1000, Happening::Hear { peer, born, event });
+            self.within(1000, SimEvent::Deliver { peer, incarnation, event });
         }
     }
 
-    fn beat(&mut self) {
+    fn heartbeat(&mut self) {
         for number in 0..self.peers.len() {
             let peer = &self.peers[number];
-            if peer.up && peer.reaches {
-                self.discovery.beat(peer.instance(number), self.now);
+            if peer.up && peer.reaches_discovery {
+                self.discovery.heartbeat(peer.instance(number), self.now);
             }
         }
         self.discovery.expire(self.now);
-        self.after(200, Happening::Beat);
+        self.after(200, SimEvent::Heartbeat);
     }
 
     fn commit(&mut self) {
         for number in 0..self.peers.len() {
-            // Mostly a few; at times a burst, which makes a log long that nobody else has.
+            // Usually a few commits; sometimes a burst, which leaves a long unreplicated tail.
             let count = if self.rng.random_bool(0.02) { 60 } else { self.rng.random_range(0..=1) };
             for _ in 0..count {
                 self.commits += 1;
@@ -262,28 +268,28 @@ impl World {
                 }
             }
         }
-        self.after(100, Happening::Commit);
+        self.after(100, SimEvent::Commit);
     }
 
     fn acknowledge(&mut self, peer: usize, generation: u64, commits: Vec<u64>) {
         let databases: Vec<&Database> = self.peers.iter().map(|peer| &peer.database).collect();
         for commit in commits {
-            self.truth.acknowledge(peer, generation, commit, &databases);
+            self.invariants.acknowledge(peer, generation, commit, &databases);
         }
     }
 
-    /// Who a standby is connected to.
+    /// Returns the peer that a standby is connected to.
     fn upstream(&self, peer: usize) -> Option<usize> {
-        let wanted = self.peers[peer].database.follows()?;
-        let is_it = |number: usize, other: &Peer| {
+        let desired = self.peers[peer].database.follows()?;
+        let matches = |number: usize, other: &Peer| {
             other.up
                 && other.database.mode != Mode::Off
                 && !other.database.copying
-                && other.instance(number).addr == wanted.addr
-                && other.instance(number).meta == wanted.meta // who answers says who it is
+                && other.instance(number).addr == desired.addr
+                && other.instance(number).meta == desired.meta // the server identifies itself
         };
-        let found = self.peers.iter().enumerate().position(|(number, other)| is_it(number, other))?;
-        self.linked(peer, found).then_some(found)
+        let upstream = self.peers.iter().enumerate().position(|(number, other)| matches(number, other))?;
+        self.linked(peer, upstream).then_some(upstream)
     }
 
     fn linked(&self, one: usize, other: usize) -> bool {
@@ -296,22 +302,23 @@ impl World {
         }
         let Some(upstream) = self.upstream(peer) else { return };
         let source = &self.peers[upstream].database;
-        let (run, reach) = (source.run, source.position());
-        let most = self.rng.random_range(1..=40);
-        let news = source.after(&self.peers[peer].database.log, most);
+        let run = source.run;
+        let reach = source.position();
+        let max = self.rng.random_range(1..=40);
+        let entries = source.after(&self.peers[peer].database.log, max);
         let database = &mut self.peers[peer].database;
-        if let Some(news) = news {
-            database.log.extend(news);
+        if let Some(entries) = entries {
+            database.log.extend(entries);
             let length = database.log.len();
-            self.soon(60, Happening::Confirm { to: upstream, run, by: peer, length });
+            self.within(60, SimEvent::Confirm { to: upstream, run, by: peer, length });
         } else if reach > database.position() {
             database.copying = true;
             let run = database.run;
-            self.soon(2000, Happening::Copied { peer, run });
+            self.within(2000, SimEvent::Copied { peer, run });
         }
     }
 
-    /// A copy is complete: it replaces the log if it is still the one that is wanted, and further.
+    /// Completes a copy. It replaces the log if the upstream is unchanged and further ahead.
     fn copied(&mut self, peer: usize, run: u64) {
         let upstream = self.upstream(peer);
         if !self.peers[peer].up || self.peers[peer].database.run != run {
@@ -329,9 +336,9 @@ impl World {
         if !self.peers[to].up || self.peers[to].database.run != run || !self.linked(to, by) {
             return;
         }
-        let was = self.peers[to].database.writable;
+        let was_writable = self.peers[to].database.writable;
         let (generation, commits) = self.peers[to].database.confirmed(&name(by), length);
-        if !was {
+        if !was_writable {
             self.check_writable(to);
         }
         self.acknowledge(to, generation, commits);
@@ -340,7 +347,7 @@ impl World {
     fn check_writable(&mut self, peer: usize) {
         if self.peers[peer].database.writable {
             self.note(|| format!("{peer} is writable"));
-            self.truth.accepts(peer, &self.peers[peer].database);
+            self.invariants.accepts(peer, &self.peers[peer].database);
         }
     }
 
@@ -351,8 +358,8 @@ impl World {
         let address = free[self.rng.random_range(0..free.len())];
         self.note(|| format!("{peer} starts at {address}"));
         self.peers[peer].start(peer, address);
-        let born = self.peers[peer].born;
-        self.soon(300, Happening::Look { peer, born });
+        let incarnation = self.peers[peer].incarnation;
+        self.within(300, SimEvent::Poll { peer, incarnation });
     }
 
     fn crash(&mut self, peer: usize) {
@@ -369,7 +376,7 @@ impl World {
             0..40 if self.peers[peer].up => self.crash(peer),
             40..60 => {
                 self.note(|| format!("{peer} does not reach discoverd"));
-                self.peers[peer].reaches = false;
+                self.peers[peer].reaches_discovery = false;
             }
             60..70 if peer != other => {
                 self.note(|| format!("{peer} and {other} do not reach each other"));
@@ -383,15 +390,15 @@ impl World {
         }
     }
 
-    /// Some of what is broken comes back.
+    /// Removes some faults at random.
     fn repair(&mut self) {
         for peer in 0..self.peers.len() {
             if !self.peers[peer].up && self.rng.random_bool(0.5) {
                 self.start(peer);
             }
-            if !self.peers[peer].reaches && self.rng.random_bool(0.4) {
+            if !self.peers[peer].reaches_discovery && self.rng.random_bool(0.4) {
                 self.note(|| format!("{peer} reaches discoverd"));
-                self.peers[peer].reaches = true;
+                self.peers[peer].reaches_discovery = true;
             }
         }
         let rng = &mut self.rng;
@@ -412,13 +419,13 @@ impl World {
         }
     }
 
-    /// All faults end: peers run, everybody reaches everybody, nothing is frozen.
+    /// Removes all faults: starts all peers, restores all links and lifts the freeze.
     pub(crate) fn heal(&mut self) {
         self.note(|| "all faults end".into());
         self.faults = false;
         self.cut.clear();
         for peer in 0..self.peers.len() {
-            self.peers[peer].reaches = true;
+            self.peers[peer].reaches_discovery = true;
             if !self.peers[peer].up {
                 self.start(peer);
             }
@@ -426,11 +433,12 @@ impl World {
         self.operator(|cluster| cluster.freeze = None);
     }
 
-    /// What each peer is, for a failure's message.
-    pub(crate) fn shows(&self) -> String {
+    /// Describes each peer, for a failure message.
+    pub(crate) fn describe(&self) -> String {
         let cluster = self.discovery.cluster.as_ref().map_or("none".into(), text);
         let peers = self.peers.iter().enumerate().map(|(number, peer)| {
-            let (role, at) = (peer.state.role(), peer.database.position());
+            let role = peer.state.role();
+            let at = peer.database.position();
             let waits = peer.state.waiting_for().unwrap_or_default();
             format!("{number}: {role} {at} {:?} waits for {waits:?}", peer.database.mode)
         });
@@ -443,15 +451,15 @@ fn name(peer: usize) -> String {
 }
 
 impl Peer {
-    fn new(number: usize, broken: Option<Break>) -> Self {
+    fn new(number: usize, mutation: Option<Mutation>) -> Self {
         Self {
             up: false,
-            reaches: true,
-            born: 0,
+            reaches_discovery: true,
+            incarnation: 0,
             address: 0,
             state: State::new(Self::me(number), Volume::default()),
-            remembered: 0,
-            database: Database::new(broken),
+            saved_generation: 0,
+            database: Database::new(mutation),
             ticket: 0,
         }
     }
@@ -465,9 +473,9 @@ impl Peer {
     }
 
     fn start(&mut self, number: usize, address: u64) {
-        let volume = Volume { generation: self.remembered, has_data: !self.database.log.is_empty() };
+        let volume = Volume { generation: self.saved_generation, has_data: !self.database.log.is_empty() };
         (self.up, self.address) = (true, address);
-        self.born += 1;
+        self.incarnation += 1;
         self.state = State::new(Self::me(number), volume);
     }
 }
