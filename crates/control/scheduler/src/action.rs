@@ -1,97 +1,96 @@
-//! What a plan asks for.
+//! The actions that make up a plan.
 
 use std::sync::Arc;
 
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
 use crate::reason::{Obstacle, Reason};
 use crate::time::Time;
 use crate::world::{FormationIndex, HostIndex, JobIndex};
 
-/// One step. Every step that has an outcome is answered by one [`Answer`](crate::event::Answer), also when it fails.
+/// One step of a plan. Each action that does I/O produces one [`Response`](crate::event::Response), even if it fails.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// A new job, to be started from then on.
+    /// Create a pending job that may start from `not_before` on.
     Create {
-        job: Uuid,
+        job: JobUuid,
         formation: FormationIndex,
         kind: Arc<str>,
         restarts: u32,
         not_before: Time,
         waiting: Option<Reason>,
     },
-    /// A job cannot be started now.
+    /// Record why a job cannot start now.
     Wait {
-        job: Uuid,
+        job: JobUuid,
         reason: Reason,
     },
-    /// A host is to start a job, after it made the volumes that are new.
+    /// Create the job's new volumes on a host, then start it there.
     Start {
-        job: Uuid,
+        job: JobUuid,
         host: HostIndex,
-        volumes: Vec<Claim>,
+        volumes: Vec<VolumeClaim>,
     },
-    /// A job that no host has is not wanted any more.
+    /// Drop a job that is no longer needed and has no host.
     Cancel {
         job: JobIndex,
     },
-    /// A job is to be stopped.
+    /// Move a job to the stopping phase.
     Stop {
         job: JobIndex,
     },
-    /// Its services are to be withdrawn first.
-    Withdraw {
+    /// Deregister a stopping job from its services, so that routers drain it.
+    Deregister {
         job: JobIndex,
     },
-    /// Its host is to end it.
-    End {
+    /// Ask the host to stop the job's process.
+    Terminate {
         job: JobIndex,
     },
-    /// A host is to end what nobody wants there.
-    EndStray {
+    /// Ask a host to stop a job that should not run there.
+    TerminateStray {
         host: HostIndex,
-        job: Uuid,
+        job: JobUuid,
     },
-    /// A host is asked for one job.
+    /// Query the host for one job.
     LookUp {
         job: JobIndex,
     },
-    /// The controller is to know a job as it is now.
+    /// Write the job's current state to the controller.
     Save {
         job: JobIndex,
     },
     SaveVolume {
         volume: String,
     },
-    /// The controller takes a job for active that no host has.
+    /// Mark a job as down that the controller lists as active but no host runs.
     SaveOrphan {
-        job: Uuid,
+        job: JobUuid,
     },
-    /// A scale request is complete.
-    TellScale {
+    /// Report that a scale request is complete.
+    CompleteScale {
         formation: FormationIndex,
         request: String,
     },
-    /// A scale request is not complete for this reason, and will not be soon.
+    /// Report why a scale request will not complete soon.
     ExplainScale {
         formation: FormationIndex,
         request: String,
         obstacle: Obstacle,
     },
-    /// The controller is asked what is wanted of a formation.
+    /// Fetch a formation from the controller.
     Fetch {
         formation: FormationIndex,
     },
-    /// A host is asked whether it lives.
+    /// Check a host's health.
     Check {
         host: HostIndex,
     },
-    /// A host is asked for its jobs, volumes and sinks.
+    /// List a host's jobs, volumes and sinks.
     List {
         host: HostIndex,
     },
-    /// A host is to have these sinks, and no longer those.
+    /// Add and remove log sinks on a host.
     SyncSinks {
         host: HostId,
         put: Vec<String>,
@@ -101,10 +100,10 @@ pub enum Action {
 
 /// A volume for a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct VolumeClaim {
     pub id: String,
     pub path: String,
     pub delete_on_stop: bool,
-    /// To be made on the host first.
+    /// The volume must be created on the host first.
     pub new: bool,
 }

@@ -1,11 +1,11 @@
-//! Storage by small numbers, which indexes can hold instead of names.
+//! An arena: stores values under small integers, which are cheaper to hold and compare than names.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::marker::PhantomData;
 
-/// The place of a `T` in its [`Arena`]. A place is used again after its value was removed, so whoever removes a value
-/// removes its index from everything that holds it.
+/// The slot of a `T` in its [`Arena`]. Slots are reused, so code that removes a value must also remove every copy of
+/// its index.
 pub struct Index<T>(u32, PhantomData<fn() -> T>);
 
 impl<T> Index<T> {
@@ -44,23 +44,23 @@ impl<T> Arena<T> {
         self.slots.get_mut(index.position())?.as_mut()
     }
 
-    /// In the order of their places, which is that of their arrival except for places used again.
+    /// Iterates in slot order, which is insertion order except for reused slots.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Index<T>, &T)> {
         let numbered = self.slots.iter().zip(0_u32..);
-        numbered.filter_map(|(slot, place)| Some((Index(place, PhantomData), slot.as_ref()?)))
+        numbered.filter_map(|(slot, position)| Some((Index(position, PhantomData), slot.as_ref()?)))
     }
 
     pub(crate) fn indices(&self) -> Vec<Index<T>> {
         self.iter().map(|(index, _)| index).collect()
     }
 
-    /// One more than the last place.
-    pub(crate) fn places(&self) -> usize {
+    /// Returns the number of slots, including free ones.
+    pub(crate) fn slot_count(&self) -> usize {
         self.slots.len()
     }
 }
 
-/// An index that is held was not removed: see [`Index`].
+/// Panics if the value was removed: see [`Index`].
 impl<T> std::ops::Index<Index<T>> for Arena<T> {
     type Output = T;
 
@@ -87,7 +87,7 @@ impl<T: Clone> Clone for Arena<T> {
     }
 }
 
-// Derived ones would ask the same of `T`.
+// Derived implementations would require the same traits of `T`.
 impl<T> Clone for Index<T> {
     fn clone(&self) -> Self {
         *self

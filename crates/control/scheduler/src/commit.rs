@@ -1,20 +1,20 @@
-//! A plan that was taken is remembered as begun.
+//! Records the actions of a plan as in flight.
 
 use flynn_types::controller::VolumeState;
-use uuid::Uuid;
+use flynn_types::id::JobUuid;
 
-use crate::action::{Action, Claim};
+use crate::action::{Action, VolumeClaim};
 use crate::reason::Reason;
 use crate::time::Time;
 use crate::world::{
-    Check, Fetch, FormationIndex, HostIndex, Job, JobIndex, Listing, Mounted, Phase, ReportState, Save, Stop, Timer,
-    Volume, World,
+    Check, Fetch, FormationIndex, HostIndex, Job, JobIndex, Listing, Mount, Phase, ReportState, SaveState, StopStep,
+    Timer, Volume, World,
 };
 
 impl World {
-    /// The plan is being carried out. `now` is that of the plan.
-    pub fn order(&mut self, actions: &[Action], now: Time) {
-        if self.decides(now) {
+    /// Records that the caller is performing `actions`. `now` must be the time of the plan.
+    pub fn commit(&mut self, actions: &[Action], now: Time) {
+        if self.can_schedule(now) {
             self.todo.formations.clear();
             self.todo.stopping.clear();
             self.todo.orphans.clear();
@@ -26,32 +26,32 @@ impl World {
         self.todo.unsaved = unsaved.into_iter().filter(|job| self.has_unsaved_volume(*job)).collect();
         self.todo.unsaved_volumes.clear();
         for action in actions {
-            // The plan drew as many.
+            // Skip the ids that the plan drew from its copy of the generator.
             let drawn = match action {
                 Action::Create { .. } => 1,
                 Action::Start { volumes, .. } => volumes.iter().filter(|claim| claim.new).count(),
                 _ => 0,
             };
             self.ids.skip(drawn);
-            self.begin(action, now);
+            self.commit_action(action, now);
         }
         for index in hosts {
-            self.next_look(index, now);
+            self.set_host_timers(index, now);
         }
     }
 
-    fn begin(&mut self, action: &Action, now: Time) {
+    fn commit_action(&mut self, action: &Action, now: Time) {
         match action {
             Action::Create { job, formation, kind, restarts, not_before, waiting } => {
-                self.created(*job, *formation, kind, *restarts, *not_before, waiting.clone(), now);
+                self.create_job(*job, *formation, kind, *restarts, *not_before, waiting.clone(), now);
             }
-            Action::Wait { job, reason } => self.waits(*job, reason),
-            Action::Start { job, host, volumes } => self.starts(*job, *host, volumes),
+            Action::Wait { job, reason } => self.mark_waiting(*job, reason),
+            Action::Start { job, host, volumes } => self.mark_placed(*job, *host, volumes),
             Action::Cancel { job } => self.set_phase(*job, Phase::Stopped),
-            Action::Stop { job } => self.stops(*job),
-            Action::Withdraw { job } => self.steps(*job, Stop::Withdrawing),
-            Action::End { job } => self.steps(*job, Stop::Ending),
-            Action::EndStray { host, job } => {
+            Action::Stop { job } => self.mark_stopping(*job),
+            Action::Deregister { job } => self.set_stop_step(*job, StopStep::Deregistering),
+            Action::Terminate { job } => self.set_stop_step(*job, StopStep::Terminating),
+            Action::TerminateStray { host, job } => {
                 self.todo.strays.insert((*host, *job), true);
             }
             Action::LookUp { job } => self.jobs[*job].looked_up = true,
@@ -66,16 +66,16 @@ impl World {
                     orphan.in_flight = true;
                 }
             }
-            Action::TellScale { formation, .. } => {
-                let known = self.formations[*formation].known.as_mut();
-                if let Some(scale) = known.and_then(|known| known.scale.as_mut()) {
-                    scale.told = ReportState::InFlight;
+            Action::CompleteScale { formation, .. } => {
+                let spec = self.formations[*formation].spec.as_mut();
+                if let Some(scale) = spec.and_then(|spec| spec.scale.as_mut()) {
+                    scale.completion = ReportState::InFlight;
                 }
             }
             Action::ExplainScale { formation, .. } => {
-                let known = self.formations[*formation].known.as_mut();
-                if let Some(scale) = known.and_then(|known| known.scale.as_mut()) {
-                    scale.explained = ReportState::InFlight;
+                let spec = self.formations[*formation].spec.as_mut();
+                if let Some(scale) = spec.and_then(|spec| spec.scale.as_mut()) {
+                    scale.explanation = ReportState::InFlight;
                 }
             }
             Action::Fetch { formation } => self.formations[*formation].fetch = Fetch::InFlight,
@@ -83,16 +83,16 @@ impl World {
             Action::List { host } => self.hosts[*host].listing = Listing::InFlight,
             Action::SyncSinks { host, .. } => {
                 if let Some(index) = self.host_ids.get(host) {
-                    self.hosts[*index].sinks = None; // until it tells
+                    self.hosts[*index].sinks = None; // unknown until the next listing
                 }
             }
         }
     }
 
     #[expect(clippy::too_many_arguments, reason = "the fields of one action")]
-    fn created(
+    fn create_job(
         &mut self,
-        uuid: Uuid,
+        uuid: JobUuid,
         formation: FormationIndex,
         kind: &std::sync::Arc<str>,
         restarts: u32,
@@ -102,9 +102,9 @@ impl World {
     ) {
         let state = &mut self.formations[formation];
         let key = state.key.clone();
-        let of = state.kind_mut(kind);
-        let after = of.exits.pop_front();
-        let needs = of.needs;
+        let type_state = state.kind_mut(kind);
+        let previous_exit = type_state.exits.pop_front();
+        let requests = type_state.requests;
         let index = self.insert_job(Job {
             uuid,
             app: key.app,
@@ -113,53 +113,53 @@ impl World {
             phase: Phase::Pending { not_before },
             waiting: None,
             restarts,
-            after,
+            previous_exit,
             created: now,
             exit_status: None,
             host_error: None,
             volumes: Vec::new(),
             formation: Some(formation),
-            needs,
+            requests,
             attempts: 0,
             avoid: Vec::new(),
-            heard: now,
-            runs: false,
+            last_seen: now,
+            process_running: false,
             looked_up: false,
-            ended_on: None,
-            found: None,
-            save: Save::default(),
+            last_host: None,
+            adopted: None,
+            save: SaveState::default(),
         });
         self.jobs[index].waiting = waiting;
         if not_before > now {
-            self.wake(not_before, Timer::Formation(formation));
+            self.set_timer(not_before, Timer::Formation(formation));
         }
         if let Some(at) = self.stuck_at(index).filter(|at| *at > now) {
-            self.wake(at, Timer::Formation(formation));
+            self.set_timer(at, Timer::Formation(formation));
         }
     }
 
-    fn waits(&mut self, uuid: Uuid, reason: &Reason) {
+    fn mark_waiting(&mut self, uuid: JobUuid, reason: &Reason) {
         let Some(index) = self.uuids.get(&uuid).copied() else { return };
         self.jobs[index].waiting = Some(reason.clone());
         self.todo.waiting.insert(index);
         self.touch(index);
     }
 
-    fn starts(&mut self, uuid: Uuid, host: HostIndex, claims: &[Claim]) {
+    fn mark_placed(&mut self, uuid: JobUuid, host: HostIndex, claims: &[VolumeClaim]) {
         let Some(index) = self.uuids.get(&uuid).copied() else { return };
         for claim in claims {
             self.claim(index, host, claim);
         }
-        let mounted = |claim: &Claim| Mounted {
+        let mount = |claim: &VolumeClaim| Mount {
             id: claim.id.clone(),
             path: claim.path.clone(),
             delete_on_stop: claim.delete_on_stop,
         };
-        self.jobs[index].volumes = claims.iter().map(mounted).collect();
+        self.jobs[index].volumes = claims.iter().map(mount).collect();
         self.set_phase(index, Phase::Placed { host, accepted: false });
     }
 
-    fn claim(&mut self, index: JobIndex, host: HostIndex, claim: &Claim) {
+    fn claim(&mut self, index: JobIndex, host: HostIndex, claim: &VolumeClaim) {
         let job = &self.jobs[index];
         let uuid = job.uuid;
         if claim.new {
@@ -175,7 +175,7 @@ impl World {
                 holder: Some(uuid),
                 decommissioned_at: None,
                 created_at: None,
-                save: Save::default(),
+                save: SaveState::default(),
             };
             self.volumes.insert(volume);
         } else if self.volumes.hold(&claim.id, uuid) {
@@ -183,29 +183,29 @@ impl World {
         }
     }
 
-    fn stops(&mut self, index: JobIndex) {
+    fn mark_stopping(&mut self, index: JobIndex) {
         let Some(host) = self.jobs[index].phase.host() else { return };
         let held = matches!(self.jobs[index].phase, Phase::Placed { accepted: false, .. });
-        let step = if held { Stop::Held } else { Stop::Due };
-        // What shall be gone needs no guard any more.
+        let step = if held { StopStep::AwaitingStart } else { StopStep::Due };
+        // Once scaling to zero is allowed, the critical app's previous count no longer applies.
         if let Some(formation) = self.jobs[index].formation {
             let kind = self.jobs[index].kind.clone();
             let kind = self.formations[formation].kind_mut(&kind);
             if kind.count == 0 {
-                kind.kept = 0;
+                kind.previous_count = 0;
             }
         }
         self.set_phase(index, Phase::Stopping { host, step });
     }
 
-    fn steps(&mut self, index: JobIndex, step: Stop) {
+    fn set_stop_step(&mut self, index: JobIndex, step: StopStep) {
         if let Phase::Stopping { host, .. } = self.jobs[index].phase {
             self.set_phase(index, Phase::Stopping { host, step });
         }
     }
 
-    /// When the host is looked at next.
-    fn next_look(&mut self, index: HostIndex, now: Time) {
+    /// Sets the timers for the host's next check, listing and drain step.
+    fn set_host_timers(&mut self, index: HostIndex, now: Time) {
         let Some(host) = self.hosts.find(index) else { return };
         let mut due = Vec::new();
         if let Check::Due(at) = host.check {
@@ -217,8 +217,8 @@ impl World {
             due.push(at);
         }
         for at in due.into_iter().filter(|at| *at > now) {
-            self.wake(at, Timer::Host(index));
+            self.set_timer(at, Timer::Host(index));
         }
-        self.look_at_drain(index, now);
+        self.continue_drain(index, now);
     }
 }

@@ -1,26 +1,26 @@
-//! What happens around the scheduler. Events may be repeated, late or out of order.
+//! The scheduler's inputs. Events may be repeated, late or out of order.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use flynn_types::controller::{ExpandedFormation, Job as Record, Sink, Volume};
 use flynn_types::host::{ActiveJob, JobStatus, SinkInfo, VolumeEvent, VolumeInfo, metadata};
-use flynn_types::id::HostId;
+use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
 use flynn_types::router::StreamEvent;
-use uuid::Uuid;
 
 use crate::time::Time;
-use crate::world::{AdoptedJob, FormationKey, Mounted, Needs};
+use crate::world::{AdoptedJob, FormationKey, Mount, Quantities};
 
-/// What the scheduler learns.
+/// An input from discovery, a router, the controller or a host.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "the driver's queue holds boxes")]
 pub enum Event {
-    /// Discovery has the host, perhaps with news of it.
-    HostUp(HostNews),
+    /// A host registered in discovery, or updated its registration.
+    HostUp(HostRegistration),
     HostDown(HostId),
     /// All hosts that discovery has.
-    Hosts(Vec<HostNews>),
-    /// Who leads: this scheduler or another one.
+    Hosts(Vec<HostRegistration>),
+    /// Discovery named the leader: this scheduler or another one.
     Leader {
         ours: bool,
         term: u64,
@@ -28,13 +28,13 @@ pub enum Event {
     InstanceUp {
         service: String,
         instance: String,
-        job: Uuid,
+        job: JobUuid,
     },
     InstanceDown {
         service: String,
         instance: String,
     },
-    /// The events of a router begin, at first or again.
+    /// A router's event stream opened or reopened.
     RouterUp(String),
     RouterDown(String),
     Router {
@@ -42,112 +42,112 @@ pub enum Event {
         event: StreamEvent,
     },
     Formation(Box<ExpandedFormation>),
-    /// All formations that exist were told.
+    /// The stream has delivered all existing formations.
     FormationsCurrent,
-    /// All formations with a count, as asked for then.
+    /// All formations with a count above zero, as of `requested_at`.
     ActiveFormations {
-        asked: Time,
+        requested_at: Time,
         formations: Vec<ExpandedFormation>,
     },
     Volume(Box<Volume>),
     VolumesCurrent,
     /// All sinks.
     Sinks(Vec<Sink>),
-    /// A sink was made or changed; without `config` deleted.
+    /// A sink was created or changed, or deleted if it has no `config`.
     Sink(Sink),
-    /// All jobs that the controller takes for active, as asked for then.
+    /// All jobs that the controller lists as active, as of `requested_at`.
     ActiveJobs {
-        asked: Time,
+        requested_at: Time,
         jobs: Vec<Record>,
     },
-    /// The event stream of a host opened: what was before is to be listed.
+    /// A host's event stream opened. The host must be listed, because events may have been missed.
     HostStream(HostId),
     HostJob {
         host: HostId,
-        report: Box<Report>,
+        report: Box<JobReport>,
     },
     HostVolume {
         host: HostId,
         event: Box<VolumeEvent>,
     },
-    Answer(Answer),
+    Response(Response),
 }
 
-/// A host as discovery has it.
+/// A host's registration in discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostNews {
+pub struct HostRegistration {
     pub id: HostId,
     /// `host:port` of its API.
     pub addr: String,
     pub tags: BTreeMap<String, String>,
     pub draining: bool,
     pub shutting_down: bool,
-    /// Most jobs that it runs; hosts of earlier versions do not tell.
+    /// Its job limit. Hosts of earlier versions do not report one.
     pub max_jobs: Option<usize>,
 }
 
-/// What became of an action.
+/// The result of an action.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum Response {
     Checked {
         host: HostId,
         alive: bool,
     },
     Listed {
         host: HostId,
-        asked: Time,
+        requested_at: Time,
         term: Option<u64>,
         listing: Option<Box<HostListing>>,
     },
     Started {
-        job: Uuid,
+        job: JobUuid,
         host: HostId,
-        outcome: Start,
+        outcome: StartOutcome,
     },
     LookedUp {
-        job: Uuid,
+        job: JobUuid,
         host: HostId,
-        outcome: LookUp,
+        outcome: LookUpOutcome,
     },
-    Withdrawn {
-        job: Uuid,
+    Deregistered {
+        job: JobUuid,
         done: bool,
     },
-    /// The host was asked to end the job; whether it agreed.
-    Ended {
-        job: Uuid,
+    /// `done` says whether the host accepted the stop request.
+    Terminated {
+        job: JobUuid,
         done: bool,
     },
-    StrayEnded {
+    StrayTerminated {
         host: HostId,
-        job: Uuid,
+        job: JobUuid,
     },
     Saved {
-        job: Uuid,
+        job: JobUuid,
         version: u32,
-        outcome: Write,
+        outcome: WriteOutcome,
     },
     VolumeSaved {
         volume: String,
         version: u32,
-        outcome: Write,
+        outcome: WriteOutcome,
     },
     OrphanSaved {
-        job: Uuid,
+        job: JobUuid,
     },
-    ScaleTold {
+    ScaleCompleted {
         formation: FormationKey,
         request: String,
-        outcome: Write,
+        outcome: WriteOutcome,
     },
     ScaleExplained {
         formation: FormationKey,
         request: String,
-        outcome: Write,
+        outcome: WriteOutcome,
     },
     Fetched {
         formation: FormationKey,
-        outcome: Fetched,
+        outcome: FetchOutcome,
     },
     SinksSynced {
         host: HostId,
@@ -159,42 +159,42 @@ pub enum Answer {
     },
 }
 
-/// What a host has.
+/// The jobs, volumes, sinks and capacity of a host.
 #[derive(Clone, Debug, Default)]
 pub struct HostListing {
-    /// Those that are starting or running.
-    pub jobs: Vec<Report>,
+    /// The starting and running jobs.
+    pub jobs: Vec<JobReport>,
     pub volumes: Vec<VolumeInfo>,
     pub sinks: Option<Vec<SinkInfo>>,
-    /// What the machine has, if it told.
-    pub capacity: Option<Needs>,
+    /// Total memory and CPU, if the host reported them.
+    pub capacity: Option<Quantities>,
 }
 
 /// Outcome of a start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// It is on the host's disk.
+pub enum StartOutcome {
+    /// The host has stored the job.
     Accepted,
     /// The host starts too many at once.
     Busy,
-    /// The host will not run it: why.
+    /// The job will not start there, for this reason.
     Refused(String),
-    /// No answer, so it may start yet: why.
+    /// No response arrived, so the job may still start.
     Unknown(String),
 }
 
-/// Outcome of a question after one job.
+/// Outcome of a job lookup.
 #[derive(Clone, Debug)]
-pub enum LookUp {
-    Found(Box<Report>),
-    /// The host has never heard of it.
+pub enum LookUpOutcome {
+    Found(Box<JobReport>),
+    /// The host does not know the job.
     Unknown,
     Failed,
 }
 
 /// Outcome of a write to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Write {
+pub enum WriteOutcome {
     Done,
     /// May succeed later.
     Failed,
@@ -202,20 +202,20 @@ pub enum Write {
     Refused,
 }
 
-/// Outcome of a question after a formation.
+/// Outcome of fetching a formation.
 #[derive(Clone, Debug)]
-pub enum Fetched {
+pub enum FetchOutcome {
     Found(Box<ExpandedFormation>),
-    Gone,
+    NotFound,
     Failed,
 }
 
-/// What a host says of a job of the controller.
+/// A host's report about a job of an app.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Report {
-    pub uuid: Uuid,
-    pub app: String,
-    pub release: String,
+pub struct JobReport {
+    pub uuid: JobUuid,
+    pub app: Arc<AppId>,
+    pub release: Arc<ReleaseId>,
     pub kind: String,
     /// Part of a formation; a one-off job otherwise.
     pub scheduled: bool,
@@ -224,17 +224,18 @@ pub struct Report {
     pub started: Time,
     pub exit_status: Option<i32>,
     pub error: Option<String>,
-    pub needs: Needs,
-    pub volumes: Vec<Mounted>,
-    pub found: AdoptedJob,
+    pub requests: Quantities,
+    pub volumes: Vec<Mount>,
+    pub adopted: AdoptedJob,
 }
 
-impl Report {
-    /// `None` if it is no job of the controller.
+impl JobReport {
+    /// Returns `None` if the job belongs to no app and release.
     pub fn new(active: &ActiveJob) -> Option<Self> {
         let job = &active.job;
         let (host, uuid) = job.id.split_once('-')?;
-        let (app, release) = (job.meta(metadata::APP), job.meta(metadata::RELEASE));
+        let app = job.meta(metadata::APP);
+        let release = job.meta(metadata::RELEASE);
         if host.is_empty() || app.is_empty() || release.is_empty() {
             return None;
         }
@@ -242,8 +243,8 @@ impl Report {
         let meta = job.metadata.iter().filter(own).map(|(key, value)| (key.clone(), value.clone())).collect();
         Some(Self {
             uuid: uuid.parse().ok()?,
-            app: app.into(),
-            release: release.into(),
+            app: AppId::new(app).into(),
+            release: ReleaseId::new(release).into(),
             kind: job.meta(metadata::TYPE).into(),
             scheduled: job.meta(metadata::FORMATION) == "true",
             status: active.status,
@@ -251,13 +252,13 @@ impl Report {
             started: Time::from_wire(active.started_at),
             exit_status: active.exit_status,
             error: active.error.clone(),
-            needs: Needs::of(&job.resources),
-            volumes: job.config.volumes.iter().map(mounted).collect(),
-            found: AdoptedJob { args: job.config.args.clone(), meta },
+            requests: Quantities::of(&job.resources),
+            volumes: job.config.volumes.iter().map(mount).collect(),
+            adopted: AdoptedJob { args: job.config.args.clone(), meta },
         })
     }
 }
 
-fn mounted(binding: &flynn_types::host::VolumeBinding) -> Mounted {
-    Mounted { id: binding.volume.clone(), path: binding.target.clone(), delete_on_stop: binding.delete_on_stop }
+fn mount(binding: &flynn_types::host::VolumeBinding) -> Mount {
+    Mount { id: binding.volume.clone(), path: binding.target.clone(), delete_on_stop: binding.delete_on_stop }
 }

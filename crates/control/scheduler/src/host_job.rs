@@ -2,24 +2,23 @@
 
 use flynn_types::controller::JobOf;
 use flynn_types::host::{Job as HostJob, VolumeBinding};
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
 use crate::world::World;
 
 impl World {
-    /// What `host` is to run; `None` if nothing says how.
-    pub fn host_job_spec(&self, uuid: Uuid, host: &HostId) -> Option<HostJob> {
+    /// Returns the job to send to `host`, or `None` if its formation or process type is unknown.
+    pub fn host_job_spec(&self, uuid: JobUuid, host: &HostId) -> Option<HostJob> {
         let job = self.job(uuid)?;
-        let known = self.formations.find(job.formation?)?.known.as_ref()?;
-        let volume = |volume: &crate::world::Mounted| VolumeBinding {
+        let spec = self.formations.find(job.formation?)?.spec.as_ref()?;
+        let volume = |volume: &crate::world::Mount| VolumeBinding {
             target: volume.path.clone(),
             volume: volume.id.clone(),
             writeable: true,
             delete_on_stop: volume.delete_on_stop,
         };
         let volumes = job.volumes.iter().map(volume).collect();
-        JobOf { app: &known.app, release: &known.release, artifacts: &known.artifacts, kind: &job.kind }
-            .at(host, uuid, volumes)
+        JobOf { app: &spec.app, release: &spec.release, artifacts: &spec.artifacts, kind: &job.kind }
+            .at(host, uuid.0, volumes)
     }
 }

@@ -1,30 +1,30 @@
-//! What a job waits for, in words an app developer can act on.
+//! Reasons why a job waits, in words that an app developer can act on.
 
 use std::fmt;
 use std::sync::Arc;
 
-use flynn_types::id::{HostId, JobId};
+use flynn_types::id::{HostId, JobId, JobUuid};
 use flynn_types::resource::{ResourceType, format_value};
 
-/// Why a job that is wanted does not run yet.
+/// Why a pending job does not run yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Its predecessors ended too quickly, the last one like this.
+    /// Its predecessors exited too quickly.
     BackOff {
         seconds: u64,
-        ended: String,
+        last_exit: String,
     },
     NoHosts,
-    /// `key=value`, all of which no host has together.
+    /// No host has all of these `key=value` tags.
     NoTag(String),
-    /// Bytes it asks for, and the most that a host with its tags has.
+    /// It requests more bytes than the largest host with its tags has.
     Memory {
         needed: i64,
         largest: i64,
         host: String,
     },
-    /// Hosts with its tags, each with why it takes no job.
-    Closed(String),
+    /// Lists the hosts with its tags, and why each accepts no jobs.
+    Unschedulable(String),
     /// Its data is on a host that cannot run it.
     VolumeHost {
         volume: String,
@@ -34,7 +34,7 @@ pub enum Reason {
     /// Its data is in use.
     VolumeInUse {
         volume: String,
-        job: String,
+        job: JobUuid,
     },
     /// It replaces a job on this host, whose turn has not come.
     OtherRelease {
@@ -50,9 +50,9 @@ pub enum Reason {
     Requested {
         host: String,
     },
-    /// Hosts that have not yet said to a new leader what they run.
+    /// The hosts that a new leader has not listed yet.
     TakingOver(String),
-    /// Each host gets one, and this host takes none now.
+    /// The omni job belongs on a host that cannot run it now.
     OmniHost {
         host: String,
         why: String,
@@ -60,13 +60,13 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether it takes a change elsewhere (a host, a tag, a volume), not only time.
+    /// Whether the job needs a host, tag or volume to change, and not just time.
     pub fn blocks(&self) -> bool {
         match self {
             Self::NoHosts
             | Self::NoTag(_)
             | Self::Memory { .. }
-            | Self::Closed(_)
+            | Self::Unschedulable(_)
             | Self::VolumeHost { .. }
             | Self::VolumeInUse { .. }
             | Self::OmniHost { .. } => true,
@@ -80,28 +80,28 @@ impl Reason {
     }
 }
 
-/// What a host says of a job when all addresses of its network are in use.
+/// The error of a host that has no free IP address.
 const NO_ADDRESS: &str = "no available ip addresses";
 
-/// What a host said of a job that it could not start, for people who do not know its network.
+/// Rewords a host's start error for users who do not know its network.
 pub(crate) fn host_error(host: &HostId, error: &str) -> String {
     if error.contains(NO_ADDRESS) { format!("no free address on {host}") } else { error.to_owned() }
 }
 
-/// What keeps a scale request from being complete, in words that its app's owner can act on.
+/// Why a scale request is stuck, in words that the app's owner can act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Jobs of the type end each time.
-    Crashes { kind: Arc<str>, job: Option<JobId>, how: String },
-    /// No host runs a job of the type.
-    NoPlace { kind: Arc<str>, why: String },
+    /// Jobs of the type keep exiting.
+    Crashes { kind: Arc<str>, job: Option<JobId>, cause: String },
+    /// No host accepts a job of the type.
+    Unplaceable { kind: Arc<str>, why: String },
 }
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Crashes { kind, how, .. } => write!(f, "{kind} job failed to start: {how}"),
-            Self::NoPlace { kind, why } => write!(f, "cannot start a {kind} job: {why}"),
+            Self::Crashes { kind, cause, .. } => write!(f, "{kind} job failed to start: {cause}"),
+            Self::Unplaceable { kind, why } => write!(f, "cannot start a {kind} job: {why}"),
         }
     }
 }
@@ -109,8 +109,8 @@ impl fmt::Display for Obstacle {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::BackOff { seconds, ended } => {
-                write!(f, "it ended too often in short time, the next start is {seconds} s later; last time: {ended}")
+            Self::BackOff { seconds, last_exit } => {
+                write!(f, "it keeps exiting, so the next start is {seconds} s later; last time: {last_exit}")
             }
             Self::NoHosts => f.write_str("the cluster has no host that runs jobs"),
             Self::NoTag(tags) => write!(f, "no host has tag {tags}"),
@@ -119,7 +119,7 @@ impl fmt::Display for Reason {
                 let (needed, largest) = (size(*needed), size(*largest));
                 write!(f, "it requests {needed} of memory, and the largest host, {host}, has {largest}")
             }
-            Self::Closed(hosts) => write!(f, "no host with its tags takes jobs: {hosts}"),
+            Self::Unschedulable(hosts) => write!(f, "no host with its tags takes jobs: {hosts}"),
             Self::VolumeHost { volume, host, why } => {
                 write!(
                     f,
@@ -132,7 +132,7 @@ impl fmt::Display for Reason {
             Self::Busy { host } => write!(f, "{host} is starting many jobs at once, trying again"),
             Self::Requested { host } => write!(f, "{host} was asked to start it"),
             Self::TakingOver(hosts) => {
-                write!(f, "the scheduler has just taken over and hears what hosts run: {hosts}")
+                write!(f, "the scheduler has just taken over and is listing the jobs of: {hosts}")
             }
             Self::OmniHost { host, why } => write!(f, "it belongs on {host}, which {why}"),
         }

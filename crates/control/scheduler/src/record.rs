@@ -1,35 +1,34 @@
-//! What the controller stores of jobs and volumes.
+//! Builds the job and volume records that the controller stores.
 
 use std::collections::BTreeMap;
 
 use flynn_types::controller::{Job as JobRecord, Volume as VolumeRecord, VolumeState};
 use flynn_types::host::VolumeType;
-use flynn_types::id::JobId;
-use uuid::Uuid;
+use flynn_types::id::JobUuid;
 
 use crate::world::{Job, JobIndex, Volume, World};
 
 impl World {
-    /// The record of a job, and its version. What a pending job waits for is its `host_error`: of the fields that existing
-    /// clients know, the one that says why a job does not run.
+    /// Returns a job's record and its version. A pending job's reason goes into `host_error`, because existing clients
+    /// read that field to learn why a job does not run.
     pub fn job_record(&self, index: JobIndex) -> Option<(JobRecord, u32)> {
         let job = self.jobs.find(index)?;
         let host = job.phase.host().and_then(|host| self.hosts.find(host)).map(|host| &host.id);
-        let host = host.or(job.ended_on.as_ref());
+        let host = host.or(job.last_host.as_ref());
         let (args, meta) = self.args_and_meta(job);
         let waits = matches!(
             job.state(),
             flynn_types::controller::JobState::Pending | flynn_types::controller::JobState::Blocked
         );
-        // The controller refuses a job with volumes that it does not know. That of a one-off job goes with it and has no
-        // record, and one that the job's host has still to make gets its own when it is there.
+        // The controller refuses a job with unknown volumes. A one-off job's volume never gets a record, and a pending
+        // volume gets one only after its host has created it.
         let is_recorded = |id: &String| match self.volumes.find(id) {
             Some(volume) => volume.state != VolumeState::Pending,
             None => job.formation.is_some(),
         };
         let reason = job.waiting.as_ref().filter(|_| waits).map(ToString::to_string);
         let record = JobRecord {
-            id: host.map(|host| JobId::new(host, job.uuid).as_str().to_owned()).unwrap_or_default(),
+            id: host.map(|host| job.uuid.on_host(host).as_str().to_owned()).unwrap_or_default(),
             uuid: job.uuid.to_string(),
             host_id: host.map(ToString::to_string).unwrap_or_default(),
             app_id: job.app.to_string(),
@@ -54,17 +53,17 @@ impl World {
 
     /// Arguments and metadata as the job has them on its host.
     fn args_and_meta(&self, job: &Job) -> (Vec<String>, BTreeMap<String, String>) {
-        if let Some(found) = &job.found {
-            return (found.args.clone(), found.meta.clone());
+        if let Some(adopted) = &job.adopted {
+            return (adopted.args.clone(), adopted.meta.clone());
         }
-        let known = job.formation.and_then(|index| self.formations.find(index)?.known.as_ref());
-        let Some(known) = known else { return Default::default() };
-        let args = known.release.processes.get(&*job.kind).map(|process| process.args.clone()).unwrap_or_default();
-        (args, known.app.meta.clone())
+        let spec = job.formation.and_then(|index| self.formations.find(index)?.spec.as_ref());
+        let Some(spec) = spec else { return Default::default() };
+        let args = spec.release.processes.get(&*job.kind).map(|process| process.args.clone()).unwrap_or_default();
+        (args, spec.app.meta.clone())
     }
 
-    /// The record of a job that the controller takes for active and no host has.
-    pub fn orphan_record(&self, uuid: Uuid) -> Option<JobRecord> {
+    /// Returns an orphan's record with its state set to down.
+    pub fn orphan_record(&self, uuid: JobUuid) -> Option<JobRecord> {
         let orphan = self.orphans.get(&uuid)?;
         let state = Some(flynn_types::controller::JobState::Down);
         Some(JobRecord { state, ..orphan.record.clone() })

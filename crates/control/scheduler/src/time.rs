@@ -5,13 +5,12 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use flynn_types::time::GoTime;
 
-/// Milliseconds since the Unix epoch: the wall clock when the scheduler started, and from then on what a steady clock
-/// counted. It never jumps and never goes back.
+/// Milliseconds since the Unix epoch: the wall clock at startup plus monotonic time. It never jumps or goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub i64);
 
 impl Time {
-    /// What a host or the controller wrote down; unset is the epoch.
+    /// Converts a timestamp of a host or the controller. An unset one becomes the epoch.
     pub fn from_wire(time: GoTime) -> Self {
         Self(time.0.map_or(0, |time| time.timestamp_millis()))
     }
@@ -20,7 +19,7 @@ impl Time {
         GoTime(DateTime::<Utc>::from_timestamp_millis(self.0))
     }
 
-    /// How much later this is than `earlier`; nothing when it is not.
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }

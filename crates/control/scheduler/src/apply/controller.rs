@@ -1,18 +1,17 @@
-//! What the controller says.
+//! Applies events and responses from the controller.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_types::controller::{ExpandedFormation, Job as Record, JobState, Sink};
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
-use crate::event::{Fetched, Write};
+use crate::event::{FetchOutcome, WriteOutcome};
 use crate::time::Time;
 use crate::world::{Fetch, Formation, FormationIndex, FormationKey, PLACE_TIMEOUT, Phase, ReportState, Timer, World};
 
-/// After a question or a word to the controller that failed.
+/// The delay after a failed request to the controller.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl World {
@@ -24,32 +23,31 @@ impl World {
         index
     }
 
-    /// News of a formation.
-    pub(super) fn formation_news(&mut self, news: &ExpandedFormation, now: Time) {
-        let (Some(app), Some(release)) = (&news.app, &news.release) else { return };
+    pub(super) fn on_formation(&mut self, update: &ExpandedFormation, now: Time) {
+        let (Some(app), Some(release)) = (&update.app, &update.release) else { return };
         let key = FormationKey::new(&app.id, &release.id);
         let index = match self.formation_keys.get(&key) {
             Some(index) => *index,
             None => self.insert_formation(Formation::new(key)),
         };
         let formation = &mut self.formations[index];
-        formation.heard = now;
-        if !formation.change(news) {
+        formation.last_seen = now;
+        if !formation.apply_update(update) {
             return;
         }
-        if formation.known.as_ref().is_some_and(|known| known.scale.is_some()) {
-            self.wake(now + PLACE_TIMEOUT, Timer::Formation(index));
+        if formation.spec.as_ref().is_some_and(|spec| spec.scale.is_some()) {
+            self.set_timer(now + PLACE_TIMEOUT, Timer::Formation(index));
         }
         self.todo.fetches.remove(&index);
         self.formations[index].fetch = Fetch::No;
-        self.count_services(index);
+        self.update_watched_services(index);
         self.mark_formation(index);
     }
 
-    /// Which services are waited for.
-    fn count_services(&mut self, index: FormationIndex) {
-        let wanted = self.formations[index].types.iter().filter(|kind| kind.count > 0);
-        let names: BTreeSet<Arc<str>> = wanted.filter_map(|kind| kind.service.clone()).collect();
+    /// Updates which services are watched for this formation.
+    fn update_watched_services(&mut self, index: FormationIndex) {
+        let desired = self.formations[index].types.iter().filter(|kind| kind.count > 0);
+        let names: BTreeSet<Arc<str>> = desired.filter_map(|kind| kind.service.clone()).collect();
         self.services.retain(|name, formations| {
             if names.contains(name.as_str()) {
                 formations.insert(index);
@@ -66,18 +64,18 @@ impl World {
         }
     }
 
-    /// Formations that are not in the list may be gone: the controller is asked for each.
-    pub(super) fn active_formations(&mut self, asked: Time, formations: &[ExpandedFormation], now: Time) {
+    /// Applies the list of active formations. A missing one may have been deleted, so it is fetched individually.
+    pub(super) fn active_formations(&mut self, requested_at: Time, formations: &[ExpandedFormation], now: Time) {
         let mut present = HashSet::new();
-        for news in formations {
-            self.formation_news(news, now);
-            if let (Some(app), Some(release)) = (&news.app, &news.release) {
+        for update in formations {
+            self.on_formation(update, now);
+            if let (Some(app), Some(release)) = (&update.app, &update.release) {
                 present.insert(FormationKey::new(&app.id, &release.id));
             }
         }
         let absent = |formation: &Formation| {
-            (formation.is_wanted() || formation.known.is_none())
-                && formation.heard < asked
+            (formation.is_scaled_up() || formation.spec.is_none())
+                && formation.last_seen < requested_at
                 && !present.contains(&formation.key)
         };
         let absent: Vec<_> = self.formations.iter().filter(|(_, it)| absent(it)).map(|(index, _)| index).collect();
@@ -89,68 +87,68 @@ impl World {
         }
     }
 
-    pub(super) fn fetched(&mut self, key: &FormationKey, outcome: Fetched, now: Time) {
+    pub(super) fn on_fetched(&mut self, key: &FormationKey, outcome: FetchOutcome, now: Time) {
         let Some(index) = self.formation_keys.get(key).copied() else { return };
         if self.formations[index].fetch != Fetch::InFlight {
-            return; // news came by themselves
+            return; // the stream delivered an update first
         }
         match outcome {
-            Fetched::Found(news) => self.formation_news(&news, now),
-            Fetched::Gone => {
+            FetchOutcome::Found(update) => self.on_formation(&update, now),
+            FetchOutcome::NotFound => {
                 let formation = &mut self.formations[index];
-                (formation.fetch, formation.heard) = (Fetch::No, now);
-                formation.gone = true;
-                formation.empty();
-                self.count_services(index);
+                (formation.fetch, formation.last_seen) = (Fetch::No, now);
+                formation.deleted = true;
+                formation.scale_to_zero();
+                self.update_watched_services(index);
                 self.mark_formation(index);
             }
-            Fetched::Failed => {
+            FetchOutcome::Failed => {
                 self.formations[index].fetch = Fetch::Due;
-                self.wake(now + RETRY_DELAY, Timer::Fetch(index));
+                self.set_timer(now + RETRY_DELAY, Timer::Fetch(index));
             }
         }
     }
 
-    pub(super) fn scale_told(&mut self, key: &FormationKey, request: &str, outcome: Write, now: Time) {
+    pub(super) fn on_scale_completed(&mut self, key: &FormationKey, request: &str, outcome: WriteOutcome, now: Time) {
         let Some(index) = self.formation_keys.get(key).copied() else { return };
-        let Some(known) = &mut self.formations[index].known else { return };
-        let Some(scale) = known.scale.as_mut().filter(|scale| scale.id == request) else { return };
+        let Some(spec) = &mut self.formations[index].spec else { return };
+        let Some(scale) = spec.scale.as_mut().filter(|scale| scale.id == request) else { return };
         match outcome {
-            Write::Done | Write::Refused => known.scale = None,
-            Write::Failed => {
-                scale.told = ReportState::Again(now + RETRY_DELAY);
-                self.wake(now + RETRY_DELAY, Timer::Formation(index));
+            WriteOutcome::Done | WriteOutcome::Refused => spec.scale = None,
+            WriteOutcome::Failed => {
+                scale.completion = ReportState::RetryAt(now + RETRY_DELAY);
+                self.set_timer(now + RETRY_DELAY, Timer::Formation(index));
             }
         }
     }
 
-    pub(super) fn scale_explained(&mut self, key: &FormationKey, request: &str, outcome: Write, now: Time) {
+    pub(super) fn on_scale_explained(&mut self, key: &FormationKey, request: &str, outcome: WriteOutcome, now: Time) {
         let Some(index) = self.formation_keys.get(key).copied() else { return };
-        let known = self.formations[index].known.as_mut().and_then(|known| known.scale.as_mut());
-        let Some(scale) = known.filter(|scale| scale.id == request) else { return };
-        scale.explained = match outcome {
-            Write::Done | Write::Refused => ReportState::Done,
-            Write::Failed => ReportState::Again(now + RETRY_DELAY),
+        let pending = self.formations[index].spec.as_mut().and_then(|spec| spec.scale.as_mut());
+        let Some(scale) = pending.filter(|scale| scale.id == request) else { return };
+        scale.explanation = match outcome {
+            WriteOutcome::Done | WriteOutcome::Refused => ReportState::Done,
+            WriteOutcome::Failed => ReportState::RetryAt(now + RETRY_DELAY),
         };
-        self.wake(now + RETRY_DELAY, Timer::Formation(index));
+        self.set_timer(now + RETRY_DELAY, Timer::Formation(index));
     }
 
     /// Compares the controller's active jobs with ours.
-    pub(super) fn active_jobs(&mut self, asked: Time, records: Vec<Record>, now: Time) {
-        if !self.decides(now) {
-            self.records = Some((asked, records));
+    pub(super) fn active_jobs(&mut self, requested_at: Time, records: Vec<Record>, now: Time) {
+        if !self.can_schedule(now) {
+            self.pending_comparison = Some((requested_at, records));
             return;
         }
-        self.elsewhere.clear();
+        self.deferred_records.clear();
         let mut present = HashSet::new();
         for record in records {
-            present.extend(record.uuid.parse::<Uuid>());
+            present.extend(record.uuid.parse::<JobUuid>());
             self.compare(record);
         }
         let absent = self.jobs.iter().filter(|(_, job)| {
             job.phase.is_live()
                 && job.save.saved == job.save.version
-                && job.created < asked
+                && job.created < requested_at
                 && !present.contains(&job.uuid)
         });
         for index in absent.map(|(index, _)| index).collect::<Vec<_>>() {
@@ -159,7 +157,7 @@ impl World {
     }
 
     fn compare(&mut self, record: Record) {
-        let Ok(uuid) = record.uuid.parse::<Uuid>() else { return };
+        let Ok(uuid) = record.uuid.parse::<JobUuid>() else { return };
         match self.uuids.get(&uuid).copied() {
             Some(index) => {
                 let job = &self.jobs[index];
@@ -171,49 +169,50 @@ impl World {
                     self.touch(index);
                 }
             }
-            None if self.may_be_elsewhere(&record) => self.elsewhere.push(record),
+            None if self.may_be_on_unlisted_host(&record) => self.deferred_records.push(record),
             None => self.orphan_found(&record, uuid),
         }
     }
 
-    /// A host has told what it has: what was not known before may be known now to be nowhere.
-    pub(super) fn compare_elsewhere(&mut self) {
-        for record in std::mem::take(&mut self.elsewhere) {
+    /// Compares the deferred records again after a host listing, which may prove them to be orphans.
+    pub(super) fn compare_deferred(&mut self) {
+        for record in std::mem::take(&mut self.deferred_records) {
             self.compare(record);
         }
     }
 
-    /// Whether the job may run on a host that has not been heard yet.
-    fn may_be_elsewhere(&self, record: &Record) -> bool {
+    /// Whether the job may run on a host that has not been listed in this term.
+    fn may_be_on_unlisted_host(&self, record: &Record) -> bool {
         let id = record.host_id.parse::<HostId>().ok();
         let host = id.and_then(|id| self.host_ids.get(&id)).map(|index| &self.hosts[*index]);
-        host.is_some_and(|host| host.listed.is_none() || self.leading() != host.fenced)
+        host.is_some_and(|host| host.listed.is_none() || self.leader_term() != host.fenced)
     }
 
-    /// The record was written. What failed is found again by the next comparison.
-    pub(super) fn orphan_saved(&mut self, uuid: Uuid) {
+    /// Forgets the orphan. If the write failed, the next comparison finds it again.
+    pub(super) fn on_orphan_saved(&mut self, uuid: JobUuid) {
         self.orphans.remove(&uuid);
         self.todo.orphans.remove(&uuid);
     }
 
-    pub(super) fn saved(&mut self, uuid: Uuid, version: u32, outcome: Write, now: Time) {
-        let saves = self.saves();
+    pub(super) fn on_saved(&mut self, uuid: JobUuid, version: u32, outcome: WriteOutcome, now: Time) {
+        let saves = self.writes_records();
         let Some(index) = self.uuids.get(&uuid).copied() else { return };
         let job = &mut self.jobs[index];
         if !job.save.in_flight {
             return;
         }
-        let again = job.save.answered(version, outcome);
-        let (current, over) = (job.save.saved == job.save.version, job.phase == Phase::Stopped);
-        match again {
-            Some(pause) => self.wake(now + pause, Timer::Save(index)),
+        let retry_delay = job.save.record_outcome(version, outcome);
+        let current = job.save.saved == job.save.version;
+        let stopped = job.phase == Phase::Stopped;
+        match retry_delay {
+            Some(delay) => self.set_timer(now + delay, Timer::Save(index)),
             None if !current && saves => {
                 self.todo.unsaved.insert(index);
             }
             None => {}
         }
         self.mark_formation_of(index); // whose scale request may be complete
-        if current && over {
+        if current && stopped {
             self.forget(index);
         }
     }

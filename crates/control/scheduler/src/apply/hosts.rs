@@ -1,51 +1,50 @@
-//! Hosts appear, change, fall silent and are given up.
+//! Applies host events: hosts join, change, become unreachable and are declared lost.
 
 use flynn_types::host::SinkInfo;
-use flynn_types::id::HostId;
+use flynn_types::id::{HostId, JobUuid};
 
-use crate::event::{HostListing, HostNews};
+use crate::event::{HostListing, HostRegistration};
 use crate::time::Time;
-use crate::world::{CHECK_INTERVAL, Check, Host, HostIndex, Listing, Phase, Timer, UNTOLD_MAX_JOBS, World};
+use crate::world::{CHECK_INTERVAL, Check, DEFAULT_MAX_JOBS, Host, HostIndex, Listing, Phase, Timer, World};
 
-/// From one listing of a host to the next.
 const LIST_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
-/// After a listing that failed.
 const LIST_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
-/// From one look at the jobs of a draining host to the next.
+/// How often the jobs of a draining host are planned again.
 const DRAIN_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl World {
-    /// Discovery has the host. Also what discovery says of one that did not answer: it may be back.
-    pub(super) fn host_up(&mut self, news: &HostNews, now: Time) {
-        let known = self.host_ids.get(&news.id).copied();
-        let index = match known {
+    /// Applies a host's registration in discovery. An unreachable host that registers again may have recovered.
+    pub(super) fn host_up(&mut self, registration: &HostRegistration, now: Time) {
+        let existing = self.host_ids.get(&registration.id).copied();
+        let index = match existing {
             Some(index) => index,
             None => {
-                let index = self.hosts.insert(Host::new(news.id.clone(), now));
-                self.host_ids.insert(news.id.clone(), index);
+                let index = self.hosts.insert(Host::new(registration.id.clone(), now));
+                self.host_ids.insert(registration.id.clone(), index);
                 index
             }
         };
         let host = &mut self.hosts[index];
-        let before = (host.closed(), host.counts_for_omni(), host.draining);
-        let max_jobs = news.max_jobs.unwrap_or(UNTOLD_MAX_JOBS);
-        let room = std::mem::replace(&mut host.max_jobs, max_jobs) != max_jobs;
-        let tags = host.tags != news.tags;
-        host.addr.clone_from(&news.addr);
-        host.tags.clone_from(&news.tags);
-        (host.draining, host.shutting_down) = (news.draining, news.shutting_down);
+        let before = (host.unschedulable_reason(), host.counts_for_omni(), host.draining);
+        let max_jobs = registration.max_jobs.unwrap_or(DEFAULT_MAX_JOBS);
+        let limit_changed = std::mem::replace(&mut host.max_jobs, max_jobs) != max_jobs;
+        let tags = host.tags != registration.tags;
+        host.addr.clone_from(&registration.addr);
+        host.tags.clone_from(&registration.tags);
+        (host.draining, host.shutting_down) = (registration.draining, registration.shutting_down);
         if !std::mem::replace(&mut host.registered, true) {
-            // It registered itself anew, so it lives; whether it answers us a check tells, and silence is counted anew.
+            // The new registration shows that the host is alive. A health check still has to show that it is reachable.
             host.failed_checks = 0;
         }
-        let changed = tags || room || before != (host.closed(), host.counts_for_omni(), host.draining);
+        let changed =
+            tags || limit_changed || before != (host.unschedulable_reason(), host.counts_for_omni(), host.draining);
         self.todo.hosts.insert(index);
-        if changed || known.is_none() {
+        if changed || existing.is_none() {
             self.host_changed(index, now);
         }
     }
 
-    /// Discovery lost the host: it is asked itself. One that said it would go is gone.
+    /// Starts health checks of a host that left discovery. A host that announced its shutdown is removed at once.
     pub(super) fn host_down(&mut self, id: &HostId, now: Time) {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         let host = &mut self.hosts[index];
@@ -60,12 +59,12 @@ impl World {
         }
     }
 
-    /// What discovery has now. Being absent makes a host suspect, no more.
-    pub(super) fn all_hosts(&mut self, hosts: &[HostNews], now: Time) {
-        for news in hosts {
-            self.host_up(news, now);
+    /// Applies discovery's full list of hosts. A missing host only becomes suspect.
+    pub(super) fn all_hosts(&mut self, hosts: &[HostRegistration], now: Time) {
+        for registration in hosts {
+            self.host_up(registration, now);
         }
-        let present: std::collections::BTreeSet<&HostId> = hosts.iter().map(|news| &news.id).collect();
+        let present: std::collections::BTreeSet<&HostId> = hosts.iter().map(|registration| &registration.id).collect();
         let absent: Vec<HostId> = self
             .hosts()
             .filter(|host| !present.contains(&host.id) && !host.shutting_down)
@@ -76,7 +75,7 @@ impl World {
         }
     }
 
-    pub(super) fn checked(&mut self, id: &HostId, alive: bool, now: Time) {
+    pub(super) fn on_checked(&mut self, id: &HostId, alive: bool, now: Time) {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         let host = &mut self.hosts[index];
         if host.check != Check::InFlight {
@@ -84,7 +83,7 @@ impl World {
         }
         if alive {
             host.failed_checks = 0;
-            // One that discovery does not have is asked for as long.
+            // Keep checking a host for as long as it is not registered.
             host.check = if host.registered { Check::No } else { Check::Due(now + CHECK_INTERVAL) };
             if std::mem::take(&mut host.suspect) {
                 host.listing = Listing::Due(now);
@@ -96,31 +95,31 @@ impl World {
             }
             let host = &mut self.hosts[index];
             host.check = Check::Due(now + CHECK_INTERVAL);
-            if host.check_failed(now) && self.others_answer(index) {
-                return self.lose_host(index, now, "does not answer any more");
+            if host.check_failed(now) && self.has_other_healthy_host(index) {
+                return self.lose_host(index, now, "is unreachable");
             }
         }
         self.todo.hosts.insert(index);
-        self.wake(now + CHECK_INTERVAL, Timer::Host(index));
+        self.set_timer(now + CHECK_INTERVAL, Timer::Host(index));
     }
 
-    /// Whether some other host is known to live. When none is, this scheduler may be the one that is cut off, and there is
-    /// no place for the jobs anyway: no host is given up.
-    fn others_answer(&self, index: HostIndex) -> bool {
+    /// Whether another host is healthy. If none is, no host is declared lost: this scheduler may be the one that is cut
+    /// off, and the jobs could not be placed anyway.
+    fn has_other_healthy_host(&self, index: HostIndex) -> bool {
         self.hosts.iter().any(|(other, host)| other != index && host.listed.is_some() && host.is_healthy())
     }
 
-    /// Gives a host up: its jobs count as ended.
+    /// Removes a lost host and marks its jobs as stopped.
     pub(super) fn lose_host(&mut self, index: HostIndex, now: Time, why: &str) {
         self.todo.hosts.remove(&index);
-        self.todo.unheard.remove(&index);
+        self.todo.unlisted.remove(&index);
         self.todo.strays.retain(|(host, _), _| *host != index);
         let id = self.hosts[index].id.clone();
         // Omni counts shrink first: nothing replaces omni jobs elsewhere.
         self.hosts[index].listed = None;
         let jobs: Vec<_> = self.hosts[index].jobs.iter().copied().collect();
         for job in jobs {
-            self.stopped(job, None, Some(format!("host {id} {why}")), false, now);
+            self.mark_stopped(job, None, Some(format!("host {id} {why}")), false, now);
         }
         self.host_ids.remove(&id);
         self.hosts.remove(index);
@@ -128,7 +127,7 @@ impl World {
         self.retry_waiting();
     }
 
-    /// The host opened its event stream: it was heard just now, and what it said before is to be listed.
+    /// Schedules a listing after a host's event stream has opened, to catch up on missed events.
     pub(super) fn stream_opened(&mut self, id: &HostId, now: Time) {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         self.hosts[index].failed_checks = 0;
@@ -136,11 +135,11 @@ impl World {
         self.todo.hosts.insert(index);
     }
 
-    /// Everything that a host has, as of `asked`.
-    pub(super) fn listed(
+    /// Applies a host's listing, which is valid as of `requested_at`.
+    pub(super) fn on_listed(
         &mut self,
         id: &HostId,
-        asked: Time,
+        requested_at: Time,
         term: Option<u64>,
         listing: Option<&HostListing>,
         now: Time,
@@ -148,54 +147,54 @@ impl World {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         let Some(listing) = listing else {
             self.hosts[index].listing = Listing::Due(now + LIST_RETRY_DELAY);
-            self.wake(now + LIST_RETRY_DELAY, Timer::Host(index));
+            self.set_timer(now + LIST_RETRY_DELAY, Timer::Host(index));
             return;
         };
         for report in &listing.jobs {
-            self.report(index, report, now.min(asked), now);
+            self.apply_report(index, report, now.min(requested_at), now);
         }
         for info in &listing.volumes {
             self.volume_on_host(id, info);
         }
         let host = &mut self.hosts[index];
-        let before = (host.closed(), host.size());
-        host.listed = Some(asked);
+        let before = (host.unschedulable_reason(), host.size());
+        host.listed = Some(requested_at);
         host.capacity = listing.capacity.or(host.capacity);
-        let changed = before != (host.closed(), host.size());
+        let changed = before != (host.unschedulable_reason(), host.size());
         if listing.sinks.is_some() {
             host.sinks.clone_from(&listing.sinks);
         }
-        let stale = term != self.leading();
+        let stale = term != self.leader_term();
         let host = &mut self.hosts[index];
         if stale {
             host.listing = Listing::Due(now);
         } else {
             host.fenced = term;
             host.listing = Listing::Due(now + LIST_INTERVAL);
-            self.todo.unheard.remove(&index);
+            self.todo.unlisted.remove(&index);
         }
         let due = if stale { now } else { now + LIST_INTERVAL };
         self.todo.hosts.insert(index);
-        self.wake(due, Timer::Host(index));
+        self.set_timer(due, Timer::Host(index));
         if changed {
             self.host_changed(index, now);
         }
-        self.absent_jobs(index, asked, &listing.jobs);
+        self.look_up_missing_jobs(index, requested_at, &listing.jobs);
     }
 
-    /// Jobs that should be there and are not listed: the host is asked for each.
-    fn absent_jobs(&mut self, index: HostIndex, asked: Time, reports: &[crate::event::Report]) {
-        let listed: std::collections::HashSet<uuid::Uuid> = reports.iter().map(|report| report.uuid).collect();
+    /// Schedules a lookup for each job that should be in the listing but is not.
+    fn look_up_missing_jobs(&mut self, index: HostIndex, requested_at: Time, reports: &[crate::event::JobReport]) {
+        let listed: std::collections::HashSet<JobUuid> = reports.iter().map(|report| report.uuid).collect();
         for job in self.hosts[index].jobs.iter().copied().collect::<Vec<_>>() {
-            let known = &self.jobs[job];
-            let unanswered = matches!(known.phase, Phase::Placed { accepted: false, .. });
-            if !listed.contains(&known.uuid) && known.heard < asked && !unanswered {
+            let state = &self.jobs[job];
+            let start_in_flight = matches!(state.phase, Phase::Placed { accepted: false, .. });
+            if !listed.contains(&state.uuid) && state.last_seen < requested_at && !start_in_flight {
                 self.todo.lookups.insert(job);
             }
         }
     }
 
-    /// What the host can take, or must not have, is different now.
+    /// Marks everything for planning that depends on the host's capacity, tags or availability.
     fn host_changed(&mut self, index: HostIndex, now: Time) {
         self.retry_waiting();
         self.mark_omni();
@@ -205,26 +204,26 @@ impl World {
             self.mark_formation_of(job);
         }
         if self.hosts[index].draining {
-            self.wake(now + DRAIN_INTERVAL, Timer::Host(index));
+            self.set_timer(now + DRAIN_INTERVAL, Timer::Host(index));
         }
     }
 
     /// Jobs of draining hosts are moved a few at a time.
-    pub(crate) fn look_at_drain(&mut self, index: HostIndex, now: Time) {
+    pub(crate) fn continue_drain(&mut self, index: HostIndex, now: Time) {
         let Some(host) = self.hosts.find(index).filter(|host| host.draining && !host.jobs.is_empty()) else { return };
         for job in host.jobs.iter().copied().collect::<Vec<_>>() {
             self.mark_formation_of(job);
         }
-        self.wake(now + DRAIN_INTERVAL, Timer::Host(index));
+        self.set_timer(now + DRAIN_INTERVAL, Timer::Host(index));
     }
 
-    /// Formations with a job on each host.
+    /// Marks all formations that have an omni type.
     fn mark_omni(&mut self) {
         let omni = self.formations.iter().filter(|(_, formation)| formation.types.iter().any(|kind| kind.omni));
         self.todo.formations.extend(omni.map(|(index, _)| index));
     }
 
-    pub(super) fn sinks_synced(&mut self, id: &HostId, sinks: Option<Vec<SinkInfo>>, _now: Time) {
+    pub(super) fn on_sinks_synced(&mut self, id: &HostId, sinks: Option<Vec<SinkInfo>>, _now: Time) {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         self.hosts[index].sinks = sinks;
         self.todo.hosts.insert(index);

@@ -1,4 +1,4 @@
-//! How events change the world. Each is harmless when it comes twice, late or never.
+//! Applies events to the world. A repeated, late or lost event does no harm.
 
 mod controller;
 mod hosts;
@@ -7,66 +7,70 @@ mod leadership;
 mod routing;
 mod volumes;
 
-use crate::event::{Answer, Event};
+use crate::event::{Event, Response};
 use crate::time::Time;
 use crate::world::World;
 
 impl World {
-    /// Takes in what happened.
+    /// Updates the world with one event.
     pub fn apply(&mut self, event: Event, now: Time) {
         match event {
-            Event::HostUp(news) => self.host_up(&news, now),
+            Event::HostUp(update) => self.host_up(&update, now),
             Event::HostDown(id) => self.host_down(&id, now),
             Event::Hosts(hosts) => self.all_hosts(&hosts, now),
-            Event::Leader { ours, term } => self.leader(ours, term, now),
+            Event::Leader { ours, term } => self.on_leader(ours, term, now),
             Event::InstanceUp { service, instance, job } => self.instance_up(&service, &instance, job, now),
             Event::InstanceDown { service, instance } => drop(self.routing.instance_down(&service, &instance)),
             Event::RouterUp(router) => self.routing.router_up(&router),
             Event::RouterDown(router) => self.router_down(&router, now),
             Event::Router { router, event } => self.router_event(&router, &event, now),
-            Event::Formation(news) => self.formation_news(&news, now),
+            Event::Formation(update) => self.on_formation(&update, now),
             Event::FormationsCurrent => self.formations_current = true,
-            Event::ActiveFormations { asked, formations } => self.active_formations(asked, &formations, now),
+            Event::ActiveFormations { requested_at, formations } => {
+                self.active_formations(requested_at, &formations, now)
+            }
             Event::Volume(record) => self.volume_record(&record),
             Event::VolumesCurrent => self.volumes_current = true,
             Event::Sinks(sinks) => self.all_sinks(sinks),
             Event::Sink(sink) => self.sink(sink),
-            Event::ActiveJobs { asked, jobs } => self.active_jobs(asked, jobs, now),
+            Event::ActiveJobs { requested_at, jobs } => self.active_jobs(requested_at, jobs, now),
             Event::HostStream(id) => self.stream_opened(&id, now),
             Event::HostJob { host, report } => self.host_job(&host, &report, now),
             Event::HostVolume { host, event } => self.host_volume(&host, &event),
-            Event::Answer(answer) => self.answer(answer, now),
+            Event::Response(response) => self.on_response(response, now),
         }
-        if self.records.is_some()
-            && self.decides(now)
-            && let Some((asked, records)) = self.records.take()
+        if self.pending_comparison.is_some()
+            && self.can_schedule(now)
+            && let Some((requested_at, records)) = self.pending_comparison.take()
         {
-            self.active_jobs(asked, records, now);
+            self.active_jobs(requested_at, records, now);
         }
     }
 
-    fn answer(&mut self, answer: Answer, now: Time) {
-        match answer {
-            Answer::Checked { host, alive } => self.checked(&host, alive, now),
-            Answer::Listed { host, asked, term, listing } => {
-                self.listed(&host, asked, term, listing.as_deref(), now);
-                self.compare_elsewhere();
+    fn on_response(&mut self, response: Response, now: Time) {
+        match response {
+            Response::Checked { host, alive } => self.on_checked(&host, alive, now),
+            Response::Listed { host, requested_at, term, listing } => {
+                self.on_listed(&host, requested_at, term, listing.as_deref(), now);
+                self.compare_deferred();
             }
-            Answer::Started { job, host, outcome } => self.started(job, &host, outcome, now),
-            Answer::LookedUp { job, host, outcome } => self.looked_up(job, &host, outcome, now),
-            Answer::Withdrawn { job, done } => self.withdrawn(job, done, now),
-            Answer::Ended { job, done } => self.ended(job, done, now),
-            Answer::StrayEnded { host, job } => self.stray_ended(&host, job),
-            Answer::Saved { job, version, outcome } => self.saved(job, version, outcome, now),
-            Answer::VolumeSaved { volume, version, outcome } => self.volume_saved(&volume, version, outcome, now),
-            Answer::OrphanSaved { job } => self.orphan_saved(job),
-            Answer::ScaleTold { formation, request, outcome } => self.scale_told(&formation, &request, outcome, now),
-            Answer::ScaleExplained { formation, request, outcome } => {
-                self.scale_explained(&formation, &request, outcome, now);
+            Response::Started { job, host, outcome } => self.on_started(job, &host, outcome, now),
+            Response::LookedUp { job, host, outcome } => self.on_looked_up(job, &host, outcome, now),
+            Response::Deregistered { job, done } => self.on_deregistered(job, done, now),
+            Response::Terminated { job, done } => self.on_terminated(job, done, now),
+            Response::StrayTerminated { host, job } => self.on_stray_terminated(&host, job),
+            Response::Saved { job, version, outcome } => self.on_saved(job, version, outcome, now),
+            Response::VolumeSaved { volume, version, outcome } => self.on_volume_saved(&volume, version, outcome, now),
+            Response::OrphanSaved { job } => self.on_orphan_saved(job),
+            Response::ScaleCompleted { formation, request, outcome } => {
+                self.on_scale_completed(&formation, &request, outcome, now)
             }
-            Answer::Fetched { formation, outcome } => self.fetched(&formation, outcome, now),
-            Answer::SinksSynced { host, sinks } => self.sinks_synced(&host, sinks, now),
-            Answer::Deposed { term } => self.deposed(term),
+            Response::ScaleExplained { formation, request, outcome } => {
+                self.on_scale_explained(&formation, &request, outcome, now);
+            }
+            Response::Fetched { formation, outcome } => self.on_fetched(&formation, outcome, now),
+            Response::SinksSynced { host, sinks } => self.on_sinks_synced(&host, sinks, now),
+            Response::Deposed { term } => self.on_deposed(term),
         }
     }
 }

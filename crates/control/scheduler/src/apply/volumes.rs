@@ -1,13 +1,12 @@
-//! What hosts and the controller say of volumes.
+//! Applies volume events from hosts and from the controller.
 
 use flynn_types::controller::{Volume as Record, VolumeState};
 use flynn_types::host::{VolumeEvent, VolumeEventKind, VolumeInfo};
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
-use crate::event::Write;
+use crate::event::WriteOutcome;
 use crate::time::Time;
-use crate::world::{JobIndex, Mounted, Timer, Volume, World};
+use crate::world::{JobIndex, Mount, Timer, Volume, World};
 
 impl World {
     pub(super) fn host_volume(&mut self, host: &HostId, event: &VolumeEvent) {
@@ -27,10 +26,10 @@ impl World {
 
     /// A host has the volume.
     pub(super) fn volume_on_host(&mut self, host: &HostId, info: &VolumeInfo) {
-        if let Some(known) = self.volumes.find_mut(&info.id) {
-            if known.state == VolumeState::Pending {
-                known.state = VolumeState::Created;
-                known.created_at = Some(info.created_at);
+        if let Some(existing) = self.volumes.find_mut(&info.id) {
+            if existing.state == VolumeState::Pending {
+                existing.state = VolumeState::Created;
+                existing.created_at = Some(info.created_at);
                 self.touch_volume(&info.id);
             }
             return;
@@ -41,46 +40,48 @@ impl World {
         self.retry_waiting();
     }
 
-    /// What the controller recorded: whether it is decommissioned, and volumes of hosts that are away.
+    /// Applies the controller's record. It adds the decommission time, and the volumes of unreachable hosts.
     pub(super) fn volume_record(&mut self, record: &Record) {
-        if let Some(known) = self.volumes.find_mut(&record.id) {
-            if known.decommissioned_at.is_none() && record.decommissioned_at.is_some() {
-                known.decommissioned_at = record.decommissioned_at;
+        if let Some(existing) = self.volumes.find_mut(&record.id) {
+            if existing.decommissioned_at.is_none() && record.decommissioned_at.is_some() {
+                existing.decommissioned_at = record.decommissioned_at;
                 self.retry_waiting();
             }
             return;
         }
         if let Some(mut volume) = Volume::from_record(record) {
-            // Who has it now is for its host to say.
+            // The recorded holder may be stale, so keep it only if that job is known.
             volume.holder = volume.holder.filter(|job| self.uuids.contains_key(job));
             self.volumes.insert(volume);
         }
     }
 
-    /// The job's volumes are in use.
+    /// Marks the job's volumes as in use.
     pub(super) fn hold_volumes(&mut self, index: JobIndex) {
-        let (uuid, volumes) = (self.jobs[index].uuid, self.jobs[index].volumes.clone());
-        for mounted in volumes {
-            let known = self.volumes.find_mut(&mounted.id);
-            let created = known.is_some_and(|volume| {
+        let uuid = self.jobs[index].uuid;
+        let volumes = self.jobs[index].volumes.clone();
+        for mount in volumes {
+            let existing = self.volumes.find_mut(&mount.id);
+            let created = existing.is_some_and(|volume| {
                 let created = volume.state == VolumeState::Pending;
                 if created {
                     volume.state = VolumeState::Created; // the host runs a job with it
                 }
                 created
             });
-            if self.volumes.hold(&mounted.id, uuid) || created {
-                self.touch_volume(&mounted.id);
+            if self.volumes.hold(&mount.id, uuid) || created {
+                self.touch_volume(&mount.id);
             }
         }
     }
 
     pub(super) fn release_volumes(&mut self, index: JobIndex) {
-        let (uuid, volumes) = (self.jobs[index].uuid, self.jobs[index].volumes.clone());
+        let uuid = self.jobs[index].uuid;
+        let volumes = self.jobs[index].volumes.clone();
         let mut released = false;
-        for mounted in volumes {
-            if self.volumes.release(&mounted.id, uuid) {
-                self.touch_volume(&mounted.id);
+        for mount in volumes {
+            if self.volumes.release(&mount.id, uuid) {
+                self.touch_volume(&mount.id);
                 released = true;
             }
         }
@@ -89,28 +90,28 @@ impl World {
         }
     }
 
-    /// A start failed. Volumes that were to be made for it are forgotten: their host tells if it made them. Others are free.
-    pub(super) fn drop_new_volumes(&mut self, job: Uuid, volumes: &[Mounted]) {
-        for mounted in volumes {
-            match self.volumes.find(&mounted.id).map(|volume| volume.state) {
+    /// Releases the volumes of a failed start. Forgets the new ones: the host reports them if it did create them.
+    pub(super) fn drop_new_volumes(&mut self, job: JobUuid, volumes: &[Mount]) {
+        for mount in volumes {
+            match self.volumes.find(&mount.id).map(|volume| volume.state) {
                 Some(VolumeState::Pending) => {
-                    self.volumes.remove(&mounted.id);
-                    self.todo.unsaved_volumes.remove(&mounted.id);
+                    self.volumes.remove(&mount.id);
+                    self.todo.unsaved_volumes.remove(&mount.id);
                 }
-                _ if self.volumes.release(&mounted.id, job) => self.touch_volume(&mounted.id),
+                _ if self.volumes.release(&mount.id, job) => self.touch_volume(&mount.id),
                 _ => {}
             }
         }
     }
 
-    pub(super) fn volume_saved(&mut self, id: &str, version: u32, outcome: Write, now: Time) {
-        let saves = self.saves();
+    pub(super) fn on_volume_saved(&mut self, id: &str, version: u32, outcome: WriteOutcome, now: Time) {
+        let saves = self.writes_records();
         let Some(volume) = self.volumes.find_mut(id) else { return };
-        let again = volume.save.answered(version, outcome);
+        let retry_delay = volume.save.record_outcome(version, outcome);
         let current = volume.save.saved == volume.save.version;
         if saves && !current {
-            match again {
-                Some(pause) => self.wake(now + pause, Timer::SaveVolumes),
+            match retry_delay {
+                Some(delay) => self.set_timer(now + delay, Timer::SaveVolumes),
                 None => {
                     self.todo.unsaved_volumes.insert(id.to_owned());
                 }

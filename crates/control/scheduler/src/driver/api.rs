@@ -1,4 +1,4 @@
-//! What a scheduler serves: that it is there, and what it knows.
+//! The scheduler's HTTP API: health and debug state.
 
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
@@ -10,9 +10,9 @@ use serde_json::json;
 
 use super::Handle;
 
-/// The routes, of a program of this version.
+/// Returns the routes. The health endpoint reports `version`.
 pub fn router(handle: Handle, version: &str) -> Router {
-    // Always well: what it cannot do at the moment it does as soon as it can.
+    // Always healthy: the scheduler retries everything that it cannot do now.
     let status = json!({ "data": { "status": "healthy", "version": version } });
     let routes = Router::new()
         .route("/.well-known/status", get(async move || Json(status)))
@@ -24,6 +24,6 @@ pub fn router(handle: Handle, version: &str) -> Router {
 async fn state(State(handle): State<Handle>) -> Response {
     match handle.state().await {
         Some(state) => Json(state).into_response(),
-        None => Failure(ApiError::unavailable("the scheduler is ending")).into_response(),
+        None => Failure(ApiError::unavailable("the scheduler is shutting down")).into_response(),
     }
 }

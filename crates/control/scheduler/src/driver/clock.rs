@@ -1,22 +1,22 @@
-//! The one clock.
+//! The scheduler's only source of time.
 
 use std::time::Instant;
 
 use crate::Time;
 
-/// The wall clock at the start, and a steady one from then on.
+/// Reads the wall clock once at startup and advances monotonically from there.
 #[derive(Clone, Copy)]
 pub(super) struct Clock {
     wall: Time,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl Clock {
     pub(super) fn start() -> Self {
-        Self { wall: Time(chrono::Utc::now().timestamp_millis()), begun: Instant::now() }
+        Self { wall: Time(chrono::Utc::now().timestamp_millis()), started_at: Instant::now() }
     }
 
     pub(super) fn now(self) -> Time {
-        self.wall + self.begun.elapsed()
+        self.wall + self.started_at.elapsed()
     }
 }

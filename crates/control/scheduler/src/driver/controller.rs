@@ -1,4 +1,4 @@
-//! What the controller says, as it changes and every now and then as a whole.
+//! Follows the controller's event streams, and periodically fetches its full state.
 
 use std::time::Duration;
 
@@ -9,64 +9,67 @@ use super::Inbox;
 use super::clock::Clock;
 use crate::Event;
 
-/// From one comparison to the next.
 const JOB_SYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// After a comparison that failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const FORMATION_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 const SINK_AND_VOLUME_SYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Follows formations and volumes, and compares everything from time to time.
 pub(super) fn follow(inbox: &Inbox, client: &Client, clock: Clock) {
-    let (to, mut formations) = (inbox.clone(), client.formations());
+    let sender = inbox.clone();
+    let mut formations = client.formations();
     inbox.spawn(async move {
         loop {
             let event = match formations.next().await {
                 Fed::Item(formation) => Event::Formation(Box::new(formation)),
                 Fed::Current => Event::FormationsCurrent,
             };
-            to.put(event).await;
+            sender.put(event).await;
         }
     });
-    let (to, mut volumes) = (inbox.clone(), client.volumes());
+    let sender = inbox.clone();
+    let mut volumes = client.volumes();
     inbox.spawn(async move {
         loop {
             let event = match volumes.next().await {
                 Fed::Item(volume) => Event::Volume(Box::new(volume)),
                 Fed::Current => Event::VolumesCurrent,
             };
-            to.put(event).await;
+            sender.put(event).await;
         }
     });
     follow_sinks(inbox, client);
-    every(inbox, JOB_SYNC_INTERVAL, client, move |to, client| async move { jobs(&to, &client, clock).await });
-    every(inbox, FORMATION_SYNC_INTERVAL, client, move |to, client| async move {
-        let asked = clock.now();
+    spawn_periodic(inbox, JOB_SYNC_INTERVAL, client, move |sender, client| async move {
+        sync_jobs(&sender, &client, clock).await
+    });
+    spawn_periodic(inbox, FORMATION_SYNC_INTERVAL, client, move |sender, client| async move {
+        let requested_at = clock.now();
         let formations = client.active_formations().await?;
-        to.put(Event::ActiveFormations { asked, formations }).await;
+        sender.put(Event::ActiveFormations { requested_at, formations }).await;
         Ok(())
     });
-    every(inbox, SINK_AND_VOLUME_SYNC_INTERVAL, client, move |to, client| async move {
+    spawn_periodic(inbox, SINK_AND_VOLUME_SYNC_INTERVAL, client, move |sender, client| async move {
         for volume in client.volume_list().await? {
-            to.put(Event::Volume(Box::new(volume))).await;
+            sender.put(Event::Volume(Box::new(volume))).await;
         }
-        to.put(Event::Sinks(client.sink_list().await?)).await;
+        sender.put(Event::Sinks(client.sink_list().await?)).await;
         Ok(())
     });
 }
 
-/// The first list is told as a whole: without it nobody knows which sinks are too many.
+/// Sends the initial list as one event, because surplus sinks can only be found from a complete list.
 fn follow_sinks(inbox: &Inbox, client: &Client) {
-    let (to, mut sinks) = (inbox.clone(), client.sinks());
+    let sender = inbox.clone();
+    let mut sinks = client.sinks();
     inbox.spawn(async move {
         let mut first = Some(Vec::new());
         loop {
             match (sinks.next().await, &mut first) {
                 (Fed::Item(sink), Some(list)) => list.push(sink),
-                (Fed::Item(sink), None) => to.put(Event::Sink(sink)).await,
+                (Fed::Item(sink), None) => sender.put(Event::Sink(sink)).await,
                 (Fed::Current, list) => {
                     if let Some(list) = list.take() {
-                        to.put(Event::Sinks(list)).await;
+                        sender.put(Event::Sinks(list)).await;
                     }
                 }
             }
@@ -74,31 +77,36 @@ fn follow_sinks(inbox: &Inbox, client: &Client) {
     });
 }
 
-/// Does something now and from then on. What fails is done again soon: a scheduler may start before its controller.
-fn every<F>(inbox: &Inbox, pause: Duration, client: &Client, work: impl Fn(Inbox, Client) -> F + Send + 'static)
-where
+/// Runs `work` now and then periodically. Retries a failure soon, because a scheduler may start before its controller.
+fn spawn_periodic<F>(
+    inbox: &Inbox,
+    interval: Duration,
+    client: &Client,
+    work: impl Fn(Inbox, Client) -> F + Send + 'static,
+) where
     F: Future<Output = Result<(), ClientError>> + Send,
 {
-    let (to, client) = (inbox.clone(), client.clone());
+    let sender = inbox.clone();
+    let client = client.clone();
     inbox.spawn(async move {
         loop {
-            let pause = match work(to.clone(), client.clone()).await {
-                Ok(()) => pause,
+            let interval = match work(sender.clone(), client.clone()).await {
+                Ok(()) => interval,
                 Err(err) => {
-                    debug!(%err, "the controller cannot be compared with");
+                    debug!(%err, "cannot sync with the controller");
                     RETRY_DELAY
                 }
             };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(interval).await;
         }
     });
 }
 
-async fn jobs(to: &Inbox, client: &Client, clock: Clock) -> Result<(), ClientError> {
-    let asked = clock.now();
-    // An older controller, during an update, does not tell.
+async fn sync_jobs(sender: &Inbox, client: &Client, clock: Clock) -> Result<(), ClientError> {
+    let requested_at = clock.now();
+    // An older controller, during an update, has no such list.
     if let Some(jobs) = client.active_jobs().await? {
-        to.put(Event::ActiveJobs { asked, jobs }).await;
+        sender.put(Event::ActiveJobs { requested_at, jobs }).await;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `GET /debug/state`. Environments stay inside.
+//! The body of `GET /debug/state`. It omits environment variables, which hold secrets.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use crate::world::{Formation, Host, Job, Phase, Role, World};
 
-/// What the world knows.
 pub(super) fn state(world: &World, job_id: &str) -> Value {
     let mut state = json!({
         "job_id": job_id,
@@ -18,7 +17,7 @@ pub(super) fn state(world: &World, job_id: &str) -> Value {
             .collect::<BTreeMap<_, _>>(),
     });
     if world.role() != Role::Unknown {
-        state["is_leader"] = world.leading().is_some().into();
+        state["is_leader"] = world.leader_term().is_some().into();
     }
     state
 }
@@ -62,18 +61,18 @@ fn job(world: &World, job: &Job) -> Value {
 }
 
 fn formation(world: &World, formation: &Formation) -> Value {
-    let Some(known) = &formation.known else { return json!({}) };
-    let processes = known.release.processes.iter();
-    let shown = |process: &flynn_types::controller::ProcessType| json!({ "args": process.args, "volumes": process.volumes, "omni": process.omni });
-    let processes: BTreeMap<_, _> = processes.map(|(name, process)| (name, shown(process))).collect();
+    let Some(spec) = &formation.spec else { return json!({}) };
+    let processes = spec.release.processes.iter();
+    let summary = |process: &flynn_types::controller::ProcessType| json!({ "args": process.args, "volumes": process.volumes, "omni": process.omni });
+    let processes: BTreeMap<_, _> = processes.map(|(name, process)| (name, summary(process))).collect();
     let effective: BTreeMap<_, _> =
-        known.release.processes.keys().map(|name| (name, world.wanted(formation, name))).collect();
+        spec.release.processes.keys().map(|name| (name, world.desired_count(formation, name))).collect();
     json!({
-        "app": { "id": known.app.id, "name": known.app.name, "meta": known.app.meta },
-        "release": { "id": known.release.id, "processes": processes },
+        "app": { "id": spec.app.id, "name": spec.app.name, "meta": spec.app.meta },
+        "release": { "id": spec.release.id, "processes": processes },
         "processes": effective,
-        "updated_at": known.updated_at,
-        "original_processes": known.counts,
-        "tags": known.tags,
+        "updated_at": spec.updated_at,
+        "original_processes": spec.counts,
+        "tags": spec.tags,
     })
 }

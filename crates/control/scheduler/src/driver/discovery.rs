@@ -1,23 +1,23 @@
-//! What discovery says of hosts, of services, and of who leads.
+//! Watches discovery for hosts, services and the leading scheduler.
 
 use std::time::Duration;
 
 use flynn_discoverd_client::Client;
 use flynn_types::discoverd::{EventKind, Instance};
+use flynn_types::id::JobUuid;
 use tokio_util::sync::DropGuard;
-use uuid::Uuid;
 
 use super::{Inbox, SERVICE};
 use crate::Event;
-use crate::event::HostNews;
+use crate::event::HostRegistration;
 
-pub(super) const HOSTS: &str = "flynn-host";
-/// From one comparison of all hosts to the next.
+pub(super) const HOST_SERVICE: &str = "flynn-host";
 const HOST_SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Follows the hosts of the cluster.
 pub(super) fn watch_hosts(inbox: &Inbox, discoverd: &Client) {
-    let (inbox, mut watch) = (inbox.clone(), discoverd.watch(HOSTS));
+    let inbox = inbox.clone();
+    let mut watch = discoverd.watch(HOST_SERVICE);
     inbox.clone().spawn(async move {
         let mut compare = tokio::time::interval(HOST_SYNC_INTERVAL);
         let mut current = false;
@@ -26,28 +26,28 @@ pub(super) fn watch_hosts(inbox: &Inbox, discoverd: &Client) {
                 event = watch.next() => event,
                 _ = compare.tick() => {
                     if current {
-                        let hosts = watch.view().instances.values().filter_map(host_news).collect();
+                        let hosts = watch.view().instances.values().filter_map(host_registration).collect();
                         inbox.put(Event::Hosts(hosts)).await;
                     }
                     continue;
                 }
             };
             current |= event.kind == EventKind::Current;
-            let Some(news) = event.instance.as_ref().and_then(host_news) else { continue };
+            let Some(update) = event.instance.as_ref().and_then(host_registration) else { continue };
             match event.kind {
-                EventKind::Up | EventKind::Update => inbox.put(Event::HostUp(news)).await,
-                EventKind::Down => inbox.put(Event::HostDown(news.id)).await,
+                EventKind::Up | EventKind::Update => inbox.put(Event::HostUp(update)).await,
+                EventKind::Down => inbox.put(Event::HostDown(update.id)).await,
                 EventKind::Leader | EventKind::Current | EventKind::ServiceMeta | EventKind::Unknown => {}
             }
         }
     });
 }
 
-/// `None` for an instance that is no host.
-fn host_news(instance: &Instance) -> Option<HostNews> {
+/// Returns `None` if the instance has no valid host id.
+fn host_registration(instance: &Instance) -> Option<HostRegistration> {
     let meta = &instance.meta;
     let tag = |(key, value): (&String, &String)| Some((key.strip_prefix("tag:")?.to_owned(), value.clone()));
-    Some(HostNews {
+    Some(HostRegistration {
         id: meta.get("id")?.parse().ok()?,
         addr: instance.addr.clone(),
         tags: meta.iter().filter_map(tag).collect(),
@@ -57,12 +57,14 @@ fn host_news(instance: &Instance) -> Option<HostNews> {
     })
 }
 
-/// Follows who leads. The term is the index of the leader's registration: the oldest instance leads, so it only grows.
+/// Watches the leader. The term is the index of its registration, which only grows because the oldest instance leads.
 pub(super) fn watch_leader(inbox: &Inbox, discoverd: &Client, own: &Instance) {
-    let (inbox, own, mut watch) = (inbox.clone(), own.addr.clone(), discoverd.watch_leader(SERVICE));
+    let inbox = inbox.clone();
+    let own = own.addr.clone();
+    let mut watch = discoverd.watch_leader(SERVICE);
     inbox.clone().spawn(async move {
         loop {
-            // No leader: everybody keeps the role.
+            // While there is no leader, every scheduler keeps its role.
             if let Some(leader) = watch.next().await {
                 inbox.put(Event::Leader { ours: leader.addr == own, term: leader.index }).await;
             }
@@ -72,18 +74,21 @@ pub(super) fn watch_leader(inbox: &Inbox, discoverd: &Client, own: &Instance) {
 
 /// Follows a service until the guard is dropped.
 pub(super) fn watch_service(inbox: &Inbox, discoverd: &Client, service: &str) -> DropGuard {
-    let (to, name, mut watch) = (inbox.clone(), service.to_owned(), discoverd.watch(service));
+    let sender = inbox.clone();
+    let name = service.to_owned();
+    let mut watch = discoverd.watch(service);
     inbox.spawn_guarded(async move {
         loop {
             let event = watch.next().await;
             let Some(instance) = event.instance else { continue };
-            let job = instance.meta.get("FLYNN_JOB_ID").and_then(|id| id.split_once('-')?.1.parse::<Uuid>().ok());
-            let (service, instance) = (name.clone(), instance.id);
+            let job = instance.meta.get("FLYNN_JOB_ID").and_then(|id| JobUuid::from_job_id(id));
+            let service = name.clone();
+            let instance = instance.id;
             match (event.kind, job) {
                 (EventKind::Up | EventKind::Update, Some(job)) => {
-                    to.put(Event::InstanceUp { service, instance, job }).await;
+                    sender.put(Event::InstanceUp { service, instance, job }).await;
                 }
-                (EventKind::Down, _) => to.put(Event::InstanceDown { service, instance }).await,
+                (EventKind::Down, _) => sender.put(Event::InstanceDown { service, instance }).await,
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Actions, carried out. Each ends in an answer, whatever happens.
+//! Performs actions. Every request produces a response event, even if it fails or times out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,33 +8,32 @@ use flynn_controller_client::{Client as Controller, ClientError};
 use flynn_host_client::Client as Host;
 use flynn_types::controller::{ScaleRequest, ScaleRequestEvent, ScaleRequestState, volume_meta};
 use flynn_types::host::{SinkInfo, SinkKind, TERM_HEADER, VolumeInfo};
-use flynn_types::id::{HostId, JobId};
+use flynn_types::id::{HostId, JobId, JobUuid};
+use flynn_types::secret::Secret;
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
-use uuid::Uuid;
 
 use super::clock::Clock;
 use super::{Config, Inbox, host_client};
-use crate::event::{Answer, Fetched, HostListing, LookUp, Report, Start, Write};
-use crate::world::{Needs, World};
-use crate::{Action, Claim, Event, Obstacle};
+use crate::event::{FetchOutcome, HostListing, JobReport, LookUpOutcome, Response, StartOutcome, WriteOutcome};
+use crate::world::{FormationIndex, HostIndex, Job, JobIndex, Quantities, World};
+use crate::{Action, Event, Obstacle, VolumeClaim};
 
-/// Longest that a host may take to answer.
 const HOST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest for an order to stop: the host answers when the job has ended.
+/// Longer, because the host responds only after the job has exited.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest for making the volumes of a job.
+/// Extra time for creating a job's volumes.
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(60);
-/// Requests at once: to the controller, and to all hosts.
-const WRITES: usize = 16;
-const REQUESTS: usize = 128;
+/// Limits on concurrent writes to the controller, and on all other requests.
+const MAX_CONCURRENT_WRITES: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 128;
 
 pub(super) struct Effects {
     inbox: Inbox,
     clock: Clock,
-    key: Option<String>,
+    key: Option<Secret>,
     controller: Controller,
-    /// The same with the term, while leading.
+    /// While this scheduler leads: its term, and a client that sends it.
     leading: Option<(u64, Controller)>,
     writes: Arc<Semaphore>,
     requests: Arc<Semaphore>,
@@ -45,16 +44,16 @@ impl Effects {
         Self {
             inbox: inbox.clone(),
             clock,
-            key: config.host_auth_key.clone(),
+            key: config.host_auth_key.clone().map(Secret::new),
             controller: config.controller.clone(),
             leading: None,
-            writes: Arc::new(Semaphore::new(WRITES)),
-            requests: Arc::new(Semaphore::new(REQUESTS)),
+            writes: Arc::new(Semaphore::new(MAX_CONCURRENT_WRITES)),
+            requests: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
         }
     }
 
     /// From now on writes carry this term.
-    pub(super) fn lead(&mut self, term: Option<u64>) {
+    pub(super) fn set_term(&mut self, term: Option<u64>) {
         self.leading = term.map(|term| (term, self.controller.clone().with_term(term)));
     }
 
@@ -63,47 +62,47 @@ impl Effects {
     }
 
     fn host(&self, addr: &str) -> Option<Host> {
-        let client = host_client(addr, self.key.as_deref())?;
+        let client = host_client(addr, self.key.as_ref())?;
         Some(match &self.leading {
             Some((term, _)) => client.with_header(TERM_HEADER, &term.to_string()),
             None => client,
         })
     }
 
-    /// Begins the action. `world` is as it is after the order.
+    /// Starts the action. `world` must already have recorded it with [`World::commit`].
     pub(super) fn perform(&self, world: &World, action: &Action) {
         match action {
-            Action::Create { .. } | Action::Wait { .. } | Action::Cancel { .. } | Action::Stop { .. } => {} // only remembered
+            Action::Create { .. } | Action::Wait { .. } | Action::Cancel { .. } | Action::Stop { .. } => {} // no I/O
             Action::Start { job, host, volumes } => self.start(world, *job, *host, volumes),
-            Action::Withdraw { job } => self.on_host(
+            Action::Deregister { job } => self.on_host(
                 world,
                 *job,
                 HOST_TIMEOUT,
                 |host, id, uuid| async move {
-                    let done = host.deregister_job(&id).await;
-                    Answer::Withdrawn {
+                    let done = host.deregister_job(id.as_str()).await;
+                    Response::Deregistered {
                         job: uuid,
-                        done: done.inspect_err(|err| info!(job_id = id, %err, "withdraw")).is_ok(),
+                        done: done.inspect_err(|err| info!(job_id = %id, %err, "cannot deregister the job")).is_ok(),
                     }
                 },
-                |uuid, _| Answer::Withdrawn { job: uuid, done: false },
+                |uuid, _| Response::Deregistered { job: uuid, done: false },
             ),
-            Action::End { job } => self.on_host(
+            Action::Terminate { job } => self.on_host(
                 world,
                 *job,
                 STOP_TIMEOUT,
                 |host, id, uuid| async move {
-                    let done = ended(host.stop_job(&id).await, &id);
-                    Answer::Ended { job: uuid, done }
+                    let done = is_stop_accepted(host.stop_job(id.as_str()).await, &id);
+                    Response::Terminated { job: uuid, done }
                 },
-                |uuid, _| Answer::Ended { job: uuid, done: false },
+                |uuid, _| Response::Terminated { job: uuid, done: false },
             ),
-            Action::EndStray { host, job } => self.end_stray(world, *host, *job),
+            Action::TerminateStray { host, job } => self.terminate_stray(world, *host, *job),
             Action::LookUp { job } => self.look_up(world, *job),
             Action::Save { job } => self.save(world, *job),
             Action::SaveVolume { volume } => self.save_volume(world, volume),
             Action::SaveOrphan { job } => self.save_orphan(world, *job),
-            Action::TellScale { formation, request } => self.tell_scale(world, *formation, request),
+            Action::CompleteScale { formation, request } => self.complete_scale(world, *formation, request),
             Action::ExplainScale { formation, request, obstacle } => {
                 self.explain_scale(world, *formation, request, obstacle);
             }
@@ -114,169 +113,183 @@ impl Effects {
         }
     }
 
-    /// Runs a request, at most `REQUESTS` at once, and gives the answer, or `late` after `limit`.
+    /// Runs a request within the concurrency limit and sends its response, or that of `fallback` after `limit`.
     fn request(
         &self,
         limit: Duration,
-        work: impl Future<Output = Answer> + Send + 'static,
-        late: impl FnOnce() -> Answer + Send + 'static,
+        work: impl Future<Output = Response> + Send + 'static,
+        fallback: impl FnOnce() -> Response + Send + 'static,
     ) {
-        let (inbox, permits) = (self.inbox.clone(), self.requests.clone());
+        let inbox = self.inbox.clone();
+        let permits = self.requests.clone();
         self.inbox.spawn(async move {
             let permit = permits.acquire_owned().await;
-            let answer = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| late());
+            let response = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| fallback());
             drop(permit);
-            inbox.put(Event::Answer(answer)).await;
+            inbox.put(Event::Response(response)).await;
         });
     }
 
+    /// Sends a response that needs no request. It uses a task because the caller is the one that empties the queue.
+    fn respond_now(&self, response: Response) {
+        let inbox = self.inbox.clone();
+        self.inbox.spawn(async move { inbox.put(Event::Response(response)).await });
+    }
+
     /// Like [`Effects::request`], for a write to the controller.
-    fn write<F>(&self, work: F, answer: impl FnOnce(Write) -> Answer + Send + 'static)
+    fn write<F>(&self, work: F, response: impl FnOnce(WriteOutcome) -> Response + Send + 'static)
     where
         F: Future<Output = Result<(), ClientError>> + Send + 'static,
     {
-        self.write_after(std::future::ready(()), |()| work, answer);
+        self.write_after(std::future::ready(()), |()| work, response);
     }
 
-    /// Writes what `before` finds out. Other writes do not wait for that.
+    /// Awaits `before`, then writes its result. `before` holds no write permit, so it delays no other write.
     fn write_after<T, F>(
         &self,
         before: impl Future<Output = T> + Send + 'static,
         work: impl FnOnce(T) -> F + Send + 'static,
-        answer: impl FnOnce(Write) -> Answer + Send + 'static,
+        response: impl FnOnce(WriteOutcome) -> Response + Send + 'static,
     ) where
         T: Send,
         F: Future<Output = Result<(), ClientError>> + Send + 'static,
     {
-        let (inbox, permits) = (self.inbox.clone(), self.writes.clone());
+        let inbox = self.inbox.clone();
+        let permits = self.writes.clone();
         self.inbox.spawn(async move {
-            let found = before.await;
+            let input = before.await;
             let permit = permits.acquire_owned().await;
-            let outcome = match work(found).await {
-                Ok(()) => Write::Done,
-                // Also when nobody answers, which is not marked as passing.
-                Err(err) if err.is_retryable() || err.status().is_none() => Write::Failed,
+            let outcome = match work(input).await {
+                Ok(()) => WriteOutcome::Done,
+                // An error without a response is temporary too, although it is not marked as retryable.
+                Err(err) if err.is_retryable() || err.status().is_none() => WriteOutcome::Failed,
                 Err(err) => {
                     warn!(%err, "the controller refused a write");
                     // This scheduler may lead again, and write it then.
-                    if inbox.tell_deposed(&err).await { Write::Failed } else { Write::Refused }
+                    if inbox.report_if_deposed(&err).await { WriteOutcome::Failed } else { WriteOutcome::Refused }
                 }
             };
             drop(permit);
-            inbox.put(Event::Answer(answer(outcome))).await;
+            inbox.put(Event::Response(response(outcome))).await;
         });
     }
 
-    /// Something with a job on its host.
+    /// Runs a request about a job on the job's host.
     fn on_host<F>(
         &self,
         world: &World,
-        job: crate::world::JobIndex,
+        job: JobIndex,
         limit: Duration,
-        work: impl FnOnce(Host, String, Uuid) -> F,
-        late: impl FnOnce(Uuid, HostId) -> Answer + Send + 'static,
+        work: impl FnOnce(Host, JobId, JobUuid) -> F,
+        fallback: impl FnOnce(JobUuid, HostId) -> Response + Send + 'static,
     ) where
-        F: Future<Output = Answer> + Send + 'static,
+        F: Future<Output = Response> + Send + 'static,
     {
         let Some(job) = world.job_at(job) else { return };
         let Some(host) = job.phase.host().and_then(|host| world.host_at(host)) else { return };
-        let (uuid, id, host_id) = (job.uuid, JobId::new(&host.id, job.uuid).to_string(), host.id.clone());
+        let uuid = job.uuid;
+        let id = job.uuid.on_host(&host.id);
+        let host_id = host.id.clone();
         match self.host(&host.addr) {
-            Some(client) => self.request(limit, work(client, id, uuid), move || late(uuid, host_id)),
-            None => self.request(limit, std::future::ready(late(uuid, host_id)), || unreachable!("it is ready")),
+            Some(client) => self.request(limit, work(client, id, uuid), move || fallback(uuid, host_id)),
+            None => self.respond_now(fallback(uuid, host_id)),
         }
     }
 
-    fn start(&self, world: &World, uuid: Uuid, host: crate::world::HostIndex, claims: &[Claim]) {
+    fn start(&self, world: &World, uuid: JobUuid, host: HostIndex, claims: &[VolumeClaim]) {
         let (Some(job), Some(host)) = (world.job(uuid), world.host_at(host)) else { return };
         let id = host.id.clone();
-        let said = move |outcome| Answer::Started { job: uuid, host: id.clone(), outcome };
+        let respond = move |outcome| Response::Started { job: uuid, host: id.clone(), outcome };
         let (Some(spec), Some(client)) = (world.host_job_spec(uuid, &host.id), self.host(&host.addr)) else {
-            let answer = said(Start::Refused(format!("its release has no process type {:?} any more", job.kind)));
-            return self.request(HOST_TIMEOUT, std::future::ready(answer), || unreachable!("it is ready"));
+            let response =
+                respond(StartOutcome::Refused(format!("its release has no process type {:?} any more", job.kind)));
+            return self.respond_now(response);
         };
-        // Its data is there, or every host has one: it is no obstacle that the host is drained.
-        let stays = !claims.is_empty() || world.is_omni(job);
+        // Jobs with volumes and omni jobs start even on a draining host.
+        let ignores_drain = !claims.is_empty() || world.is_omni(job);
         let new: Vec<_> = claims.iter().filter(|claim| claim.new).map(|claim| volume_info(job, claim)).collect();
         let limit = HOST_TIMEOUT + if new.is_empty() { Duration::ZERO } else { VOLUME_TIMEOUT };
-        let (late, inbox) = (said.clone(), self.inbox.clone());
+        let fallback = respond.clone();
+        let inbox = self.inbox.clone();
         let work = async move {
             for volume in new {
                 if let Err(err) = client.create_volume("default", Some(&volume)).await {
-                    return said(Start::Refused(format!("volume {}: {err}", volume.id)));
+                    return respond(StartOutcome::Refused(format!("volume {}: {err}", volume.id)));
                 }
             }
-            let added = if stays { client.add_job_even_draining(&spec).await } else { client.add_job(&spec).await };
-            said(match added {
-                Ok(()) => Start::Accepted,
+            let added =
+                if ignores_drain { client.add_job_even_draining(&spec).await } else { client.add_job(&spec).await };
+            respond(match added {
+                Ok(()) => StartOutcome::Accepted,
                 Err(err) => {
-                    inbox.tell_deposed(&err).await;
+                    inbox.report_if_deposed(&err).await;
                     start_error(&err, &client, &spec.id).await
                 }
             })
         };
-        self.request(limit, work, move || late(Start::Unknown("no answer in time".into())));
+        self.request(limit, work, move || fallback(StartOutcome::Unknown("the request timed out".into())));
     }
 
-    fn end_stray(&self, world: &World, host: crate::world::HostIndex, uuid: Uuid) {
+    fn terminate_stray(&self, world: &World, host: HostIndex, uuid: JobUuid) {
         let Some(host) = world.host_at(host) else { return };
-        let (id, job_id) = (host.id.clone(), JobId::new(&host.id, uuid).to_string());
-        let answer = Answer::StrayEnded { host: id, job: uuid };
-        let late = answer.clone();
-        let Some(client) = self.host(&host.addr) else {
-            return self.request(HOST_TIMEOUT, std::future::ready(answer), move || late);
-        };
+        let id = host.id.clone();
+        let job_id = uuid.on_host(&host.id);
+        let response = Response::StrayTerminated { host: id, job: uuid };
+        let Some(client) = self.host(&host.addr) else { return self.respond_now(response) };
+        let fallback = response.clone();
         let work = async move {
-            ended(client.stop_job(&job_id).await, &job_id);
-            answer
+            is_stop_accepted(client.stop_job(job_id.as_str()).await, &job_id);
+            response
         };
-        self.request(STOP_TIMEOUT, work, move || late);
+        self.request(STOP_TIMEOUT, work, move || fallback);
     }
 
-    fn look_up(&self, world: &World, job: crate::world::JobIndex) {
+    fn look_up(&self, world: &World, job: JobIndex) {
         let Some(host) = world.job_at(job).and_then(|job| world.host_at(job.phase.host()?)) else { return };
         let host_id = host.id.clone();
-        let work = |client: Host, id: String, uuid| async move {
-            let outcome = match client.job(&id).await {
-                Ok(found) => Report::new(&found).map_or(LookUp::Unknown, |report| LookUp::Found(Box::new(report))),
-                // Not any 404: something else may stand at that address.
+        let work = |client: Host, id: JobId, uuid| async move {
+            let outcome = match client.job(id.as_str()).await {
+                Ok(current) => JobReport::new(&current)
+                    .map_or(LookUpOutcome::Unknown, |report| LookUpOutcome::Found(Box::new(report))),
+                // Check the message too: another server may have taken over the address.
                 Err(ClientError::Status { status: 404, error }) if error.message.contains("unknown job") => {
-                    LookUp::Unknown
+                    LookUpOutcome::Unknown
                 }
-                Err(_) => LookUp::Failed,
+                Err(_) => LookUpOutcome::Failed,
             };
-            Answer::LookedUp { job: uuid, host: host_id, outcome }
+            Response::LookedUp { job: uuid, host: host_id, outcome }
         };
-        self.on_host(world, job, HOST_TIMEOUT, work, |job, host| Answer::LookedUp {
+        self.on_host(world, job, HOST_TIMEOUT, work, |job, host| Response::LookedUp {
             job,
             host,
-            outcome: LookUp::Failed,
+            outcome: LookUpOutcome::Failed,
         });
     }
 
-    fn save(&self, world: &World, job: crate::world::JobIndex) {
+    fn save(&self, world: &World, job: JobIndex) {
         let Some((record, version)) = world.job_record(job) else { return };
         let Some(uuid) = world.job_at(job).map(|job| job.uuid) else { return };
         let client = self.controller();
         let work = async move { client.put_job(&record).await };
-        self.write(work, move |outcome| Answer::Saved { job: uuid, version, outcome });
+        self.write(work, move |outcome| Response::Saved { job: uuid, version, outcome });
     }
 
     fn save_volume(&self, world: &World, id: &str) {
         let Some((record, version)) = world.volume_record_of(id) else { return };
-        let (client, volume) = (self.controller(), id.to_owned());
+        let client = self.controller();
+        let volume = id.to_owned();
         let work = async move { client.put_volume(&record).await };
-        self.write(work, move |outcome| Answer::VolumeSaved { volume, version, outcome });
+        self.write(work, move |outcome| Response::VolumeSaved { volume, version, outcome });
     }
 
-    fn save_orphan(&self, world: &World, uuid: Uuid) {
+    fn save_orphan(&self, world: &World, uuid: JobUuid) {
         let Some(record) = world.orphan_record(uuid) else { return };
         let client = self.controller();
         let work = async move { client.put_job(&record).await };
-        self.write(work, move |_| Answer::OrphanSaved { job: uuid });
+        self.write(work, move |_| Response::OrphanSaved { job: uuid });
     }
 
-    fn tell_scale(&self, world: &World, formation: crate::world::FormationIndex, request: &str) {
+    fn complete_scale(&self, world: &World, formation: FormationIndex, request: &str) {
         let Some(key) = world.formation_at(formation).map(|formation| formation.key.clone()) else { return };
         let record = ScaleRequest {
             id: request.to_owned(),
@@ -285,19 +298,14 @@ impl Effects {
             state: ScaleRequestState::Complete,
             ..ScaleRequest::default()
         };
-        let (client, request) = (self.controller(), request.to_owned());
+        let client = self.controller();
+        let request = request.to_owned();
         let work = async move { client.put_scale(&record).await };
-        self.write(work, move |outcome| Answer::ScaleTold { formation: key, request, outcome });
+        self.write(work, move |outcome| Response::ScaleCompleted { formation: key, request, outcome });
     }
 
-    /// With the last words of the job that crashed, if they are at hand.
-    fn explain_scale(
-        &self,
-        world: &World,
-        formation: crate::world::FormationIndex,
-        request: &str,
-        obstacle: &Obstacle,
-    ) {
+    /// Includes the last log lines of the crashed job, if they are available.
+    fn explain_scale(&self, world: &World, formation: FormationIndex, request: &str, obstacle: &Obstacle) {
         let Some(key) = world.formation_at(formation).map(|formation| formation.key.clone()) else { return };
         let mut event = ScaleRequestEvent {
             request: ScaleRequest {
@@ -310,11 +318,13 @@ impl Effects {
         };
         let job = match obstacle {
             Obstacle::Crashes { job, .. } => job.clone(),
-            Obstacle::NoPlace { .. } => None,
+            Obstacle::Unplaceable { .. } => None,
         };
         info!(app = %key.app, release = %key.release, reason = event.error, "a scale request is stuck");
-        let (client, writer, request) = (self.controller(), self.controller(), request.to_owned());
-        let explained = async move {
+        let client = self.controller();
+        let writer = self.controller();
+        let request = request.to_owned();
+        let explanation = async move {
             if let Some(job) = job {
                 for line in client.last_words(&event.request.app_id, job.as_str()).await {
                     event.error.push('\n');
@@ -324,128 +334,146 @@ impl Effects {
             event
         };
         let write = async move |event: ScaleRequestEvent| writer.explain_scale(&event).await;
-        self.write_after(explained, write, move |outcome| Answer::ScaleExplained { formation: key, request, outcome });
+        self.write_after(explanation, write, move |outcome| Response::ScaleExplained {
+            formation: key,
+            request,
+            outcome,
+        });
     }
 
-    fn fetch(&self, world: &World, formation: crate::world::FormationIndex) {
+    fn fetch(&self, world: &World, formation: FormationIndex) {
         let Some(key) = world.formation_at(formation).map(|formation| formation.key.clone()) else { return };
-        let (client, late) = (self.controller(), key.clone());
+        let client = self.controller();
+        let fallback = key.clone();
         let work = async move {
-            let outcome = match client.formation(&key.app, &key.release).await {
-                Ok(Some(found)) => Fetched::Found(Box::new(found)),
-                Ok(None) => Fetched::Gone,
-                Err(_) => Fetched::Failed,
+            let outcome = match client.formation(key.app.as_str(), key.release.as_str()).await {
+                Ok(Some(current)) => FetchOutcome::Found(Box::new(current)),
+                Ok(None) => FetchOutcome::NotFound,
+                Err(_) => FetchOutcome::Failed,
             };
-            Answer::Fetched { formation: key, outcome }
+            Response::Fetched { formation: key, outcome }
         };
-        self.request(HOST_TIMEOUT, work, || Answer::Fetched { formation: late, outcome: Fetched::Failed });
+        self.request(HOST_TIMEOUT, work, || Response::Fetched { formation: fallback, outcome: FetchOutcome::Failed });
     }
 
-    fn check(&self, world: &World, host: crate::world::HostIndex) {
+    fn check(&self, world: &World, host: HostIndex) {
         let Some(host) = world.host_at(host) else { return };
-        let (client, id, late) = (self.host(&host.addr), host.id.clone(), host.id.clone());
+        let client = self.host(&host.addr);
+        let id = host.id.clone();
+        let fallback = host.id.clone();
         let work = async move {
             // Another host may have got the address.
             let alive = match client {
                 Some(client) => client.status().await.is_ok_and(|status| status.id == id.as_str()),
                 None => false,
             };
-            Answer::Checked { host: id, alive }
+            Response::Checked { host: id, alive }
         };
-        self.request(HOST_TIMEOUT, work, || Answer::Checked { host: late, alive: false });
+        self.request(HOST_TIMEOUT, work, || Response::Checked { host: fallback, alive: false });
     }
 
-    fn list(&self, world: &World, host: crate::world::HostIndex) {
+    fn list(&self, world: &World, host: HostIndex) {
         let Some(host) = world.host_at(host) else { return };
-        let (client, id, late) = (self.host(&host.addr), host.id.clone(), host.id.clone());
-        let (asked, term, inbox) = (self.clock.now(), world.leading(), self.inbox.clone());
+        let client = self.host(&host.addr);
+        let id = host.id.clone();
+        let fallback = host.id.clone();
+        let requested_at = self.clock.now();
+        let term = world.leader_term();
+        let inbox = self.inbox.clone();
         let work = async move {
             let listing = match client {
                 Some(client) => match listing(&client).await {
                     Ok(listing) => Some(listing),
                     Err(err) => {
-                        info!(host_id = %id, %err, "list");
-                        inbox.tell_deposed(&err).await;
+                        info!(host_id = %id, %err, "cannot list the host's jobs and volumes");
+                        inbox.report_if_deposed(&err).await;
                         None
                     }
                 },
                 None => None,
             };
-            Answer::Listed { host: id, asked, term, listing: listing.map(Box::new) }
+            Response::Listed { host: id, requested_at, term, listing: listing.map(Box::new) }
         };
-        self.request(HOST_TIMEOUT, work, move || Answer::Listed { host: late, asked, term, listing: None });
+        self.request(HOST_TIMEOUT, work, move || Response::Listed {
+            host: fallback,
+            requested_at,
+            term,
+            listing: None,
+        });
     }
 
     fn sync_sinks(&self, world: &World, id: &HostId, put: &[String], remove: &[String]) {
         let Some(host) = world.host(id) else { return };
         let Some(client) = self.host(&host.addr) else { return };
         let put: Vec<_> = put.iter().filter_map(|id| world.sink_record(id)).map(sink_info).collect();
-        let (remove, id, late) = (remove.to_vec(), id.clone(), id.clone());
+        let (remove, id, fallback) = (remove.to_vec(), id.clone(), id.clone());
         let work = async move {
             for sink in &put {
                 if let Err(err) = client.add_sink(sink).await {
-                    warn!(host_id = %id, sink = sink.id, %err, "sink cannot be set");
+                    warn!(host_id = %id, sink = sink.id, %err, "cannot add the sink");
                 }
             }
             for sink in &remove {
                 if let Err(err) = client.remove_sink(sink).await {
-                    warn!(host_id = %id, sink, %err, "sink cannot be removed");
+                    warn!(host_id = %id, sink, %err, "cannot remove the sink");
                 }
             }
-            // What a host refuses is tried again with the next listing, not at once.
-            Answer::SinksSynced { host: id, sinks: None }
+            // A refused change is retried after the next listing.
+            Response::SinksSynced { host: id, sinks: None }
         };
-        self.request(HOST_TIMEOUT, work, || Answer::SinksSynced { host: late, sinks: None });
+        self.request(HOST_TIMEOUT, work, || Response::SinksSynced { host: fallback, sinks: None });
     }
 }
 
 async fn listing(client: &Host) -> Result<HostListing, ClientError> {
-    let (jobs, volumes) = (client.jobs(true).await?, client.volumes().await?);
-    // Of no harm when a host cannot tell.
-    let (sinks, stats) = (client.sinks().await.ok(), client.stats().await.ok());
-    let capacity = stats.map(|stats| Needs {
+    let jobs = client.jobs(true).await?;
+    let volumes = client.volumes().await?;
+    // Sinks and statistics are optional.
+    let sinks = client.sinks().await.ok();
+    let stats = client.stats().await.ok();
+    let capacity = stats.map(|stats| Quantities {
         memory: i64::try_from(stats.memory_total_bytes).unwrap_or(i64::MAX),
         cpu: i64::from(stats.cpu_count).saturating_mul(1000),
     });
-    Ok(HostListing { jobs: jobs.values().filter_map(Report::new).collect(), volumes, sinks, capacity })
+    Ok(HostListing { jobs: jobs.values().filter_map(JobReport::new).collect(), volumes, sinks, capacity })
 }
 
 impl Inbox {
-    /// Whether the error means that another scheduler leads by now; then that is an event, too.
-    async fn tell_deposed(&self, err: &ClientError) -> bool {
+    /// Sends [`Response::Deposed`] if the error shows that another scheduler leads. Returns whether it did.
+    async fn report_if_deposed(&self, err: &ClientError) -> bool {
         let ClientError::Status { status: 409, error } = err else { return false };
         let term = error.detail.as_ref().and_then(|detail| detail.get("term")?.as_u64());
         if let Some(term) = term {
-            self.put(Event::Answer(Answer::Deposed { term })).await;
+            self.put(Event::Response(Response::Deposed { term })).await;
         }
         term.is_some()
     }
 }
 
-/// Whether the job is over, or will be.
-fn ended(stopped: Result<(), ClientError>, id: &str) -> bool {
+/// Returns whether the job has stopped or will stop.
+fn is_stop_accepted(stopped: Result<(), ClientError>, id: &JobId) -> bool {
     match stopped {
         Ok(()) => true,
         Err(err) if matches!(err.status(), Some(404 | 409)) => true, // the next listing shows it
         Err(err) => {
-            info!(job_id = id, %err, "the host did not stop it");
+            info!(job_id = %id, %err, "cannot stop the job");
             false
         }
     }
 }
 
-async fn start_error(err: &ClientError, client: &Host, id: &str) -> Start {
+async fn start_error(err: &ClientError, client: &Host, id: &str) -> StartOutcome {
     match err.status() {
-        Some(429) => Start::Busy,
-        // The same start a second time, or its volumes are in use.
-        Some(409) if client.job(id).await.is_ok() => Start::Accepted,
-        Some(_) => Start::Refused(err.to_string()),
-        None if matches!(err, ClientError::Connect { .. }) => Start::Refused(err.to_string()),
-        None => Start::Unknown(err.to_string()),
+        Some(429) => StartOutcome::Busy,
+        // A 409 means either a repeated start or volumes in use.
+        Some(409) if client.job(id).await.is_ok() => StartOutcome::Accepted,
+        Some(_) => StartOutcome::Refused(err.to_string()),
+        None if matches!(err, ClientError::Connect { .. }) => StartOutcome::Refused(err.to_string()),
+        None => StartOutcome::Unknown(err.to_string()),
     }
 }
 
-fn volume_info(job: &crate::world::Job, claim: &Claim) -> VolumeInfo {
+fn volume_info(job: &Job, claim: &VolumeClaim) -> VolumeInfo {
     let meta = [
         (volume_meta::APP, job.app.to_string()),
         (volume_meta::RELEASE, job.release.to_string()),

@@ -4,24 +4,25 @@ use std::collections::BTreeMap;
 
 use flynn_http::Followed;
 use flynn_types::id::HostId;
+use flynn_types::secret::Secret;
 use tokio_util::sync::DropGuard;
 use tracing::debug;
 
 use super::{Config, Inbox, host_client};
-use crate::event::Report;
+use crate::event::JobReport;
 use crate::{Event, World};
 
-/// A stream per host that the world has.
+/// One stream per host of the world.
 pub(super) struct Streams {
     inbox: Inbox,
-    key: Option<String>,
-    /// With the address that is followed.
+    key: Option<Secret>,
+    /// The address that each stream is connected to, and its guard.
     open: BTreeMap<HostId, (String, DropGuard)>,
 }
 
 impl Streams {
     pub(super) fn new(inbox: &Inbox, config: &Config) -> Self {
-        Self { inbox: inbox.clone(), key: config.host_auth_key.clone(), open: BTreeMap::new() }
+        Self { inbox: inbox.clone(), key: config.host_auth_key.clone().map(Secret::new), open: BTreeMap::new() }
     }
 
     /// Opens and closes streams, so that there is one for each host at its present address.
@@ -31,7 +32,7 @@ impl Streams {
             if self.open.contains_key(&host.id) {
                 continue;
             }
-            let Some(client) = host_client(&host.addr, self.key.as_deref()) else { continue };
+            let Some(client) = host_client(&host.addr, self.key.as_ref()) else { continue };
             let stream = self.inbox.spawn_guarded(events(self.inbox.clone(), host.id.clone(), client));
             self.open.insert(host.id.clone(), (host.addr.clone(), stream));
         }
@@ -39,17 +40,18 @@ impl Streams {
 }
 
 async fn events(inbox: Inbox, id: HostId, client: flynn_host_client::Client) {
-    let (mut jobs, mut volumes) = (client.follow_events(), client.follow_volume_events());
+    let mut jobs = client.follow_events();
+    let mut volumes = client.follow_volume_events();
     loop {
         let event = tokio::select! {
             event = jobs.next() => match event {
                 Ok(Followed::Opened) => Event::HostStream(id.clone()),
-                Ok(Followed::Item(event)) => match Report::new(&event.job) {
+                Ok(Followed::Item(event)) => match JobReport::new(&event.job) {
                     Some(report) => Event::HostJob { host: id.clone(), report: Box::new(report) },
                     None => continue,
                 },
                 Err(err) => {
-                    debug!(host_id = %id, %err, "host's job events");
+                    debug!(host_id = %id, %err, "cannot read the host's job events");
                     continue;
                 }
             },
@@ -57,7 +59,7 @@ async fn events(inbox: Inbox, id: HostId, client: flynn_host_client::Client) {
                 Ok(Followed::Opened) => Event::HostStream(id.clone()),
                 Ok(Followed::Item(event)) => Event::HostVolume { host: id.clone(), event: Box::new(event) },
                 Err(err) => {
-                    debug!(host_id = %id, %err, "host's volume events");
+                    debug!(host_id = %id, %err, "cannot read the host's volume events");
                     continue;
                 }
             },

@@ -1,21 +1,22 @@
-//! Feeds a [`World`] with what happens, and carries out what its plans ask for.
+//! Feeds events to a [`World`] and performs the planned actions.
 //!
-//! One task owns the world. Streams and requests are tasks of their own, which only send events: nothing waits for a host
-//! that does not answer.
+//! One task owns the world. Streams and requests run in their own tasks and only send events, so an unreachable host
+//! blocks nothing.
 
 mod api;
 mod clock;
 mod controller;
+mod debug_state;
 mod discovery;
 mod effects;
 mod hosts;
 mod routers;
-mod state;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_types::discoverd::Instance;
+use flynn_types::secret::Secret;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -28,23 +29,23 @@ use clock::Clock;
 use effects::Effects;
 use hosts::Streams;
 
-/// Events that wait for the world; whoever brings more waits.
-const QUEUE: usize = 4096;
-/// Events that are taken in before the next plan.
-const BATCH: usize = 1024;
-/// Plans in a row before events are taken in again.
-const ROUNDS: usize = 8;
+/// Senders wait while the event queue is full.
+const QUEUE_CAPACITY: usize = 4096;
+/// The maximum number of events applied before the next plan.
+const MAX_BATCH: usize = 1024;
+/// The maximum number of consecutive plans before events are applied again.
+const MAX_PLAN_ROUNDS: usize = 8;
 
 pub use api::router;
 
 /// The name of schedulers in discovery.
 pub const SERVICE: &str = "controller-scheduler";
 
-/// What a scheduler works with.
+/// The settings and clients of a scheduler.
 pub struct Config {
     pub discoverd: flynn_discoverd_client::Client,
     pub controller: flynn_controller_client::Client,
-    /// Key of the host API, where it asks for one.
+    /// The key of the host API, if hosts require one.
     pub host_auth_key: Option<String>,
     /// This scheduler in discovery.
     pub instance: Instance,
@@ -54,16 +55,16 @@ pub struct Config {
     pub seed: u128,
 }
 
-/// Asks a running scheduler what it knows. Cheap to clone.
+/// Queries the state of a running scheduler. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle(mpsc::Sender<Input>);
 
 impl Handle {
-    /// The state as `GET /debug/state` shows it; `None` when the scheduler has ended.
+    /// Returns the body of `GET /debug/state`, or `None` if the scheduler has shut down.
     pub async fn state(&self) -> Option<Value> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         self.0.send(Input::State(sender)).await.ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 }
 
@@ -72,7 +73,7 @@ enum Input {
     State(oneshot::Sender<Value>),
 }
 
-/// Where tasks put events.
+/// The event queue, and the tasks that send to it.
 #[derive(Clone)]
 struct Inbox {
     sender: mpsc::Sender<Input>,
@@ -81,17 +82,17 @@ struct Inbox {
 }
 
 impl Inbox {
-    /// Waits while the world has too much to take in.
+    /// Waits while the queue is full.
     async fn put(&self, event: Event) {
-        let _ = self.sender.send(Input::Event(Box::new(event))).await; // closed: the scheduler ends
+        let _ = self.sender.send(Input::Event(Box::new(event))).await; // closed at shutdown
     }
 
-    /// Runs until it ends or the scheduler does.
+    /// Spawns a task that is cancelled at shutdown.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
     }
 
-    /// Runs until it ends, or the guard is dropped, or the scheduler ends.
+    /// Spawns a task that is cancelled at shutdown or when the guard is dropped.
     fn spawn_guarded(&self, task: impl Future<Output = ()> + Send + 'static) -> DropGuard {
         let stop = self.stop.child_token();
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(task));
@@ -107,9 +108,9 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// Ends when `stop` is cancelled.
+    /// Creates a scheduler that shuts down when `stop` is cancelled.
     pub fn new(config: Config, stop: &CancellationToken) -> Self {
-        let (sender, inputs) = mpsc::channel(QUEUE);
+        let (sender, inputs) = mpsc::channel(QUEUE_CAPACITY);
         let inbox = Inbox { sender, stop: stop.child_token(), tasks: TaskTracker::new() };
         Self { config, inbox, inputs }
     }
@@ -118,7 +119,7 @@ impl Scheduler {
         Handle(self.inbox.sender.clone())
     }
 
-    /// Schedules until stopped, then withdraws from discovery. Requests under way are given up.
+    /// Schedules until stopped, then deregisters from discovery. Abandons requests in flight.
     pub async fn run(self) {
         let Self { config, inbox, inputs } = self;
         let clock = Clock::start();
@@ -136,7 +137,7 @@ impl Scheduler {
             registration: None,
             config,
         };
-        driver.work(inputs).await;
+        driver.run(inputs).await;
         inbox.stop.cancel();
         if let Some(registration) = driver.registration {
             registration.deregister().await;
@@ -151,7 +152,7 @@ struct Driver {
     clock: Clock,
     inbox: Inbox,
     streams: Streams,
-    /// Services that are watched, each with what ends that.
+    /// The watched services. Dropping a guard stops its watch.
     services: BTreeMap<String, DropGuard>,
     effects: Effects,
     registration: Option<flynn_discoverd_client::Registration>,
@@ -159,29 +160,29 @@ struct Driver {
 }
 
 impl Driver {
-    async fn work(&mut self, mut inputs: mpsc::Receiver<Input>) {
+    async fn run(&mut self, mut inputs: mpsc::Receiver<Input>) {
         let mut batch = Vec::new();
-        let begun = self.clock.now();
+        let started_at = self.clock.now();
         loop {
             let now = self.clock.now();
-            let pause = self.world.next_wake().map_or(Duration::from_secs(1), |at| at.since(now));
-            // Not for ever: what becomes possible with time alone is looked at once a second.
-            let pause = pause.clamp(Duration::from_millis(1), Duration::from_secs(1));
+            let delay = self.world.next_wake().map_or(Duration::from_secs(1), |at| at.since(now));
+            // Wake at least once a second, because some conditions depend on time alone.
+            let delay = delay.clamp(Duration::from_millis(1), Duration::from_secs(1));
             tokio::select! {
                 () = self.inbox.stop.cancelled() => return,
-                received = inputs.recv_many(&mut batch, BATCH) => if received == 0 { return },
-                () = tokio::time::sleep(pause) => {}
+                received = inputs.recv_many(&mut batch, MAX_BATCH) => if received == 0 { return },
+                () = tokio::time::sleep(delay) => {}
             }
             let now = self.clock.now();
             for input in batch.drain(..) {
-                self.take(input);
+                self.handle_input(input);
             }
             self.world.advance(now);
-            self.decide();
+            self.plan_and_perform();
             self.streams.follow(&self.world);
             self.watch_services();
             if self.registration.is_none()
-                && (self.knows_all() || now >= begun + TAKE_OVER_TIMEOUT + CONTROLLER_TIMEOUT)
+                && (self.is_synced() || now >= started_at + TAKE_OVER_TIMEOUT + CONTROLLER_TIMEOUT)
             {
                 self.register();
             }
@@ -189,13 +190,13 @@ impl Driver {
     }
 
     /// Plans until nothing is left: one step may make the next one possible.
-    fn decide(&mut self) {
-        for _ in 0..ROUNDS {
+    fn plan_and_perform(&mut self) {
+        for _ in 0..MAX_PLAN_ROUNDS {
             let now = self.clock.now();
             let actions = plan(&self.world, now);
-            self.world.order(&actions, now);
+            self.world.commit(&actions, now);
             for action in &actions {
-                debug!(?action, "ordered");
+                debug!(?action, "performing");
                 self.effects.perform(&self.world, action);
             }
             if actions.is_empty() {
@@ -204,28 +205,28 @@ impl Driver {
         }
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         let now = self.clock.now();
         match input {
             Input::Event(event) => {
-                let before = self.world.leading();
+                let before = self.world.leader_term();
                 self.world.apply(*event, now);
-                let leading = self.world.leading();
+                let leading = self.world.leader_term();
                 if before != leading {
                     info!(term = leading, leads = leading.is_some(), "the leader changed");
-                    self.effects.lead(leading);
+                    self.effects.set_term(leading);
                 }
             }
-            Input::State(sender) => drop(sender.send(state::state(&self.world, &self.config.job_id))),
+            Input::State(sender) => drop(sender.send(debug_state::state(&self.world, &self.config.job_id))),
         }
     }
 
-    /// Whether everything that runs and everything that is wanted was told.
-    fn knows_all(&self) -> bool {
-        self.world.is_current() && self.world.hosts().all(|host| host.is_followed() || !host.is_healthy())
+    /// Whether the desired state has arrived and all healthy hosts have been listed.
+    fn is_synced(&self) -> bool {
+        self.world.is_current() && self.world.hosts().all(|host| host.is_listed() || !host.is_healthy())
     }
 
-    /// From now on this scheduler may be the leader: it has watched all hosts before.
+    /// Registers in discovery, which makes this scheduler a candidate for leader.
     fn register(&mut self) {
         self.registration = Some(self.config.discoverd.register(SERVICE, self.config.instance.clone()));
         discovery::watch_leader(&self.inbox, &self.config.discoverd, &self.config.instance);
@@ -234,7 +235,7 @@ impl Driver {
 
     fn watch_services(&mut self) {
         let world = &self.world;
-        self.services.retain(|name, _| world.services().any(|wanted| wanted == name));
+        self.services.retain(|name, _| world.services().any(|desired| desired == name));
         for name in world.services() {
             if !self.services.contains_key(name) {
                 let watch = discovery::watch_service(&self.inbox, &self.config.discoverd, name);
@@ -244,10 +245,10 @@ impl Driver {
     }
 }
 
-/// A controller that is away must not keep the only scheduler from looking after hosts.
+/// An unreachable controller delays registration by at most this, so that the only scheduler still monitors hosts.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// A client of the host's API.
-fn host_client(addr: &str, key: Option<&str>) -> Option<flynn_host_client::Client> {
-    flynn_host_client::Client::new(&format!("http://{addr}"), key).ok()
+fn host_client(addr: &str, key: Option<&Secret>) -> Option<flynn_host_client::Client> {
+    flynn_host_client::Client::new(&format!("http://{addr}"), key.map(|key| key.expose().as_str())).ok()
 }

@@ -1,4 +1,4 @@
-//! What routers say of routes and backends.
+//! Follows the route and backend events of all routers.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -6,27 +6,31 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use flynn_discoverd_client::Client;
-use flynn_http::{Backoff, ClientError};
+use flynn_http::ClientError;
+use flynn_tasks::Backoff;
 use flynn_types::discoverd::EventKind;
 use flynn_types::router::StreamEvent;
+use flynn_types::secret::Secret;
 use futures_util::{Stream, StreamExt as _};
 use tracing::debug;
 
-use super::discovery::HOSTS;
+use super::discovery::HOST_SERVICE;
 use super::{Config, Inbox, host_client};
 use crate::Event;
 
-const ROUTERS: &str = "router-api";
-const EVENTS: &str = "set,remove,backend-up,backend-down,backend-drained";
-/// Longest wait for an answer on one of the ways to a router: a firewall may drop what goes there.
+const ROUTER_SERVICE: &str = "router-api";
+const EVENT_TYPES: &str = "set,remove,backend-up,backend-down,backend-drained";
+/// The timeout for each path to a router, because a firewall may drop its packets.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Events = Pin<Box<dyn Stream<Item = Result<StreamEvent, ClientError>> + Send>>;
 
 /// Follows all routers.
 pub(super) fn watch(inbox: &Inbox, config: &Config) {
-    let ways = Ways { discoverd: config.discoverd.clone(), key: config.host_auth_key.clone() };
-    let (inbox, mut watch) = (inbox.clone(), config.discoverd.watch(ROUTERS));
+    let connector =
+        Connector { discoverd: config.discoverd.clone(), key: config.host_auth_key.clone().map(Secret::new) };
+    let inbox = inbox.clone();
+    let mut watch = config.discoverd.watch(ROUTER_SERVICE);
     inbox.clone().spawn(async move {
         let mut followed = BTreeMap::new();
         loop {
@@ -34,7 +38,7 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
             let Some(router) = event.instance else { continue };
             match event.kind {
                 EventKind::Up | EventKind::Update if !followed.contains_key(&router.id) => {
-                    let events = follow(inbox.clone(), ways.clone(), router.id.clone(), router.addr);
+                    let events = follow(inbox.clone(), connector.clone(), router.id.clone(), router.addr);
                     followed.insert(router.id, inbox.spawn_guarded(events));
                 }
                 EventKind::Down => {
@@ -47,49 +51,49 @@ pub(super) fn watch(inbox: &Inbox, config: &Config) {
     });
 }
 
-async fn follow(inbox: Inbox, ways: Ways, id: String, addr: String) {
-    let mut pause = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+async fn follow(inbox: Inbox, connector: Connector, id: String, addr: String) {
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
-        match ways.open(&addr).await {
+        match connector.open(&addr).await {
             Ok(mut events) => {
                 inbox.put(Event::RouterUp(id.clone())).await;
                 while let Some(event) = events.next().await {
                     match event {
                         Ok(event) => {
-                            pause.reset();
+                            backoff.reset();
                             inbox.put(Event::Router { router: id.clone(), event }).await;
                         }
-                        Err(err) => debug!(router = id, %err, "router's events"),
+                        Err(err) => debug!(router = id, %err, "cannot read the router's events"),
                     }
                 }
             }
-            Err(err) => debug!(router = id, %err, "router's events"),
+            Err(err) => debug!(router = id, %err, "cannot read the router's events"),
         }
-        tokio::time::sleep(pause.pause()).await;
+        tokio::time::sleep(backoff.pause()).await;
     }
 }
 
-/// The ways to a router on another host.
+/// Connects to routers on other hosts.
 #[derive(Clone)]
-struct Ways {
+struct Connector {
     discoverd: Client,
-    key: Option<String>,
+    key: Option<Secret>,
 }
 
-impl Ways {
-    /// Opens a router's events, on the first of these ways that leads there:
+impl Connector {
+    /// Opens a router's event stream through the first path that works:
     ///
-    /// 1. The API of its host, whose port is open between hosts. Hosts of earlier versions do not pass events on.
-    /// 2. Its host's address in the overlay network, which crosses firewalls in packets of its own.
-    /// 3. Its own port, which firewalls between hosts need not open.
+    /// 1. The API of its host, whose port is open between hosts. Hosts of earlier versions do not relay events.
+    /// 2. Its host's address in the overlay network, which tunnels through firewalls.
+    /// 3. Its own port, which firewalls between hosts may block.
     async fn open(&self, addr: &str) -> Result<Events, ClientError> {
-        let url = |addr: &str| format!("http://{addr}/events?types={EVENTS}");
+        let url = |addr: &str| format!("http://{addr}/events?types={EVENT_TYPES}");
         let client = flynn_http::Client::new("").with_timeout(OPEN_TIMEOUT);
         if let Some(host) = self.host_at(addr).await {
-            match tokio::time::timeout(OPEN_TIMEOUT, host.router_events(EVENTS)).await {
+            match tokio::time::timeout(OPEN_TIMEOUT, host.router_events(EVENT_TYPES)).await {
                 Ok(Ok(events)) => return Ok(Box::pin(events)),
-                Ok(Err(err)) => debug!(addr, %err, "the router's host does not pass events on"),
-                Err(_) => debug!(addr, "the router's host does not answer"),
+                Ok(Err(err)) => debug!(addr, %err, "the router's host does not relay events"),
+                Err(_) => debug!(addr, "the router's host is unreachable"),
             }
             if let Some(overlay) = overlay_address(&host, addr).await
                 && let Ok(events) = client.events(&url(&overlay)).await
@@ -100,16 +104,16 @@ impl Ways {
         Ok(Box::pin(client.events(&url(addr)).await?))
     }
 
-    /// The API of the host with a router's address.
+    /// Returns a client of the host that has the router's IP address.
     async fn host_at(&self, router: &str) -> Option<flynn_host_client::Client> {
         let ip = router.parse::<SocketAddr>().ok()?.ip();
-        let hosts = self.discoverd.instances(HOSTS).await.ok()?;
+        let hosts = self.discoverd.instances(HOST_SERVICE).await.ok()?;
         let host = hosts.iter().find(|host| host.addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip() == ip))?;
-        host_client(&host.addr, self.key.as_deref())
+        host_client(&host.addr, self.key.as_ref())
     }
 }
 
-/// A port of a host at its address in the overlay network.
+/// Returns the host's overlay address with the port of `addr`.
 async fn overlay_address(host: &flynn_host_client::Client, addr: &str) -> Option<String> {
     let port = addr.parse::<SocketAddr>().ok()?.port();
     let status = tokio::time::timeout(OPEN_TIMEOUT, host.status()).await.ok()?.ok()?;

@@ -1,25 +1,25 @@
-//! A plan in the making: what it has decided so far counts for the rest.
+//! A plan under construction. Later decisions take the earlier ones into account.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use uuid::Uuid;
+use flynn_types::id::JobUuid;
 
 use super::place::Placer;
 use crate::action::Action;
 use crate::reason::Reason;
 use crate::time::Time;
-use crate::world::{FormationIndex, HostIndex, Ids, Phase, World};
+use crate::world::{FormationIndex, HostIndex, IdGenerator, Phase, World};
 
 pub(super) struct Draft<'a> {
     pub(super) world: &'a World,
     pub(super) now: Time,
     pub(super) actions: Vec<Action>,
-    pub(super) ids: Ids,
-    /// Made when the first job is placed.
+    pub(super) ids: IdGenerator,
+    /// Created when the first job is placed.
     placer: Option<Placer>,
-    /// Volumes that this plan has given away.
-    pub(super) taken: HashSet<String>,
+    /// Volumes that this plan has assigned.
+    pub(super) claimed_volumes: HashSet<String>,
     /// Hosts whose volumes this plan has given to a type that is replaced host by host.
     pub(super) reserved_hosts: BTreeSet<(FormationIndex, Arc<str>, HostIndex)>,
     /// Formations with a job on its way from a draining host to another.
@@ -28,7 +28,7 @@ pub(super) struct Draft<'a> {
 
 /// A job to be placed: one that is pending, or one that this plan creates.
 pub(super) struct Candidate<'a> {
-    pub(super) job: Uuid,
+    pub(super) job: JobUuid,
     pub(super) avoid: &'a [flynn_types::id::HostId],
     /// Why it was not placed before.
     pub(super) waiting: Option<&'a Reason>,
@@ -43,7 +43,7 @@ impl<'a> Draft<'a> {
             actions: Vec::new(),
             ids,
             placer: None,
-            taken: HashSet::new(),
+            claimed_volumes: HashSet::new(),
             reserved_hosts: BTreeSet::new(),
             moving: None,
         }
@@ -53,21 +53,21 @@ impl<'a> Draft<'a> {
         self.placer.get_or_insert_with(|| Placer::new(self.world, self.now))
     }
 
-    /// The job stays pending; said only when it is news.
+    /// Leaves the job pending. Adds an action only if the reason has changed.
     pub(super) fn wait(&mut self, candidate: &Candidate<'_>, reason: Reason) {
         if candidate.waiting != Some(&reason) {
             self.actions.push(Action::Wait { job: candidate.job, reason });
         }
     }
 
-    /// A pending job as one to be placed, if its time has come.
+    /// Returns a pending job as a candidate, unless it must still wait.
     pub(super) fn candidate(&self, job: crate::world::JobIndex) -> Option<Candidate<'a>> {
         let job = &self.world.jobs[job];
         let due = matches!(job.phase, Phase::Pending { not_before } if not_before <= self.now);
         due.then(|| Candidate { job: job.uuid, avoid: &job.avoid, waiting: job.waiting.as_ref() })
     }
 
-    /// Formations that have one job more than they want, because it replaces one on a draining host.
+    /// Returns the formations that have an extra job, which replaces one on a draining host.
     pub(super) fn moving(&mut self) -> &mut BTreeSet<FormationIndex> {
         self.moving.get_or_insert_with(|| {
             let world = self.world;
@@ -75,7 +75,10 @@ impl<'a> Draft<'a> {
             let there = draining.flat_map(|(_, host)| &host.jobs).filter_map(|job| world.jobs[*job].formation);
             let more = |index: &FormationIndex| {
                 let formation = &world.formations[*index];
-                formation.types.iter().any(|kind| !kind.omni && kind.jobs.len() > world.effective(formation, kind))
+                formation
+                    .types
+                    .iter()
+                    .any(|kind| !kind.omni && kind.jobs.len() > world.effective_count(formation, kind))
             };
             there.collect::<BTreeSet<_>>().into_iter().filter(more).collect()
         })

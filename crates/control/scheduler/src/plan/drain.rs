@@ -1,17 +1,17 @@
-//! Emptying hosts that an operator drains: a replacement runs before a job is stopped, for a
-//! few jobs at once.
+//! Moves jobs off draining hosts, a few at a time. A job is stopped only after its replacement runs.
 
-use uuid::Uuid;
+use flynn_types::id::JobUuid;
 
 use super::draft::Draft;
 use crate::world::{Formation, FormationIndex, JobIndex, Phase, TypeState};
 
-/// Most formations with a job on its way.
-const MOVES: usize = 5;
+/// The maximum number of formations that move a job at the same time.
+const MAX_CONCURRENT_MOVES: usize = 5;
 
 impl Draft<'_> {
-    /// Jobs on draining hosts that can be replaced elsewhere: not those with data there, nor members of database clusters.
-    pub(super) fn leaving(&self, formation: &Formation, kind: &TypeState, jobs: &[JobIndex]) -> Vec<JobIndex> {
+    /// Jobs on draining hosts that can be replaced elsewhere: not those with data there, nor members of database
+    /// clusters.
+    pub(super) fn evictable(&self, formation: &Formation, kind: &TypeState, jobs: &[JobIndex]) -> Vec<JobIndex> {
         let world = self.world;
         let drains = |job: &&JobIndex| {
             let host = world.jobs[**job].phase.host().map(|host| &world.hosts[host]);
@@ -23,38 +23,38 @@ impl Draft<'_> {
         jobs.iter().filter(drains).copied().collect()
     }
 
-    /// The next step of a move; returns the replacement, if that is it.
+    /// Plans the next step of a move. Returns the replacement job if this step creates it.
     pub(super) fn move_one(
         &mut self,
         index: FormationIndex,
         kind: &TypeState,
-        wanted: usize,
+        desired: usize,
         jobs: &mut Vec<JobIndex>,
-        leaving: &[JobIndex],
-    ) -> Vec<Uuid> {
-        let surplus = jobs.len().saturating_sub(wanted + 1);
+        evictable: &[JobIndex],
+    ) -> Vec<JobUuid> {
+        let surplus = jobs.len().saturating_sub(desired + 1);
         self.stop_surplus(jobs, surplus);
-        if jobs.len() > wanted {
-            self.stop_leaving(wanted, jobs, leaving);
+        if jobs.len() > desired {
+            self.evict_one(desired, jobs, evictable);
             return Vec::new();
         }
-        if jobs.len() < wanted || self.moving().contains(&index) || self.moving().len() >= MOVES {
+        if jobs.len() < desired || self.moving().contains(&index) || self.moving().len() >= MAX_CONCURRENT_MOVES {
             return Vec::new();
         }
-        if self.any_host(kind, &[]).is_none() {
-            return Vec::new(); // no place to go: it stays until there is one
+        if self.best_host(kind, &[]).is_none() {
+            return Vec::new(); // the job stays until another host can take it
         }
         self.moving().insert(index);
         self.create(index, kind, 1)
     }
 
-    /// There is one more than wanted. A leaving one can go when enough others run.
-    fn stop_leaving(&mut self, wanted: usize, jobs: &mut Vec<JobIndex>, leaving: &[JobIndex]) {
+    /// Stops one job on a draining host once enough others run.
+    fn evict_one(&mut self, desired: usize, jobs: &mut Vec<JobIndex>, evictable: &[JobIndex]) {
         let runs = |job: &JobIndex| matches!(self.world.jobs[*job].phase, Phase::Running { .. });
-        let present = leaving.iter().filter(|job| jobs.contains(job));
+        let present = evictable.iter().filter(|job| jobs.contains(job));
         let Some(victim) = present.min_by_key(|job| runs(job)).copied() else { return };
         let others = jobs.iter().filter(|job| **job != victim && runs(job)).count();
-        if others >= wanted {
+        if others >= desired {
             self.stop(victim);
             jobs.retain(|job| *job != victim);
         }

@@ -1,4 +1,4 @@
-//! Why a scale request is not complete, for whoever waits for it.
+//! Explains to waiting clients why a scale request is not complete.
 
 use super::draft::Draft;
 use crate::action::Action;
@@ -6,11 +6,11 @@ use crate::reason::{Obstacle, Reason};
 use crate::time::Time;
 use crate::world::{Formation, FormationIndex, Job, PendingScale, Phase};
 
-/// How often in a row a job ends until the owner of its app is told that it keeps crashing.
-const CRASHES: u32 = 3;
+/// A crash loop is reported after this many consecutive restarts.
+const CRASH_LOOP_RESTARTS: u32 = 3;
 
 impl Draft<'_> {
-    /// Says once what keeps a request pending, when that takes more than a little time.
+    /// Reports a lasting obstacle to a scale request, once.
     pub(super) fn explain_scale(&mut self, index: FormationIndex, formation: &Formation, scale: &PendingScale) {
         let awaited = formation.types.iter().filter(|kind| scale.awaits(&kind.name));
         // In a rolling replacement, a job waits long for its host's turn, and then briefly for the old job to stop.
@@ -28,16 +28,18 @@ fn obstacle(scale: &PendingScale, job: &Job, now: Time) -> Option<Obstacle> {
         return None;
     }
     let kind = job.kind.clone();
-    // Crashes from before the request may have had a cause that is gone: the job is about to be tried again.
-    if let Some(exit) = job.after.as_ref().filter(|exit| job.restarts >= CRASHES && exit.at >= scale.since) {
-        return Some(Obstacle::Crashes { kind, job: exit.job.clone(), how: exit.how.clone() });
+    // Ignore crashes from before the request: their cause may be fixed, and the job is about to be retried.
+    if let Some(exit) =
+        job.previous_exit.as_ref().filter(|exit| job.restarts >= CRASH_LOOP_RESTARTS && exit.at >= scale.since)
+    {
+        return Some(Obstacle::Crashes { kind, job: exit.job.clone(), cause: exit.cause.clone() });
     }
     let has_waited = now >= scale.stuck_at(job);
-    let reason = job.waiting.as_ref().filter(|reason| has_waited && is_lack_of_place(reason))?;
-    Some(Obstacle::NoPlace { kind, why: reason.to_string() })
+    let reason = job.waiting.as_ref().filter(|reason| has_waited && is_placement_failure(reason))?;
+    Some(Obstacle::Unplaceable { kind, why: reason.to_string() })
 }
 
-/// Whether hosts are why a job does not run, and not the job or the moment.
-fn is_lack_of_place(reason: &Reason) -> bool {
+/// Whether the hosts keep the job from running, as opposed to the job itself or a short delay.
+fn is_placement_failure(reason: &Reason) -> bool {
     reason.blocks() || matches!(reason, Reason::StartFailed { .. })
 }

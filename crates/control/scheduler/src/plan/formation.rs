@@ -1,6 +1,8 @@
-//! One formation: as many jobs as wanted, where they may be.
+//! Plans one formation: the desired number of jobs, on hosts with the right tags.
 
 use std::cmp::Reverse;
+
+use flynn_types::id::JobUuid;
 
 use super::draft::{Candidate, Draft};
 use crate::action::Action;
@@ -8,7 +10,7 @@ use crate::reason::Reason;
 use crate::time::Time;
 use crate::world::{Formation, FormationIndex, Job, JobIndex, PendingScale, Phase, TypeState};
 
-/// Delay before a restart, by the restarts before.
+/// Returns the delay before a restart, given the number of earlier restarts.
 fn back_off_seconds(restarts: u32) -> u64 {
     match restarts {
         0..5 => 0,
@@ -18,15 +20,15 @@ fn back_off_seconds(restarts: u32) -> u64 {
 }
 
 impl<'a> Draft<'a> {
-    /// The formations to look at, in the order in which their jobs start: the platform, apps with routes, other apps.
-    pub(super) fn by_importance(&self) -> Vec<FormationIndex> {
+    /// Returns the changed formations in start order: system apps, apps with routes, other apps.
+    pub(super) fn by_priority(&self) -> Vec<FormationIndex> {
         let world = self.world;
         let mut order: Vec<_> = world.todo.formations.iter().copied().collect();
         if order.len() > 1 {
             let routed = world.routing.routed_services();
             order.sort_by_cached_key(|index| {
                 let formation = &world.formations[*index];
-                let is_system = formation.known.as_ref().is_some_and(|known| known.app.is_system());
+                let is_system = formation.spec.as_ref().is_some_and(|spec| spec.app.is_system());
                 let has_route = || {
                     formation.types.iter().filter_map(|kind| kind.service.as_deref()).any(|name| routed.contains(name))
                 };
@@ -38,8 +40,8 @@ impl<'a> Draft<'a> {
 
     pub(super) fn formation(&mut self, index: FormationIndex) {
         let formation = &self.world.formations[index];
-        if !formation.is_settled() {
-            return; // nobody knows what is wanted: the controller is being asked
+        if !formation.has_desired_state() {
+            return; // the formation is still being fetched
         }
         for kind in &formation.types {
             if kind.omni {
@@ -52,38 +54,38 @@ impl<'a> Draft<'a> {
     }
 
     fn ordinary_type(&mut self, index: FormationIndex, formation: &Formation, kind: &TypeState) {
-        let wanted = self.world.guarded_count(formation, kind);
-        let mut jobs = self.where_they_may_be(kind);
-        let mut new = self.create(index, kind, wanted.saturating_sub(jobs.len()));
-        let leaving = self.leaving(formation, kind, &jobs);
-        if leaving.is_empty() {
-            let surplus = jobs.len().saturating_sub(wanted);
+        let desired = self.world.guarded_count(formation, kind);
+        let mut jobs = self.evict_by_tags(kind);
+        let mut new = self.create(index, kind, desired.saturating_sub(jobs.len()));
+        let evictable = self.evictable(formation, kind, &jobs);
+        if evictable.is_empty() {
+            let surplus = jobs.len().saturating_sub(desired);
             self.stop_surplus(&mut jobs, surplus);
         } else {
-            new.extend(self.move_one(index, kind, wanted, &mut jobs, &leaving));
+            new.extend(self.move_one(index, kind, desired, &mut jobs, &evictable));
         }
         self.place_due(formation, kind, &jobs, &new);
     }
 
-    /// The type's jobs, without those that are stopped for being on a host without its tags.
-    pub(super) fn where_they_may_be(&mut self, kind: &TypeState) -> Vec<JobIndex> {
+    /// Stops the jobs on hosts that lack the type's tags. Returns the remaining jobs.
+    pub(super) fn evict_by_tags(&mut self, kind: &TypeState) -> Vec<JobIndex> {
         let world = self.world;
         if kind.tags.is_empty() {
             return kind.jobs.clone();
         }
         let fits =
             |job: &&JobIndex| world.jobs[**job].phase.host().is_none_or(|host| world.hosts[host].has_tags(&kind.tags));
-        let (stay, go): (Vec<&JobIndex>, Vec<&JobIndex>) = kind.jobs.iter().partition(fits);
-        self.actions.extend(go.into_iter().map(|job| Action::Stop { job: *job }));
-        stay.into_iter().copied().collect()
+        let (matching, mismatched): (Vec<&JobIndex>, Vec<&JobIndex>) = kind.jobs.iter().partition(fits);
+        self.actions.extend(mismatched.into_iter().map(|job| Action::Stop { job: *job }));
+        matching.into_iter().copied().collect()
     }
 
-    /// Stops this many, in the order in which they are missed least.
+    /// Stops `surplus` jobs in the order of [`Self::stop_rank`].
     pub(super) fn stop_surplus(&mut self, jobs: &mut Vec<JobIndex>, surplus: usize) {
         if surplus == 0 {
             return;
         }
-        let mut order: Vec<_> = jobs.iter().map(|job| (self.missed(*job), *job)).collect();
+        let mut order: Vec<_> = jobs.iter().map(|job| (self.stop_rank(*job), *job)).collect();
         if surplus < order.len() {
             order.select_nth_unstable(surplus - 1);
         }
@@ -103,19 +105,19 @@ impl<'a> Draft<'a> {
         });
     }
 
-    /// How much a job would be missed, least first: blocked, pending or about to go anyway, starting, running; of equals the
-    /// newest first. One that has left its service is as good as starting: a database's
-    /// peer leaves so before its job is to end.
-    fn missed(&self, index: JobIndex) -> (u8, Reverse<(Time, uuid::Uuid)>) {
+    /// Ranks a job for stopping, lowest first: blocked; pending or on a departing host; starting; running. Ties go to
+    /// the newest. A job that has left its service ranks as starting, because a database peer leaves to be stopped
+    /// next.
+    fn stop_rank(&self, index: JobIndex) -> (u8, Reverse<(Time, JobUuid)>) {
         let job = &self.world.jobs[index];
-        let going = job.phase.host().is_some_and(|host| {
+        let departing = job.phase.host().is_some_and(|host| {
             let host = &self.world.hosts[host];
             host.shutting_down || host.draining
         });
         let class = match job.phase {
             Phase::Pending { .. } if job.waiting.as_ref().is_some_and(Reason::blocks) => 0,
             Phase::Pending { .. } => 1,
-            _ if going => 1,
+            _ if departing => 1,
             Phase::Placed { .. } | Phase::Starting { .. } => 2,
             Phase::Running { .. } if !self.serves(job) => 2,
             Phase::Running { .. } | Phase::Stopping { .. } | Phase::Stopped => 3,
@@ -130,18 +132,18 @@ impl<'a> Draft<'a> {
         !has_service || self.world.routing.is_registered(job.uuid)
     }
 
-    /// So many new jobs, the first as successors of those that ended by themselves; returns those to be placed now.
-    pub(super) fn create(&mut self, formation: FormationIndex, kind: &TypeState, missing: usize) -> Vec<uuid::Uuid> {
+    /// Creates `missing` jobs, the first ones as restarts of exited jobs. Returns those to place now.
+    pub(super) fn create(&mut self, formation: FormationIndex, kind: &TypeState, missing: usize) -> Vec<JobUuid> {
         let mut exits = kind.exits.iter();
         let mut due = Vec::new();
         for _ in 0..missing {
-            let job = self.ids.next();
+            let job = JobUuid(self.ids.next());
             let (restarts, not_before, waiting) = match exits.next() {
                 None => (0, self.now, None),
                 Some(exit) => {
                     let seconds = back_off_seconds(exit.restarts);
                     let not_before = exit.at + std::time::Duration::from_secs(seconds);
-                    let waiting = Reason::BackOff { seconds, ended: exit.how.clone() };
+                    let waiting = Reason::BackOff { seconds, last_exit: exit.cause.clone() };
                     (exit.restarts + 1, not_before, (not_before > self.now).then_some(waiting))
                 }
             };
@@ -154,34 +156,34 @@ impl<'a> Draft<'a> {
         due
     }
 
-    /// Tells that a scale request is complete, once every type has as many jobs as wanted, those that the request awaits run,
-    /// and nothing is stopping or untold.
+    /// Reports a scale request as complete once every type has its desired count, the awaited jobs run, no job is
+    /// stopping, and the controller knows all that.
     fn scale_request(&mut self, index: FormationIndex, formation: &Formation) {
-        let Some(known) = &formation.known else { return };
-        let Some(scale) = known.scale.as_ref().filter(|scale| scale.told.is_due(self.now)) else { return };
+        let Some(spec) = &formation.spec else { return };
+        let Some(scale) = spec.scale.as_ref().filter(|scale| scale.completion.is_due(self.now)) else { return };
         let complete = formation.types.iter().all(|kind| self.is_complete(formation, kind, scale));
-        if complete && formation.ending == 0 {
-            self.actions.push(Action::TellScale { formation: index, request: scale.id.clone() });
-        } else if scale.explained.is_due(self.now) {
+        if complete && formation.terminating == 0 {
+            self.actions.push(Action::CompleteScale { formation: index, request: scale.id.clone() });
+        } else if scale.explanation.is_due(self.now) {
             self.explain_scale(index, formation, scale);
         }
     }
 
     fn is_complete(&self, formation: &Formation, kind: &TypeState, scale: &PendingScale) -> bool {
-        let told = |index: &JobIndex| {
+        let is_reported_up = |index: &JobIndex| {
             let job = &self.world.jobs[*index];
             matches!(job.phase, Phase::Running { .. }) && job.save.is_current()
         };
-        let wanted = self.world.effective(formation, kind);
+        let desired = self.world.effective_count(formation, kind);
         // A refused change of a critical app is never complete.
-        let allowed = kind.count > 0 || wanted == 0;
+        let allowed = kind.count > 0 || desired == 0;
         // A database's cluster needs each of its peers.
         let awaited = scale.awaits(&kind.name) || formation.is_database(&kind.name);
-        allowed && kind.jobs.len() == wanted && (!awaited || kind.jobs.iter().all(told))
+        allowed && kind.jobs.len() == desired && (!awaited || kind.jobs.iter().all(is_reported_up))
     }
 
-    /// Pending jobs whose time has come, and new ones.
-    pub(super) fn candidates(&self, jobs: &[JobIndex], new: &[uuid::Uuid]) -> Vec<Candidate<'a>> {
+    /// Returns the pending jobs that are due, and the new ones.
+    pub(super) fn candidates(&self, jobs: &[JobIndex], new: &[JobUuid]) -> Vec<Candidate<'a>> {
         let new = new.iter().map(|job| Candidate { job: *job, avoid: &[], waiting: None });
         jobs.iter().filter_map(|job| self.candidate(*job)).chain(new).collect()
     }

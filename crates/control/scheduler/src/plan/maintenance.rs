@@ -1,26 +1,26 @@
-//! Steps that follow from one object alone.
+//! Plans the actions that depend on a single object: stop steps, health checks, listings, fetches and saves.
 
 use flynn_types::controller::Sink;
 use flynn_types::host::SinkInfo;
 
 use super::draft::Draft;
 use crate::action::Action;
-use crate::world::{Check, Fetch, Host, Listing, Phase, Stop};
+use crate::world::{Check, Fetch, Host, Listing, Phase, StopStep};
 
 impl Draft<'_> {
-    /// The next step of every stop, and of what hosts have against our will.
+    /// Plans the next step of each stopping job, and terminates strays.
     pub(super) fn stops(&mut self) {
         for index in &self.world.todo.stopping {
             let job = &self.world.jobs[*index];
             self.actions.push(match job.phase {
-                Phase::Stopping { step: Stop::Due, .. } if self.world.routing.is_backend(job.uuid) => {
-                    Action::Withdraw { job: *index }
+                Phase::Stopping { step: StopStep::Due, .. } if self.world.routing.is_backend(job.uuid) => {
+                    Action::Deregister { job: *index }
                 }
-                _ => Action::End { job: *index },
+                _ => Action::Terminate { job: *index },
             });
         }
-        for ((host, job), _) in self.world.todo.strays.iter().filter(|(_, ordered)| !**ordered) {
-            self.actions.push(Action::EndStray { host: *host, job: *job });
+        for ((host, job), _) in self.world.todo.strays.iter().filter(|(_, in_flight)| !**in_flight) {
+            self.actions.push(Action::TerminateStray { host: *host, job: *job });
         }
     }
 
@@ -42,19 +42,20 @@ impl Draft<'_> {
         self.actions.extend(self.world.todo.lookups.iter().map(|job| Action::LookUp { job: *job }));
     }
 
-    /// Sinks that the controller has are on every host, others that hosts do not manage themselves on none.
+    /// Makes a host's sinks match the controller's, except for those that the host manages itself.
     fn sinks(&mut self, host: &Host) {
-        let (Some(wanted), Some(found)) = (&self.world.sinks, &host.sinks) else { return };
-        let same = |sink: &Sink, found: &SinkInfo| {
+        let (Some(desired), Some(current)) = (&self.world.sinks, &host.sinks) else { return };
+        let same = |sink: &Sink, current: &SinkInfo| {
             let text =
                 |config: &Option<Box<serde_json::value::RawValue>>| config.as_ref().map(|it| it.get().to_owned());
-            found.id == sink.id && text(&sink.config) == text(&found.config)
+            current.id == sink.id && text(&sink.config) == text(&current.config)
         };
-        let managed = |id: &str| found.iter().any(|found| found.id == id && found.host_managed);
-        let missing = |sink: &&Sink| !sink.host_managed && !managed(&sink.id) && !found.iter().any(|it| same(sink, it));
-        let put: Vec<_> = wanted.values().filter(missing).map(|sink| sink.id.clone()).collect();
-        let unwanted = |found: &&SinkInfo| !found.host_managed && !wanted.contains_key(&found.id);
-        let remove: Vec<_> = found.iter().filter(unwanted).map(|found| found.id.clone()).collect();
+        let managed = |id: &str| current.iter().any(|current| current.id == id && current.host_managed);
+        let missing =
+            |sink: &&Sink| !sink.host_managed && !managed(&sink.id) && !current.iter().any(|it| same(sink, it));
+        let put: Vec<_> = desired.values().filter(missing).map(|sink| sink.id.clone()).collect();
+        let surplus = |current: &&SinkInfo| !current.host_managed && !desired.contains_key(&current.id);
+        let remove: Vec<_> = current.iter().filter(surplus).map(|current| current.id.clone()).collect();
         if !put.is_empty() || !remove.is_empty() {
             self.actions.push(Action::SyncSinks { host: host.id.clone(), put, remove });
         }

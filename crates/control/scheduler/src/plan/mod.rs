@@ -1,13 +1,13 @@
-//! What to do about the difference between what is wanted and what is.
+//! Plans the actions that turn the current state into the desired one.
 
 mod draft;
 mod drain;
 mod explain;
 mod formation;
+mod maintenance;
 mod omni;
 mod place;
 mod rolling;
-mod upkeep;
 mod volumes;
 
 use crate::action::Action;
@@ -15,15 +15,15 @@ use crate::time::Time;
 use crate::world::World;
 use draft::Draft;
 
-/// The next steps.
+/// Returns the next actions.
 ///
-/// Pure: equal worlds give equal plans. Only what changed since the last [`World::order`] is looked at; all of it, after
-/// [`World::mark_all`], with the same result. Whoever takes the plan says so with [`World::order`], and the world then
-/// holds the steps as begun until they are answered.
+/// Pure: equal worlds give equal plans. It examines only what changed since the last [`World::commit`]; after
+/// [`World::mark_all`] it examines everything, with the same result. The caller passes the plan to [`World::commit`],
+/// which keeps each action in flight until its response arrives.
 pub fn plan(world: &World, now: Time) -> Vec<Action> {
     let mut draft = Draft::new(world, now);
-    if world.decides(now) {
-        for index in draft.by_importance() {
+    if world.can_schedule(now) {
+        for index in draft.by_priority() {
             draft.formation(index);
         }
         draft.stops();

@@ -1,4 +1,4 @@
-//! Types of which every host has the same number of jobs.
+//! Plans omni types, which run the same number of jobs on every host.
 
 use std::collections::BTreeMap;
 
@@ -9,30 +9,30 @@ use crate::world::{Formation, FormationIndex, HostIndex, JobIndex, TypeState};
 impl Draft<'_> {
     pub(super) fn omni_type(&mut self, index: FormationIndex, formation: &Formation, kind: &TypeState) {
         let world = self.world;
-        let each = world.guarded_count(formation, kind);
-        if each == 0 && self.roll_over(index, formation, kind) {
+        let per_host = world.guarded_count(formation, kind);
+        if per_host == 0 && self.roll_over(index, formation, kind) {
             return;
         }
         let mut by_host: BTreeMap<HostIndex, Vec<JobIndex>> = BTreeMap::new();
         let mut unplaced = Vec::new();
-        for job in self.where_they_may_be(kind) {
+        for job in self.evict_by_tags(kind) {
             match world.jobs[job].phase.host() {
                 Some(host) => by_host.entry(host).or_default().push(job),
                 None => unplaced.push(job),
             }
         }
-        // Hosts that lack jobs, those that take some first.
+        // One entry per missing job. Hosts that accept jobs come first.
         let (mut open, mut closed) = (Vec::new(), Vec::new());
         for (host, state) in world.hosts.iter().filter(|(_, host)| host.counts_for_omni() && host.has_tags(&kind.tags))
         {
             let mut here = by_host.remove(&host).unwrap_or_default();
-            let surplus = here.len().saturating_sub(each);
+            let surplus = here.len().saturating_sub(per_host);
             self.stop_surplus(&mut here, surplus);
-            let lacks = std::iter::repeat_n(host, each.saturating_sub(here.len()));
-            if state.closed_to_omni().is_none() { open.extend(lacks) } else { closed.extend(lacks) }
+            let lacks = std::iter::repeat_n(host, per_host.saturating_sub(here.len()));
+            if state.omni_unschedulable_reason().is_none() { open.extend(lacks) } else { closed.extend(lacks) }
         }
-        // What is left is on hosts that are going, and goes with them unless nothing of the type is wanted.
-        for mut jobs in by_host.into_values().filter(|_| each == 0) {
+        // The remaining jobs are on departing hosts. Leave them, unless the type is scaled to zero.
+        for mut jobs in by_host.into_values().filter(|_| per_host == 0) {
             let all = jobs.len();
             self.stop_surplus(&mut jobs, all);
         }
@@ -44,9 +44,9 @@ impl Draft<'_> {
         for candidate in self.candidates(&unplaced, &new) {
             let Some(host) = places.next() else { break };
             let state = &world.hosts[host];
-            let why = match state.closed_to_omni() {
+            let why = match state.omni_unschedulable_reason() {
                 Some(why) => Some(why),
-                None => (state.size().memory < kind.needs.memory).then_some("has too little memory"),
+                None => (state.size().memory < kind.requests.memory).then_some("has too little memory"),
             };
             match why {
                 Some(why) => self.wait(&candidate, Reason::OmniHost { host: state.id.to_string(), why: why.into() }),

@@ -1,17 +1,17 @@
 //! Rolling replacement of omni jobs that have volumes: one host at a time.
 //!
-//! A host's volume goes from the job of one release to that of the next, so the two cannot run side by side. Counts of omni
-//! types hold for all hosts, so a deployment cannot pace this itself. It scales the new release up and the old one to 0, and
-//! the scheduler stops the old job of the next host only while the type runs on all others. A release that does not start
-//! therefore costs one host. Rolling back is the same with the releases exchanged.
+//! A host's volume goes from the job of one release to that of the next, so the two cannot run side by side. Counts of
+//! omni types hold for all hosts, so a deployment cannot pace this itself. It scales the new release up and the old one
+//! to 0, and the scheduler stops the old job of the next host only while the type runs on all others. A release that
+//! does not start therefore costs one host. Rolling back is the same with the releases exchanged.
 
 use super::draft::Draft;
 use crate::reason::Reason;
 use crate::world::{Formation, FormationIndex, HostIndex, JobIndex, Phase, TypeState};
 
 impl<'a> Draft<'a> {
-    /// Stops the jobs of a type that is scaled to 0 as far as another release has replaced them. Returns `false`, and stops
-    /// none, if no other release replaces them.
+    /// Stops the jobs of a type that is scaled to 0 as far as another release has replaced them. Returns `false`, and
+    /// stops none, if no other release replaces them.
     pub(super) fn roll_over(&mut self, index: FormationIndex, formation: &Formation, kind: &TypeState) -> bool {
         let world = self.world;
         let releases = self.rolling_releases(formation, kind);
@@ -28,7 +28,7 @@ impl<'a> Draft<'a> {
         let has_turn = outgoing.is_some_and(|(first, _)| *first == index);
         let next_host = kind.jobs.iter().find_map(running_on).filter(|_| runs_everywhere && has_turn);
         for job in &kind.jobs {
-            // Jobs that do not run serve nobody.
+            // A job that is not running can be stopped at once.
             if running_on(job).is_none_or(|host| Some(host) == next_host) {
                 self.stop(*job);
             }
@@ -36,8 +36,8 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Reserves a host's volumes for a release. Fails while a job of another release has them: beside that job, a new one
-    /// would get an empty volume.
+    /// Reserves a host's volumes for a release. Fails while a job of another release has them: beside that job, a new
+    /// one would get an empty volume.
     pub(super) fn reserve_host(
         &mut self,
         index: FormationIndex,

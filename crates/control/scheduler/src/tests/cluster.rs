@@ -1,5 +1,5 @@
-//! A cluster in memory. Requests and events travel for some time, may be lost or come twice; hosts refuse what deposed
-//! leaders ask for, as the real ones do.
+//! A simulated cluster. Requests and events are delayed, lost or duplicated. Hosts refuse deposed leaders, as real ones
+//! do.
 
 mod controller;
 mod host;
@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use flynn_types::controller::{App, ExpandedFormation, ProcessType, Processes, Release, ScaleRequest, VolumeReq};
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
 pub(super) use controller::Controller;
 pub(super) use host::{HostJob, SimHost};
@@ -20,11 +19,11 @@ use crate::event::Event;
 use crate::world::{FormationKey, Job, Phase, World};
 use crate::{Action, Time, plan};
 
-/// Chance that depends on a seed (SplitMix64).
+/// A seeded random number generator (SplitMix64).
 #[derive(Clone)]
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Dice {
+impl Rng {
     pub(super) fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -33,8 +32,8 @@ impl Dice {
     }
 }
 
-/// Changes a plan for the worse.
-pub(super) type Break = fn(&World, &mut Vec<Action>);
+/// Injects a bug into a plan.
+pub(super) type Mutation = fn(&World, &mut Vec<Action>);
 
 pub(super) struct Scheduler {
     pub(super) world: World,
@@ -50,19 +49,19 @@ pub(super) struct Cluster {
     pub(super) term: u64,
     queue: BTreeMap<(Time, u64), Delivery>,
     sent: u64,
-    dice: Dice,
-    /// Longest way of a message in milliseconds.
+    rng: Rng,
+    /// The maximum delay of a message in milliseconds.
     pub(super) latency: u64,
-    /// Of this many events, one comes twice.
-    pub(super) twice: u64,
-    pub(super) broken: Vec<String>,
+    /// One in this many events is duplicated.
+    pub(super) duplicate_odds: u64,
+    pub(super) violations: Vec<String>,
     pub(super) log: Vec<String>,
     /// Compare every plan with a plan of everything.
     pub(super) compare: bool,
-    /// What is made of every plan: a rule that is broken on purpose.
-    pub(super) breaks: Option<Break>,
-    /// What was ordered, in words.
-    pub(super) ordered: Vec<Action>,
+    /// Applied to every plan, to break a rule on purpose.
+    pub(super) mutation: Option<Mutation>,
+    /// All committed actions.
+    pub(super) committed: Vec<Action>,
 }
 
 impl Cluster {
@@ -81,14 +80,14 @@ impl Cluster {
             term: 1,
             queue: BTreeMap::new(),
             sent: 0,
-            dice: Dice(seed),
+            rng: Rng(seed),
             latency: 1,
-            twice: 0,
-            broken: Vec::new(),
+            duplicate_odds: 0,
+            violations: Vec::new(),
             log: Vec::new(),
             compare: true,
-            breaks: None,
-            ordered: Vec::new(),
+            mutation: None,
+            committed: Vec::new(),
         };
         for number in 1..=hosts {
             cluster.add_host(&format!("host{number}"), &[]);
@@ -105,7 +104,7 @@ impl Cluster {
         self.schedulers.push(Scheduler { world: World::new(seed), alive: true });
         for id in self.hosts.keys().cloned().collect::<Vec<_>>() {
             if self.hosts[&id].registered {
-                let event = Event::HostUp(self.hosts[&id].news());
+                let event = Event::HostUp(self.hosts[&id].registration());
                 self.event_to(number, event);
             }
         }
@@ -126,7 +125,7 @@ impl Cluster {
         &self.schedulers[self.leader].world
     }
 
-    /// Runs until nothing is under way and no time within a minute changes anything.
+    /// Runs long enough to deliver the messages in flight at the default latency.
     pub(super) fn settle(&mut self) {
         self.run(Duration::from_millis(200));
     }
@@ -164,23 +163,23 @@ impl Cluster {
                     all.mark_all();
                     let full = plan(&all, self.now);
                     if full != actions {
-                        self.broken.push(format!("a full plan differs: {full:?} and not {actions:?}"));
+                        self.violations.push(format!("a full plan differs: {full:?} and not {actions:?}"));
                     }
                 }
-                if let Some(breaks) = self.breaks {
-                    breaks(world, &mut actions);
+                if let Some(mutation) = self.mutation {
+                    mutation(world, &mut actions);
                 }
                 let requests: Vec<_> = actions.iter().filter_map(|action| Request::new(world, action)).collect();
-                self.watch_starts(number, &actions);
-                self.schedulers[number].world.order(&actions, self.now);
+                self.check_starts(number, &actions);
+                self.schedulers[number].world.commit(&actions, self.now);
                 let requests: Vec<_> =
                     requests.into_iter().map(|request| request.complete(&self.schedulers[number].world)).collect();
                 for request in requests {
-                    let term = self.schedulers[number].world.leading();
+                    let term = self.schedulers[number].world.leader_term();
                     self.send(Delivery::Request { scheduler: number, term, request });
                 }
                 self.every_pending_job_has_a_reason(number);
-                self.ordered.extend(actions.iter().cloned());
+                self.committed.extend(actions.iter().cloned());
                 if actions.is_empty() {
                     break;
                 }
@@ -188,14 +187,14 @@ impl Cluster {
         }
     }
 
-    /// Invariant: a start is ordered only for a slot that no job fills, by what is true and not only by what is known.
-    fn watch_starts(&mut self, number: usize, actions: &[Action]) {
+    /// Invariant: a job starts only for a free slot, judged by the hosts' real state.
+    fn check_starts(&mut self, number: usize, actions: &[Action]) {
         let world = &self.schedulers[number].world;
-        let mut fresh: BTreeMap<(FormationKey, String), Vec<Uuid>> = BTreeMap::new();
+        let mut fresh: BTreeMap<(FormationKey, String), Vec<JobUuid>> = BTreeMap::new();
         for action in actions {
             let Action::Start { job, .. } = action else { continue };
             let created = actions.iter().find_map(|action| match action {
-                Action::Create { job: made, formation, kind, .. } if made == job => {
+                Action::Create { job: new_job, formation, kind, .. } if new_job == job => {
                     Some((world.formation_at(*formation)?.key.clone(), kind.to_string()))
                 }
                 _ => None,
@@ -205,33 +204,34 @@ impl Cluster {
             let Some(kind) = created.or_else(|| world.job(*job).map(of)) else { continue };
             fresh.entry(kind).or_default().push(*job);
         }
-        if number != self.leader || world.leading() != Some(self.term) {
-            return; // a deposed leader may order what it likes: hosts refuse it
+        if number != self.leader || world.leader_term() != Some(self.term) {
+            return; // hosts refuse the requests of a deposed leader
         }
         for ((key, kind), jobs) in fresh {
-            let stopping = |job: &Uuid| {
-                let ordered = actions.iter().any(|action| {
+            let stopping = |job: &JobUuid| {
+                let committed = actions.iter().any(|action| {
                     matches!(action, Action::Stop { job: stopped } if world.job_at(*stopped).is_some_and(|it| it.uuid == *job))
                 });
-                ordered || world.job(*job).is_some_and(|job| !job.phase.is_live())
+                committed || world.job(*job).is_some_and(|job| !job.phase.is_live())
             };
-            let known = self.hosts.values().filter(|host| world.host(&host.id).is_some());
-            let active =
-                known.flat_map(|host| host.active(&key, &kind)).filter(|job| !stopping(job) && !jobs.contains(job));
-            let active: BTreeSet<Uuid> = active.collect();
+            let known_hosts = self.hosts.values().filter(|host| world.host(&host.id).is_some());
+            let active = known_hosts
+                .flat_map(|host| host.active(&key, &kind))
+                .filter(|job| !stopping(job) && !jobs.contains(job));
+            let active: BTreeSet<JobUuid> = active.collect();
             let Some(formation) = world.formation(&key) else { continue };
             let moves = usize::from(self.hosts.values().any(|host| host.draining));
-            let wanted = world.wanted(formation, &kind) + moves;
-            if active.len() + jobs.len() > wanted && !self.is_uncertain() {
-                self.broken.push(format!(
-                    "{kind} of {key:?}: starts {jobs:?} while {active:?} run, and wants {wanted} at {:?}",
+            let desired = world.desired_count(formation, &kind) + moves;
+            if active.len() + jobs.len() > desired && !self.is_uncertain() {
+                self.violations.push(format!(
+                    "{kind} of {key:?}: starts {jobs:?} while {active:?} run, and wants {desired} at {:?}",
                     self.now
                 ));
             }
         }
     }
 
-    /// Whether starts may have happened whose answers were lost: then two may run until that is noticed.
+    /// Whether the response to a start may have been lost. Two jobs may then run until the scheduler notices.
     fn is_uncertain(&self) -> bool {
         self.hosts.values().any(|host| host.uncertain)
     }
@@ -240,15 +240,15 @@ impl Cluster {
         let world = &self.schedulers[number].world;
         let silent = world.jobs().find(|job| matches!(job.phase, Phase::Pending { .. }) && job.waiting.is_none());
         if let Some(job) = silent {
-            self.broken.push(format!("{} of {} is pending without a reason at {:?}", job.uuid, job.kind, self.now));
+            self.violations.push(format!("{} of {} is pending without a reason at {:?}", job.uuid, job.kind, self.now));
         }
     }
 
     pub(super) fn check(&self) {
-        assert!(self.broken.is_empty(), "{}\n{}", self.broken.join("\n"), self.log.join("\n"));
+        assert!(self.violations.is_empty(), "{}\n{}", self.violations.join("\n"), self.log.join("\n"));
     }
 
-    // What tests do and look at.
+    // Actions and queries for tests.
 
     pub(super) fn add_host(&mut self, id: &str, tags: &[(&str, &str)]) {
         let id: HostId = id.parse().unwrap();
@@ -261,19 +261,19 @@ impl Cluster {
         self.hosts.get_mut(id).unwrap()
     }
 
-    /// Tells the schedulers what discovery has of the host.
+    /// Sends the host's registration state to the schedulers.
     pub(super) fn discovery(&mut self, id: &str) {
         let host = &self.hosts[id];
-        let event = if host.registered { Event::HostUp(host.news()) } else { Event::HostDown(host.id.clone()) };
+        let event = if host.registered { Event::HostUp(host.registration()) } else { Event::HostDown(host.id.clone()) };
         self.event(&event);
     }
 
     /// Puts a formation, with a scale request as the API makes one.
     pub(super) fn put(&mut self, formation: ExpandedFormation) {
-        self.ask_for(formation, ScaleRequest::default());
+        self.request_scale(formation, ScaleRequest::default());
     }
 
-    fn ask_for(&mut self, mut formation: ExpandedFormation, request: ScaleRequest) {
+    fn request_scale(&mut self, mut formation: ExpandedFormation, request: ScaleRequest) {
         let key = key_of(&formation);
         let id = format!("scale{}", self.sent);
         self.sent += 1;
@@ -290,7 +290,7 @@ impl Cluster {
         let new_processes: Processes = counts.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
         formation.processes.extend(new_processes.clone());
         let request = ScaleRequest { old_processes, new_processes: Some(new_processes), ..ScaleRequest::default() };
-        self.ask_for(formation, request);
+        self.request_scale(formation, request);
     }
 
     /// Active jobs of a type by host, as the hosts know.
@@ -313,7 +313,7 @@ impl Cluster {
     }
 
     /// The only active job of a type: its host and id.
-    pub(super) fn only(&self, app: &str, release: &str, kind: &str) -> (HostId, Uuid) {
+    pub(super) fn only(&self, app: &str, release: &str, kind: &str) -> (HostId, JobUuid) {
         let key = FormationKey::new(app, release);
         let mut all = self.hosts.values().flat_map(|host| host.active(&key, kind).map(|job| (host.id.clone(), job)));
         let only = all.next().expect("a job runs");
@@ -322,12 +322,12 @@ impl Cluster {
     }
 
     /// Ids of the active jobs of a type.
-    pub(super) fn only_ids(&self, app: &str, release: &str, kind: &str) -> BTreeSet<Uuid> {
+    pub(super) fn active_ids(&self, app: &str, release: &str, kind: &str) -> BTreeSet<JobUuid> {
         let key = FormationKey::new(app, release);
         self.hosts.values().flat_map(|host| host.active(&key, kind).collect::<Vec<_>>()).collect()
     }
 
-    pub(super) fn crash(&mut self, host: &HostId, job: Uuid) {
+    pub(super) fn crash(&mut self, host: &HostId, job: JobUuid) {
         self.end_job(host, job, 1);
     }
 

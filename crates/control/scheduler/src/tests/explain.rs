@@ -1,4 +1,4 @@
-//! What is said of scale requests that do not become complete, and which do although jobs crash.
+//! Explanations of stuck scale requests, and requests that complete although jobs crash.
 
 use std::time::Duration;
 
@@ -31,24 +31,24 @@ fn with_slow_host() -> Cluster {
 }
 
 #[test]
-fn the_third_crash_of_a_job_is_told_once_with_how_it_ended() {
+fn the_third_crash_is_reported_once_with_its_exit_status() {
     let mut cluster = with_slow_host();
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
     for _ in 0..2 {
         crash_all(&mut cluster, "r1", "web");
-        assert!(cluster.controller.explained.is_empty(), "each job may crash twice");
+        assert!(cluster.controller.explanations.is_empty(), "each job may crash twice");
     }
     for _ in 0..3 {
         crash_all(&mut cluster, "r1", "web");
-        assert_eq!(cluster.controller.explained, ["web job failed to start: exit status 1"]);
+        assert_eq!(cluster.controller.explanations, ["web job failed to start: exit status 1"]);
     }
-    // The next request is told anew, and one that the jobs come up for in the end is complete.
+    // The next request gets its own explanation, and completes once the jobs come up.
     cluster.scale("shop", "r1", &[("web", 1)]);
     cluster.scale("shop", "r1", &[("web", 2)]);
     cluster.run(Duration::from_secs(11));
     crash_all(&mut cluster, "r1", "web");
-    assert_eq!(cluster.controller.explained.len(), 2);
+    assert_eq!(cluster.controller.explanations.len(), 2);
     cluster.host("host1").slow = false;
     crash_all(&mut cluster, "r1", "web");
     cluster.run(Duration::from_secs(11));
@@ -57,7 +57,7 @@ fn the_third_crash_of_a_job_is_told_once_with_how_it_ended() {
 }
 
 #[test]
-fn what_is_told_is_told_again_when_the_controller_was_away() {
+fn an_explanation_is_retried_after_a_controller_outage() {
     let mut cluster = with_slow_host();
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.settle();
@@ -65,12 +65,12 @@ fn what_is_told_is_told_again_when_the_controller_was_away() {
     (0..3).for_each(|_| crash_all(&mut cluster, "r1", "web"));
     cluster.controller.down = false;
     cluster.run(Duration::from_secs(2));
-    assert_eq!(cluster.controller.explained.len(), 1);
+    assert_eq!(cluster.controller.explanations.len(), 1);
     cluster.check();
 }
 
 #[test]
-fn fewer_jobs_are_wanted_of_a_release_that_crashes_and_that_is_complete_when_the_others_are_gone() {
+fn scaling_down_a_crashing_release_completes() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 3), ("worker", 1)]));
     cluster.settle();
@@ -103,11 +103,11 @@ fn a_job_without_a_place_is_explained_after_half_a_minute() {
         cluster.run(Duration::from_secs(31));
         cluster.put(formation);
         cluster.run(Duration::from_secs(29));
-        assert!(cluster.controller.explained.is_empty(), "a host may come");
+        assert!(cluster.controller.explanations.is_empty(), "a host may come");
         cluster.run(Duration::from_secs(2));
-        assert_eq!(cluster.controller.explained, [text]);
+        assert_eq!(cluster.controller.explanations, [text]);
         cluster.run(Duration::from_secs(100));
-        assert_eq!(cluster.controller.explained.len(), 1, "once is enough");
+        assert_eq!(cluster.controller.explanations.len(), 1, "once is enough");
         cluster.check();
     }
 }
@@ -119,7 +119,7 @@ fn a_host_that_refuses_every_start_is_explained() {
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.run(Duration::from_secs(45));
     let expected = "cannot start a web job: host1 could not start it, trying again: image layer is gone";
-    assert_eq!(cluster.controller.explained, [expected]);
+    assert_eq!(cluster.controller.explanations, [expected]);
     cluster.check();
 }
 
@@ -137,6 +137,6 @@ fn a_host_without_a_free_address_says_so_in_words_for_people() {
         cluster.event(&Event::HostJob { host: id, report });
         cluster.settle();
     }
-    assert_eq!(cluster.controller.explained, ["web job failed to start: no free address on host1"]);
+    assert_eq!(cluster.controller.explanations, ["web job failed to start: no free address on host1"]);
     cluster.check();
 }

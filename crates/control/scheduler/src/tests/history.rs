@@ -1,4 +1,4 @@
-//! Random histories: faults first, then none; what holds at every step, and what holds when all is quiet again.
+//! Random histories: a period of faults, then recovery. Checks invariants at every step and convergence at the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,35 +8,35 @@ use flynn_types::id::HostId;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::cluster::{Break, Cluster, data, formation, omni, tagged};
+use super::cluster::{Cluster, Mutation, data, formation, omni, tagged};
 use crate::world::{FormationKey, Phase};
 
-mod broken;
-mod found;
+mod mutations;
+mod regressions;
 
 const HOSTS: u8 = 4;
 const SCHEDULERS: usize = 2;
 
-/// What goes wrong, or is wanted differently.
+/// A fault, or a change of the desired state.
 #[derive(Clone, Debug)]
 enum Fault {
     /// A host loses its power, with its jobs.
     PowerCut(u8),
-    /// A host does not answer, and its jobs go on.
+    /// A host becomes unreachable, and its jobs keep running.
     Cut(u8),
     Back(u8),
-    /// Discovery forgets a host that answers.
+    /// A reachable host drops out of discovery.
     Forget(u8),
     Crash(u8, u8),
     Scale(u8, u8),
     /// The event stream of a host breaks, for one scheduler.
     BreakStream(u8, u8),
-    /// Another scheduler leads; the one before hears of it this many milliseconds later.
+    /// The leader changes. The previous one learns of it this many milliseconds later.
     Leader(u16),
     ControllerDown(bool),
     Refuse(u8, bool),
-    /// A host carries starts out without an answer.
-    LoseAnswers(u8),
+    /// A host starts jobs, but its responses get lost.
+    LoseResponses(u8),
     Drain(u8, bool),
     Tag(u8, bool),
     Delete(u8),
@@ -56,7 +56,7 @@ fn fault() -> impl Strategy<Value = Fault> {
         2 => (0..5000_u16).prop_map(Fault::Leader),
         1 => any::<bool>().prop_map(Fault::ControllerDown),
         1 => (host.clone(), any::<bool>()).prop_map(|(host, on)| Fault::Refuse(host, on)),
-        1 => host.clone().prop_map(Fault::LoseAnswers),
+        1 => host.clone().prop_map(Fault::LoseResponses),
         1 => (host.clone(), any::<bool>()).prop_map(|(host, on)| Fault::Drain(host, on)),
         2 => (host, any::<bool>()).prop_map(|(host, on)| Fault::Tag(host, on)),
         1 => (0..2_u8).prop_map(Fault::Delete),
@@ -71,9 +71,9 @@ fn faults() -> impl Strategy<Value = Vec<Fault>> {
 /// The formations of the history, with the type that is scaled.
 const TYPES: [(&str, &str); 4] = [("shop", "web"), ("shop", "agent"), ("pg", "db"), ("ssd", "web")];
 
-fn begin(seed: u64) -> Cluster {
+fn initial_cluster(seed: u64) -> Cluster {
     let mut cluster = Cluster::with(usize::from(HOSTS), SCHEDULERS, seed);
-    (cluster.latency, cluster.twice) = (300, 10);
+    (cluster.latency, cluster.duplicate_odds) = (300, 10);
     cluster.put(omni(formation("shop", "r1", &[("web", 3), ("agent", 1)]), "agent"));
     cluster.put(data(formation("pg", "r1", &[("db", 2)]), "db"));
     cluster.put(tagged(formation("ssd", "r1", &[("web", 2)]), "web", &[("disk", "ssd")]));
@@ -85,19 +85,19 @@ fn begin(seed: u64) -> Cluster {
     cluster
 }
 
-fn silence(cluster: &mut Cluster, id: &str, registered: bool) {
+fn disconnect(cluster: &mut Cluster, id: &str, registered: bool) {
     let now = cluster.now;
     let host = cluster.host(id);
     host.reachable = false;
     // A request may be under way.
     host.uncertain = true;
     host.registered = registered;
-    host.silent_since.get_or_insert(now);
+    host.unreachable_since.get_or_insert(now);
 }
 
-fn back(cluster: &mut Cluster, id: &str) {
+fn reconnect(cluster: &mut Cluster, id: &str) {
     let host = cluster.host(id);
-    (host.reachable, host.registered, host.silent_since) = (true, true, None);
+    (host.reachable, host.registered, host.unreachable_since) = (true, true, None);
     cluster.discovery(id);
     for scheduler in 0..SCHEDULERS {
         cluster.event_to(scheduler, crate::Event::HostStream(id.parse().unwrap()));
@@ -105,21 +105,21 @@ fn back(cluster: &mut Cluster, id: &str) {
 }
 
 impl Cluster {
-    fn suffer(&mut self, fault: &Fault) {
+    fn inject(&mut self, fault: &Fault) {
         let line = format!("{:?} {fault:?}", self.now);
         self.log.push(line);
         let name = |host: &u8| format!("host{}", host + 1);
         match fault {
             Fault::PowerCut(host) => {
-                silence(self, &name(host), false);
+                disconnect(self, &name(host), false);
                 self.host(&name(host)).power_off();
                 self.discovery(&name(host));
             }
             Fault::Cut(host) => {
-                silence(self, &name(host), false);
+                disconnect(self, &name(host), false);
                 self.discovery(&name(host));
             }
-            Fault::Back(host) => back(self, &name(host)),
+            Fault::Back(host) => reconnect(self, &name(host)),
             Fault::Forget(host) => {
                 self.host(&name(host)).registered = false;
                 self.discovery(&name(host));
@@ -141,12 +141,12 @@ impl Cluster {
                 }
             }
             Fault::BreakStream(host, scheduler) => {
-                self.host(&name(host)).deaf.insert(usize::from(*scheduler));
+                self.host(&name(host)).broken_streams.insert(usize::from(*scheduler));
             }
             Fault::Leader(delay) => self.change_leader(Duration::from_millis((*delay).into())),
             Fault::ControllerDown(down) => self.controller.down = *down,
             Fault::Refuse(host, on) => self.host(&name(host)).refuses = on.then(|| "not now".into()),
-            Fault::LoseAnswers(host) => self.host(&name(host)).uncertain = true,
+            Fault::LoseResponses(host) => self.host(&name(host)).uncertain = true,
             Fault::Drain(host, on) => {
                 self.host(&name(host)).draining = *on;
                 self.discovery_unless_gone(&name(host));
@@ -178,46 +178,48 @@ impl Cluster {
         self.term += 1;
         let before = self.leader;
         self.leader = (before + 1) % SCHEDULERS;
-        let (term, leader) = (self.term, self.leader);
+        let term = self.term;
+        let leader = self.leader;
         self.event_to(leader, crate::Event::Leader { ours: true, term });
         self.event_later(before, delay, crate::Event::Leader { ours: false, term });
     }
 
-    /// The faults end.
+    /// Removes all faults.
     fn heal(&mut self) {
         self.log.push(format!("{:?} healed", self.now));
         self.controller.down = false;
         for id in self.hosts.keys().map(ToString::to_string).collect::<Vec<_>>() {
             let host = self.host(&id);
             (host.refuses, host.draining) = (None, false);
-            back(self, &id);
+            reconnect(self, &id);
         }
     }
 
-    /// Invariant: when all is quiet, what is wanted is what is.
-    fn quiet(&mut self) {
+    /// Invariant: after recovery, the current state equals the desired one.
+    fn check_converged(&mut self) {
         let world = &self.schedulers[self.leader].world;
         let mut wrong = Vec::new();
         for (app, kind) in TYPES {
             let key = FormationKey::new(app, "r1");
-            let wanted = self.controller.formations.get(&key).map_or(0, |it| it.processes[kind]);
+            let desired = self.controller.formations.get(&key).map_or(0, |it| it.processes[kind]);
             let spread: BTreeMap<_, _> = self.spread(app, "r1", kind).into_iter().collect();
-            let total = usize::try_from(wanted).unwrap();
+            let total = usize::try_from(desired).unwrap();
             if kind == "agent" {
                 let exact = self.hosts.keys().all(|id| spread.get(id.as_str()).copied().unwrap_or(0) == total);
                 if !exact {
-                    wrong.push(format!("{kind}: {spread:?} and not {wanted} on each host"));
+                    wrong.push(format!("{kind}: {spread:?} and not {desired} on each host"));
                 }
             } else {
-                let blocked = world.jobs().filter(|job| *job.app == *app && *job.kind == *kind).filter(|job| {
+                let blocked = world.jobs().filter(|job| job.app.as_str() == app && *job.kind == *kind).filter(|job| {
                     matches!(job.phase, Phase::Pending { .. }) && job.waiting.as_ref().is_some_and(|it| it.blocks())
                 });
-                let (runs, blocked) = (spread.values().sum::<usize>(), blocked.count());
+                let runs = spread.values().sum::<usize>();
+                let blocked = blocked.count();
                 let matching = self.hosts.values().any(|host| host.tags.contains_key("disk"));
                 let may_block = app == "ssd" && !matching;
                 if runs + blocked != total || (blocked > 0 && !may_block) {
                     wrong.push(format!(
-                        "{kind} of {app}: {runs} run, {blocked} blocked, {wanted} wanted: {:?}",
+                        "{kind} of {app}: {runs} run, {blocked} blocked, {desired} desired: {:?}",
                         self.reasons()
                     ));
                 }
@@ -234,34 +236,35 @@ impl Cluster {
         let up =
             |host: &super::cluster::SimHost| host.jobs.values().filter(|job| job.report.status.is_active()).count();
         let active: usize = self.hosts.values().map(up).sum();
-        let told = self.controller.jobs.values().filter(|job| job.state == Some(JobState::Up)).count();
+        let reported = self.controller.jobs.values().filter(|job| job.state == Some(JobState::Up)).count();
         let other = self
             .controller
             .active()
             .iter()
             .filter(|job| !matches!(job.state, Some(JobState::Up | JobState::Blocked)))
             .count();
-        if told != active || other != 0 {
-            wrong.push(format!("{active} jobs run, the controller has {told} that are up and {other} on their way"));
+        if reported != active || other != 0 {
+            wrong
+                .push(format!("{active} jobs run, the controller has {reported} that are up and {other} on their way"));
         }
-        self.broken.extend(wrong);
+        self.violations.extend(wrong);
     }
 
-    fn live_through(faults: &[Fault], seed: u64) -> Self {
-        Self::live_with(None, faults, seed)
+    fn simulate(faults: &[Fault], seed: u64) -> Self {
+        Self::simulate_with(None, faults, seed)
     }
 
     /// The same with a rule of the plan broken.
-    fn live_with(breaks: Option<Break>, faults: &[Fault], seed: u64) -> Self {
-        let mut cluster = begin(seed);
-        cluster.breaks = breaks;
+    fn simulate_with(mutation: Option<Mutation>, faults: &[Fault], seed: u64) -> Self {
+        let mut cluster = initial_cluster(seed);
+        cluster.mutation = mutation;
         for fault in faults {
-            cluster.suffer(fault);
+            cluster.inject(fault);
             cluster.run(Duration::from_millis(50));
         }
         cluster.heal();
         cluster.run(Duration::from_secs(150));
-        cluster.quiet();
+        cluster.check_converged();
         cluster
     }
 }
@@ -270,8 +273,8 @@ impl Cluster {
 const CASES: u32 = 96;
 const USUAL_CASES: u32 = 256;
 
-/// The same histories at every run, so that nobody meets a new one by chance. `PROPTEST_RNG_SEED` chooses others, and
-/// `PROPTEST_CASES` how many.
+/// Uses the same histories in every run, so that the test is not flaky. `PROPTEST_RNG_SEED` chooses others, and
+/// `PROPTEST_CASES` sets their number.
 fn config() -> ProptestConfig {
     let mut config = ProptestConfig { failure_persistence: None, max_shrink_iters: 500, ..ProptestConfig::default() };
     if config.rng_seed == RngSeed::Random {
@@ -287,8 +290,8 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn wanted_and_actual_meet_after_any_history(faults in faults(), seed: u64) {
-        let cluster = Cluster::live_through(&faults, seed);
-        prop_assert!(cluster.broken.is_empty(), "{}\n{}", cluster.broken.join("\n"), cluster.log.join("\n"));
+    fn the_cluster_converges_after_any_history(faults in faults(), seed: u64) {
+        let cluster = Cluster::simulate(&faults, seed);
+        prop_assert!(cluster.violations.is_empty(), "{}\n{}", cluster.violations.join("\n"), cluster.log.join("\n"));
     }
 }

@@ -1,4 +1,4 @@
-//! Hosts that come, fall silent, go and are drained; and who leads.
+//! Hosts that join, become unreachable, leave or are drained; and leader changes.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ fn power_cut(cluster: &mut Cluster, id: &str) {
     let now = cluster.now;
     let host = cluster.host(id);
     host.power_off();
-    (host.reachable, host.registered, host.silent_since) = (false, false, Some(now));
+    (host.reachable, host.registered, host.unreachable_since) = (false, false, Some(now));
     cluster.discovery(id);
 }
 
-fn back(cluster: &mut Cluster, id: &str) {
+fn reconnect(cluster: &mut Cluster, id: &str) {
     let host = cluster.host(id);
-    (host.reachable, host.registered, host.silent_since) = (true, true, None);
+    (host.reachable, host.registered, host.unreachable_since) = (true, true, None);
     cluster.discovery(id);
 }
 
@@ -31,8 +31,8 @@ fn jobs_of_a_lost_host_are_replaced_after_ten_checks_but_not_omni_ones() {
     assert_eq!(cluster.spread("shop", "r1", "web"), [("host2".into(), 2)]);
     assert_eq!(cluster.spread("shop", "r1", "agent"), [("host2".into(), 1)]);
     let lost = cluster.controller.jobs.values().filter(|job| job.host_error.is_some());
-    let told: Vec<_> = lost.map(|job| job.host_error.clone().unwrap()).collect();
-    assert_eq!(told, vec!["host host1 does not answer any more"; 2]);
+    let reported: Vec<_> = lost.map(|job| job.host_error.clone().unwrap()).collect();
+    assert_eq!(reported, vec!["host host1 is unreachable"; 2]);
     cluster.check();
 }
 
@@ -55,13 +55,13 @@ fn a_host_that_discovery_forgets_and_that_answers_keeps_its_jobs() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
-    let before = cluster.only_ids("shop", "r1", "web");
+    let before = cluster.active_ids("shop", "r1", "web");
     for id in ["host1", "host2"] {
         cluster.host(id).registered = false;
         cluster.discovery(id);
     }
     cluster.run(Duration::from_secs(90));
-    assert_eq!(cluster.only_ids("shop", "r1", "web"), before, "nothing is moved");
+    assert_eq!(cluster.active_ids("shop", "r1", "web"), before, "nothing is moved");
     cluster.scale("shop", "r1", &[("web", 4)]);
     cluster.settle();
     assert_eq!(cluster.count("shop", "r1", "web"), 4, "hosts that answer take jobs");
@@ -74,39 +74,39 @@ fn the_last_host_is_never_given_up() {
         let mut cluster = Cluster::new(hosts);
         cluster.put(formation("shop", "r1", &[("web", 3)]));
         cluster.settle();
-        let before = cluster.only_ids("shop", "r1", "web");
+        let before = cluster.active_ids("shop", "r1", "web");
         for number in 1..=hosts {
             let now = cluster.now;
             let host = cluster.host(&format!("host{number}"));
-            (host.reachable, host.registered, host.silent_since) = (false, false, Some(now));
+            (host.reachable, host.registered, host.unreachable_since) = (false, false, Some(now));
             cluster.discovery(&format!("host{number}"));
         }
         cluster.run(Duration::from_secs(60));
         assert_eq!(cluster.world().hosts().count(), hosts, "the scheduler itself may be cut off");
         for number in 1..=hosts {
-            back(&mut cluster, &format!("host{number}"));
+            reconnect(&mut cluster, &format!("host{number}"));
         }
         cluster.run(Duration::from_secs(60));
-        assert_eq!(cluster.only_ids("shop", "r1", "web"), before);
+        assert_eq!(cluster.active_ids("shop", "r1", "web"), before);
         cluster.check();
     }
 }
 
 #[test]
-fn a_lost_host_that_returns_with_its_jobs_leads_to_the_wanted_number_again() {
+fn surplus_jobs_are_stopped_when_a_lost_host_returns() {
     let mut cluster = Cluster::new(2);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
-    let old = cluster.only_ids("shop", "r1", "web");
+    let old = cluster.active_ids("shop", "r1", "web");
     let now = cluster.now;
     let host = cluster.host("host1");
-    (host.reachable, host.registered, host.silent_since) = (false, false, Some(now)); // its jobs go on
+    (host.reachable, host.registered, host.unreachable_since) = (false, false, Some(now)); // its jobs keep running
     cluster.discovery("host1");
     cluster.run(Duration::from_secs(15));
-    assert_eq!(cluster.count("shop", "r1", "web"), 3, "two wanted, one out of sight");
-    back(&mut cluster, "host1");
+    assert_eq!(cluster.count("shop", "r1", "web"), 3, "two desired, one unreachable");
+    reconnect(&mut cluster, "host1");
     cluster.run(Duration::from_secs(2));
-    assert_eq!(cluster.only_ids("shop", "r1", "web"), old, "the newest one went");
+    assert_eq!(cluster.active_ids("shop", "r1", "web"), old, "the newest one went");
 }
 
 #[test]
@@ -142,13 +142,13 @@ fn a_draining_host_is_emptied_one_by_one_without_fewer_jobs_running() {
         cluster.run(Duration::from_millis(100));
         let running =
             cluster.world().jobs().filter(|job| &*job.kind == "web" && matches!(job.phase, Phase::Running { .. }));
-        assert!(running.count() >= 6, "never fewer than wanted");
+        assert!(running.count() >= 6, "never fewer than desired");
         assert!(cluster.count("shop", "r1", "web") <= 8);
     }
     assert_eq!(cluster.spread("shop", "r1", "web"), [("host2".into(), 3), ("host3".into(), 3)]);
     assert_eq!(cluster.spread("shop", "r1", "agent").len(), 3, "omni jobs stay");
     assert_eq!(cluster.spread("pg", "r1", "db").len(), 3, "data stays where it is");
-    // Data that is there can be used there, if its job ends.
+    // A job with a volume restarts on the draining host.
     let job = cluster.host("host1").active(&FormationKey::new("pg", "r1"), "db").next().unwrap();
     cluster.crash(&"host1".parse().unwrap(), job);
     cluster.settle();
@@ -161,11 +161,11 @@ fn a_drain_without_another_host_leaves_jobs_where_they_are() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
-    let before = cluster.only_ids("shop", "r1", "web");
+    let before = cluster.active_ids("shop", "r1", "web");
     cluster.host("host1").draining = true;
     cluster.discovery("host1");
     cluster.run(Duration::from_secs(30));
-    assert_eq!(cluster.only_ids("shop", "r1", "web"), before);
+    assert_eq!(cluster.active_ids("shop", "r1", "web"), before);
     cluster.scale("shop", "r1", &[("web", 3)]);
     cluster.settle();
     assert_eq!(cluster.reasons(), ["no host with its tags takes jobs: host1 is draining"]);
@@ -186,7 +186,7 @@ fn followers_watch_and_do_nothing_until_they_lead() {
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.run(Duration::from_secs(60));
     assert_eq!(cluster.count("shop", "r1", "web"), 0);
-    assert!(cluster.controller.told.is_empty());
+    assert!(cluster.controller.reported.is_empty());
     cluster.lead(0);
     cluster.settle();
     assert_eq!(cluster.count("shop", "r1", "web"), 1);
@@ -212,7 +212,7 @@ fn two_leaders_at_once_start_nothing_twice() {
     cluster.latency = 100;
     cluster.put(formation("shop", "r1", &[("web", 3)]));
     cluster.run(Duration::from_millis(40)); // starts are under way
-    // The other one leads, and the first does not hear of it.
+    // The second scheduler becomes leader, and the first is not notified.
     cluster.term += 1;
     cluster.leader = 1;
     let term = cluster.term;
@@ -222,7 +222,7 @@ fn two_leaders_at_once_start_nothing_twice() {
     cluster.run(Duration::from_secs(40));
     assert_eq!(cluster.count("shop", "r1", "web"), 5);
     assert_eq!(cluster.hosts.values().map(|host| host.jobs.len()).sum::<usize>(), 5, "none was started and stopped");
-    assert_eq!(cluster.schedulers[0].world.leading(), None, "a host refused the first one, so it knows");
+    assert_eq!(cluster.schedulers[0].world.leader_term(), None, "a host refused the first one, so it knows");
     cluster.check();
 }
 

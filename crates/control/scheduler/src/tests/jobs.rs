@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use flynn_types::host::JobStatus;
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
 use super::cluster::{Cluster, formation};
 use crate::Event;
-use crate::world::{FormationKey, Mounted, Phase};
+use crate::world::{FormationKey, Mount, Phase};
 
 /// A cluster with one job of `web` on `host1`.
-fn with_one_job() -> (Cluster, HostId, Uuid) {
+fn with_one_job() -> (Cluster, HostId, JobUuid) {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.settle();
@@ -19,8 +18,8 @@ fn with_one_job() -> (Cluster, HostId, Uuid) {
     (cluster, host, job)
 }
 
-/// The host says again what it said of the job, with another status.
-fn say(cluster: &mut Cluster, host: &HostId, job: Uuid, status: JobStatus) {
+/// Repeats the host's report of the job with another status.
+fn send_report(cluster: &mut Cluster, host: &HostId, job: JobUuid, status: JobStatus) {
     let mut report = cluster.hosts[host].jobs[&job].report.clone();
     report.status = status;
     cluster.event(&Event::HostJob { host: host.clone(), report: Box::new(report) });
@@ -28,9 +27,9 @@ fn say(cluster: &mut Cluster, host: &HostId, job: Uuid, status: JobStatus) {
 }
 
 #[test]
-fn late_news_never_move_a_job_backwards() {
+fn late_reports_never_move_a_job_backwards() {
     let (mut cluster, host, job) = with_one_job();
-    say(&mut cluster, &host, job, JobStatus::Starting);
+    send_report(&mut cluster, &host, job, JobStatus::Starting);
     assert!(matches!(cluster.world().job(job).unwrap().phase, Phase::Running { .. }));
     cluster.crash(&host, job);
     cluster.settle();
@@ -41,7 +40,7 @@ fn late_news_never_move_a_job_backwards() {
         "where it was stays known"
     );
     for status in [JobStatus::Starting, JobStatus::Running, JobStatus::Crashed] {
-        say(&mut cluster, &host, job, status);
+        send_report(&mut cluster, &host, job, status);
         assert!(cluster.world().job(job).is_none(), "what ended stays ended");
         assert_eq!(cluster.count("shop", "r1", "web"), 1);
     }
@@ -61,37 +60,37 @@ fn running_moves_any_job_but_a_stopping_one() {
 }
 
 #[test]
-fn jobs_of_others_are_no_business_of_the_scheduler() {
+fn jobs_without_an_app_are_ignored() {
     let mut active = flynn_types::host::ActiveJob::default();
-    active.job.id = format!("host1-{}", Uuid::from_u128(1));
-    assert!(crate::event::Report::new(&active).is_none(), "no app");
+    active.job.id = format!("host1-{}", JobUuid(uuid::Uuid::from_u128(1)));
+    assert!(crate::event::JobReport::new(&active).is_none(), "no app");
     active.job.metadata.insert("flynn-controller.app".into(), "shop".into());
     active.job.metadata.insert("flynn-controller.release".into(), "r1".into());
     active.job.metadata.insert("colour".into(), "red".into());
-    let report = crate::event::Report::new(&active).unwrap();
+    let report = crate::event::JobReport::new(&active).unwrap();
     assert!(!report.scheduled);
-    assert_eq!(report.found.meta.len(), 1, "without internal keys");
+    assert_eq!(report.adopted.meta.len(), 1, "without internal keys");
     for id in ["host1", "-x", "host1-", "host1-x"] {
         active.job.id = id.into();
-        assert!(crate::event::Report::new(&active).is_none(), "{id}");
+        assert!(crate::event::JobReport::new(&active).is_none(), "{id}");
     }
 }
 
 #[test]
 fn a_job_of_an_unknown_formation_waits_for_it_to_be_known() {
     let (mut cluster, host, job) = with_one_job();
-    // A scheduler that starts while the controller is away knows only what the host says.
-    let known = std::mem::take(&mut cluster.controller.formations);
+    // A scheduler that starts while the controller is unreachable has only the host's reports.
+    let formations = std::mem::take(&mut cluster.controller.formations);
     cluster.controller.down = true;
     cluster.start_scheduler(99);
     cluster.lead(1);
     cluster.run(Duration::from_secs(15));
     assert_eq!(cluster.count("shop", "r1", "web"), 1, "kept");
     cluster.controller.down = false;
-    cluster.controller.formations = known;
+    cluster.controller.formations = formations;
     cluster.run(Duration::from_secs(5));
     assert_eq!(cluster.only("shop", "r1", "web"), (host, job), "attached, and nothing else started");
-    assert!(cluster.world().formation(&FormationKey::new("shop", "r1")).unwrap().known.is_some());
+    assert!(cluster.world().formation(&FormationKey::new("shop", "r1")).unwrap().spec.is_some());
     cluster.check();
 }
 
@@ -99,20 +98,20 @@ fn a_job_of_an_unknown_formation_waits_for_it_to_be_known() {
 fn one_off_jobs_are_followed_and_never_replaced_or_counted() {
     let (mut cluster, host, job) = with_one_job();
     let mut one_off = cluster.hosts[&host].jobs[&job].clone();
-    (one_off.report.uuid, one_off.report.scheduled) = (Uuid::from_u128(5), false);
+    (one_off.report.uuid, one_off.report.scheduled) = (JobUuid(uuid::Uuid::from_u128(5)), false);
     one_off.report.kind = String::new();
     // As the controller makes it, without a record.
-    one_off.report.volumes = vec![Mounted { id: "its-own".into(), path: "/data".into(), delete_on_stop: true }];
+    one_off.report.volumes = vec![Mount { id: "its-own".into(), path: "/data".into(), delete_on_stop: true }];
     let report = Box::new(one_off.report.clone());
     cluster.host("host1").jobs.insert(one_off.report.uuid, one_off);
     cluster.event(&Event::HostJob { host: host.clone(), report });
     cluster.settle();
-    assert_eq!(cluster.controller.told.last().unwrap(), " up");
-    let recorded = &cluster.controller.jobs[&Uuid::from_u128(5)];
+    assert_eq!(cluster.controller.reported.last().unwrap(), " up");
+    let recorded = &cluster.controller.jobs[&JobUuid(uuid::Uuid::from_u128(5))];
     assert!(recorded.volume_ids.is_empty(), "a volume without a record is no reason to refuse the job's: {recorded:?}");
-    cluster.crash(&host, Uuid::from_u128(5));
+    cluster.crash(&host, JobUuid(uuid::Uuid::from_u128(5)));
     cluster.run(Duration::from_secs(40));
-    assert_eq!(cluster.controller.told.last().unwrap(), " down");
+    assert_eq!(cluster.controller.reported.last().unwrap(), " down");
     assert_eq!(cluster.hosts[&host].jobs.len(), 2, "nothing was started for it");
     assert_eq!(cluster.only("shop", "r1", "web"), (host, job));
 }
@@ -121,7 +120,7 @@ fn one_off_jobs_are_followed_and_never_replaced_or_counted() {
 fn a_job_too_many_is_stopped_and_it_is_the_one_that_was_added() {
     let (mut cluster, host, job) = with_one_job();
     let mut extra = cluster.hosts[&host].jobs[&job].clone();
-    extra.report.uuid = Uuid::from_u128(5);
+    extra.report.uuid = JobUuid(uuid::Uuid::from_u128(5));
     extra.report.created = cluster.now;
     let report = Box::new(extra.report.clone());
     cluster.host("host1").jobs.insert(extra.report.uuid, extra);
@@ -148,7 +147,7 @@ fn a_start_that_succeeds_late_elsewhere_is_undone() {
 }
 
 #[test]
-fn the_controller_hears_of_states_in_their_order() {
+fn job_states_are_saved_in_order() {
     let mut cluster = Cluster::new(1);
     cluster.latency = 200;
     cluster.put(formation("shop", "r1", &[("web", 1)]));
@@ -162,9 +161,9 @@ fn the_controller_hears_of_states_in_their_order() {
 }
 
 #[test]
-fn what_was_missed_shows_at_the_next_listing() {
+fn the_next_listing_recovers_missed_events() {
     let (mut cluster, host, job) = with_one_job();
-    cluster.host("host1").deaf.insert(0);
+    cluster.host("host1").broken_streams.insert(0);
     cluster.crash(&host, job);
     cluster.settle();
     assert_eq!(cluster.count("shop", "r1", "web"), 0, "the event is lost");
@@ -172,26 +171,26 @@ fn what_was_missed_shows_at_the_next_listing() {
     let (_, next) = cluster.only("shop", "r1", "web");
     assert_eq!(cluster.controller.jobs[&job].exit_status, Some(1), "the host was asked for the job itself");
     assert_ne!(next, job);
-    // A host that has never heard of a job ends it, too.
+    // A job that its host does not know counts as stopped too.
     cluster.host("host1").jobs.clear();
     cluster.run(Duration::from_secs(31));
     let (_, last) = cluster.only("shop", "r1", "web");
     assert_ne!(last, next);
-    assert_eq!(cluster.controller.jobs[&next].host_error.as_deref(), Some("host host1 does not know it any more"));
+    assert_eq!(cluster.controller.jobs[&next].host_error.as_deref(), Some("host host1 no longer knows the job"));
     cluster.check();
 }
 
-/// The controller has a record like that of `job`, of one that nobody has.
-fn add_orphan(cluster: &mut Cluster, job: Uuid) -> Uuid {
+/// Adds a copy of `job`'s record for a job that no host runs.
+fn add_orphan(cluster: &mut Cluster, job: JobUuid) -> JobUuid {
     let mut orphan = cluster.controller.jobs[&job].clone();
-    let uuid = Uuid::from_u128(5);
+    let uuid = JobUuid(uuid::Uuid::from_u128(5));
     orphan.uuid = uuid.to_string();
     cluster.controller.jobs.insert(uuid, orphan);
     uuid
 }
 
 #[test]
-fn records_of_jobs_that_nobody_has_are_set_to_down_and_wrong_ones_are_written_again() {
+fn orphan_records_are_marked_down_and_wrong_ones_corrected() {
     let (mut cluster, _, job) = with_one_job();
     let orphan = add_orphan(&mut cluster, job);
     cluster.controller.jobs.get_mut(&job).unwrap().state = Some(flynn_types::controller::JobState::Pending);
@@ -240,9 +239,7 @@ fn quick_exits_are_restarted_at_once_five_times_then_later() {
             cluster.crash(&host, job);
             cluster.run(Duration::from_millis(pause * 1000 - 300));
             assert_eq!(cluster.count("shop", "r1", "web"), 0);
-            let expected = format!(
-                "it ended too often in short time, the next start is {pause} s later; last time: exit status 1"
-            );
+            let expected = format!("it keeps exiting, so the next start is {pause} s later; last time: exit status 1");
             assert_eq!(cluster.reasons(), [expected]);
             cluster.run(Duration::from_millis(600));
             assert_eq!(cluster.count("shop", "r1", "web"), 1);
@@ -268,7 +265,7 @@ fn a_job_that_ran_for_five_minutes_counts_as_a_first_one() {
 }
 
 #[test]
-fn the_least_missed_jobs_are_stopped_first() {
+fn pending_and_starting_jobs_are_stopped_before_running_ones() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.settle();
@@ -304,7 +301,7 @@ fn a_pending_job_without_a_host_is_cancelled_without_a_call() {
     assert_eq!(cluster.reasons(), ["the cluster has no host that runs jobs"]);
     cluster.scale("shop", "r1", &[("web", 0)]);
     cluster.settle();
-    assert_eq!(cluster.controller.told, ["web blocked", "web down", "scale complete"]);
+    assert_eq!(cluster.controller.reported, ["web blocked", "web down", "scale complete"]);
 }
 
 #[test]

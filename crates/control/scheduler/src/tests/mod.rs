@@ -1,4 +1,4 @@
-//! The scheduler against a small cluster in memory: hosts, controller and wires, with the time of the test.
+//! Tests the scheduler against simulated hosts, controller, network and clock.
 
 mod cluster;
 mod explain;

@@ -1,4 +1,4 @@
-//! Where jobs go.
+//! Placement of jobs on hosts.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use flynn_types::resource::{ResourceType, Resources};
 use flynn_types::router::{Route, StreamEvent, StreamEventKind};
 
 use super::cluster::{Cluster, data, formation, omni, tagged, with};
-use crate::world::{FormationKey, Needs};
+use crate::world::{FormationKey, Quantities};
 use crate::{Action, Event};
 
 #[test]
@@ -23,7 +23,7 @@ fn jobs_of_a_type_are_spread_over_the_hosts() {
 fn single_jobs_of_many_apps_are_spread_by_what_they_request_and_hosts_have() {
     let mut cluster = Cluster::new(2);
     cluster.add_host("host3", &[]);
-    cluster.host("host3").capacity = Needs { memory: 128 << 30, cpu: 32_000 };
+    cluster.host("host3").capacity = Quantities { memory: 128 << 30, cpu: 32_000 };
     cluster.settle();
     for number in 0..40 {
         cluster.put(formation(&format!("app{number}"), "r1", &[("web", 1)]));
@@ -92,7 +92,7 @@ fn a_tag_that_is_taken_away_from_a_formation_counts() {
 }
 
 #[test]
-fn what_no_host_can_hold_says_so() {
+fn a_job_too_large_for_every_host_has_a_reason() {
     let mut cluster = Cluster::new(2);
     cluster.host("host2").capacity.memory = 32 << 30;
     cluster.run(Duration::from_secs(31));
@@ -123,7 +123,7 @@ fn a_host_that_could_not_start_a_job_is_avoided_by_it() {
     assert!(reasons[0].ends_with("could not start it, trying again: image layer is gone"), "{reasons:?}");
     cluster.host("host1").refuses = None;
     cluster.run(Duration::from_secs(35));
-    assert_eq!(cluster.count("a", "r1", "web"), 5, "it goes on trying, also on hosts it avoids");
+    assert_eq!(cluster.count("a", "r1", "web"), 5, "it keeps trying, also on hosts it avoids");
     cluster.check();
 }
 
@@ -166,7 +166,7 @@ fn two_hundred_jobs_start_soon_on_a_host_that_takes_four_at_a_time() {
 }
 
 #[test]
-fn the_platform_starts_first_then_apps_with_routes() {
+fn system_apps_start_first_then_apps_with_routes() {
     let mut cluster = Cluster::new(0);
     cluster.event(&Event::RouterUp("router1".into()));
     let route = Route { id: "route".into(), service: "shop-web".into(), ..Route::default() };
@@ -178,10 +178,10 @@ fn the_platform_starts_first_then_apps_with_routes() {
     blobstore.app.as_mut().unwrap().meta.insert("flynn-system-app".into(), "true".into());
     cluster.put(blobstore);
     cluster.settle();
-    cluster.ordered.clear();
+    cluster.committed.clear();
     cluster.add_host("host1", &[]);
     cluster.settle();
-    let started = cluster.ordered.iter().filter_map(|action| match action {
+    let started = cluster.committed.iter().filter_map(|action| match action {
         Action::Start { job, .. } => Some(cluster.world().job(*job).unwrap().app.to_string()),
         _ => None,
     });
@@ -248,7 +248,7 @@ fn a_job_is_recorded_after_its_volume() {
 }
 
 #[test]
-fn a_volume_goes_to_other_releases_of_the_app_when_nobody_writes() {
+fn a_free_volume_goes_to_another_release_of_the_app() {
     let mut cluster = Cluster::new(1);
     cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
     cluster.settle();
@@ -278,7 +278,7 @@ fn an_app_keeps_its_volume_after_its_first_release_is_deleted() {
         let before = volumes(&cluster, "files", "r1");
         cluster.scale("files", "r1", &[("db", 0)]);
         cluster.settle();
-        // A scheduler that starts now never hears of the release.
+        // A scheduler that starts now never learns of the release.
         cluster.controller.formations.remove(&FormationKey::new("files", "r1"));
         cluster.start_scheduler(7);
         cluster.settle();
@@ -315,7 +315,7 @@ fn database(release: &str, count: i64) -> flynn_types::controller::ExpandedForma
 }
 
 #[test]
-fn a_single_database_gets_to_its_next_release_with_its_data_while_the_controller_is_away() {
+fn a_singleton_keeps_its_data_across_releases_while_the_controller_is_down() {
     let mut cluster = Cluster::new(2);
     cluster.put(database("r1", 1));
     cluster.settle();
@@ -342,7 +342,7 @@ fn data_on_a_host_that_is_gone_is_waited_for() {
     let volume = volumes(&cluster, "pg", "r1");
     let now = cluster.now;
     let lost = cluster.host(host.as_str());
-    (lost.registered, lost.reachable, lost.silent_since) = (false, false, Some(now));
+    (lost.registered, lost.reachable, lost.unreachable_since) = (false, false, Some(now));
     lost.power_off();
     cluster.discovery(host.as_str());
     cluster.run(Duration::from_secs(15));

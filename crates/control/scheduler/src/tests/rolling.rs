@@ -69,13 +69,13 @@ fn a_release_that_does_not_come_up_costs_one_host_until_it_is_rolled_back() {
     deploy(&mut cluster, "r1", "r2");
     cluster.run(Duration::from_secs(60));
     assert_eq!(counts(&cluster), [2, 1]);
-    let untouched = cluster.only_ids("files", "r1", "db");
+    let untouched = cluster.active_ids("files", "r1", "db");
 
     set_slow(&mut cluster, false);
     deploy(&mut cluster, "r2", "r1");
     cluster.settle();
     assert_eq!(volumes(&cluster, "files", "r1"), before);
-    assert!(cluster.only_ids("files", "r1", "db").is_superset(&untouched));
+    assert!(cluster.active_ids("files", "r1", "db").is_superset(&untouched));
     cluster.check();
 }
 

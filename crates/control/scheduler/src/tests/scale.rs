@@ -1,4 +1,6 @@
-//! As many jobs as wanted (a test's name begins with the statements it is about).
+//! Scaling to the desired number of jobs.
+
+use flynn_types::id::JobUuid;
 
 use super::cluster::{Cluster, critical, formation, omni};
 use crate::world::FormationKey;
@@ -11,7 +13,7 @@ fn one_host_gets_one_job_of_the_app_and_release() {
     let (host, job) = cluster.only("shop", "r1", "web");
     assert_eq!(host.as_str(), "host1");
     let job = cluster.world().job(job).unwrap();
-    assert_eq!((&*job.app, &*job.release, &*job.kind, job.state().as_str()), ("shop", "r1", "web", "up"));
+    assert_eq!((job.app.as_str(), job.release.as_str(), &*job.kind, job.state().as_str()), ("shop", "r1", "web", "up"));
     cluster.check();
 }
 
@@ -73,9 +75,9 @@ fn omni_jobs_are_replaced_on_their_host_and_balanced_again() {
     cluster.crash(&"host1".parse().unwrap(), victim);
     cluster.settle();
     assert_eq!(cluster.spread("shop", "r1", "agent"), even);
-    // One more on host1, made by somebody else, and none on host2.
+    // Another client starts an extra job on host1, and host2 loses its job.
     let mut extra = cluster.host("host1").jobs.values().find(|job| job.report.status.is_active()).unwrap().clone();
-    extra.report.uuid = uuid::Uuid::from_u128(7);
+    extra.report.uuid = JobUuid(uuid::Uuid::from_u128(7));
     extra.report.created = cluster.now;
     let report = Box::new(extra.report.clone());
     cluster.host("host1").jobs.insert(extra.report.uuid, extra);
@@ -84,7 +86,10 @@ fn omni_jobs_are_replaced_on_their_host_and_balanced_again() {
     cluster.crash(&"host2".parse().unwrap(), victim);
     cluster.settle();
     assert_eq!(cluster.spread("shop", "r1", "agent"), even);
-    assert!(cluster.host("host1").active(&key, "agent").all(|job| job != uuid::Uuid::from_u128(7)), "the newest went");
+    assert!(
+        cluster.host("host1").active(&key, "agent").all(|job| job != JobUuid(uuid::Uuid::from_u128(7))),
+        "the newest went"
+    );
     cluster.check();
 }
 
@@ -102,7 +107,7 @@ fn jobs_of_every_host_are_replaced_one_per_host_at_a_time() {
         let runs = |release| cluster.count("agents", release, "agent");
         assert_eq!((runs("r1"), runs("r2")), expected);
         let formation = &cluster.controller.formations[&FormationKey::new("agents", release)];
-        assert!(formation.pending_scale_request.is_none(), "{release}={count} is told to be done");
+        assert!(formation.pending_scale_request.is_none(), "{release}={count} is reported as complete");
     }
     cluster.check();
 }
@@ -149,12 +154,12 @@ fn a_formation_that_is_gone_is_stopped_when_the_controller_says_so() {
     cluster.put(formation("shop", "r1", &[("web", 2)]));
     cluster.put(critical(formation("pg", "r1", &[("db", 1)])));
     cluster.settle();
-    let gone = cluster.controller.formations.remove(&FormationKey::new("shop", "r1"));
+    let deleted = cluster.controller.formations.remove(&FormationKey::new("shop", "r1"));
     let critical = cluster.controller.formations.remove(&FormationKey::new("pg", "r1"));
-    assert!(gone.is_some() && critical.is_some());
+    assert!(deleted.is_some() && critical.is_some());
     cluster.controller.down = true;
     cluster.run(std::time::Duration::from_secs(70));
-    assert_eq!(cluster.count("shop", "r1", "web"), 2, "nobody said that it is gone");
+    assert_eq!(cluster.count("shop", "r1", "web"), 2, "the deletion is not confirmed");
     cluster.controller.down = false;
     cluster.run(std::time::Duration::from_secs(70));
     assert_eq!(cluster.count("shop", "r1", "web"), 0);
@@ -162,7 +167,7 @@ fn a_formation_that_is_gone_is_stopped_when_the_controller_says_so() {
 }
 
 #[test]
-fn older_news_of_a_formation_change_nothing() {
+fn stale_formation_updates_are_ignored() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     let old = cluster.controller.formations.values().next().unwrap().clone();
@@ -178,27 +183,27 @@ fn a_job_is_known_to_the_controller_in_every_state_once() {
     let mut cluster = Cluster::new(1);
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.settle();
-    assert_eq!(cluster.controller.told, ["web pending", "web starting", "web up", "scale complete"]);
+    assert_eq!(cluster.controller.reported, ["web pending", "web starting", "web up", "scale complete"]);
     cluster.scale("shop", "r1", &[("web", 0)]);
     cluster.settle();
-    assert_eq!(cluster.controller.told[4..], ["web stopping", "web down", "scale complete"]);
+    assert_eq!(cluster.controller.reported[4..], ["web stopping", "web down", "scale complete"]);
 }
 
 #[test]
-fn a_scale_is_complete_after_all_jobs_are_told() {
+fn a_scale_is_complete_after_all_jobs_are_saved() {
     let mut cluster = Cluster::new(2);
     cluster.latency = 50;
     cluster.put(formation("shop", "r1", &[("web", 5)]));
     cluster.run(std::time::Duration::from_secs(3));
-    let told = &cluster.controller.told;
-    assert_eq!(told.last().unwrap(), "scale complete");
-    assert_eq!(told.iter().filter(|line| *line == "web up").count(), 5);
+    let reported = &cluster.controller.reported;
+    assert_eq!(reported.last().unwrap(), "scale complete");
+    assert_eq!(reported.iter().filter(|line| *line == "web up").count(), 5);
     cluster.scale("shop", "r1", &[("web", 1)]);
     cluster.run(std::time::Duration::from_secs(3));
-    let told = &cluster.controller.told;
-    assert_eq!(told.last().unwrap(), "scale complete");
-    assert_eq!(told.iter().filter(|line| *line == "web down").count(), 4, "stopping ones count as running");
-    assert_eq!(told.iter().filter(|line| *line == "scale complete").count(), 2);
+    let reported = &cluster.controller.reported;
+    assert_eq!(reported.last().unwrap(), "scale complete");
+    assert_eq!(reported.iter().filter(|line| *line == "web down").count(), 4, "stopping ones count as running");
+    assert_eq!(reported.iter().filter(|line| *line == "scale complete").count(), 2);
 }
 
 #[test]
@@ -208,8 +213,8 @@ fn a_write_that_fails_is_repeated() {
     cluster.put(formation("shop", "r1", &[("web", 1)]));
     cluster.run(std::time::Duration::from_secs(20));
     assert_eq!(cluster.count("shop", "r1", "web"), 1, "a job starts without the controller");
-    assert!(cluster.controller.told.is_empty());
+    assert!(cluster.controller.reported.is_empty());
     cluster.controller.down = false;
     cluster.run(std::time::Duration::from_secs(20));
-    assert_eq!(cluster.controller.told, ["web up", "scale complete"]);
+    assert_eq!(cluster.controller.reported, ["web up", "scale complete"]);
 }

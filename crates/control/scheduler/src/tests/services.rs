@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use flynn_types::controller::Sink;
 use flynn_types::host::SinkInfo;
-use flynn_types::id::HostId;
+use flynn_types::id::{HostId, JobUuid};
 use flynn_types::router::{Backend, Route, StreamEvent, StreamEventKind};
-use uuid::Uuid;
 
 use super::cluster::{Cluster, formation, with};
-use crate::event::Answer;
+use crate::event::Response;
 use crate::world::Phase;
 use crate::{Action, Event};
 
@@ -30,14 +29,14 @@ fn with_service(routed: &[&str]) -> Cluster {
     cluster
 }
 
-fn backend(cluster: &mut Cluster, router: &str, kind: StreamEventKind, host: &HostId, job: Uuid) {
+fn backend(cluster: &mut Cluster, router: &str, kind: StreamEventKind, host: &HostId, job: JobUuid) {
     let backend = Backend { service: "shop-web".into(), job_id: format!("{host}-{job}"), ..Backend::default() };
     let event = StreamEvent { backend: Some(backend), ..StreamEvent::new(kind) };
     cluster.event(&Event::Router { router: router.into(), event });
     cluster.settle();
 }
 
-fn phase(cluster: &Cluster, job: Uuid) -> &'static str {
+fn phase(cluster: &Cluster, job: JobUuid) -> &'static str {
     cluster.world().job(job).map_or("gone", |job| job.state().as_str())
 }
 
@@ -93,20 +92,20 @@ fn a_router_that_says_nothing_is_waited_for_ten_seconds() {
     cluster.check();
 }
 
-/// As a peer of a database does whose job is to end.
+/// A database peer leaves its service before its job is stopped.
 #[test]
 fn a_job_that_has_left_its_service_is_stopped_first() {
     let mut cluster = Cluster::new(1);
     cluster.put(with(formation("pg", "r1", &[("db", 3)]), "db", |db| db.service = "pg".into()));
     cluster.settle();
-    let up: Vec<_> = cluster.only_ids("pg", "r1", "db").into_iter().collect();
+    let up: Vec<_> = cluster.active_ids("pg", "r1", "db").into_iter().collect();
     for leaves in up.iter().take(2) {
         cluster.event(&Event::InstanceDown { service: "pg".into(), instance: leaves.to_string() });
         cluster.settle();
         let count = i64::try_from(cluster.count("pg", "r1", "db")).unwrap();
         cluster.scale("pg", "r1", &[("db", count - 1)]);
         cluster.settle();
-        assert!(!cluster.only_ids("pg", "r1", "db").contains(leaves));
+        assert!(!cluster.active_ids("pg", "r1", "db").contains(leaves));
     }
     cluster.check();
 }
@@ -121,7 +120,7 @@ fn a_router_that_is_gone_is_not_waited_for() {
 }
 
 #[test]
-fn a_service_is_watched_while_something_of_it_is_wanted() {
+fn a_service_is_watched_while_its_type_is_scaled_up() {
     let mut cluster = with_service(&[]);
     cluster.settle();
     assert_eq!(cluster.world().services().collect::<Vec<_>>(), ["shop-web"]);
@@ -131,16 +130,16 @@ fn a_service_is_watched_while_something_of_it_is_wanted() {
 }
 
 /// A job that serves behind `router1`, and is being stopped.
-fn stopping() -> (Cluster, HostId, Uuid) {
+fn stopping() -> (Cluster, HostId, JobUuid) {
     let mut cluster = with_service(&["router1"]);
     cluster.settle();
     let (host, job) = cluster.only("shop", "r1", "web");
     backend(&mut cluster, "router1", StreamEventKind::BackendUp, &host, job);
-    cluster.ordered.clear();
+    cluster.committed.clear();
     cluster.scale("shop", "r1", &[("web", 0)]);
     cluster.settle();
     assert!(matches!(cluster.world().job(job).unwrap().phase, Phase::Stopping { .. }));
-    assert!(cluster.ordered.iter().any(|action| matches!(action, Action::Withdraw { .. })), "withdrawn first");
+    assert!(cluster.committed.iter().any(|action| matches!(action, Action::Deregister { .. })), "withdrawn first");
     assert_eq!(cluster.count("shop", "r1", "web"), 1, "and not ended");
     (cluster, host, job)
 }
@@ -176,11 +175,11 @@ fn the_loss_of_a_router_counts_as_drained() {
 fn a_job_that_no_router_knows_is_ended_at_once() {
     let mut cluster = with_service(&[]);
     cluster.settle();
-    cluster.ordered.clear();
+    cluster.committed.clear();
     cluster.scale("shop", "r1", &[("web", 0)]);
     cluster.settle();
     assert_eq!(cluster.count("shop", "r1", "web"), 0);
-    assert!(!cluster.ordered.iter().any(|action| matches!(action, Action::Withdraw { .. })));
+    assert!(!cluster.committed.iter().any(|action| matches!(action, Action::Deregister { .. })));
 }
 
 fn config(text: &str) -> Option<Box<serde_json::value::RawValue>> {
@@ -204,23 +203,23 @@ fn every_scheduler_keeps_the_sinks_of_every_host() {
         found("own", "1", true),
     ];
     let host = |name: &str| name.parse::<HostId>().unwrap();
-    let mut wanted = BTreeMap::new();
+    let mut desired = BTreeMap::new();
     for scheduler in 0..2 {
-        cluster.ordered.clear();
+        cluster.committed.clear();
         let sinks = vec![sink("same", "1"), sink("changed", "2"), sink("missing", "1")];
         cluster.event_to(scheduler, Event::Sinks(sinks));
         for (name, sinks) in [("host1", on_host1.clone()), ("host2", Vec::new())] {
-            let event = Answer::SinksSynced { host: host(name), sinks: Some(sinks) };
-            cluster.event_to(scheduler, Event::Answer(event));
+            let event = Response::SinksSynced { host: host(name), sinks: Some(sinks) };
+            cluster.event_to(scheduler, Event::Response(event));
         }
         cluster.settle();
-        for action in &cluster.ordered {
+        for action in &cluster.committed {
             if let Action::SyncSinks { host, put, remove } = action {
-                wanted.insert(host.to_string(), (put.join(" "), remove.join(" ")));
+                desired.insert(host.to_string(), (put.join(" "), remove.join(" ")));
             }
         }
         let expected = [("host1", "changed missing", "gone"), ("host2", "changed missing same", "")]
             .map(|(host, put, remove)| (host.to_owned(), (put.to_owned(), remove.to_owned())));
-        assert_eq!(std::mem::take(&mut wanted), BTreeMap::from(expected));
+        assert_eq!(std::mem::take(&mut desired), BTreeMap::from(expected));
     }
 }

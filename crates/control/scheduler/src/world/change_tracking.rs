@@ -1,39 +1,38 @@
-//! What has to be looked at, now or at a time; and the one place where a job changes its phase.
+//! Tracks what the next plan must examine, now or after a timer. All phase changes of jobs go through this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use uuid::Uuid;
+use flynn_types::id::JobUuid;
 
-use super::{FormationIndex, HostIndex, Job, JobIndex, Phase, Role, Stop, Volume, World};
+use super::{FormationIndex, HostIndex, Job, JobIndex, Phase, Role, StopStep, Volume, World};
 use crate::time::Time;
 
-/// Most stopped jobs that wait for the controller. What exceeds it is told by the comparison of all jobs.
+/// The maximum number of stopped jobs that wait to be saved. The comparison of all jobs corrects the rest.
 const MAX_STOPPED: usize = 10_000;
 
-/// What a plan looks at.
+/// The objects that the next plan examines.
 #[derive(Clone, Default)]
 pub(crate) struct Todo {
     pub(crate) formations: BTreeSet<FormationIndex>,
-    /// Jobs whose stop can go on.
+    /// Jobs that are ready for their next stop step.
     pub(crate) stopping: BTreeSet<JobIndex>,
     pub(crate) unsaved: BTreeSet<JobIndex>,
     pub(crate) unsaved_volumes: BTreeSet<String>,
     /// Jobs that their host did not list.
     pub(crate) lookups: BTreeSet<JobIndex>,
-    /// Jobs to be stopped where nobody wants them, with whether that was ordered.
-    pub(crate) strays: BTreeMap<(HostIndex, Uuid), bool>,
+    /// Jobs that run on the wrong host, and whether their termination is in flight.
+    pub(crate) strays: BTreeMap<(HostIndex, JobUuid), bool>,
     /// Hosts with a check, a listing or sinks due.
     pub(crate) hosts: BTreeSet<HostIndex>,
     pub(crate) fetches: BTreeSet<FormationIndex>,
-    pub(crate) orphans: BTreeSet<Uuid>,
+    pub(crate) orphans: BTreeSet<JobUuid>,
     /// Pending jobs that a change of hosts or volumes may help.
     pub(crate) waiting: BTreeSet<JobIndex>,
-    /// Hosts that have not said to this leader what they run.
-    pub(crate) unheard: BTreeSet<HostIndex>,
+    /// Hosts that this leader has not listed yet.
+    pub(crate) unlisted: BTreeSet<HostIndex>,
 }
 
-/// What a time comes for. Whatever it was about may be gone by then, and another may have its index: coming for nothing is
-/// harmless.
+/// The subject of a timer. Its index may be free or reused by the time it fires; a spurious wake-up is harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     Formation(FormationIndex),
@@ -47,12 +46,12 @@ pub(crate) enum Timer {
 }
 
 impl World {
-    /// When time alone changes something next.
+    /// Returns when the next timer fires.
     pub fn next_wake(&self) -> Option<Time> {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// Time goes by: what is due becomes something to look at.
+    /// Fires all timers that are due.
     pub fn advance(&mut self, now: Time) {
         while let Some((at, timer)) = self.timers.first().copied()
             && at <= now
@@ -74,7 +73,7 @@ impl World {
                     self.todo.hosts.insert(index);
                 }
             }
-            Timer::Stop(index) => self.stop_goes_on(index, now),
+            Timer::Stop(index) => self.advance_stop(index, now),
             Timer::Service(index) => self.service_changed(index, now),
             Timer::Save(index) => self.save_again(index),
             Timer::SaveVolumes => self.save_volumes_again(),
@@ -87,18 +86,18 @@ impl World {
         }
     }
 
-    pub(crate) fn wake(&mut self, at: Time, timer: Timer) {
+    pub(crate) fn set_timer(&mut self, at: Time, timer: Timer) {
         self.timers.insert((at, timer));
     }
 
-    /// Everything is looked at again, as if it had just been learned. Changes no decision.
+    /// Makes the next plan examine all formations and hosts. This changes no decision.
     pub fn mark_all(&mut self) {
         self.todo.formations.extend(self.formations.indices());
         self.todo.hosts.extend(self.hosts.indices());
     }
 
-    /// Whether jobs of this scheduler's world are told to the controller.
-    pub(crate) fn saves(&self) -> bool {
+    /// Whether this scheduler writes records to the controller.
+    pub(crate) fn writes_records(&self) -> bool {
         !matches!(self.role, Role::Follower)
     }
 
@@ -125,9 +124,9 @@ impl World {
         self.todo.formations.extend(waiting);
     }
 
-    /// The job's record changed.
+    /// Marks the job's record as changed.
     pub(crate) fn touch(&mut self, index: JobIndex) {
-        let saves = self.saves();
+        let saves = self.writes_records();
         let save = &mut self.jobs[index].save;
         save.version = save.version.wrapping_add(1);
         if saves && !save.in_flight && save.failures == 0 {
@@ -136,10 +135,11 @@ impl World {
     }
 
     pub(crate) fn insert_job(&mut self, job: Job) -> JobIndex {
-        let (uuid, phase) = (job.uuid, job.phase);
+        let uuid = job.uuid;
+        let phase = job.phase;
         let index = self.jobs.insert(Job { phase: Phase::Stopped, ..job });
         self.stopped += 1;
-        self.count_ending(index, true);
+        self.count_terminating(index, true);
         self.uuids.insert(uuid, index);
         self.set_phase(index, phase);
         index
@@ -148,12 +148,14 @@ impl World {
     /// Changes the phase, and everything that is derived from phases.
     pub(crate) fn set_phase(&mut self, index: JobIndex, phase: Phase) {
         let job = &self.jobs[index];
-        let (before, needs, state) = (job.phase, job.needs, job.state());
+        let before = job.phase;
+        let requests = job.requests;
+        let state = job.state();
         if before == phase {
             return;
         }
         if before.host() != phase.host() {
-            self.move_job(index, before.host(), phase.host(), needs);
+            self.move_job(index, before.host(), phase.host(), requests);
         }
         self.jobs[index].phase = phase;
         if !matches!(phase, Phase::Pending { .. }) {
@@ -164,7 +166,7 @@ impl World {
             self.list_in_type(index, phase.is_live());
         }
         match phase {
-            Phase::Stopping { step: Stop::Due | Stop::Drained, .. } => {
+            Phase::Stopping { step: StopStep::Due | StopStep::Drained, .. } => {
                 self.todo.stopping.insert(index);
             }
             _ => {
@@ -176,25 +178,31 @@ impl World {
             self.touch(index);
         }
         self.mark_formation_of(index);
-        if phase == Phase::Stopped && (!self.saves() || self.stopped > MAX_STOPPED) {
+        if phase == Phase::Stopped && (!self.writes_records() || self.stopped > MAX_STOPPED) {
             self.forget(index);
         }
     }
 
-    fn move_job(&mut self, index: JobIndex, from: Option<HostIndex>, to: Option<HostIndex>, needs: super::Needs) {
+    fn move_job(
+        &mut self,
+        index: JobIndex,
+        from: Option<HostIndex>,
+        to: Option<HostIndex>,
+        requests: super::Quantities,
+    ) {
         if let Some(host) = from.and_then(|from| self.hosts.find_mut(from)) {
             let was_full = host.jobs.len() >= host.max_jobs;
             host.jobs.remove(&index);
-            host.requested.memory -= needs.memory;
-            host.requested.cpu -= needs.cpu;
+            host.requested.memory -= requests.memory;
+            host.requested.cpu -= requests.cpu;
             if was_full {
                 self.retry_waiting();
             }
         }
         if let Some(host) = to.and_then(|to| self.hosts.find_mut(to)) {
             host.jobs.insert(index);
-            host.requested.memory += needs.memory;
-            host.requested.cpu += needs.cpu;
+            host.requested.memory += requests.memory;
+            host.requested.cpu += requests.cpu;
         }
     }
 
@@ -202,37 +210,38 @@ impl World {
     pub(crate) fn list_in_type(&mut self, index: JobIndex, listed: bool) {
         let job = &self.jobs[index];
         let Some(formation) = job.formation else { return };
-        let (kind, age) = (job.kind.clone(), job.age());
-        self.count_ending(index, !listed);
+        let kind = job.kind.clone();
+        let age = job.age();
+        self.count_terminating(index, !listed);
         let kind = self.formations[formation].kind_mut(&kind);
-        // Mostly the last one.
-        let place = match kind.jobs.last() {
+        // Usually the job is the newest.
+        let position = match kind.jobs.last() {
             Some(last) if self.jobs[*last].age() < age => kind.jobs.len(),
             _ => kind.jobs.partition_point(|other| self.jobs[*other].age() < age),
         };
         if listed {
-            kind.jobs.insert(place, index);
-        } else if kind.jobs.get(place) == Some(&index) {
-            kind.jobs.remove(place);
+            kind.jobs.insert(position, index);
+        } else if kind.jobs.get(position) == Some(&index) {
+            kind.jobs.remove(position);
         } else {
             kind.jobs.retain(|other| *other != index);
         }
     }
 
-    fn count_ending(&mut self, job: JobIndex, ends: bool) {
+    fn count_terminating(&mut self, job: JobIndex, increment: bool) {
         let Some(formation) = self.jobs[job].formation else { return };
-        let ending = &mut self.formations[formation].ending;
-        *ending = if ends { *ending + 1 } else { ending.saturating_sub(1) };
+        let terminating = &mut self.formations[formation].terminating;
+        *terminating = if increment { *terminating + 1 } else { terminating.saturating_sub(1) };
     }
 
-    /// Nothing remembers the job any more, except that it ended.
+    /// Removes the job from the world. Its tombstone stays.
     pub(crate) fn forget(&mut self, index: JobIndex) {
         let phase = self.jobs[index].phase;
         if phase.is_live() {
             self.list_in_type(index, false);
         }
-        self.count_ending(index, false);
-        self.move_job(index, phase.host(), None, self.jobs[index].needs);
+        self.count_terminating(index, false);
+        self.move_job(index, phase.host(), None, self.jobs[index].requests);
         self.stopped -= usize::from(phase == Phase::Stopped);
         let Some(job) = self.jobs.remove(index) else { return };
         self.uuids.remove(&job.uuid);
@@ -243,25 +252,25 @@ impl World {
         }
     }
 
-    /// A save that failed is tried again.
+    /// Retries a failed save.
     fn save_again(&mut self, index: JobIndex) {
-        let saves = self.saves();
+        let saves = self.writes_records();
         let Some(job) = self.jobs.find_mut(index) else { return };
         if saves && !job.save.in_flight && job.save.saved != job.save.version {
             self.todo.unsaved.insert(index);
         }
     }
 
-    /// Whether the controller is about to learn of one of the job's volumes: it refuses a job whose volumes it does not know.
+    /// Whether one of the job's volumes is not saved yet. The controller refuses a job with unknown volumes.
     pub(crate) fn has_unsaved_volume(&self, index: JobIndex) -> bool {
-        let is_on_its_way = |volume: &Volume| volume.save.saved != volume.save.version;
+        let is_unsaved = |volume: &Volume| volume.save.saved != volume.save.version;
         let volumes = self.jobs.find(index).map_or(&[][..], |job| &job.volumes);
-        volumes.iter().filter_map(|mounted| self.volumes.find(&mounted.id)).any(is_on_its_way)
+        volumes.iter().filter_map(|mount| self.volumes.find(&mount.id)).any(is_unsaved)
     }
 
-    /// Volumes whose last change the controller may not know.
+    /// Schedules a save of every volume with unsaved changes.
     pub(crate) fn save_volumes_again(&mut self) {
-        if !self.saves() {
+        if !self.writes_records() {
             return;
         }
         let due =
@@ -269,9 +278,9 @@ impl World {
         self.todo.unsaved_volumes.extend(due.map(|volume| volume.id.clone()));
     }
 
-    /// The volume's record changed.
+    /// Marks the volume's record as changed.
     pub(crate) fn touch_volume(&mut self, id: &str) {
-        let saves = self.saves();
+        let saves = self.writes_records();
         let Some(volume) = self.volumes.find_mut(id) else { return };
         volume.save.version = volume.save.version.wrapping_add(1);
         if saves && !volume.save.in_flight && volume.save.failures == 0 {

@@ -1,26 +1,25 @@
-//! Ids of new jobs and volumes, and those of the past.
+//! Generates ids for jobs and volumes, and remembers the ids of exited jobs.
 
 use std::collections::{HashMap, VecDeque};
 
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
-/// How many jobs of the past are remembered, so that late news of them are known as such.
-const REMEMBERED: usize = 20_000;
+/// The number of exited jobs that are remembered, so that late reports do not revive them.
+const MAX_TOMBSTONES: usize = 20_000;
 
 /// A sequence of ids that depends on a seed only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ids {
+pub(crate) struct IdGenerator {
     seed: u128,
     next: u64,
 }
 
-impl Ids {
+impl IdGenerator {
     pub(crate) fn new(seed: u128) -> Self {
         Self { seed, next: 0 }
     }
 
-    pub(crate) fn next(&mut self) -> Uuid {
+    pub(crate) fn next(&mut self) -> uuid::Uuid {
         let count = u128::from(self.next);
         self.next += 1;
         let (high, low) = ((self.seed >> 64) as u64, self.seed as u64);
@@ -28,7 +27,7 @@ impl Ids {
         uuid::Builder::from_random_bytes(mixed.to_be_bytes()).into_uuid()
     }
 
-    /// This many were drawn from a copy.
+    /// Skips the ids that were drawn from a copy.
     pub(crate) fn skip(&mut self, drawn: usize) {
         self.next += drawn as u64;
     }
@@ -42,28 +41,28 @@ fn mix(value: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The last so many jobs that ended, each with the host that said so first.
+/// The most recently exited jobs, each with the first host that reported the exit.
 #[derive(Clone, Default)]
 pub(crate) struct Tombstones {
-    order: VecDeque<Uuid>,
-    known: HashMap<Uuid, HostId>,
+    order: VecDeque<JobUuid>,
+    hosts: HashMap<JobUuid, HostId>,
 }
 
 impl Tombstones {
-    pub(crate) fn insert(&mut self, job: Uuid, host: &HostId) {
-        if self.known.contains_key(&job) {
+    pub(crate) fn insert(&mut self, job: JobUuid, host: &HostId) {
+        if self.hosts.contains_key(&job) {
             return;
         }
-        self.known.insert(job, host.clone());
+        self.hosts.insert(job, host.clone());
         self.order.push_back(job);
-        if self.order.len() > REMEMBERED
+        if self.order.len() > MAX_TOMBSTONES
             && let Some(oldest) = self.order.pop_front()
         {
-            self.known.remove(&oldest);
+            self.hosts.remove(&oldest);
         }
     }
 
-    pub(crate) fn host(&self, job: Uuid) -> Option<&HostId> {
-        self.known.get(&job)
+    pub(crate) fn host(&self, job: JobUuid) -> Option<&HostId> {
+        self.hosts.get(&job)
     }
 }

@@ -1,67 +1,66 @@
-//! Jobs: what runs, or is about to.
+//! Jobs and their phases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_types::controller::JobState;
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
 
-use super::formation::{Exit, FormationIndex, Needs};
+use super::formation::{Exit, FormationIndex, Quantities};
 use super::host::HostIndex;
 use crate::arena::Index;
-use crate::event::Write;
+use crate::event::WriteOutcome;
 use crate::reason::Reason;
 use crate::time::Time;
 
-/// The place of a job in the world.
+/// The index of a job in the world.
 pub type JobIndex = Index<Job>;
 
-/// Most failures that are remembered of a job.
+/// The maximum number of failed starts remembered per job.
 const MAX_AVOIDED: usize = 64;
-/// Before a failed write is repeated the first time, and at most.
+/// The base of the exponential delay after failed writes.
 const SAVE_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// A job.
 #[derive(Clone)]
 pub struct Job {
-    pub uuid: Uuid,
-    pub app: Arc<str>,
-    pub release: Arc<str>,
+    pub uuid: JobUuid,
+    pub app: Arc<AppId>,
+    pub release: Arc<ReleaseId>,
     /// Empty for one-off jobs.
     pub kind: Arc<str>,
     pub phase: Phase,
     /// Why it does not run yet.
     pub waiting: Option<Reason>,
     pub restarts: u32,
-    /// How the job ended in whose place it is.
-    pub(crate) after: Option<Exit>,
+    /// The exit of the job that this one replaces.
+    pub(crate) previous_exit: Option<Exit>,
     pub created: Time,
     pub exit_status: Option<i32>,
     pub host_error: Option<String>,
-    pub volumes: Vec<Mounted>,
+    pub volumes: Vec<Mount>,
     /// `None` for one-off jobs.
     pub(crate) formation: Option<FormationIndex>,
-    pub(crate) needs: Needs,
+    pub(crate) requests: Quantities,
     /// Start attempts that failed.
     pub(crate) attempts: u32,
     /// Hosts that failed to start it.
     pub(crate) avoid: Vec<HostId>,
-    /// When its host last said something of it.
-    pub(crate) heard: Time,
-    /// Its host runs it, and its service is waited for.
-    pub(crate) runs: bool,
+    /// When its host last reported it.
+    pub(crate) last_seen: Time,
+    /// Its process runs, though its service may not be up yet.
+    pub(crate) process_running: bool,
     pub(crate) looked_up: bool,
-    /// The host of a job that is over: its record, and its output, are found by it.
-    pub(crate) ended_on: Option<HostId>,
-    /// What its host said of a job that was not created here.
-    pub(crate) found: Option<Box<AdoptedJob>>,
-    pub(crate) save: Save,
+    /// The host of a stopped job, needed for its record and its logs.
+    pub(crate) last_host: Option<HostId>,
+    /// Set if this scheduler did not create the job.
+    pub(crate) adopted: Option<Box<AdoptedJob>>,
+    pub(crate) save: SaveState,
 }
 
-/// What only the host knows of a job that was found there.
+/// The details of an adopted job that only its host knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AdoptedJob {
     pub args: Vec<String>,
@@ -70,17 +69,16 @@ pub struct AdoptedJob {
 
 /// A volume of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mounted {
+pub struct Mount {
     pub id: String,
     pub path: String,
     pub delete_on_stop: bool,
 }
 
-/// Where a job is in its life. A blocked job is one that is pending with a
-/// [`Reason`] that blocks.
+/// The lifecycle phase of a job. A blocked job is pending with a [`Reason`] that blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// To be placed, not before then.
+    /// Waits to be placed.
     Pending {
         not_before: Time,
     },
@@ -99,29 +97,29 @@ pub enum Phase {
     },
     Stopping {
         host: HostIndex,
-        step: Stop,
+        step: StopStep,
     },
     Stopped,
 }
 
 /// Steps of a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
-    /// The start request is not answered yet: a stop could overtake it.
-    Held,
-    /// To be withdrawn from its services, if routers know it.
+pub enum StopStep {
+    /// The start request is still in flight, and a stop request could overtake it.
+    AwaitingStart,
+    /// Ready to be deregistered, or terminated if no router knows it.
     Due,
-    Withdrawing,
-    /// Routers finish what they have begun, at most until then.
+    Deregistering,
+    /// Routers finish their requests to it, until this time at the latest.
     Draining {
         until: Time,
     },
-    /// To be ended by its host.
+    /// Ready to be terminated.
     Drained,
-    Ending,
-    /// The host was asked; asked again then.
-    Asked {
-        again: Time,
+    Terminating,
+    /// The stop request was sent, and is repeated at this time.
+    Requested {
+        retry_at: Time,
     },
 }
 
@@ -141,15 +139,15 @@ impl Phase {
         !matches!(self, Self::Stopping { .. } | Self::Stopped)
     }
 
-    /// Whether a host said that it has it, or may have it.
+    /// Whether its host has reported it as starting or running.
     pub(crate) fn is_up(self) -> bool {
         matches!(self, Self::Starting { .. } | Self::Running { .. })
     }
 }
 
-/// How far the controller knows a job.
+/// Tracks which version of a job or volume the controller has stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Save {
+pub(crate) struct SaveState {
     /// Grows with each change.
     pub(crate) version: u32,
     pub(crate) saved: u32,
@@ -171,11 +169,11 @@ impl Job {
     }
 
     /// Position in the order of age, oldest first.
-    pub(crate) fn age(&self) -> (Time, Uuid) {
+    pub(crate) fn age(&self) -> (Time, JobUuid) {
         (self.created, self.uuid)
     }
 
-    /// The host failed to start it.
+    /// Records that the host failed to start it.
     pub(crate) fn avoid(&mut self, host: &HostId) {
         if self.avoid.len() >= MAX_AVOIDED {
             self.avoid.remove(0);
@@ -183,8 +181,8 @@ impl Job {
         self.avoid.push(host.clone());
     }
 
-    /// How it ended, in words.
-    pub(crate) fn ending(&self) -> String {
+    /// Describes how it exited.
+    pub(crate) fn exit_reason(&self) -> String {
         match (&self.host_error, self.exit_status) {
             (Some(error), _) => error.clone(),
             (None, Some(status)) => format!("exit status {status}"),
@@ -193,25 +191,25 @@ impl Job {
     }
 }
 
-impl Save {
-    /// Whether the controller knows the job as it is.
+impl SaveState {
+    /// Whether the controller has the latest version.
     pub(crate) fn is_current(self) -> bool {
         self.saved == self.version
     }
 
-    /// Takes in what became of a write; how long to wait before the next one, if it failed.
-    pub(crate) fn answered(&mut self, version: u32, outcome: Write) -> Option<Duration> {
+    /// Records the outcome of a write. Returns the retry delay if it failed.
+    pub(crate) fn record_outcome(&mut self, version: u32, outcome: WriteOutcome) -> Option<Duration> {
         self.in_flight = false;
         match outcome {
-            // What is refused once is refused again; the comparison of all jobs shows it.
-            Write::Done | Write::Refused => {
+            // A retry would be refused too. The comparison of all jobs finds the difference later.
+            WriteOutcome::Done | WriteOutcome::Refused => {
                 self.saved = version;
                 self.failures = 0;
                 None
             }
-            Write::Failed => {
+            WriteOutcome::Failed => {
                 self.failures = self.failures.saturating_add(1);
-                Some(SAVE_RETRY_DELAY.saturating_mul(1 << self.failures.min(9)).min(MAX_SAVE_RETRY_DELAY))
+                Some(flynn_tasks::exponential_delay(SAVE_RETRY_DELAY, MAX_SAVE_RETRY_DELAY, self.failures))
             }
         }
     }

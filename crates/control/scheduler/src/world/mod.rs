@@ -1,10 +1,10 @@
-//! What is known of the cluster, with the indexes that make a decision cheap, and what has to be looked at.
+//! The known state of the cluster, with the indexes and change tracking that make planning cheap.
 
+mod change_tracking;
 mod formation;
 mod host;
 mod ids;
 mod job;
-mod marks;
 mod routing;
 mod scale;
 mod volume;
@@ -13,35 +13,34 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use flynn_types::controller::Sink;
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{AppId, HostId, JobUuid};
 
-pub use formation::{Formation, FormationIndex, FormationKey, FormationSpec, Needs};
+pub use formation::{Formation, FormationIndex, FormationKey, FormationSpec, Quantities};
 pub use host::{CHECK_INTERVAL, COOLDOWN_PERIOD, Host, HostIndex};
-pub use job::{AdoptedJob, Job, JobIndex, Mounted, Phase, Stop};
+pub use job::{AdoptedJob, Job, JobIndex, Mount, Phase, StopStep};
 pub use routing::ROUTER_TIMEOUT;
 pub use volume::Volume;
 
+pub(crate) use change_tracking::Timer;
 pub(crate) use formation::{Exit, Fetch, TypeState};
-pub(crate) use host::{Check, Listing, UNTOLD_MAX_JOBS};
-pub(crate) use ids::{Ids, Tombstones};
-pub(crate) use job::Save;
-pub(crate) use marks::Timer;
+pub(crate) use host::{Check, DEFAULT_MAX_JOBS, Listing};
+pub(crate) use ids::{IdGenerator, Tombstones};
+pub(crate) use job::SaveState;
 pub(crate) use scale::{PLACE_TIMEOUT, PendingScale, ReportState};
 
 use crate::arena::Arena;
 use crate::time::Time;
-use marks::Todo;
+use change_tracking::Todo;
 use routing::Routing;
 use volume::Volumes;
 
-/// Longest that a new leader waits for hosts to say what they run.
+/// How long a new leader waits for host listings.
 pub const TAKE_OVER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Whether this scheduler decides.
+/// This scheduler's role in the leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Nobody said yet who leads.
+    /// Discovery has not named a leader yet.
     Unknown,
     Follower,
     /// `term` is higher than that of any leader before.
@@ -51,7 +50,7 @@ pub enum Role {
     },
 }
 
-/// What is known of the cluster.
+/// The known state of the cluster.
 #[derive(Clone)]
 pub struct World {
     pub(crate) role: Role,
@@ -61,27 +60,27 @@ pub struct World {
     pub(crate) host_ids: BTreeMap<HostId, HostIndex>,
     pub(crate) formations: Arena<Formation>,
     pub(crate) formation_keys: HashMap<FormationKey, FormationIndex>,
-    pub(crate) apps: HashMap<Arc<str>, BTreeSet<FormationIndex>>,
-    /// Whether all formations that exist were told.
+    pub(crate) apps: HashMap<Arc<AppId>, BTreeSet<FormationIndex>>,
+    /// Whether all existing formations have arrived.
     pub(crate) formations_current: bool,
     pub(crate) volumes_current: bool,
     pub(crate) jobs: Arena<Job>,
-    pub(crate) uuids: HashMap<Uuid, JobIndex>,
-    /// Jobs that ended, by their host's word.
-    pub(crate) ended: Tombstones,
+    pub(crate) uuids: HashMap<JobUuid, JobIndex>,
+    /// Jobs whose exit a host has confirmed.
+    pub(crate) tombstones: Tombstones,
     /// Stopped jobs that the controller does not know of yet.
     pub(crate) stopped: usize,
     pub(crate) volumes: Volumes,
     pub(crate) routing: Routing,
     pub(crate) services: BTreeMap<String, BTreeSet<FormationIndex>>,
     pub(crate) sinks: Option<BTreeMap<String, Sink>>,
-    /// Records of jobs that nobody has, to be set to down.
-    pub(crate) orphans: BTreeMap<Uuid, Orphan>,
-    /// The jobs that the controller took for active when asked then, until the world is known well enough to compare.
-    pub(crate) records: Option<(Time, Vec<flynn_types::controller::Job>)>,
-    /// Those of jobs that may run on hosts that have not told yet what they have.
-    pub(crate) elsewhere: Vec<flynn_types::controller::Job>,
-    pub(crate) ids: Ids,
+    /// Records of jobs that no host runs, to be marked as down.
+    pub(crate) orphans: BTreeMap<JobUuid, Orphan>,
+    /// The controller's active jobs and the time of the request, held until this scheduler can compare them.
+    pub(crate) pending_comparison: Option<(Time, Vec<flynn_types::controller::Job>)>,
+    /// Records of jobs that may run on hosts that are not listed yet.
+    pub(crate) deferred_records: Vec<flynn_types::controller::Job>,
+    pub(crate) ids: IdGenerator,
     pub(crate) todo: Todo,
     pub(crate) timers: BTreeSet<(Time, Timer)>,
 }
@@ -108,16 +107,16 @@ impl World {
             volumes_current: false,
             jobs: Arena::default(),
             uuids: HashMap::new(),
-            ended: Tombstones::default(),
+            tombstones: Tombstones::default(),
             stopped: 0,
             volumes: Volumes::default(),
             routing: Routing::default(),
             services: BTreeMap::new(),
             sinks: None,
             orphans: BTreeMap::new(),
-            records: None,
-            elsewhere: Vec::new(),
-            ids: Ids::new(seed),
+            pending_comparison: None,
+            deferred_records: Vec::new(),
+            ids: IdGenerator::new(seed),
             todo: Todo::default(),
             timers: BTreeSet::new(),
         }
@@ -128,21 +127,21 @@ impl World {
     }
 
     /// The term to send with every write, when this scheduler leads.
-    pub fn leading(&self) -> Option<u64> {
+    pub fn leader_term(&self) -> Option<u64> {
         match self.role {
             Role::Leader { term, .. } => Some(term),
             Role::Unknown | Role::Follower => None,
         }
     }
 
-    /// Whether jobs may be started and stopped: everything that runs is known.
-    pub fn decides(&self, now: Time) -> bool {
+    /// Whether jobs may be started and stopped: this scheduler leads and knows the desired and current state.
+    pub fn can_schedule(&self, now: Time) -> bool {
         let Role::Leader { since, .. } = self.role else { return false };
-        let heard = self.todo.unheard.is_empty() || now >= since + TAKE_OVER_TIMEOUT;
-        heard && self.formations_current && self.volumes_current
+        let all_listed = self.todo.unlisted.is_empty() || now >= since + TAKE_OVER_TIMEOUT;
+        all_listed && self.formations_current && self.volumes_current
     }
 
-    pub fn job(&self, uuid: Uuid) -> Option<&Job> {
+    pub fn job(&self, uuid: JobUuid) -> Option<&Job> {
         self.jobs.find(*self.uuids.get(&uuid)?)
     }
 
@@ -150,7 +149,7 @@ impl World {
         self.jobs.find(index)
     }
 
-    /// All jobs, those of the past only until the controller knows.
+    /// Returns all jobs, including stopped ones that are not saved yet.
     pub fn jobs(&self) -> impl Iterator<Item = &Job> {
         self.jobs.iter().map(|(_, job)| job)
     }
@@ -188,7 +187,7 @@ impl World {
         self.volumes.iter()
     }
 
-    /// Whether everything that is wanted was told.
+    /// Whether all formations and volumes have arrived from the controller.
     pub fn is_current(&self) -> bool {
         self.formations_current && self.volumes_current
     }
@@ -209,12 +208,12 @@ impl World {
         self.services.keys().map(String::as_str)
     }
 
-    /// How many jobs a type shall have now, on all hosts together.
-    pub fn wanted(&self, formation: &Formation, kind: &str) -> usize {
-        formation.kind(kind).map_or(0, |kind| self.effective(formation, kind))
+    /// Returns the desired number of jobs of a type, across all hosts.
+    pub fn desired_count(&self, formation: &Formation, kind: &str) -> usize {
+        formation.kind(kind).map_or(0, |kind| self.effective_count(formation, kind))
     }
 
-    pub(crate) fn effective(&self, formation: &Formation, kind: &TypeState) -> usize {
+    pub(crate) fn effective_count(&self, formation: &Formation, kind: &TypeState) -> usize {
         if !kind.omni {
             return self.guarded_count(formation, kind);
         }
@@ -222,9 +221,9 @@ impl World {
         self.guarded_count(formation, kind) * hosts.count()
     }
 
-    /// The count asked for; of a critical app the count before, while nothing else of it runs.
+    /// Returns the requested count. A critical app scaled to zero keeps its previous count until another release runs.
     pub(crate) fn guarded_count(&self, formation: &Formation, kind: &TypeState) -> usize {
-        if kind.count > 0 || !formation.is_critical() || (kind.kept == 0 && kind.jobs.is_empty()) {
+        if kind.count > 0 || !formation.is_critical() || (kind.previous_count == 0 && kind.jobs.is_empty()) {
             return kind.count;
         }
         let runs = |index: &FormationIndex| {
@@ -235,7 +234,7 @@ impl World {
         if releases.map_or(0, |releases| releases.iter().filter(|index| runs(index)).count()) >= 2 {
             return 0;
         }
-        // After a restart of the scheduler nobody knows the count before.
-        if kind.kept > 0 || kind.omni { kind.kept.max(1) } else { kind.jobs.len() }
+        // The previous count is lost when the scheduler restarts.
+        if kind.previous_count > 0 || kind.omni { kind.previous_count.max(1) } else { kind.jobs.len() }
     }
 }

@@ -1,23 +1,23 @@
-//! Who serves, as discovery and the routers say.
+//! Tracks which jobs are registered in discovery and receive traffic from routers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use flynn_types::id::JobUuid;
 use flynn_types::router::{StreamEvent, StreamEventKind};
-use uuid::Uuid;
 
 use crate::time::Time;
 
-/// Longest wait for routers to take a backend up, and to drain one.
+/// How long to wait for routers to add a backend, or to drain one.
 pub const ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Services, their jobs, and what routers know of both.
 #[derive(Clone, Default)]
 pub(crate) struct Routing {
     /// By service, then by instance: the job behind it.
-    services: BTreeMap<String, BTreeMap<String, Uuid>>,
+    services: BTreeMap<String, BTreeMap<String, JobUuid>>,
     /// Since when a job is registered.
-    up: HashMap<Uuid, Time>,
+    up: HashMap<JobUuid, Time>,
     routers: BTreeMap<String, Router>,
 }
 
@@ -26,7 +26,7 @@ struct Router {
     /// Service by route.
     routes: HashMap<String, String>,
     /// Jobs it sends requests to, and whether it still does.
-    backends: HashMap<Uuid, Backend>,
+    backends: HashMap<JobUuid, Backend>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,13 +37,13 @@ enum Backend {
 
 impl Routing {
     /// An instance of a service was registered.
-    pub(crate) fn instance_up(&mut self, service: &str, instance: &str, job: Uuid, now: Time) {
+    pub(crate) fn instance_up(&mut self, service: &str, instance: &str, job: JobUuid, now: Time) {
         self.services.entry(service.to_owned()).or_default().insert(instance.to_owned(), job);
         self.up.entry(job).or_insert(now);
     }
 
-    /// The job whose instance it was.
-    pub(crate) fn instance_down(&mut self, service: &str, instance: &str) -> Option<Uuid> {
+    /// Removes an instance and returns its job.
+    pub(crate) fn instance_down(&mut self, service: &str, instance: &str) -> Option<JobUuid> {
         let instances = self.services.get_mut(service)?;
         let job = instances.remove(instance);
         if instances.is_empty() {
@@ -60,19 +60,19 @@ impl Routing {
         }
     }
 
-    /// The events of a router begin anew.
+    /// Resets a router's state when its event stream opens.
     pub(crate) fn router_up(&mut self, router: &str) {
         self.routers.insert(router.to_owned(), Router::default());
     }
 
-    /// A router that is gone drains nothing. Jobs it knew.
-    pub(crate) fn router_down(&mut self, router: &str) -> Vec<Uuid> {
-        let known = self.routers.remove(router).map(|router| router.backends).unwrap_or_default();
-        BTreeSet::from_iter(known.into_keys()).into_iter().collect()
+    /// Forgets a router and returns its backends, which no longer wait for it.
+    pub(crate) fn router_down(&mut self, router: &str) -> Vec<JobUuid> {
+        let backends = self.routers.remove(router).map(|router| router.backends).unwrap_or_default();
+        BTreeSet::from_iter(backends.into_keys()).into_iter().collect()
     }
 
-    /// What a router says; the job that it is about.
-    pub(crate) fn router_event(&mut self, router: &str, event: &StreamEvent) -> Option<Uuid> {
+    /// Applies a router's event. Returns the affected job.
+    pub(crate) fn router_event(&mut self, router: &str, event: &StreamEvent) -> Option<JobUuid> {
         let router = self.routers.entry(router.to_owned()).or_default();
         if let Some(route) = &event.route {
             match event.event {
@@ -82,7 +82,7 @@ impl Routing {
             }
         }
         let backend = event.backend.as_ref()?;
-        let job: Uuid = backend.job_id.split_once('-')?.1.parse().ok()?;
+        let job = JobUuid::from_job_id(&backend.job_id)?;
         let state = match event.event {
             StreamEventKind::BackendUp => Some(Backend::Up),
             StreamEventKind::BackendDown => Some(Backend::Down),
@@ -96,8 +96,9 @@ impl Routing {
         Some(job)
     }
 
-    /// Whether a job serves; otherwise when at the latest it counts as if, if it is registered at all.
-    pub(crate) fn serves(&self, service: &str, job: Uuid, now: Time) -> Result<(), Option<Time>> {
+    /// Succeeds if the job is ready for traffic. Otherwise returns when the wait for routers times out, or `None` if
+    /// the job is not registered.
+    pub(crate) fn serves(&self, service: &str, job: JobUuid, now: Time) -> Result<(), Option<Time>> {
         let since = *self.up.get(&job).ok_or(None)?;
         let mut with_route = self.routers.values().filter(|router| router.routes.values().any(|name| name == service));
         let all_up = with_route.all(|router| router.backends.get(&job) == Some(&Backend::Up));
@@ -111,17 +112,16 @@ impl Routing {
     }
 
     /// Whether some service has the job.
-    pub(crate) fn is_registered(&self, job: Uuid) -> bool {
+    pub(crate) fn is_registered(&self, job: JobUuid) -> bool {
         self.up.contains_key(&job)
     }
 
     /// Whether some router may still send requests to the job.
-    pub(crate) fn is_backend(&self, job: Uuid) -> bool {
+    pub(crate) fn is_backend(&self, job: JobUuid) -> bool {
         self.routers.values().any(|router| router.backends.contains_key(&job))
     }
 
-    /// The job is gone.
-    pub(crate) fn forget(&mut self, job: Uuid) {
+    pub(crate) fn forget(&mut self, job: JobUuid) {
         self.up.remove(&job);
         for router in self.routers.values_mut() {
             router.backends.remove(&job);

@@ -1,4 +1,4 @@
-//! Scale requests: changes of a formation whose outcome the controller is told.
+//! Scale requests: formation changes whose outcome is reported to the controller.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,18 +8,18 @@ use flynn_types::controller::ScaleRequest;
 use crate::time::Time;
 use crate::world::{Job, JobIndex, World};
 
-/// How long a job may be without a host until the owner of its app is told why.
+/// How long a job may stay unplaced before the reason is reported.
 pub(crate) const PLACE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The request that a formation has to meet.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingScale {
     pub(crate) id: String,
-    pub(crate) told: ReportState,
-    /// When this scheduler heard of it.
+    pub(crate) completion: ReportState,
+    /// When this scheduler received it.
     pub(crate) since: Time,
-    /// Why it is not complete.
-    pub(crate) explained: ReportState,
+    /// The report of why it is stuck.
+    pub(crate) explanation: ReportState,
     awaited: Awaited,
 }
 
@@ -30,13 +30,13 @@ enum Awaited {
     Only(BTreeSet<String>),
 }
 
-/// How far the telling of something is.
+/// The state of a report to the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReportState {
     Due,
     InFlight,
-    /// Failed; tried again then.
-    Again(Time),
+    /// It failed, and is retried at this time.
+    RetryAt(Time),
     Done,
 }
 
@@ -44,7 +44,7 @@ impl ReportState {
     pub(crate) fn is_due(self, now: Time) -> bool {
         match self {
             Self::Due => true,
-            Self::Again(at) => at <= now,
+            Self::RetryAt(at) => at <= now,
             Self::InFlight | Self::Done => false,
         }
     }
@@ -53,15 +53,15 @@ impl ReportState {
 impl PendingScale {
     pub(crate) fn new(request: &ScaleRequest, since: Time) -> Self {
         let awaited = Awaited::by(request);
-        Self { id: request.id.clone(), told: ReportState::Due, since, explained: ReportState::Due, awaited }
+        Self { id: request.id.clone(), completion: ReportState::Due, since, explanation: ReportState::Due, awaited }
     }
 
     pub(crate) fn stuck_at(&self, job: &Job) -> Time {
         job.created.max(self.since) + PLACE_TIMEOUT
     }
 
-    /// Whether all jobs of the type must run. Where only fewer jobs are wanted, the surplus has to end and nothing else:
-    /// a release whose jobs crash could never be replaced otherwise.
+    /// Whether all jobs of the type must run. Scaling down only needs the surplus to stop; otherwise a release whose
+    /// jobs crash could never be replaced.
     pub(crate) fn awaits(&self, kind: &str) -> bool {
         match &self.awaited {
             Awaited::All => true,
@@ -71,10 +71,10 @@ impl PendingScale {
 }
 
 impl World {
-    /// When a request counts as stuck if the job still has no place.
+    /// Returns when the scale request counts as stuck if the job is still unplaced.
     pub(crate) fn stuck_at(&self, index: JobIndex) -> Option<Time> {
         let job = &self.jobs[index];
-        let scale = self.formations.find(job.formation?)?.known.as_ref()?.scale.as_ref()?;
+        let scale = self.formations.find(job.formation?)?.spec.as_ref()?.scale.as_ref()?;
         Some(scale.stuck_at(job))
     }
 }
@@ -87,9 +87,9 @@ impl Awaited {
         if counts.clone().next().is_none() && tags.clone().next().is_none() {
             return Self::All;
         }
-        let kept = counts.filter(|(kind, count)| **count >= old(kind)).map(|(kind, _)| kind);
+        let not_reduced = counts.filter(|(kind, count)| **count >= old(kind)).map(|(kind, _)| kind);
         let moved = tags.filter(|(kind, tags)| request.old_tags.get(*kind) != Some(tags)).map(|(kind, _)| kind);
-        Self::Only(kept.chain(moved).cloned().collect())
+        Self::Only(not_reduced.chain(moved).cloned().collect())
     }
 }
 
@@ -129,8 +129,8 @@ mod tests {
                 ..ScaleRequest::default()
             };
             let scale = PendingScale::new(&request, Time::default());
-            let found: Vec<_> = ["clock", "web", "worker"].into_iter().filter(|kind| scale.awaits(kind)).collect();
-            assert_eq!(found, awaited, "{new:?}");
+            let actual: Vec<_> = ["clock", "web", "worker"].into_iter().filter(|kind| scale.awaits(kind)).collect();
+            assert_eq!(actual, awaited, "{new:?}");
         }
     }
 }

@@ -1,41 +1,40 @@
-//! Volumes of apps, each on one host for ever.
+//! Volumes of apps. A volume never moves to another host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use flynn_types::controller::{Volume as Record, VolumeState, volume_meta};
 use flynn_types::host::VolumeInfo;
-use flynn_types::id::HostId;
+use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
 use flynn_types::time::GoTime;
-use uuid::Uuid;
 
-use super::job::Save;
+use super::job::SaveState;
 
 /// A volume that the scheduler may give to jobs.
 #[derive(Clone)]
 pub struct Volume {
     pub id: String,
     pub host: HostId,
-    pub app: Arc<str>,
-    pub release: Arc<str>,
+    pub app: Arc<AppId>,
+    pub release: Arc<ReleaseId>,
     pub kind: Arc<str>,
     pub path: String,
     pub delete_on_stop: bool,
     pub state: VolumeState,
-    /// Uuid of the job that has it.
-    pub holder: Option<Uuid>,
+    /// The job that uses it.
+    pub holder: Option<JobUuid>,
     pub decommissioned_at: Option<GoTime>,
     pub created_at: Option<GoTime>,
-    pub(crate) save: Save,
+    pub(crate) save: SaveState,
 }
 
-/// All volumes, also by what they are for.
+/// All volumes, indexed by id and by app, type and path.
 #[derive(Clone, Default)]
 pub(crate) struct Volumes {
     by_id: BTreeMap<String, Volume>,
-    by_use: BTreeMap<(Arc<str>, Arc<str>, String), BTreeSet<String>>,
-    /// What hosts said of volumes that no record describes yet.
-    holders: BTreeMap<String, Uuid>,
+    by_use: BTreeMap<(Arc<AppId>, Arc<str>, String), BTreeSet<String>>,
+    /// The holders that hosts reported for volumes that are not known yet.
+    holders: BTreeMap<String, JobUuid>,
 }
 
 impl Volumes {
@@ -51,10 +50,10 @@ impl Volumes {
         self.by_id.values()
     }
 
-    /// Those made for a path of a type of an app, in the order of their ids.
-    pub(crate) fn made_for<'a>(
+    /// Returns the volumes created for an app, type and path, ordered by id.
+    pub(crate) fn created_for<'a>(
         &'a self,
-        app: &Arc<str>,
+        app: &Arc<AppId>,
         kind: &Arc<str>,
         path: &str,
     ) -> impl Iterator<Item = &'a Volume> {
@@ -81,8 +80,8 @@ impl Volumes {
         Some(volume)
     }
 
-    /// A host says that a job has the volume. Whether that is news.
-    pub(crate) fn hold(&mut self, id: &str, job: Uuid) -> bool {
+    /// Records that a job holds the volume. Returns whether its record changed.
+    pub(crate) fn hold(&mut self, id: &str, job: JobUuid) -> bool {
         match self.by_id.get_mut(id) {
             Some(volume) => volume.holder.replace(job) != Some(job),
             None => {
@@ -92,8 +91,8 @@ impl Volumes {
         }
     }
 
-    /// The job has the volume no longer, unless another one does. Whether that is news.
-    pub(crate) fn release(&mut self, id: &str, job: Uuid) -> bool {
+    /// Releases the volume if this job holds it. Returns whether its record changed.
+    pub(crate) fn release(&mut self, id: &str, job: JobUuid) -> bool {
         if self.holders.get(id) == Some(&job) {
             self.holders.remove(id);
         }
@@ -107,14 +106,14 @@ impl Volumes {
 }
 
 impl Volume {
-    /// From what a host says; `None` if it is no volume of an app.
+    /// Converts a host's volume. Returns `None` if it belongs to no app.
     pub(crate) fn from_host(host: &HostId, info: &VolumeInfo) -> Option<Self> {
         let meta = |key: &str| info.meta.get(key).map_or("", String::as_str);
         (!meta(volume_meta::APP).is_empty()).then(|| Self {
             id: info.id.clone(),
             host: host.clone(),
-            app: meta(volume_meta::APP).into(),
-            release: meta(volume_meta::RELEASE).into(),
+            app: AppId::new(meta(volume_meta::APP)).into(),
+            release: ReleaseId::new(meta(volume_meta::RELEASE)).into(),
             kind: meta(volume_meta::TYPE).into(),
             path: meta(volume_meta::PATH).into(),
             delete_on_stop: meta(volume_meta::DELETE_ON_STOP) == "true",
@@ -122,17 +121,17 @@ impl Volume {
             holder: None,
             decommissioned_at: None,
             created_at: Some(info.created_at),
-            save: Save::default(),
+            save: SaveState::default(),
         })
     }
 
-    /// From the controller's record; `None` if it makes no sense.
+    /// Converts the controller's record. Returns `None` if its host id is invalid.
     pub(crate) fn from_record(record: &Record) -> Option<Self> {
         Some(Self {
             id: record.id.clone(),
             host: record.host_id.parse().ok()?,
-            app: record.app_id.as_str().into(),
-            release: record.release_id.as_str().into(),
+            app: AppId::new(record.app_id.as_str()).into(),
+            release: ReleaseId::new(record.release_id.as_str()).into(),
             kind: record.job_type.as_str().into(),
             path: record.path.clone(),
             delete_on_stop: record.delete_on_stop,
@@ -140,11 +139,11 @@ impl Volume {
             holder: record.job_id.as_ref().and_then(|id| id.parse().ok()),
             decommissioned_at: record.decommissioned_at,
             created_at: record.created_at,
-            save: Save::default(),
+            save: SaveState::default(),
         })
     }
 
-    /// Whether a job may ever get it, whoever has it now.
+    /// Whether another job may get the volume once it is free.
     pub(crate) fn is_reusable(&self) -> bool {
         self.state != VolumeState::Destroyed && self.decommissioned_at.is_none() && !self.delete_on_stop
     }

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_types::host::{JobStatus, VolumeInfo};
-use flynn_types::id::HostId;
-use uuid::Uuid;
+use flynn_types::id::{HostId, JobUuid};
 
 use crate::Time;
-use crate::event::{HostNews, Report};
-use crate::world::{FormationKey, Needs};
+use crate::event::{HostRegistration, JobReport};
+use crate::world::{FormationKey, Quantities};
 
 pub(in crate::tests) struct SimHost {
     pub(in crate::tests) id: HostId,
@@ -16,33 +15,32 @@ pub(in crate::tests) struct SimHost {
     pub(in crate::tests) draining: bool,
     pub(in crate::tests) shutting_down: bool,
     pub(in crate::tests) registered: bool,
-    /// It answers requests.
     pub(in crate::tests) reachable: bool,
-    /// Since when it does not.
-    pub(in crate::tests) silent_since: Option<Time>,
-    /// A start was carried out, or may be, without an answer.
+    /// When it became unreachable.
+    pub(in crate::tests) unreachable_since: Option<Time>,
+    /// The response to a start may have been lost.
     pub(in crate::tests) uncertain: bool,
-    /// What it says to starts.
+    /// The error with which it refuses starts.
     pub(in crate::tests) refuses: Option<String>,
-    pub(in crate::tests) jobs: BTreeMap<Uuid, HostJob>,
+    pub(in crate::tests) jobs: BTreeMap<JobUuid, HostJob>,
     pub(in crate::tests) volumes: BTreeMap<String, VolumeInfo>,
-    pub(in crate::tests) capacity: Needs,
+    pub(in crate::tests) capacity: Quantities,
     pub(in crate::tests) max_jobs: Option<usize>,
     pub(in crate::tests) term: u64,
     /// Schedulers whose event streams are broken.
-    pub(in crate::tests) deaf: BTreeSet<usize>,
+    pub(in crate::tests) broken_streams: BTreeSet<usize>,
     /// Jobs stay starting.
     pub(in crate::tests) slow: bool,
     /// Jobs that it starts at once; it has no queue for others.
     pub(in crate::tests) starts_at_once: usize,
-    /// Where it was there is nobody who would refuse a connection.
+    /// Connections to it time out instead of being refused.
     pub(in crate::tests) vanished: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(in crate::tests) struct HostJob {
-    pub(in crate::tests) report: Report,
-    /// Whoever asked for it.
+    pub(in crate::tests) report: JobReport,
+    /// The service that it registers with.
     pub(in crate::tests) service: Option<String>,
 }
 
@@ -55,23 +53,23 @@ impl SimHost {
             shutting_down: false,
             registered: true,
             reachable: true,
-            silent_since: None,
+            unreachable_since: None,
             uncertain: false,
             refuses: None,
             jobs: BTreeMap::new(),
             volumes: BTreeMap::new(),
-            capacity: Needs { memory: 64 << 30, cpu: 16_000 },
+            capacity: Quantities { memory: 64 << 30, cpu: 16_000 },
             max_jobs: Some(1000),
             term: 0,
-            deaf: BTreeSet::new(),
+            broken_streams: BTreeSet::new(),
             slow: false,
             starts_at_once: usize::MAX,
             vanished: false,
         }
     }
 
-    pub(in crate::tests) fn news(&self) -> HostNews {
-        HostNews {
+    pub(in crate::tests) fn registration(&self) -> HostRegistration {
+        HostRegistration {
             id: self.id.clone(),
             addr: format!("{}:1113", self.id),
             tags: self.tags.clone(),
@@ -86,7 +84,7 @@ impl SimHost {
         &'a self,
         key: &'a FormationKey,
         kind: &'a str,
-    ) -> impl Iterator<Item = Uuid> + 'a {
+    ) -> impl Iterator<Item = JobUuid> + 'a {
         let of = move |job: &&HostJob| {
             let report = &job.report;
             report.status.is_active()
@@ -97,19 +95,18 @@ impl SimHost {
         self.jobs.values().filter(of).map(|job| job.report.uuid)
     }
 
-    pub(super) fn listed(&self) -> Vec<Report> {
+    pub(super) fn listed(&self) -> Vec<JobReport> {
         self.jobs.values().filter(|job| job.report.status.is_active()).map(|job| job.report.clone()).collect()
     }
 
     /// A job that is active and has the volume.
-    pub(super) fn holder(&self, volume: &str) -> Option<Uuid> {
-        let has = |job: &&HostJob| {
-            job.report.status.is_active() && job.report.volumes.iter().any(|mounted| mounted.id == volume)
-        };
+    pub(super) fn holder(&self, volume: &str) -> Option<JobUuid> {
+        let has =
+            |job: &&HostJob| job.report.status.is_active() && job.report.volumes.iter().any(|mount| mount.id == volume);
         self.jobs.values().find(has).map(|job| job.report.uuid)
     }
 
-    /// All its jobs end: the machine lost its power.
+    /// Fails all its jobs, as a power cut does.
     pub(in crate::tests) fn power_off(&mut self) {
         for job in self.jobs.values_mut().filter(|job| job.report.status.is_active()) {
             job.report.status = JobStatus::Failed;

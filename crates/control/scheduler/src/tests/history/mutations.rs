@@ -1,41 +1,41 @@
 //! The simulator sees a plan that breaks a rule: each of these is noticed within a few histories.
 
+use flynn_types::id::JobUuid;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
-use uuid::Uuid;
 
-use super::super::cluster::Break;
+use super::super::cluster::Mutation;
 use super::*;
 use crate::world::{Phase, World};
-use crate::{Action, Claim};
+use crate::{Action, VolumeClaim};
 
-/// Most histories that it may take.
-const ENOUGH: usize = 40;
+/// The simulator must detect each bug within this many histories.
+const MAX_HISTORIES: usize = 40;
 
-/// What the first history that shows it shows.
+/// Returns the violations of the first history that exposes the bug.
 #[track_caller]
-fn noticed(breaks: Break) -> String {
+fn first_violations(mutation: Mutation) -> String {
     let mut runner = TestRunner::new(config());
-    for seed in 0..ENOUGH {
+    for seed in 0..MAX_HISTORIES {
         let faults = faults().new_tree(&mut runner).expect("faults").current();
-        let cluster = Cluster::live_with(Some(breaks), &faults, seed as u64);
-        if !cluster.broken.is_empty() {
-            return cluster.broken.join("\n");
+        let cluster = Cluster::simulate_with(Some(mutation), &faults, seed as u64);
+        if !cluster.violations.is_empty() {
+            return cluster.violations.join("\n");
         }
     }
-    panic!("{ENOUGH} histories do not show it");
+    panic!("{MAX_HISTORIES} histories do not show it");
 }
 
 #[track_caller]
-fn noticed_as(words: &str, breaks: Break) {
-    let seen = noticed(breaks);
-    assert!(seen.contains(words), "{seen}");
+fn assert_detected(words: &str, mutation: Mutation) {
+    let violations = first_violations(mutation);
+    assert!(violations.contains(words), "{violations}");
 }
 
 #[test]
 fn two_jobs_for_one_place() {
-    noticed_as("and wants", |_, actions| {
-        let twin = |id: Uuid| Uuid::from_u128(!id.as_u128());
+    assert_detected("and wants", |_, actions| {
+        let twin = |id: JobUuid| JobUuid(uuid::Uuid::from_u128(!id.0.as_u128()));
         let created = actions.iter().find_map(|action| match action {
             Action::Create { job, .. } => Some(*job),
             _ => None,
@@ -59,30 +59,32 @@ fn two_jobs_for_one_place() {
 }
 
 #[test]
-fn a_stop_that_no_host_hears_of() {
-    noticed_as("run,", |_, actions| actions.retain(|action| !matches!(action, Action::End { .. })));
+fn a_stop_that_is_never_sent() {
+    assert_detected("run,", |_, actions| actions.retain(|action| !matches!(action, Action::Terminate { .. })));
 }
 
 #[test]
 fn a_job_that_its_host_lost_is_taken_for_running() {
-    noticed_as("run,", |_, actions| actions.retain(|action| !matches!(action, Action::LookUp { .. })));
+    assert_detected("run,", |_, actions| actions.retain(|action| !matches!(action, Action::LookUp { .. })));
 }
 
 #[test]
-fn the_controller_is_not_told() {
-    noticed_as("the controller has", |_, actions| actions.retain(|action| !matches!(action, Action::Save { .. })));
+fn a_job_that_is_never_saved() {
+    assert_detected("the controller has", |_, actions| actions.retain(|action| !matches!(action, Action::Save { .. })));
 }
 
 #[test]
 fn a_scale_that_is_never_complete() {
-    noticed_as("scale request", |_, actions| actions.retain(|action| !matches!(action, Action::TellScale { .. })));
+    assert_detected("scale request", |_, actions| {
+        actions.retain(|action| !matches!(action, Action::CompleteScale { .. }))
+    });
 }
 
 #[test]
 fn a_host_without_the_tags_is_good_enough() {
-    noticed_as("of ssd", |world, actions| {
+    assert_detected("of ssd", |world, actions| {
         let stays = |action: &Action| match action {
-            Action::Stop { job } => world.job_at(*job).is_some_and(|job| *job.app == *"ssd"),
+            Action::Stop { job } => world.job_at(*job).is_some_and(|job| job.app.as_str() == "ssd"),
             _ => false,
         };
         actions.retain(|action| !stays(action));
@@ -96,11 +98,11 @@ fn a_volume_of_two_jobs() {
         let has = |job: &crate::world::Job| matches!(job.phase, Phase::Running { host: its, .. } if its == host);
         world.jobs().filter(|job| has(job)).find_map(|job| Some(job.volumes.first()?.id.clone()))
     }
-    noticed_as("while in use", |world, actions| {
+    assert_detected("while in use", |world, actions| {
         for action in actions {
             let Action::Start { host, volumes, .. } = action else { continue };
             let (Some(id), Some(claim)) = (in_use(world, *host), volumes.first_mut()) else { continue };
-            *claim = Claim { id, new: false, ..claim.clone() };
+            *claim = VolumeClaim { id, new: false, ..claim.clone() };
         }
     });
 }

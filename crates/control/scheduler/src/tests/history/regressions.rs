@@ -4,11 +4,11 @@ use super::Fault::*;
 use super::*;
 
 fn replay(faults: &[Fault], seed: u64) {
-    Cluster::live_through(faults, seed).check();
+    Cluster::simulate(faults, seed).check();
 }
 
 #[test]
-fn silence_is_counted_anew_after_a_host_was_back_between_two_checks() {
+fn failed_checks_reset_when_a_host_returns_between_two_checks() {
     let faults = [Cut(2), Forget(0), Leader(601), Tag(2, true), Wait(3344), Back(2), Cut(2), Wait(15251)];
     replay(&faults, 9_647_208_564_586_704_677);
 }
