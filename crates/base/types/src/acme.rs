@@ -1,5 +1,6 @@
 //! Automatic certificates as the controller's API writes them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -8,7 +9,7 @@ use crate::router::Certificate;
 use crate::time::GoTime;
 
 /// Where an automatic certificate stands.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ManagedCertificateStatus {
     /// Of the object without a domain that ends a list on an event stream.
@@ -23,7 +24,7 @@ pub enum ManagedCertificateStatus {
 }
 
 /// What went wrong with an order, as the certificate authority says it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedCertificateError {
     /// A URN of RFC 8555 section 6.7.
@@ -34,7 +35,7 @@ pub struct ManagedCertificateError {
 }
 
 /// A certificate that the cluster orders and renews by itself.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedCertificate {
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
@@ -91,7 +92,7 @@ impl std::fmt::Debug for ManagedCertificate {
 }
 
 /// How the cluster orders certificates.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AcmeConfig {
     pub enabled: bool,
@@ -132,7 +133,7 @@ impl std::fmt::Debug for AcmeConfig {
 }
 
 /// What routers share of a domain, through the controller.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AcmeRecord {
     pub certificate: ManagedCertificate,
@@ -159,7 +160,7 @@ impl std::fmt::Debug for AcmeRecord {
 }
 
 /// Records that changed after some revision, oldest change first.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AcmeRecords {
     pub records: Vec<AcmeRecord>,
@@ -174,7 +175,7 @@ pub struct AcmeRecords {
 }
 
 /// Who orders certificates, and as which one in turn: the controller refuses writes of earlier terms.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AcmeLease {
     /// A UUID of the holder's choice.
@@ -184,7 +185,7 @@ pub struct AcmeLease {
 }
 
 /// The cluster's account with a certificate authority.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AcmeAccount {
     /// PEM.
@@ -212,7 +213,7 @@ impl std::fmt::Debug for AcmeAccount {
 }
 
 /// An account on the authority's website, to which the cluster's account is bound (RFC 8555 section 7.3.4).
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExternalAccount {
     /// Its key id. `None` keeps the account that is there, an empty one means that there is none.
@@ -232,7 +233,8 @@ impl std::fmt::Debug for ExternalAccount {
 
 /// [`AcmeConfig`] or [`AcmeAccount`] with the external account. Those types get no further fields: programs that make them may
 /// name all that there are.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "{T}WithExternalAccount", description = "Includes the external account binding.")]
 pub struct Bound<T> {
     #[serde(flatten)]
     pub object: T,

@@ -1,5 +1,6 @@
 //! The error body of every HTTP API: `{"code","message","detail"?,"retry"}`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What went wrong, as clients match on it.
@@ -69,9 +70,10 @@ impl<'de> Deserialize<'de> for ErrorCode {
 }
 
 /// An error as it travels in a response body.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
+    #[schemars(with = "String")]
     pub code: ErrorCode,
     pub message: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,12 +1,13 @@
 //! Routes and certificates as the controller's API and the router's event stream write them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
 
 /// What a route carries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RouteKind {
     #[default]
@@ -17,7 +18,7 @@ pub enum RouteKind {
 /// Maps an external name or port to a service.
 ///
 /// One struct for both kinds, as on the wire; fields that a kind does not know are left at their default.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Route {
     #[serde(rename = "type")]
@@ -80,7 +81,7 @@ pub struct Route {
 }
 
 /// HTTP Strict Transport Security (RFC 6797).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Hsts {
     /// Seconds that browsers remember it; 0 makes them forget.
@@ -123,7 +124,7 @@ impl std::fmt::Debug for Route {
 }
 
 /// A certificate chain with its key, both PEM.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Certificate {
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]

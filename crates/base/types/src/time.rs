@@ -3,6 +3,8 @@
 use std::fmt;
 
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
+use schemars::schema::{Schema, SchemaObject};
+use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 /// How Go writes a time that was never set.
@@ -50,6 +52,20 @@ impl<'de> Deserialize<'de> for GoTime {
         }
         let time = DateTime::parse_from_rfc3339(&text).map_err(serde::de::Error::custom)?;
         Ok(Self(Some(time.with_timezone(&Utc))))
+    }
+}
+
+impl JsonSchema for GoTime {
+    fn is_referenceable() -> bool {
+        false
+    }
+
+    fn schema_name() -> String {
+        "GoTime".to_owned()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        SchemaObject { format: Some("date-time".to_owned()), ..String::json_schema(generator).into_object() }.into()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::host::{is_default, null_as_default};
@@ -54,7 +55,7 @@ impl Strategy {
 }
 
 /// An app. `meta` is always present; everything else is left out when empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct App {
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]

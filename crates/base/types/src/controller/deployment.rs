@@ -1,12 +1,13 @@
 //! Deployments: the way from one release to the next.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{JobState, Processes, Tags};
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DeploymentStatus {
     #[default]
@@ -29,7 +30,7 @@ impl DeploymentStatus {
 }
 
 /// A deployment, with the app's strategy and the old release's formation as they were when it began.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Deployment {
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]

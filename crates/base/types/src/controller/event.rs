@@ -1,5 +1,6 @@
 //! Events: everything that the controller changed, in the order in which it did.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -10,7 +11,7 @@ use crate::time::GoTime;
 macro_rules! event_types {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
         /// What an event is about. All names are rows of the table `event_types`.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
         pub enum EventType { $($(#[$doc])* #[serde(rename = $text)] $name,)* }
 
         impl EventType {
@@ -60,7 +61,7 @@ event_types! {
 }
 
 /// An event. `data` is the object after the change, passed on as it was stored.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Event {
     /// Grows; clients resume after the last one they saw.

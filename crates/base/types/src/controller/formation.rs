@@ -1,5 +1,6 @@
 //! Formations: how many jobs of a release run; and the requests that change them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{App, Processes, Release, Tags};
@@ -8,7 +9,7 @@ use crate::image::Artifact;
 use crate::time::GoTime;
 
 /// Counts and tags of a release of an app.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Formation {
     #[serde(rename = "app", skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
@@ -28,7 +29,7 @@ pub struct Formation {
 
 /// A formation with everything that running it takes. `{"updated_at": "0001-01-01T00:00:00Z"}`, without an app, ends
 /// the initial list of a stream.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExpandedFormation {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,7 +53,7 @@ pub struct ExpandedFormation {
     pub deprecated_artifact: Option<Artifact>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ScaleRequestState {
     #[default]
@@ -74,7 +75,7 @@ impl ScaleRequestState {
 }
 
 /// A change of a formation. What was and what shall be; `None` changes nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScaleRequest {
     #[serde(default, deserialize_with = "null_as_default")]
     pub id: String,
@@ -99,7 +100,7 @@ pub struct ScaleRequest {
 }
 
 /// What an event of a scale request tells: the request, and why it is not complete although it had time.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScaleRequestEvent {
     #[serde(flatten)]
     pub request: ScaleRequest,

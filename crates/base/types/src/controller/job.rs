@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::VolumeReq;
@@ -9,7 +10,7 @@ use crate::host::{is_default, null_as_default};
 use crate::resource::Resources;
 use crate::time::GoTime;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum JobState {
     /// Will be started.
@@ -49,7 +50,7 @@ impl JobState {
 }
 
 /// A job. Identified by its `uuid`: the id that hosts know begins with the host, which is found later.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Job {
     /// `<host>-<uuid>`; empty while it has no host.
@@ -92,7 +93,7 @@ pub struct Job {
 }
 
 /// A one-off job to start.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewJob {
     #[serde(rename = "release", skip_serializing_if = "is_default", deserialize_with = "null_as_default")]

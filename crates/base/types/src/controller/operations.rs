@@ -1,11 +1,12 @@
 //! Backups and the change of the cluster's domain.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum BackupStatus {
     #[default]
@@ -15,7 +16,7 @@ pub enum BackupStatus {
 }
 
 /// A backup that was made of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterBackup {
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
@@ -38,7 +39,7 @@ pub struct ClusterBackup {
 }
 
 /// A certificate with its authority, as the router's app has it.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TlsCert {
     pub ca_cert: String,
@@ -56,7 +57,7 @@ impl std::fmt::Debug for TlsCert {
 }
 
 /// A change of the cluster's domain.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DomainMigration {
     #[serde(deserialize_with = "null_as_default")]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::host::{Device, Mount, Service, is_default, null_as_default};
@@ -19,7 +20,7 @@ pub mod release_meta {
 }
 
 /// Artifacts, environment and process types. Never changes once it is created.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Release {
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
@@ -43,7 +44,7 @@ pub struct Release {
 }
 
 /// How jobs of one type run.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessType {
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
@@ -105,7 +106,7 @@ impl ProcessType {
 }
 
 /// A port of a process type. Unlike the host's object, number and protocol are always there.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessPort {
     /// 0 lets the host choose.
@@ -119,7 +120,7 @@ pub struct ProcessPort {
 }
 
 /// A volume that each job of a type has.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VolumeReq {
     /// Where it is mounted.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
 
 /// An HTTP service that makes resources.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Provider {
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
@@ -24,7 +25,7 @@ pub struct Provider {
 }
 
 /// What a provider made, and the apps that use it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Resource {
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
@@ -44,7 +45,7 @@ pub struct Resource {
 }
 
 /// A resource to make.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResourceReq {
     /// Ids or names.

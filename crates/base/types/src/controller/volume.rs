@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -17,7 +18,7 @@ pub mod volume_meta {
     pub const DELETE_ON_STOP: &str = "flynn-controller.delete_on_stop";
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum VolumeState {
     #[default]
@@ -38,7 +39,7 @@ impl VolumeState {
 }
 
 /// A volume of an app, on one host for ever.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Volume {
     /// Where its job mounts it.
@@ -74,7 +75,7 @@ pub struct Volume {
 }
 
 /// Where all hosts send their log lines. Without `config` in a stream it was deleted.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Sink {
     #[serde(deserialize_with = "null_as_default")]

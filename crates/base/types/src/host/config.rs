@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{is_default, null_as_default};
@@ -61,7 +62,7 @@ pub struct ContainerConfig {
 }
 
 /// A mount into the container. Note the names: `location` is inside the container, `target` is the host's side.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Mount {
     /// Path inside the container.
@@ -110,7 +111,7 @@ pub struct Port {
 }
 
 /// The service under which a port is registered.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Service {
     #[serde(skip_serializing_if = "is_default")]
@@ -123,19 +124,21 @@ pub struct Service {
 }
 
 /// How the job's init decides whether the port is up.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HealthCheck {
     /// `tcp`, `http` or `https`.
     #[serde(rename = "type", skip_serializing_if = "is_default")]
     pub kind: String,
     #[serde(with = "nanos", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<u64>", description = "In nanoseconds.")]
     pub interval: Option<Duration>,
     #[serde(skip_serializing_if = "is_default")]
     pub threshold: u32,
     #[serde(skip_serializing_if = "is_default")]
     pub kill_down: bool,
     #[serde(with = "nanos", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<u64>", description = "In nanoseconds.")]
     pub start_timeout: Option<Duration>,
     #[serde(skip_serializing_if = "is_default")]
     pub path: String,
@@ -155,7 +158,7 @@ impl HealthCheck {
 }
 
 /// A device node. `type` is the code point of the letter (`99` is `c`), -1 means any number.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Device {
     #[serde(rename = "type")]

@@ -1,5 +1,6 @@
 //! Statistics of a host and its jobs. Sizes are bytes, times nanoseconds.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::time::GoTime;
@@ -38,7 +39,7 @@ pub struct JobsStats {
     pub jobs: Vec<JobStats>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HostStats {
     pub host_id: String,

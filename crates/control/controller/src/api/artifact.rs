@@ -22,7 +22,7 @@ pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/artifacts", "All artifacts, newest first", list)
         .post("/artifacts", "Create an artifact; its manifest is fetched and verified", create)
-        .taking::<Artifact>()
+        .request::<Artifact>()
         .get("/artifacts/{id}", "An artifact", read)
         .delete("/apps/{app}/build-images", "Delete what only builds of an app needed", unused::delete_of_builds)
 }

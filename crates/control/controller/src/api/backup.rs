@@ -33,7 +33,9 @@ use crate::store;
 const PIECES: usize = 8;
 
 pub(super) fn endpoints() -> Endpoints {
-    Endpoints::new().get("/backup", "Make a backup; with Accept: application/json, the latest one's record", backup)
+    Endpoints::new()
+        .get("/backup", "Make a backup; with Accept: application/json, the latest one's record", backup)
+        .response::<ClusterBackup>()
 }
 
 /// Whoever takes JSON asks for the record of the latest one.

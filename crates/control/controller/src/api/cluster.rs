@@ -7,6 +7,7 @@ use axum::extract::{Path, State};
 use flynn_http::ClientError;
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent, EventType, TlsCert};
 use flynn_types::host::{HostStats, metadata};
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::debug;
@@ -23,7 +24,7 @@ use crate::store;
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .put("/domain", "Change the cluster's domain; the worker does it", migrate_domain)
-        .taking::<DomainMigration>()
+        .request::<DomainMigration>()
         .get("/hosts", "All hosts", list_hosts)
         .get("/hosts/{host}/stats", "Figures of a host", host_stats)
         .get("/cluster/stats", "Figures of all hosts that answer", cluster_stats)
@@ -80,7 +81,7 @@ async fn router_certificate(change: &mut Change) -> Result<Option<TlsCert>> {
     Ok(Some(TlsCert { cert: var("TLSCERT"), key: var("TLSKEY"), ..TlsCert::default() }))
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct HostInfo {
     id: String,
     tags: BTreeMap<String, String>,

@@ -22,7 +22,7 @@ const IN_PROGRESS: &str = "Cannot create deploy, there is already one in progres
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .post("/apps/{app}/deploy", "Deploy a release; the worker does it", create)
-        .taking::<ReleaseRef>()
+        .request::<ReleaseRef>()
         .get("/apps/{app}/deployments", "Deployments of an app, newest first", list)
         .get("/deployments/{id}", "A deployment", read)
         .delete("/deployments/{id}", "Cancel a deployment; the worker takes it back", cancel)

@@ -1,38 +1,33 @@
-//! Endpoints, each with a sentence for the description of the API at `/openapi.json`, which is made of them.
-
-use std::collections::BTreeMap;
+//! Registers each endpoint once, for both the router and the API description.
 
 use axum::handler::Handler;
-use axum::http::Method;
+use axum::http::{Method, header};
+use axum::response::Response;
 use axum::routing::{MethodFilter, get, on};
 use axum::{Json, Router};
-use serde_json::{Map, Value, json};
+use bytes::Bytes;
+use schemars::{JsonSchema, SchemaGenerator};
 
+use super::openapi::{self, Operation, RequestSchema, SchemaFn};
+use crate::error::Result;
 use crate::input::Checked;
 use crate::shared::Shared;
 
-/// Endpoints that are served, and described by that.
+/// A set of routes with their descriptions.
 pub(super) struct Endpoints {
     router: Router<Shared>,
-    described: Vec<Described>,
-}
-
-struct Described {
-    method: Method,
-    path: &'static str,
-    summary: &'static str,
-    /// What it takes, as OpenAPI has it.
-    body: Option<Value>,
+    pub(super) operations: Vec<Operation>,
 }
 
 macro_rules! methods {
     ($($name:ident: $method:ident,)*) => {
-        $(pub(super) fn $name<H, T>(mut self, path: &'static str, summary: &'static str, handler: H) -> Self
+        $(pub(super) fn $name<H, T, Args>(mut self, path: &'static str, summary: &'static str, handler: H) -> Self
         where
-            H: Handler<T, Shared>,
+            H: Handler<T, Shared> + TypedHandler<Args>,
             T: 'static,
         {
-            self.described.push(Described { method: Method::$method, path, summary, body: None });
+            let response = H::RESPONSE_SCHEMA;
+            self.operations.push(Operation { method: Method::$method, path, summary, request: None, response });
             self.router = self.router.route(path, on(MethodFilter::$method, handler));
             self
         })*
@@ -41,80 +36,77 @@ macro_rules! methods {
 
 impl Endpoints {
     pub(super) fn new() -> Self {
-        Self { router: Router::new(), described: Vec::new() }
+        Self { router: Router::new(), operations: Vec::new() }
     }
 
-    methods! { get: GET, post: POST, put: PUT, delete: DELETE, }
+    methods! {
+        get: GET,
+        post: POST,
+        put: PUT,
+        delete: DELETE,
+    }
 
-    /// The endpoint before takes such an object.
-    pub(super) fn taking<T: Checked>(mut self) -> Self {
-        let last = self.described.last_mut().expect("an endpoint before");
-        last.body = Some(T::described());
+    /// Declares the request body of the endpoint that was added last.
+    pub(super) fn request<T: Checked>(mut self) -> Self {
+        self.last().request = Some(RequestSchema { schema: SchemaGenerator::subschema_for::<T>, limits: T::FIELDS });
         self
+    }
+
+    /// Declares the JSON response of the endpoint that was added last, if its handler returns an untyped [`Response`].
+    pub(super) fn response<T: JsonSchema>(mut self) -> Self {
+        self.last().response = Some(SchemaGenerator::subschema_for::<T>);
+        self
+    }
+
+    fn last(&mut self) -> &mut Operation {
+        self.operations.last_mut().expect("an endpoint is added before its bodies")
     }
 
     pub(super) fn merge(mut self, other: Self) -> Self {
         self.router = self.router.merge(other.router);
-        self.described.extend(other.described);
+        self.operations.extend(other.operations);
         self
     }
 
-    /// What serves them, and their description.
+    /// Returns a router that serves the endpoints, and their description at `/openapi.json`.
     pub(super) fn into_router(self) -> Router<Shared> {
-        let description = self.description();
-        self.router.route("/openapi.json", get(move || std::future::ready(Json(description.clone()))))
+        let document = Bytes::from(openapi::document(&self.operations).to_string());
+        let response = ([(header::CONTENT_TYPE, "application/json")], document);
+        self.router.route("/openapi.json", get(move || std::future::ready(response.clone())))
     }
+}
 
-    /// As OpenAPI 3.1 has it.
-    fn description(&self) -> Value {
-        let mut paths = BTreeMap::<&str, Map<String, Value>>::new();
-        for Described { method, path, summary, body } in &self.described {
-            let parameters: Vec<_> = path
-                .split('/')
-                .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
-                .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
-                .collect();
-            let error = json!({ "$ref": "#/components/responses/Error" });
-            let mut operation = json!({
-                "summary": summary,
-                "parameters": parameters,
-                "responses": {
-                    "200": { "description": "Done" },
-                    "401": { "description": "Without a valid key or token; no body" },
-                    "404": { "description": "Something that the path names does not exist; no body" },
-                    "default": error,
-                },
-            });
-            if let Some(schema) = body {
-                operation["requestBody"] = json!({ "content": { "application/json": { "schema": schema } } });
-            }
-            paths.entry(path).or_default().insert(method.as_str().to_ascii_lowercase(), operation);
+/// The return type of a handler.
+pub(super) trait HandlerOutput {
+    /// `None` if the type does not determine a JSON body.
+    const SCHEMA: Option<SchemaFn> = None;
+}
+
+impl HandlerOutput for Response {}
+impl HandlerOutput for Result<Response> {}
+impl HandlerOutput for Result<()> {}
+impl<T: JsonSchema> HandlerOutput for Result<Json<T>> {
+    const SCHEMA: Option<SchemaFn> = Some(SchemaGenerator::subschema_for::<T>);
+}
+
+/// Takes the response schema from a handler's signature, so that the two cannot differ.
+pub(super) trait TypedHandler<Args> {
+    const RESPONSE_SCHEMA: Option<SchemaFn>;
+}
+
+macro_rules! typed_handler {
+    ($($arg:ident),*) => {
+        impl<H, F, $($arg),*> TypedHandler<($($arg,)*)> for H
+        where
+            H: FnOnce($($arg),*) -> F,
+            F: Future<Output: HandlerOutput>,
+        {
+            const RESPONSE_SCHEMA: Option<SchemaFn> = <F::Output as HandlerOutput>::SCHEMA;
         }
-        json!({
-            "openapi": "3.1.0",
-            "info": { "title": "Flynn controller", "version": env!("CARGO_PKG_VERSION") },
-            "security": [{ "key": [] }, { "token": [] }],
-            "paths": paths,
-            "components": {
-                "securitySchemes": {
-                    "key": { "type": "http", "scheme": "basic", "description": "Any user, the key as password" },
-                    "token": { "type": "http", "scheme": "bearer" },
-                },
-                "responses": { "Error": { "description": "What is wrong", "content": { "application/json": { "schema": error_schema() } } } },
-            },
-        })
-    }
+    };
 }
 
-fn error_schema() -> Value {
-    json!({
-        "type": "object",
-        "required": ["code", "message", "retry"],
-        "properties": {
-            "code": { "type": "string" },
-            "message": { "type": "string" },
-            "detail": {},
-            "retry": { "type": "boolean", "description": "Whether the same request may succeed later" },
-        },
-    })
-}
+typed_handler!(A);
+typed_handler!(A, B);
+typed_handler!(A, B, C);
+typed_handler!(A, B, C, D);

@@ -16,11 +16,10 @@ use crate::store;
 use crate::store::event::Bounds;
 
 pub(super) fn endpoints() -> Endpoints {
-    Endpoints::new().get("/events", "Events as a list (Accept: application/json) or a stream", list_or_stream).get(
-        "/events/{id}",
-        "An event",
-        read,
-    )
+    Endpoints::new()
+        .get("/events", "Events as a list (Accept: application/json) or a stream", list_or_stream)
+        .response::<Vec<Event>>()
+        .get("/events/{id}", "An event", read)
 }
 
 type Parameters = BTreeMap<String, String>;

@@ -11,7 +11,9 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
-use flynn_types::controller::{App, Formation, Release, ScaleRequest, ScaleRequestEvent, ScaleRequestState};
+use flynn_types::controller::{
+    App, ExpandedFormation, Formation, Release, ScaleRequest, ScaleRequestEvent, ScaleRequestState,
+};
 
 use crate::api::endpoints::Endpoints;
 use crate::database::Change;
@@ -24,17 +26,19 @@ use scale::FormationUpdate;
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/formations", "Active formations (?active=true), or a stream of all (?since=)", active_or_stream)
+        .response::<Vec<ExpandedFormation>>()
         .get("/apps/{app}/formations", "Formations of an app", list)
         .get("/apps/{app}/formations/{release}", "A formation; with ?expand=true all that it takes to run", read)
+        .response::<Formation>()
         .put("/apps/{app}/formations/{release}", "Set how many jobs of a release run", set)
-        .taking::<Formation>()
+        .request::<Formation>()
         .delete("/apps/{app}/formations/{release}", "Stop all jobs of a release", delete)
         .put(
             "/apps/{app}/scale/{release}",
             "Create a scale request, end one, or say what keeps it pending",
             put_request,
         )
-        .taking::<ScaleRequestEvent>()
+        .request::<ScaleRequestEvent>()
 }
 
 type Parameters = BTreeMap<String, String>;

@@ -30,10 +30,11 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/active-jobs", "Jobs that run or will, newest update first", active)
         .get("/apps/{app}/jobs", "Jobs of an app, newest first", list)
         .post("/apps/{app}/jobs", "Run a one-off job; with Upgrade: flynn-attach/0 or /1 attached to it", run::run)
-        .taking::<NewJob>()
+        .response::<Job>()
+        .request::<NewJob>()
         .get("/apps/{app}/jobs/{job}", "A job", read)
         .put("/apps/{app}/jobs/{job}", "Record what became of a job", record)
-        .taking::<Job>()
+        .request::<Job>()
         .delete("/apps/{app}/jobs/{job}", "Stop a job", kill)
         .post(
             "/apps/{app}/jobs/{job}/attach",

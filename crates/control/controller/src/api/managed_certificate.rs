@@ -29,9 +29,10 @@ const DISABLED: &str =
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/managed-certificates", "Automatic certificates as a list or a stream (?since=)", list_or_stream)
+        .response::<Vec<ManagedCertificate>>()
         .get("/managed-certificates/{id}", "An automatic certificate", read)
         .put("/managed-certificates/{id}", "Record what became of an automatic certificate", update)
-        .taking::<ManagedCertificate>()
+        .request::<ManagedCertificate>()
 }
 
 async fn list_or_stream(

@@ -17,6 +17,7 @@ mod formation;
 mod job;
 mod log;
 mod managed_certificate;
+mod openapi;
 mod release;
 mod resource;
 mod route;

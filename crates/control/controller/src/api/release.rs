@@ -20,13 +20,13 @@ pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/releases", "All releases, newest first", list)
         .post("/releases", "Create a release", create)
-        .taking::<Release>()
+        .request::<Release>()
         .get("/releases/{id}", "A release", read)
         .get("/apps/{app}/releases", "Releases of an app, newest first", list_of_app)
         .delete("/apps/{app}/releases/{id}", "Delete a release and what only it used", delete::delete)
         .get("/apps/{app}/release", "The current release of an app", current)
         .put("/apps/{app}/release", "Set the current release without a deployment", set_current)
-        .taking::<ReleaseRef>()
+        .request::<ReleaseRef>()
 }
 
 async fn list(State(shared): State<Shared>) -> Result<Json<Vec<Release>>> {

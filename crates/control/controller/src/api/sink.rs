@@ -22,8 +22,9 @@ use crate::store;
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/sinks", "Log sinks as a list or a stream (?since=)", list_or_stream)
+        .response::<Vec<Sink>>()
         .post("/sinks", "Create a log sink", create)
-        .taking::<Sink>()
+        .request::<Sink>()
         .get("/sinks/{id}", "A log sink", read)
         .delete("/sinks/{id}", "Delete a log sink", delete)
 }

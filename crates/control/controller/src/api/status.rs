@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared as SharedFuture};
 use parking_lot::Mutex;
@@ -80,6 +80,6 @@ fn health(healthy: bool, data: Value) -> Response {
     (code, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-async fn ca_cert(State(shared): State<Shared>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, "application/x-x509-ca-cert")], shared.config.ca_cert.clone())
+async fn ca_cert(State(shared): State<Shared>) -> Response {
+    ([(header::CONTENT_TYPE, "application/x-x509-ca-cert")], shared.config.ca_cert.clone()).into_response()
 }

@@ -21,8 +21,9 @@ use crate::store;
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/volumes", "Volumes as a list or a stream (?since=)", list_or_stream)
+        .response::<Vec<Volume>>()
         .put("/volumes/{id}", "Record what became of a volume", record)
-        .taking::<Volume>()
+        .request::<Volume>()
         .get("/apps/{app}/volumes", "Volumes of an app", list_of_app)
         .get("/apps/{app}/volumes/{id}", "A volume", read)
         .put("/apps/{app}/volumes/{id}/decommission", "Keep a volume from further jobs", decommission)

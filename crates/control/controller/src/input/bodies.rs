@@ -235,7 +235,7 @@ bodies! {
 }
 
 /// `{"id": "…"}`, which names a release; other fields ignored.
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct ReleaseRef {
     #[serde(default)]
     pub(crate) id: Option<String>,

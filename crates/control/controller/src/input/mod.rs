@@ -9,13 +9,14 @@ mod schema;
 use axum::extract::{FromRequest, Request};
 use flynn_http::{Failure, Json};
 use flynn_types::error::ApiError;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use crate::error::{Error, Result, invalid};
 pub(crate) use bodies::{ReleaseRef, STRATEGIES};
-use schema::{Field, Kind};
+pub(crate) use schema::{Field, Kind};
 
 /// A checked body.
 pub(crate) struct Input<T>(pub(crate) T);
@@ -90,15 +91,10 @@ impl Document {
 }
 
 /// An object that clients send.
-pub(crate) trait Checked: DeserializeOwned {
+pub(crate) trait Checked: DeserializeOwned + JsonSchema {
     /// Rules beyond the types of fields.
     const RULES: &[Rule];
     const FIELDS: &'static [Field];
-
-    /// As OpenAPI has it.
-    fn described() -> Value {
-        Kind::Object(Self::FIELDS).described()
-    }
 }
 
 /// A rule about one field of an object.

@@ -77,23 +77,6 @@ impl Kind {
             Self::Any => "a value",
         }
     }
-
-    /// As OpenAPI has it.
-    pub(crate) fn described(self) -> Value {
-        match self {
-            Self::Text(longest) => json!({ "type": "string", "maxLength": longest }),
-            Self::Time => json!({ "type": "string", "format": "date-time" }),
-            Self::Flag => json!({ "type": "boolean" }),
-            Self::Number(from, to) => json!({ "type": "integer", "minimum": from, "maximum": to }),
-            Self::List(item) => json!({ "type": "array", "items": item.described() }),
-            Self::Map(item) => json!({ "type": "object", "additionalProperties": item.described() }),
-            Self::Object(known) => {
-                let fields = known.iter().map(|(name, kind)| ((*name).to_owned(), kind.described()));
-                json!({ "type": "object", "properties": fields.collect::<Map<_, _>>() })
-            }
-            Self::Any => json!({}),
-        }
-    }
 }
 
 /// Checks the known fields of an object.

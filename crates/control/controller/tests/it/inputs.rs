@@ -20,6 +20,25 @@ enum Verdict {
     Answered,
 }
 
+/// Returns a schema with references replaced by their targets, enums by strings, and without the null of optional values.
+fn resolve(schema: &Value, document: &Value) -> Value {
+    if let Some(reference) = schema["$ref"].as_str() {
+        return resolve(document.pointer(&reference[1..]).expect("a valid reference"), document);
+    }
+    if let Some(inner) = schema.pointer("/anyOf/0") {
+        return resolve(inner, document);
+    }
+    if schema.get("enum").or(schema.get("oneOf")).is_some() {
+        return json!({ "type": "string", "maxLength": 1 << 20 });
+    }
+    let Value::Object(fields) = schema else { return schema.clone() };
+    let resolved = fields.iter().map(|(key, value)| match value {
+        Value::Array(types) if key == "type" => (key, types[0].clone()),
+        _ => (key, resolve(value, document)),
+    });
+    resolved.collect()
+}
+
 /// Values for a field of this description.
 fn values(schema: &Value) -> Vec<(Value, Verdict)> {
     use Verdict::{Answered, Refused};
@@ -209,7 +228,8 @@ async fn bad_values_in_any_field_are_refused_by_name() {
             seen += 1;
             let (url, fine) = &endpoints[&(method.clone(), path.clone())];
             let verb: Method = method.to_uppercase().parse().unwrap();
-            let fields = body["content"]["application/json"]["schema"]["properties"].as_object().unwrap();
+            let schema = resolve(&body["content"]["application/json"]["schema"], &description);
+            let fields = schema["properties"].as_object().unwrap();
             for (field, schema) in fields {
                 // The path's word counts.
                 if method == "put" && path.contains("/routes/") && field == "type" {

@@ -1,0 +1,194 @@
+//! Generates the OpenAPI 3.1 document that is served at `/openapi.json` and checked in as `docs/openapi.json`.
+//!
+//! Schemas come from the wire types, including their doc comments. Request validation adds its limits to them.
+
+use std::collections::BTreeMap;
+
+use axum::http::Method;
+use flynn_types::error::ApiError;
+use schemars::SchemaGenerator;
+use schemars::r#gen::SchemaSettings;
+use schemars::schema::Schema;
+use serde_json::{Map, Value, json};
+
+use crate::input::{Field, Kind};
+
+const SCHEMAS: &str = "#/components/schemas/";
+
+/// Returns the schema of one type, and adds the named types that it uses to the generator.
+pub(super) type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+/// Describes one method of one path.
+pub(super) struct Operation {
+    pub(super) method: Method,
+    pub(super) path: &'static str,
+    pub(super) summary: &'static str,
+    pub(super) request: Option<RequestSchema>,
+    pub(super) response: Option<SchemaFn>,
+}
+
+pub(super) struct RequestSchema {
+    pub(super) schema: SchemaFn,
+    pub(super) limits: &'static [Field],
+}
+
+pub(super) fn document(operations: &[Operation]) -> Value {
+    let settings = SchemaSettings::draft2019_09().with(|settings| settings.definitions_path = SCHEMAS.to_owned());
+    let mut generator = settings.into_generator();
+    let mut paths = BTreeMap::<&str, Map<String, Value>>::new();
+    for operation in operations {
+        let method = operation.method.as_str().to_ascii_lowercase();
+        paths.entry(operation.path).or_default().insert(method, operation.describe(&mut generator));
+    }
+    let error = json_content(&generator.subschema_for::<ApiError>());
+    let mut schemas = json!(generator.definitions());
+    for request in operations.iter().filter_map(|operation| operation.request.as_ref()) {
+        add_limits(&mut json!((request.schema)(&mut generator)), Kind::Object(request.limits), &mut schemas);
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Flynn controller", "version": env!("CARGO_PKG_VERSION") },
+        "security": [{ "key": [] }, { "token": [] }],
+        "paths": paths,
+        "components": {
+            "schemas": schemas,
+            "securitySchemes": {
+                "key": { "type": "http", "scheme": "basic", "description": "Any user, the key as password" },
+                "token": { "type": "http", "scheme": "bearer" },
+            },
+            "responses": { "Error": { "description": "The request failed", "content": error } },
+        },
+    })
+}
+
+impl Operation {
+    fn describe(&self, generator: &mut SchemaGenerator) -> Value {
+        let parameters: Vec<_> = self
+            .path
+            .split('/')
+            .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
+            .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
+            .collect();
+        let mut operation = json!({
+            "summary": self.summary,
+            "parameters": parameters,
+            "responses": {
+                "200": { "description": "Success" },
+                "401": { "description": "The key or token is missing or invalid; no body" },
+                "404": { "description": "An object in the path does not exist; no body" },
+                "default": { "$ref": "#/components/responses/Error" },
+            },
+        });
+        if let Some(request) = &self.request {
+            operation["requestBody"] = json!({ "content": json_content(&(request.schema)(generator)) });
+        }
+        if let Some(schema) = self.response {
+            operation["responses"]["200"]["content"] = json_content(&schema(generator));
+        }
+        operation
+    }
+}
+
+fn json_content(schema: &Schema) -> Value {
+    json!({ "application/json": { "schema": schema } })
+}
+
+/// Adds the limits of `kind` to `schema`, and to the named `schemas` that it refers to.
+fn add_limits(schema: &mut Value, kind: Kind, schemas: &mut Value) {
+    // An optional value is "any of" its type and null.
+    if let Some(inner) = schema.pointer_mut("/anyOf/0") {
+        return add_limits(inner, kind, schemas);
+    }
+    if let Some(name) = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(SCHEMAS)) {
+        // The other named types are enums, which need no limit.
+        if matches!(kind, Kind::Object(_)) {
+            let mut target = schemas[name].take();
+            add_limits(&mut target, kind, schemas);
+            schemas[name] = target;
+        }
+        return;
+    }
+    match kind {
+        Kind::Text(max_len) => schema["maxLength"] = json!(max_len),
+        Kind::Number(min, max) => {
+            schema["minimum"] = json!(min);
+            schema["maximum"] = json!(max);
+        }
+        Kind::List(item) => add_limits(&mut schema["items"], *item, schemas),
+        Kind::Map(item) => add_limits(&mut schema["additionalProperties"], *item, schemas),
+        Kind::Object(fields) => {
+            for (name, kind) in fields {
+                add_limits(&mut schema["properties"][name], *kind, schemas);
+            }
+        }
+        Kind::Time | Kind::Flag | Kind::Any => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::api::endpoints;
+
+    #[test]
+    fn the_checked_in_document_is_up_to_date() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/openapi.json");
+        let generated = format!("{:#}\n", document(&endpoints().operations));
+        if std::env::var_os("FLYNN_UPDATE_OPENAPI").is_some() {
+            std::fs::write(path, &generated).unwrap();
+        }
+        assert!(
+            std::fs::read_to_string(path).unwrap() == generated,
+            "docs/openapi.json is out of date: run FLYNN_UPDATE_OPENAPI=1 cargo test -p flynn-controller --lib openapi"
+        );
+    }
+
+    #[test]
+    fn validation_covers_exactly_the_fields_of_the_wire_types() {
+        let mut settings = SchemaSettings::draft2019_09();
+        settings.inline_subschemas = true;
+        settings.option_add_null_type = false;
+        let mut generator = settings.into_generator();
+        for Operation { method, path, request, .. } in endpoints().operations {
+            let Some(request) = request else { continue };
+            let wire = wire_fields(&json!((request.schema)(&mut generator)), "");
+            let validated = validated_fields(Kind::Object(request.limits), "");
+            let missing = &wire - &validated;
+            let extra = &validated - &wire;
+            assert!(wire == validated, "{method} {path}: in input/bodies.rs, add {missing:?} and remove {extra:?}");
+        }
+    }
+
+    /// Returns `path: type` for a schema and everything nested in it.
+    fn wire_fields(schema: &Value, path: &str) -> BTreeSet<String> {
+        // An enum with documented variants is "one of" several strings.
+        let json_type = schema["type"].as_str().or(schema["oneOf"][0]["type"].as_str()).unwrap_or("any");
+        let json_type = if schema["format"] == "date-time" { "time" } else { json_type };
+        let mut fields = BTreeSet::from([format!("{path}: {json_type}")]);
+        if let Some(item) = schema.get("items").or(schema.get("additionalProperties")) {
+            fields.extend(wire_fields(item, &format!("{path}.*")));
+        }
+        for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+            fields.extend(wire_fields(field, &format!("{path}.{name}")));
+        }
+        fields
+    }
+
+    /// Like [`wire_fields`], for the fields that validation checks.
+    fn validated_fields(kind: Kind, path: &str) -> BTreeSet<String> {
+        let (json_type, nested) = match kind {
+            Kind::Text(_) => ("string", vec![]),
+            Kind::Time => ("time", vec![]),
+            Kind::Flag => ("boolean", vec![]),
+            Kind::Number(..) => ("integer", vec![]),
+            Kind::Any => ("any", vec![]),
+            Kind::List(item) => ("array", vec![("*", *item)]),
+            Kind::Map(item) => ("object", vec![("*", *item)]),
+            Kind::Object(fields) => ("object", fields.to_vec()),
+        };
+        let nested = nested.into_iter().flat_map(|(name, kind)| validated_fields(kind, &format!("{path}.{name}")));
+        nested.chain([format!("{path}: {json_type}")]).collect()
+    }
+}
