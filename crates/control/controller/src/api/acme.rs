@@ -96,7 +96,7 @@ async fn take_lease(State(shared): State<Shared>, Input(sent): Input<AcmeLease>)
 }
 
 async fn release_lease(State(shared): State<Shared>, Path(holder): Path<String>) -> Result<()> {
-    store::acme::release_lease(&mut *shared.sql().await?, store::id(&holder)?).await
+    store::acme::release_lease(&mut *shared.sql().await?, store::parse_uuid(&holder)?).await
 }
 
 /// A change by who holds the lease, and keeps it until the change is done.

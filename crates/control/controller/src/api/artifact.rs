@@ -14,7 +14,7 @@ use crate::database::NewEvent;
 use crate::error::{Result, invalid};
 use crate::input::Input;
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, ArtifactUuid};
 
 pub(super) use unused::unused_files;
 
@@ -32,7 +32,7 @@ async fn list(State(shared): State<Shared>) -> Result<Json<Vec<Artifact>>> {
 }
 
 async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Artifact>> {
-    Ok(Json(store::artifact::get(&mut *shared.sql().await?, store::id(&id)?).await?))
+    Ok(Json(store::artifact::get(&mut *shared.sql().await?, ArtifactUuid::parse(&id)?).await?))
 }
 
 async fn create(State(shared): State<Shared>, Input(mut artifact): Input<Artifact>) -> Result<Json<Artifact>> {
@@ -51,7 +51,7 @@ async fn create(State(shared): State<Shared>, Input(mut artifact): Input<Artifac
         );
     }
     let id = if artifact.id.is_empty() {
-        Uuid::new_v4()
+        ArtifactUuid(Uuid::new_v4())
     } else {
         artifact.id.parse().map_err(|_| invalid("id", "must be a UUID"))?
     };

@@ -27,7 +27,7 @@ use crate::api::endpoints::Endpoints;
 use crate::database::NewEvent;
 use crate::error::{Error, Result};
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, HasUuid as _, ReleaseUuid};
 
 /// Pieces on their way to a client that is slower than the disk.
 const PIECES: usize = 8;
@@ -71,7 +71,7 @@ async fn apps(shared: &Shared) -> Result<BTreeMap<&'static str, ExpandedFormatio
     for (at, name) in backup::DESCRIBED.into_iter().enumerate() {
         let described = async {
             let app = store::app::get(&mut sql, name).await?;
-            let (app_id, release_id) = (store::id(&app.id)?, store::id(&app.release_id)?);
+            let (app_id, release_id) = (app.uuid()?, ReleaseUuid::parse(&app.release_id)?);
             let release = store::release::get(&mut sql, release_id).await?;
             let counts = store::formation::find(&mut sql, app_id, release_id).await?;
             let counts = counts.map(|stored| stored.formation.processes).unwrap_or_default();

@@ -19,7 +19,7 @@ use crate::error::{Error, Result, invalid};
 use crate::hosts::{self, Host};
 use crate::input::Input;
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, ReleaseUuid};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -70,7 +70,7 @@ fn is_domain(text: &str) -> bool {
 /// What the router's app serves by default; none before it is deployed.
 async fn router_certificate(change: &mut Change) -> Result<Option<TlsCert>> {
     let release = match store::app::get(change.sql(), "router").await {
-        Ok(router) => match store::id(&router.release_id) {
+        Ok(router) => match ReleaseUuid::parse(&router.release_id) {
             Ok(id) => store::release::get(change.sql(), id).await?,
             Err(_) => return Ok(None),
         },

@@ -14,7 +14,7 @@ use crate::database::{Change, NewEvent, Op};
 use crate::error::{Result, invalid};
 use crate::input::{Input, ReleaseRef};
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, DeploymentUuid, HasUuid as _, ReleaseUuid};
 
 /// Existing clients compare it to the letter.
 const IN_PROGRESS: &str = "Cannot create deploy, there is already one in progress for this app.";
@@ -31,11 +31,11 @@ pub(super) fn endpoints() -> Endpoints {
 async fn list(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Deployment>>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::deployment::of_app(&mut sql, store::id(&app.id)?).await?))
+    Ok(Json(store::deployment::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Deployment>> {
-    Ok(Json(store::deployment::get(&mut *shared.sql().await?, store::id(&id)?).await?))
+    Ok(Json(store::deployment::get(&mut *shared.sql().await?, DeploymentUuid::parse(&id)?).await?))
 }
 
 async fn create(
@@ -73,7 +73,7 @@ async fn create(
 
 /// Ends a deployment that is under way. The worker takes back what it did; asking again changes nothing.
 async fn cancel(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Deployment>> {
-    let id = store::id(&id)?;
+    let id = DeploymentUuid::parse(&id)?;
     let mut change = shared.change().await?;
     let known = store::deployment::get(change.sql(), id).await?;
     // The worker locks it to end a deployment, and so does whoever gives the app its new release.
@@ -106,16 +106,16 @@ async fn snapshot(change: &mut Change, app: &App, release: &Release) -> Result<(
         deploy_batch_size: batch_size(app)?,
         ..Deployment::default()
     };
-    let Ok(old_id) = store::id(&app.release_id) else { return Ok((None, deployment)) };
+    let Ok(old_id) = ReleaseUuid::parse(&app.release_id) else { return Ok((None, deployment)) };
     let old = store::release::get_even_deleted(change.sql(), old_id).await?;
-    if let Some(stored) = store::formation::find(change.sql(), store::id(&app.id)?, old_id).await? {
+    if let Some(stored) = store::formation::find(change.sql(), app.uuid()?, old_id).await? {
         (deployment.processes, deployment.tags) = (stored.formation.processes, stored.formation.tags);
     }
     if app.strategy == Strategy::Sirenia.as_str()
         && let Some(kind) = old.env.get("SIRENIA_PROCESS").or(release.env.get("SIRENIA_PROCESS"))
     {
         // With the peers that an earlier deployment could not bring back: they are the same cluster.
-        let formations = store::formation::of_app(change.sql(), store::id(&app.id)?).await?;
+        let formations = store::formation::of_app(change.sql(), app.uuid()?).await?;
         let peers = formations.iter().filter_map(|formation| formation.processes.get(kind)).sum::<i64>();
         if peers > 0 {
             deployment.processes.insert(kind.clone(), peers);

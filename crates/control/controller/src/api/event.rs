@@ -12,8 +12,8 @@ use crate::api::endpoints::Endpoints;
 use crate::error::{Error, Result, invalid};
 use crate::events::{self, Filter};
 use crate::shared::Shared;
-use crate::store;
 use crate::store::event::Bounds;
+use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -47,7 +47,7 @@ async fn list_or_stream(
 async fn filter(shared: &Shared, parameters: &Parameters) -> Result<Filter> {
     let text = |name: &str| parameters.get(name).filter(|text| !text.is_empty());
     let app_id = match text("app_id") {
-        Some(app) => Some(store::id(&store::app::get(&mut *shared.sql().await?, app).await?.id)?),
+        Some(app) => Some(store::app::get(&mut *shared.sql().await?, app).await?.uuid()?),
         None => None,
     };
     let kinds = text("object_types").map(|kinds| kinds.split(',').map(str::to_owned).collect()).unwrap_or_default();

@@ -20,7 +20,7 @@ use crate::database::Change;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, HasUuid as _, ReleaseUuid};
 use scale::FormationUpdate;
 
 pub(super) fn endpoints() -> Endpoints {
@@ -62,7 +62,7 @@ async fn active_or_stream(
 async fn list(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Formation>>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::formation::of_app(&mut sql, store::id(&app.id)?).await?))
+    Ok(Json(store::formation::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn read(
@@ -72,7 +72,7 @@ async fn read(
 ) -> Result<Response> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    let found = store::formation::find(&mut sql, store::id(&app.id)?, store::id(&release)?).await?;
+    let found = store::formation::find(&mut sql, app.uuid()?, ReleaseUuid::parse(&release)?).await?;
     let found = found.filter(|stored| !stored.deleted).ok_or(Error::NotFound)?;
     if parameters.get("expand").is_some_and(|expand| expand == "true") {
         let expanded = store::formation::expand(&mut sql, vec![found]).await?;
@@ -84,7 +84,7 @@ async fn read(
 /// The app, locked, and a release that it may run; unknown ones are 404.
 async fn subject(change: &mut Change, app: &str, release: &str) -> Result<(App, Release)> {
     let app = store::app::lock(change.sql(), app).await?;
-    let release = store::release::get(change.sql(), store::id(release)?).await?;
+    let release = store::release::get(change.sql(), ReleaseUuid::parse(release)?).await?;
     Ok((app, release))
 }
 
@@ -107,7 +107,7 @@ async fn set(
         FormationUpdate { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
     scale::check(&wanted, &release, "processes")?;
     scale::apply(&mut change, &app, &release, wanted).await?;
-    let stored = store::formation::find(change.sql(), store::id(&app.id)?, store::id(&release.id)?).await?;
+    let stored = store::formation::find(change.sql(), app.uuid()?, release.uuid()?).await?;
     change.commit().await?;
     stored.map(|stored| Json(stored.formation)).ok_or(Error::NotFound)
 }

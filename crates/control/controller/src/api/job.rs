@@ -20,6 +20,7 @@ use crate::error::{Error, Result, invalid};
 use crate::hosts::Host;
 use crate::input::Input;
 use crate::shared::Shared;
+use crate::store::{AppUuid, HasUuid as _, JobUuid, ReleaseUuid};
 use crate::{hosts, store};
 
 /// Characters by which reasons are told apart: an index of the database takes no long texts.
@@ -50,14 +51,15 @@ async fn active(State(shared): State<Shared>) -> Result<Json<Vec<Job>>> {
 async fn list(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Job>>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::job::of_app(&mut sql, store::id(&app.id)?).await?))
+    Ok(Json(store::job::of_app(&mut sql, app.uuid()?).await?))
 }
 
 /// A job of this app, by its UUID or by the id that its host knows.
 async fn find(shared: &Shared, app: &str, job: &str) -> Result<Job> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
-    let id = store::id(job).or_else(|err| job.split_once('-').map_or(Err(err), |(_, uuid)| store::id(uuid)))?;
+    let id =
+        JobUuid::parse(job).or_else(|err| job.split_once('-').map_or(Err(err), |(_, uuid)| JobUuid::parse(uuid)))?;
     let found = store::job::find(&mut sql, id).await?;
     found.filter(|job| job.app_id == app.id).ok_or(Error::NotFound)
 }
@@ -71,11 +73,12 @@ async fn record(State(shared): State<Shared>, Input(job): Input<Job>) -> Result<
     let uuid = |field: &'static str, text: &str| {
         text.parse::<Uuid>().map_err(|_| invalid(field, format!("must be a UUID, not {text:?}")))
     };
-    let (id, app_id, release_id) =
-        (uuid("uuid", &job.uuid)?, uuid("app", &job.app_id)?, uuid("release", &job.release_id)?);
+    let id = JobUuid(uuid("uuid", &job.uuid)?);
+    let app_id = AppUuid(uuid("app", &job.app_id)?);
+    let release_id = ReleaseUuid(uuid("release", &job.release_id)?);
     let volumes = job.volume_ids.iter().map(|id| uuid("volumes", id)).collect::<Result<Vec<_>>>()?;
     let mut change = shared.change().await?;
-    let recorded = store::job::upsert(change.sql(), id, (app_id, release_id), &job, &volumes).await;
+    let recorded = store::job::upsert(change.sql(), id, app_id, release_id, &job, &volumes).await;
     let recorded = recorded.map_err(|err| {
         let foreign = [
             ("job_cache_app_id_fkey", "app"),

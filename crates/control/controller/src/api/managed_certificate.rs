@@ -71,7 +71,7 @@ impl Followed for Certificates {
 
     /// Read anew: the event is without the key.
     async fn changed(shared: &Shared, event: &Stored) -> Result<Option<Self::Object>> {
-        match store::managed_certificate::get(&mut *shared.sql().await?, store::id(&event.object_id)?).await {
+        match store::managed_certificate::get(&mut *shared.sql().await?, store::parse_uuid(&event.object_id)?).await {
             Ok(certificate) => Ok(Some(certificate)),
             Err(Error::NotFound) => Ok(None),
             Err(err) => Err(err),
@@ -80,7 +80,7 @@ impl Followed for Certificates {
 }
 
 async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<ManagedCertificate>> {
-    Ok(Json(store::managed_certificate::get(&mut *shared.sql().await?, store::id(&id)?).await?))
+    Ok(Json(store::managed_certificate::get(&mut *shared.sql().await?, store::parse_uuid(&id)?).await?))
 }
 
 /// Updates a certificate for a client other than our routers. An issued one is presented by its route from now on.
@@ -95,7 +95,7 @@ async fn update(
         route::check_certificate(&sent.cert, &sent.key)?;
     }
     let mut change = shared.change().await?;
-    let stored = store::managed_certificate::update(change.sql(), store::id(&id)?, &sent).await?;
+    let stored = store::managed_certificate::update(change.sql(), store::parse_uuid(&id)?, &sent).await?;
     emit(&mut change, &stored);
     if issued {
         tell_route(&mut change, &stored).await?;
@@ -112,7 +112,7 @@ pub(super) fn emit(change: &mut Change, certificate: &ManagedCertificate) {
 
 /// Tells that the route of a certificate, which may be gone by now, presents another one.
 async fn tell_route(change: &mut Change, certificate: &ManagedCertificate) -> Result<()> {
-    match store::route::get(change.sql(), RouteKind::Http, store::id(&certificate.route_id)?).await {
+    match store::route::get(change.sql(), RouteKind::Http, store::parse_uuid(&certificate.route_id)?).await {
         Ok(route) => {
             change.emit(route::event(EventType::Route, &route));
             Ok(())

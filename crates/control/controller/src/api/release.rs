@@ -14,7 +14,7 @@ use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::{Input, ReleaseRef};
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, AppUuid, ArtifactUuid, DeploymentUuid, HasUuid as _, ReleaseUuid};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -34,29 +34,30 @@ async fn list(State(shared): State<Shared>) -> Result<Json<Vec<Release>>> {
 }
 
 async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Release>> {
-    Ok(Json(store::release::get(&mut *shared.sql().await?, store::id(&id)?).await?))
+    Ok(Json(store::release::get(&mut *shared.sql().await?, ReleaseUuid::parse(&id)?).await?))
 }
 
 async fn list_of_app(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Release>>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::release::of_app(&mut sql, store::id(&app.id)?).await?))
+    Ok(Json(store::release::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn create(State(shared): State<Shared>, Input(release): Input<Release>) -> Result<Json<Release>> {
     let release = normalized(release)?;
-    let ids = |field: &'static str, text: &str| {
+    let uuid = |field: &'static str, text: &str| {
         text.parse::<Uuid>().map_err(|_| invalid(field, format!("must hold UUIDs, not {text:?}")))
     };
-    let id = if release.id.is_empty() { Uuid::new_v4() } else { ids("id", &release.id)? };
-    let app_id = ids("app_id", &release.app_id)?;
-    let artifacts = release.artifact_ids.iter().map(|id| ids("artifacts", id)).collect::<Result<Vec<_>>>()?;
+    let id = ReleaseUuid(if release.id.is_empty() { Uuid::new_v4() } else { uuid("id", &release.id)? });
+    let app_id = AppUuid(uuid("app_id", &release.app_id)?);
+    let artifacts =
+        release.artifact_ids.iter().map(|id| uuid("artifacts", id).map(ArtifactUuid)).collect::<Result<Vec<_>>>()?;
     let mut change = shared.change().await?;
     let app = store::app::get(change.sql(), &app_id.to_string()).await.map_err(|err| match err {
         Error::NotFound => invalid("app_id", format!("names no app: {app_id}")),
         err => err,
     })?;
-    if let Ok(current) = store::id(&app.release_id) {
+    if let Ok(current) = ReleaseUuid::parse(&app.release_id) {
         let current = store::release::get_even_deleted(change.sql(), current).await?;
         check(&release, Some(&current))?;
     } else {
@@ -116,7 +117,7 @@ fn normalized(mut release: Release) -> Result<Release> {
 async fn current(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Release>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::release::get(&mut sql, store::id(&app.release_id)?).await?))
+    Ok(Json(store::release::get(&mut sql, ReleaseUuid::parse(&app.release_id)?).await?))
 }
 
 async fn set_current(
@@ -128,9 +129,9 @@ async fn set_current(
     let app = store::app::lock(change.sql(), &app).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
     if let Some(deployment) = deployment.filter(|id| !id.is_empty()) {
-        let id = store::id(&deployment).map_err(|_| invalid("deployment", "must be a UUID"))?;
+        let id = DeploymentUuid::parse(&deployment).map_err(|_| invalid("deployment", "must be a UUID"))?;
         // Whoever cancels it locks the app too.
-        if !store::deployment::goes_on(change.sql(), id, store::id(&app.id)?).await? {
+        if !store::deployment::goes_on(change.sql(), id, app.uuid()?).await? {
             return Err(ApiError::conflict(format!("deployment {id} is over or to end")).into());
         }
     }
@@ -142,8 +143,8 @@ async fn set_current(
 /// A release that an app may run: its own, or one that it runs already.
 pub(super) async fn of_app(change: &mut Change, app: &App, id: &str) -> Result<Release> {
     let unknown = || invalid("", format!("could not find release with ID {id}"));
-    let release_id = store::id(id).map_err(|_| unknown())?;
-    if !store::release::belongs_to(change.sql(), release_id, store::id(&app.id)?).await? {
+    let release_id = ReleaseUuid::parse(id).map_err(|_| unknown())?;
+    if !store::release::belongs_to(change.sql(), release_id, app.uuid()?).await? {
         return Err(unknown());
     }
     store::release::get(change.sql(), release_id).await
@@ -151,11 +152,11 @@ pub(super) async fn of_app(change: &mut Change, app: &App, id: &str) -> Result<R
 
 /// Points the app at a release and tells of it.
 pub(super) async fn make_current(change: &mut Change, app: &App, release: &Release) -> Result<()> {
-    let prev_release = match store::id(&app.release_id) {
+    let prev_release = match ReleaseUuid::parse(&app.release_id) {
         Ok(id) => Some(store::release::get_even_deleted(change.sql(), id).await?),
         Err(_) => None,
     };
-    store::app::set_release(change.sql(), store::id(&app.id)?, store::id(&release.id)?).await?;
+    store::app::set_release(change.sql(), app.uuid()?, release.uuid()?).await?;
     let data = AppRelease { prev_release, release: Some(release.clone()) };
     change.emit(NewEvent::new(EventType::AppRelease, &release.id, &data).app_text(&app.id));
     Ok(())

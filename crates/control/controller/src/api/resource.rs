@@ -13,7 +13,7 @@ use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, AppUuid, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -77,30 +77,30 @@ async fn list(State(shared): State<Shared>) -> Result<Json<Vec<Resource>>> {
 async fn list_of_app(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Resource>>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::resource::of_app(&mut sql, store::id(&app.id)?).await?))
+    Ok(Json(store::resource::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn list_of_provider(State(shared): State<Shared>, Path(provider): Path<String>) -> Result<Json<Vec<Resource>>> {
     let mut sql = shared.sql().await?;
     let provider = store::resource::get_provider(&mut sql, &provider).await?;
-    Ok(Json(store::resource::of_provider(&mut sql, store::id(&provider.id)?).await?))
+    Ok(Json(store::resource::of_provider(&mut sql, store::parse_uuid(&provider.id)?).await?))
 }
 
 async fn read(State(shared): State<Shared>, Path((provider, id)): Path<(String, String)>) -> Result<Json<Resource>> {
     let mut sql = shared.sql().await?;
     store::resource::get_provider(&mut sql, &provider).await?;
-    Ok(Json(store::resource::get(&mut sql, store::id(&id)?).await?))
+    Ok(Json(store::resource::get(&mut sql, store::parse_uuid(&id)?).await?))
 }
 
 /// Ids of apps given by id or name.
-async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<Uuid>> {
+async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<AppUuid>> {
     let mut ids = Vec::new();
     for reference in references {
         let app = store::app::get(change.sql(), reference).await.map_err(|err| match err {
             Error::NotFound => invalid("apps", format!("name no app: {reference}")),
             err => err,
         })?;
-        ids.push(store::id(&app.id)?);
+        ids.push(app.uuid()?);
     }
     Ok(ids)
 }
@@ -117,8 +117,14 @@ fn emit(change: &mut Change, kind: EventType, resource: &Resource, apps: &[Strin
 }
 
 /// Stores a resource, with links to its apps, and tells of it.
-async fn store(change: &mut Change, id: Uuid, provider: &Provider, new: &Resource, apps: &[Uuid]) -> Result<Resource> {
-    store::resource::upsert(change.sql(), id, store::id(&provider.id)?, new).await.map_err(|err| {
+async fn store(
+    change: &mut Change,
+    id: Uuid,
+    provider: &Provider,
+    new: &Resource,
+    apps: &[AppUuid],
+) -> Result<Resource> {
+    store::resource::upsert(change.sql(), id, store::parse_uuid(&provider.id)?, new).await.map_err(|err| {
         if err.is_constraint("resources_provider_id_external_id_key") {
             let text = format!("the provider's resource {:?} is recorded already", new.external_id);
             ApiError::new(ErrorCode::ObjectExists, text).into()
@@ -144,7 +150,7 @@ async fn record(
     let mut change = shared.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
     let apps = apps(&mut change, &sent.apps).await?;
-    let stored = store(&mut change, store::id(&id)?, &provider, &sent, &apps).await?;
+    let stored = store(&mut change, store::parse_uuid(&id)?, &provider, &sent, &apps).await?;
     change.commit().await?;
     Ok(Json(stored))
 }
@@ -154,10 +160,10 @@ type Link = Path<(String, String, String)>;
 async fn attach(State(shared): State<Shared>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
     let mut change = shared.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
-    let id = store::id(&id)?;
+    let id = store::parse_uuid(&id)?;
     store::resource::get(change.sql(), id).await?;
     let app = store::app::get(change.sql(), &app).await?;
-    store::resource::attach(change.sql(), id, &[store::id(&app.id)?]).await?;
+    store::resource::attach(change.sql(), id, &[app.uuid()?]).await?;
     let stored = store::resource::get(change.sql(), id).await?;
     emit(&mut change, EventType::Resource, &stored, &[app.id]);
     change.commit().await?;
@@ -168,9 +174,9 @@ async fn attach(State(shared): State<Shared>, Path((provider, id, app)): Link) -
 async fn detach(State(shared): State<Shared>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
     let mut change = shared.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
-    let id = store::id(&id)?;
+    let id = store::parse_uuid(&id)?;
     let app = store::app::get(change.sql(), &app).await?;
-    if !store::resource::detach(change.sql(), id, store::id(&app.id)?).await? {
+    if !store::resource::detach(change.sql(), id, app.uuid()?).await? {
         return Err(Error::NotFound);
     }
     let stored = store::resource::get(change.sql(), id).await?;

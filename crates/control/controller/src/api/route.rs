@@ -54,7 +54,7 @@ fn kind(name: &str) -> Result<RouteKind> {
 
 /// A route of this app; wherever its id is wrong, it does not exist.
 async fn find(sql: &mut sqlx::PgConnection, app: &App, kind: &str, id: &str) -> Result<Route> {
-    let route = store::route::get(sql, self::kind(kind)?, store::id(id)?).await?;
+    let route = store::route::get(sql, self::kind(kind)?, store::parse_uuid(id)?).await?;
     if route.parent_ref == parent_ref(app) { Ok(route) } else { Err(Error::NotFound) }
 }
 
@@ -137,7 +137,7 @@ async fn update(
     // Who sends back what was read does not make the automatic certificate the route's own.
     let automatic = managed_certificate::presented(change.sql(), &old).await?;
     let pair = certificate::pair(&sent)?.filter(|(cert, _)| automatic.is_none_or(|automatic| automatic.cert != *cert));
-    let id = store::id(&old.id)?;
+    let id = store::parse_uuid(&old.id)?;
     let mut route = Route {
         service: sent.service.clone(),
         port: if old.kind == RouteKind::Tcp && sent.port == 0 { old.port } else { sent.port },
@@ -188,7 +188,7 @@ async fn delete(State(shared): State<Shared>, Path((app, kind, id)): Reference) 
     if store::route::has_dependents(change.sql(), &route).await? {
         return Err(crate::error::invalid("", "Route has dependent routes"));
     }
-    store::route::delete(change.sql(), route.kind, store::id(&route.id)?).await?;
+    store::route::delete(change.sql(), route.kind, store::parse_uuid(&route.id)?).await?;
     change.emit(event(EventType::RouteDeletion, &route));
     change.commit().await
 }

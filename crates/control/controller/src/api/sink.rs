@@ -77,12 +77,12 @@ async fn create(State(shared): State<Shared>, Input(sent): Input<Sink>) -> Resul
 }
 
 async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Sink>> {
-    Ok(Json(store::sink::get(&mut *shared.sql().await?, store::id(&id)?).await?))
+    Ok(Json(store::sink::get(&mut *shared.sql().await?, store::parse_uuid(&id)?).await?))
 }
 
 async fn delete(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Sink>> {
     let mut change = shared.change().await?;
-    let deleted = store::sink::delete(change.sql(), store::id(&id)?).await?;
+    let deleted = store::sink::delete(change.sql(), store::parse_uuid(&id)?).await?;
     change.emit(NewEvent::new(EventType::SinkDeletion, &deleted.id, &deleted));
     change.commit().await?;
     Ok(Json(deleted))

@@ -16,7 +16,7 @@ use crate::error::{Error, Result, invalid};
 use crate::events::{Filter, Stored};
 use crate::input::Input;
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
@@ -94,20 +94,20 @@ fn event(volume: &Volume) -> NewEvent {
 async fn list_of_app(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Volume>>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    Ok(Json(store::volume::of_app(&mut sql, store::id(&app.id)?).await?))
+    Ok(Json(store::volume::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn read(State(shared): State<Shared>, Path((app, id)): Path<(String, String)>) -> Result<Json<Volume>> {
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
-    let volume = store::volume::get(&mut sql, store::id(&id)?).await?;
+    let volume = store::volume::get(&mut sql, store::parse_uuid(&id)?).await?;
     if volume.app_id == app.id { Ok(Json(volume)) } else { Err(Error::NotFound) }
 }
 
 async fn decommission(State(shared): State<Shared>, Path((app, id)): Path<(String, String)>) -> Result<Json<Volume>> {
     let mut change = shared.change().await?;
     let app = store::app::get(change.sql(), &app).await?;
-    let stored = store::volume::decommission(change.sql(), store::id(&id)?, store::id(&app.id)?).await?;
+    let stored = store::volume::decommission(change.sql(), store::parse_uuid(&id)?, app.uuid()?).await?;
     change.emit(event(&stored));
     change.commit().await?;
     Ok(Json(stored))

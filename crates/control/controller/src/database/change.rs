@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use sqlx::types::Json;
 use sqlx::{PgConnection, PgPool, Postgres, Transaction};
-use uuid::Uuid;
 
 use crate::error::Result;
+use crate::store::{AppUuid, DeploymentUuid};
 
 /// What a stored event says about the object, for streams that tell new ones from changed ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Op {
 pub(crate) struct NewEvent {
     kind: EventType,
     object_id: String,
-    app_id: Option<Uuid>,
+    app_id: Option<AppUuid>,
     data: Box<RawValue>,
     op: Option<Op>,
     unique_id: Option<String>,
@@ -44,14 +44,14 @@ impl NewEvent {
         Self { kind, object_id: object_id.to_string(), app_id: None, data, op: None, unique_id: None }
     }
 
-    pub(crate) fn app(mut self, app_id: impl Into<Option<Uuid>>) -> Self {
+    pub(crate) fn app(mut self, app_id: impl Into<Option<AppUuid>>) -> Self {
         self.app_id = app_id.into();
         self
     }
 
     /// For ids as they travel; what is no id is no app.
     pub(crate) fn app_text(self, app_id: &str) -> Self {
-        self.app(app_id.parse::<Uuid>().ok())
+        self.app(app_id.parse::<AppUuid>().ok())
     }
 
     pub(crate) fn op(mut self, op: Op) -> Self {
@@ -97,7 +97,7 @@ impl Change {
 
     /// Lets the worker go on at once with a job about this object: one that it has, or that waits to be tried again.
     /// `false` if there is none.
-    pub(crate) async fn hasten(&mut self, class: &str, id: Uuid) -> Result<bool> {
+    pub(crate) async fn hasten(&mut self, class: &str, id: DeploymentUuid) -> Result<bool> {
         // As text: rows from elsewhere may hold JSON that PostgreSQL does not look into.
         let update = sqlx::query(
             "UPDATE que_jobs SET run_at = least(run_at, now())

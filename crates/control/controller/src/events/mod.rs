@@ -6,12 +6,12 @@ mod stream;
 pub(crate) use feed::Feed;
 pub(crate) use stream::{live, resumed};
 
-use uuid::Uuid;
+use crate::store::AppUuid;
 
 /// Which events a reader wants.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
-    pub(crate) app_id: Option<Uuid>,
+    pub(crate) app_id: Option<AppUuid>,
     /// All when empty.
     pub(crate) kinds: Vec<String>,
     pub(crate) object_id: Option<String>,
@@ -33,7 +33,7 @@ impl Filter {
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) id: i64,
-    pub(crate) app_id: Option<Uuid>,
+    pub(crate) app_id: Option<AppUuid>,
     pub(crate) kind: String,
     pub(crate) object_id: String,
     /// The event as clients get it.

@@ -4,9 +4,8 @@ use flynn_types::controller::App;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
-use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, Columns as _, HasUuid as _, ReleaseUuid, all};
 use crate::error::{Error, Result};
 
 pub(crate) fn app(row: &PgRow) -> sqlx::Result<App> {
@@ -23,7 +22,7 @@ pub(crate) fn app(row: &PgRow) -> sqlx::Result<App> {
 }
 
 /// Whether a reference may be an id.
-fn as_id(reference: &str) -> Option<Uuid> {
+fn as_id(reference: &str) -> Option<AppUuid> {
     let lower = reference.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
     reference.parse().ok().filter(|_| lower)
 }
@@ -63,7 +62,7 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &App) -> Result<App> {
     let insert = sqlx::query(
         "INSERT INTO apps (app_id, name, meta, strategy, deploy_timeout) VALUES ($1, $2, $3, $4, $5) RETURNING *",
     );
-    let insert = insert.bind(super::id(&new.id)?).bind(&new.name).bind(Json(&new.meta));
+    let insert = insert.bind(new.uuid()?).bind(&new.name).bind(Json(&new.meta));
     let row = insert.bind(&new.strategy).bind(new.deploy_timeout).fetch_one(sql).await?;
     Ok(app(&row)?)
 }
@@ -74,7 +73,7 @@ pub(crate) async fn is_name_taken(sql: &mut PgConnection, name: &str) -> Result<
 }
 
 /// Also deleted ones.
-pub(crate) async fn get_all(sql: &mut PgConnection, ids: &[Uuid]) -> Result<Vec<App>> {
+pub(crate) async fn get_all(sql: &mut PgConnection, ids: &[AppUuid]) -> Result<Vec<App>> {
     let rows = sqlx::query("SELECT * FROM apps WHERE app_id = ANY($1)").bind(ids);
     Ok(all(&rows.fetch_all(sql).await?, app)?)
 }
@@ -84,11 +83,11 @@ pub(crate) async fn update(sql: &mut PgConnection, changed: &App) -> Result<App>
     let update = sqlx::query(
         "UPDATE apps SET strategy = $2, meta = $3, deploy_timeout = $4, updated_at = now() WHERE app_id = $1 RETURNING *",
     );
-    let update = update.bind(super::id(&changed.id)?).bind(&changed.strategy).bind(Json(&changed.meta));
+    let update = update.bind(changed.uuid()?).bind(&changed.strategy).bind(Json(&changed.meta));
     Ok(app(&update.bind(changed.deploy_timeout).fetch_one(sql).await?)?)
 }
 
-pub(crate) async fn set_release(sql: &mut PgConnection, app_id: Uuid, release_id: Uuid) -> Result<()> {
+pub(crate) async fn set_release(sql: &mut PgConnection, app_id: AppUuid, release_id: ReleaseUuid) -> Result<()> {
     let update = sqlx::query("UPDATE apps SET release_id = $2, updated_at = now() WHERE app_id = $1");
     update.bind(app_id).bind(release_id).execute(sql).await?;
     Ok(())

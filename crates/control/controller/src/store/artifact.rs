@@ -5,9 +5,8 @@ use flynn_types::image::artifact_meta::BUILDS_OF;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
-use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, ArtifactUuid, Columns as _, all};
 use crate::error::{Error, Result};
 
 fn artifact(row: &PgRow) -> sqlx::Result<Artifact> {
@@ -29,13 +28,13 @@ pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<Artifact>> {
     Ok(all(&rows.fetch_all(sql).await?, artifact)?)
 }
 
-pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Artifact> {
+pub(crate) async fn get(sql: &mut PgConnection, id: ArtifactUuid) -> Result<Artifact> {
     let row = sqlx::query("SELECT * FROM artifacts WHERE artifact_id = $1 AND deleted_at IS NULL").bind(id);
     Ok(artifact(&row.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
 /// Those that exist, in the order of `ids`.
-pub(crate) async fn get_all(sql: &mut PgConnection, ids: &[Uuid]) -> Result<Vec<Artifact>> {
+pub(crate) async fn get_all(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Result<Vec<Artifact>> {
     let rows = sqlx::query(
         "SELECT a.* FROM unnest($1::uuid[]) WITH ORDINALITY wanted (id, position)
          JOIN artifacts a ON a.artifact_id = wanted.id AND a.deleted_at IS NULL ORDER BY position",
@@ -50,7 +49,7 @@ pub(crate) async fn find(sql: &mut PgConnection, kind: &str, uri: &str) -> Resul
 }
 
 /// Inserts it, or gives the one that is there.
-pub(crate) async fn insert(sql: &mut PgConnection, new: &Artifact, id: Uuid) -> Result<Artifact> {
+pub(crate) async fn insert(sql: &mut PgConnection, new: &Artifact, id: ArtifactUuid) -> Result<Artifact> {
     let insert = sqlx::query(
         "INSERT INTO artifacts (artifact_id, type, uri, meta, manifest, hashes, size, layer_url_template)
          VALUES ($1, $2, $3, $4, $5, $6, $7, $8)
@@ -66,7 +65,7 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Artifact, id: Uuid) -> 
 }
 
 /// Deleted ones too.
-pub(crate) async fn even_deleted(sql: &mut PgConnection, ids: &[Uuid]) -> Result<Vec<Artifact>> {
+pub(crate) async fn even_deleted(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Result<Vec<Artifact>> {
     let rows = sqlx::query("SELECT * FROM artifacts WHERE artifact_id = ANY($1)").bind(ids);
     Ok(all(&rows.fetch_all(sql).await?, artifact)?)
 }
@@ -74,8 +73,8 @@ pub(crate) async fn even_deleted(sql: &mut PgConnection, ids: &[Uuid]) -> Result
 /// Deletes those that belong to builds of an app, but for one, and gives them. What a release has stays.
 pub(crate) async fn delete_of_builds(
     sql: &mut PgConnection,
-    app_id: &str,
-    except: Option<Uuid>,
+    app_id: AppUuid,
+    except: Option<ArtifactUuid>,
 ) -> Result<Vec<Artifact>> {
     let rows = sqlx::query(
         "UPDATE artifacts a SET deleted_at = now()
@@ -83,11 +82,11 @@ pub(crate) async fn delete_of_builds(
             AND NOT EXISTS (SELECT FROM release_artifacts r WHERE r.artifact_id = a.artifact_id AND r.deleted_at IS NULL)
          RETURNING *",
     );
-    Ok(all(&rows.bind(BUILDS_OF).bind(app_id).bind(except).fetch_all(sql).await?, artifact)?)
+    Ok(all(&rows.bind(BUILDS_OF).bind(app_id.to_string()).bind(except).fetch_all(sql).await?, artifact)?)
 }
 
 /// Which of these exist; they stay until the transaction ends.
-pub(crate) async fn lock_all(sql: &mut PgConnection, ids: &[Uuid]) -> Result<Vec<Uuid>> {
+pub(crate) async fn lock_all(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Result<Vec<ArtifactUuid>> {
     let rows = sqlx::query_scalar(
         "SELECT artifact_id FROM artifacts WHERE artifact_id = ANY($1) AND deleted_at IS NULL FOR SHARE",
     );

@@ -39,7 +39,7 @@ pub(crate) async fn record_backup(sql: &mut PgConnection, changed: &ClusterBacku
         BackupStatus::Complete => "complete",
         BackupStatus::Error => "error",
     };
-    let id = if changed.id.is_empty() { Uuid::new_v4() } else { super::id(&changed.id)? };
+    let id = if changed.id.is_empty() { Uuid::new_v4() } else { super::parse_uuid(&changed.id)? };
     let upsert = sqlx::query(
         "INSERT INTO backups (backup_id, status) VALUES ($1, $2)
          ON CONFLICT (backup_id) DO UPDATE SET status = $2, sha512 = nullif($3, ''), size = nullif($4, 0),

@@ -6,7 +6,7 @@ use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, Columns as _, DeploymentUuid, ReleaseUuid, all};
 use crate::error::{Error, Result};
 
 fn deployment(row: &PgRow) -> sqlx::Result<Deployment> {
@@ -30,13 +30,13 @@ fn deployment(row: &PgRow) -> sqlx::Result<Deployment> {
     })
 }
 
-pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Deployment> {
+pub(crate) async fn get(sql: &mut PgConnection, id: DeploymentUuid) -> Result<Deployment> {
     let row =
         sqlx::query("SELECT *, deployment_status(deployment_id) AS status FROM deployments WHERE deployment_id = $1");
     Ok(deployment(&row.bind(id).fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<Deployment>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Deployment>> {
     let rows = sqlx::query(
         "SELECT *, deployment_status(deployment_id) AS status FROM deployments WHERE app_id = $1
          ORDER BY created_at DESC, deployment_id",
@@ -53,15 +53,18 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Deployment, kind: &str,
          VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, CASE WHEN $11 THEN now() END)
          RETURNING *, $12 AS status",
     );
-    let insert = insert.bind(Uuid::new_v4()).bind(super::id(&new.app_id)?).bind(super::id(&new.old_release_id).ok());
-    let insert = insert.bind(super::id(&new.new_release_id)?).bind(&new.strategy).bind(Json(&new.processes));
+    let insert = insert
+        .bind(Uuid::new_v4())
+        .bind(AppUuid::parse(&new.app_id)?)
+        .bind(ReleaseUuid::parse(&new.old_release_id).ok());
+    let insert = insert.bind(ReleaseUuid::parse(&new.new_release_id)?).bind(&new.strategy).bind(Json(&new.processes));
     let insert = insert.bind(Json(&new.tags)).bind(new.deploy_timeout).bind(new.deploy_batch_size).bind(kind);
     let status = new.status.unwrap_or_default().as_str();
     Ok(deployment(&insert.bind(finished).bind(status).fetch_one(sql).await?)?)
 }
 
 /// From now on the worker takes it back.
-pub(crate) async fn cancel(sql: &mut PgConnection, id: Uuid) -> Result<()> {
+pub(crate) async fn cancel(sql: &mut PgConnection, id: DeploymentUuid) -> Result<()> {
     let cancel = sqlx::query(
         "UPDATE deployments SET cancelled_at = coalesce(cancelled_at, now())
          WHERE deployment_id = $1 AND finished_at IS NULL",
@@ -71,7 +74,7 @@ pub(crate) async fn cancel(sql: &mut PgConnection, id: Uuid) -> Result<()> {
 }
 
 /// Whether it is a deployment of this app that is neither over nor cancelled.
-pub(crate) async fn goes_on(sql: &mut PgConnection, id: Uuid, app_id: Uuid) -> Result<bool> {
+pub(crate) async fn goes_on(sql: &mut PgConnection, id: DeploymentUuid, app_id: AppUuid) -> Result<bool> {
     let found = sqlx::query(
         "SELECT FROM deployments
          WHERE deployment_id = $1 AND app_id = $2 AND finished_at IS NULL AND cancelled_at IS NULL",

@@ -5,9 +5,8 @@ use serde_json::value::RawValue;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Postgres, QueryBuilder, Row as _};
-use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, Columns as _, all};
 use crate::events::{Filter, Stored};
 
 const SELECT: &str = "SELECT event_id, app_id, object_type, object_id, data, created_at FROM events WHERE true";
@@ -23,7 +22,7 @@ fn stored(row: &PgRow) -> sqlx::Result<Stored> {
         data: row.try_get::<Option<Json<Box<RawValue>>>, _>("data")?.map(|json| json.0),
         created_at: row.time("created_at")?,
     };
-    Ok(Stored { id, app_id: row.try_get::<Option<Uuid>, _>("app_id")?, kind, object_id, event })
+    Ok(Stored { id, app_id: row.try_get::<Option<AppUuid>, _>("app_id")?, kind, object_id, event })
 }
 
 fn filtered(filter: &Filter) -> QueryBuilder<Postgres> {

@@ -12,7 +12,7 @@ use sqlx::types::Json;
 use sqlx::{AssertSqlSafe, PgConnection, Row as _};
 use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, Columns as _, ReleaseUuid, all};
 use crate::error::Result;
 
 /// A row, also of a formation that was deleted.
@@ -53,12 +53,12 @@ fn formation(row: &PgRow) -> sqlx::Result<Formation> {
     })
 }
 
-pub(crate) async fn find(sql: &mut PgConnection, app_id: Uuid, release_id: Uuid) -> Result<Option<Stored>> {
+pub(crate) async fn find(sql: &mut PgConnection, app_id: AppUuid, release_id: ReleaseUuid) -> Result<Option<Stored>> {
     let row = sqlx::query(select_stored("app_id = $1 AND release_id = $2"));
     Ok(row.bind(app_id).bind(release_id).fetch_optional(sql).await?.as_ref().map(stored).transpose()?)
 }
 
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<Formation>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Formation>> {
     let rows = sqlx::query(
         "SELECT * FROM formations WHERE app_id = $1 AND deleted_at IS NULL ORDER BY created_at DESC, release_id",
     );
@@ -90,19 +90,23 @@ pub(crate) async fn since(sql: &mut PgConnection, since: chrono::DateTime<chrono
 }
 
 /// Other apps that have a live formation of a release.
-pub(crate) async fn other_apps(sql: &mut PgConnection, release_id: Uuid, app_id: Uuid) -> Result<Vec<String>> {
-    let ids = sqlx::query_scalar::<_, Uuid>(
+pub(crate) async fn other_apps(
+    sql: &mut PgConnection,
+    release_id: ReleaseUuid,
+    app_id: AppUuid,
+) -> Result<Vec<String>> {
+    let ids = sqlx::query_scalar::<_, AppUuid>(
         "SELECT app_id FROM formations WHERE release_id = $1 AND app_id <> $2 AND deleted_at IS NULL ORDER BY app_id",
     );
     let ids = ids.bind(release_id).bind(app_id).fetch_all(sql).await?;
-    Ok(ids.iter().map(Uuid::to_string).collect())
+    Ok(ids.iter().map(AppUuid::to_string).collect())
 }
 
 /// Stores counts and tags; a deleted formation lives again.
 pub(crate) async fn upsert(
     sql: &mut PgConnection,
-    app_id: Uuid,
-    release_id: Uuid,
+    app_id: AppUuid,
+    release_id: ReleaseUuid,
     processes: &Processes,
     tags: &Tags,
 ) -> Result<Formation> {
@@ -116,7 +120,7 @@ pub(crate) async fn upsert(
     Ok(formation(&upsert.fetch_one(sql).await?)?)
 }
 
-pub(crate) async fn delete(sql: &mut PgConnection, app_id: Uuid, release_id: Uuid) -> Result<()> {
+pub(crate) async fn delete(sql: &mut PgConnection, app_id: AppUuid, release_id: ReleaseUuid) -> Result<()> {
     let delete = sqlx::query(
         "UPDATE formations SET deleted_at = now(), updated_at = now(), processes = NULL, tags = NULL
          WHERE app_id = $1 AND release_id = $2 AND deleted_at IS NULL",
@@ -127,10 +131,9 @@ pub(crate) async fn delete(sql: &mut PgConnection, app_id: Uuid, release_id: Uui
 
 /// Adds what running them takes, with few queries however many there are.
 pub(crate) async fn expand(sql: &mut PgConnection, formations: Vec<Stored>) -> Result<Vec<ExpandedFormation>> {
-    let ids = |id: fn(&Formation) -> &str| {
-        formations.iter().filter_map(|stored| id(&stored.formation).parse().ok()).collect::<Vec<Uuid>>()
-    };
-    let (app_ids, release_ids) = (ids(|formation| &formation.app_id), ids(|formation| &formation.release_id));
+    let app_ids: Vec<AppUuid> = formations.iter().filter_map(|stored| stored.formation.app_id.parse().ok()).collect();
+    let release_ids: Vec<ReleaseUuid> =
+        formations.iter().filter_map(|stored| stored.formation.release_id.parse().ok()).collect();
     let apps = super::app::get_all(sql, &app_ids).await?;
     let apps: BTreeMap<_, _> = apps.into_iter().map(|app| (app.id.clone(), app)).collect();
     let releases = super::release::get_all_even_deleted(sql, &release_ids).await?;
@@ -191,8 +194,8 @@ async fn pending(sql: &mut PgConnection, ids: &[Uuid]) -> Result<BTreeMap<(Strin
 /// Cancels what is pending for a formation.
 pub(crate) async fn cancel_pending(
     sql: &mut PgConnection,
-    app_id: Uuid,
-    release_id: Uuid,
+    app_id: AppUuid,
+    release_id: ReleaseUuid,
 ) -> Result<Vec<ScaleRequest>> {
     let cancel = sqlx::query(
         "UPDATE scale_requests SET state = 'cancelled', updated_at = now()
@@ -203,8 +206,8 @@ pub(crate) async fn cancel_pending(
 
 pub(crate) async fn insert_request(
     sql: &mut PgConnection,
-    app_id: Uuid,
-    release_id: Uuid,
+    app_id: AppUuid,
+    release_id: ReleaseUuid,
     new: &ScaleRequest,
 ) -> Result<ScaleRequest> {
     let insert = sqlx::query(
@@ -235,8 +238,8 @@ pub(crate) async fn end_request(
 pub(crate) async fn find_request(
     sql: &mut PgConnection,
     id: Uuid,
-    app_id: Uuid,
-    release_id: Uuid,
+    app_id: AppUuid,
+    release_id: ReleaseUuid,
 ) -> Result<Option<ScaleRequest>> {
     let row =
         sqlx::query("SELECT * FROM scale_requests WHERE scale_request_id = $1 AND app_id = $2 AND release_id = $3");

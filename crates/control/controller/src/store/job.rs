@@ -6,7 +6,7 @@ use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, Columns as _, JobUuid, ReleaseUuid, all};
 use crate::error::Result;
 
 macro_rules! select {
@@ -53,13 +53,13 @@ fn job(row: &PgRow) -> sqlx::Result<Job> {
     })
 }
 
-pub(crate) async fn find(sql: &mut PgConnection, id: Uuid) -> Result<Option<Job>> {
+pub(crate) async fn find(sql: &mut PgConnection, id: JobUuid) -> Result<Option<Job>> {
     let row = sqlx::query(select!("job_id = $1")).bind(id).fetch_optional(sql).await?;
     Ok(row.as_ref().map(job).transpose()?)
 }
 
 /// All that were ever recorded, newest first.
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<Job>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Job>> {
     let rows = sqlx::query(select!("app_id = $1 ORDER BY created_at DESC, job_id"));
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, job)?)
 }
@@ -76,8 +76,9 @@ pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Job>> {
 /// over, as its host was away, has no exit status: it may be found running.
 pub(crate) async fn upsert(
     sql: &mut PgConnection,
-    id: Uuid,
-    (app_id, release_id): (Uuid, Uuid),
+    id: JobUuid,
+    app_id: AppUuid,
+    release_id: ReleaseUuid,
     new: &Job,
     volumes: &[Uuid],
 ) -> Result<bool> {

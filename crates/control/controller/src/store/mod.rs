@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod deployment;
 pub(crate) mod event;
 pub(crate) mod formation;
+mod id;
 pub(crate) mod job;
 pub(crate) mod managed_certificate;
 pub(crate) mod release;
@@ -23,13 +24,7 @@ use sqlx::types::Json;
 use sqlx::{Row as _, Type};
 use uuid::Uuid;
 
-use crate::error::{Error, Result};
-
-/// An id in a path: a malformed one names nothing.
-pub(crate) fn id(text: &str) -> Result<Uuid> {
-    // PostgreSQL and Go know more ways to write one, none of which clients use.
-    if text.len() == 36 || text.len() == 32 { text.parse().map_err(|_| Error::NotFound) } else { Err(Error::NotFound) }
-}
+pub(crate) use id::{AppUuid, ArtifactUuid, DeploymentUuid, HasUuid, JobUuid, ReleaseUuid, parse_uuid};
 
 /// Columns as the wire objects have them.
 pub(crate) trait Columns {

@@ -4,9 +4,8 @@ use flynn_types::controller::Release;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
-use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, ArtifactUuid, Columns as _, ReleaseUuid, all};
 use crate::error::{Error, Result};
 
 /// A release with the ids of its artifacts, in their order.
@@ -22,8 +21,8 @@ macro_rules! select {
 }
 
 pub(crate) fn release(row: &PgRow) -> sqlx::Result<Release> {
-    let artifacts: Vec<Uuid> = row.try_get("artifact_ids")?;
-    let artifact_ids: Vec<_> = artifacts.iter().map(Uuid::to_string).collect();
+    let artifacts: Vec<ArtifactUuid> = row.try_get("artifact_ids")?;
+    let artifact_ids: Vec<_> = artifacts.iter().map(ArtifactUuid::to_string).collect();
     Ok(Release {
         id: row.id("release_id")?,
         app_id: row.optional_id("app_id")?,
@@ -36,17 +35,17 @@ pub(crate) fn release(row: &PgRow) -> sqlx::Result<Release> {
     })
 }
 
-pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Release> {
+pub(crate) async fn get(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Release> {
     let row = sqlx::query(select!("release_id = $1 AND deleted_at IS NULL")).bind(id).fetch_optional(sql).await?;
     Ok(release(&row.ok_or(Error::NotFound)?)?)
 }
 
 /// Also one that was deleted, for formations that still end.
-pub(crate) async fn get_even_deleted(sql: &mut PgConnection, id: Uuid) -> Result<Release> {
+pub(crate) async fn get_even_deleted(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Release> {
     Ok(release(&sqlx::query(select!("release_id = $1")).bind(id).fetch_one(sql).await?)?)
 }
 
-pub(crate) async fn get_all_even_deleted(sql: &mut PgConnection, ids: &[Uuid]) -> Result<Vec<Release>> {
+pub(crate) async fn get_all_even_deleted(sql: &mut PgConnection, ids: &[ReleaseUuid]) -> Result<Vec<Release>> {
     Ok(all(&sqlx::query(select!("release_id = ANY($1)")).bind(ids).fetch_all(sql).await?, release)?)
 }
 
@@ -56,7 +55,7 @@ pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<Release>> {
 }
 
 /// Those that were made for an app, and those that it has formations of.
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<Release>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Release>> {
     let rows = sqlx::query(select!(
         "deleted_at IS NULL AND (app_id = $1 OR release_id IN
             (SELECT release_id FROM formations f WHERE f.app_id = $1 AND f.deleted_at IS NULL))
@@ -66,7 +65,7 @@ pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<R
 }
 
 /// Whether a release is an app's own, or one that it runs.
-pub(crate) async fn belongs_to(sql: &mut PgConnection, release_id: Uuid, app_id: Uuid) -> Result<bool> {
+pub(crate) async fn belongs_to(sql: &mut PgConnection, release_id: ReleaseUuid, app_id: AppUuid) -> Result<bool> {
     let belongs = sqlx::query_scalar(
         "SELECT EXISTS (SELECT FROM releases r WHERE release_id = $1 AND deleted_at IS NULL AND (app_id = $2
             OR EXISTS (SELECT FROM formations f WHERE f.release_id = $1 AND f.app_id = $2)
@@ -77,10 +76,10 @@ pub(crate) async fn belongs_to(sql: &mut PgConnection, release_id: Uuid, app_id:
 
 pub(crate) async fn insert(
     sql: &mut PgConnection,
-    id: Uuid,
-    app_id: Uuid,
+    id: ReleaseUuid,
+    app_id: AppUuid,
     new: &Release,
-    artifacts: &[Uuid],
+    artifacts: &[ArtifactUuid],
 ) -> Result<()> {
     let insert =
         sqlx::query("INSERT INTO releases (release_id, app_id, env, meta, processes) VALUES ($1, $2, $3, $4, $5)");
@@ -94,20 +93,20 @@ pub(crate) async fn insert(
     Ok(())
 }
 
-pub(crate) async fn is_current(sql: &mut PgConnection, id: Uuid) -> Result<bool> {
+pub(crate) async fn is_current(sql: &mut PgConnection, id: ReleaseUuid) -> Result<bool> {
     let current = sqlx::query_scalar("SELECT EXISTS (SELECT FROM apps WHERE release_id = $1)");
     Ok(current.bind(id).fetch_one(sql).await?)
 }
 
 /// Deletes a release and its links; returns the artifacts that nothing uses any more, deleted too.
-pub(crate) async fn delete(sql: &mut PgConnection, id: Uuid) -> Result<Vec<Uuid>> {
+pub(crate) async fn delete(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Vec<ArtifactUuid>> {
     let delete = sqlx::query("UPDATE releases SET deleted_at = now() WHERE release_id = $1 AND deleted_at IS NULL");
     delete.bind(id).execute(&mut *sql).await?;
     let unlink = sqlx::query_scalar(
         "UPDATE release_artifacts SET deleted_at = now() WHERE release_id = $1 AND deleted_at IS NULL
          RETURNING artifact_id",
     );
-    let unlinked: Vec<Uuid> = unlink.bind(id).fetch_all(&mut *sql).await?;
+    let unlinked: Vec<ArtifactUuid> = unlink.bind(id).fetch_all(&mut *sql).await?;
     // First locked, then looked at again: a release that is being created keeps its artifacts (`artifact::lock_all`).
     let lock = sqlx::query("SELECT FROM artifacts WHERE artifact_id = ANY($1) ORDER BY artifact_id FOR UPDATE");
     lock.bind(&unlinked).execute(&mut *sql).await?;

@@ -6,7 +6,7 @@ use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, Columns as _, all};
 use crate::error::{Error, Result};
 
 fn provider(row: &PgRow) -> sqlx::Result<Provider> {
@@ -30,7 +30,7 @@ pub(crate) async fn get_provider(sql: &mut PgConnection, reference: &str) -> Res
         "SELECT * FROM providers WHERE deleted_at IS NULL AND (provider_id = $1 OR name = $2)
          ORDER BY provider_id = $1 DESC NULLS LAST LIMIT 1",
     );
-    let row = row.bind(super::id(reference).ok()).bind(reference).fetch_optional(sql).await?;
+    let row = row.bind(super::parse_uuid(reference).ok()).bind(reference).fetch_optional(sql).await?;
     Ok(provider(&row.ok_or(Error::NotFound)?)?)
 }
 
@@ -52,13 +52,13 @@ macro_rules! select {
 }
 
 fn resource(row: &PgRow) -> sqlx::Result<Resource> {
-    let apps: Vec<Uuid> = row.try_get("app_ids")?;
+    let apps: Vec<AppUuid> = row.try_get("app_ids")?;
     Ok(Resource {
         id: row.id("resource_id")?,
         provider_id: row.id("provider_id")?,
         external_id: row.try_get("external_id")?,
         env: row.json("env")?,
-        apps: apps.iter().map(Uuid::to_string).collect(),
+        apps: apps.iter().map(AppUuid::to_string).collect(),
         created_at: row.time("created_at")?,
     })
 }
@@ -73,7 +73,7 @@ pub(crate) async fn of_provider(sql: &mut PgConnection, provider_id: Uuid) -> Re
     Ok(all(&rows.bind(provider_id).fetch_all(sql).await?, resource)?)
 }
 
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<Resource>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Resource>> {
     let rows = sqlx::query(select!(
         "resource_id IN (SELECT resource_id FROM app_resources l WHERE l.app_id = $1 AND l.deleted_at IS NULL)
          ORDER BY created_at DESC, resource_id"
@@ -98,7 +98,7 @@ pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, provider_id: Uuid, 
     Ok(())
 }
 
-pub(crate) async fn attach(sql: &mut PgConnection, id: Uuid, apps: &[Uuid]) -> Result<()> {
+pub(crate) async fn attach(sql: &mut PgConnection, id: Uuid, apps: &[AppUuid]) -> Result<()> {
     let link = sqlx::query(
         "INSERT INTO app_resources (app_id, resource_id) SELECT app_id, $1 FROM unnest($2::uuid[]) app_id
          ON CONFLICT (app_id, resource_id) DO UPDATE SET deleted_at = NULL",
@@ -108,7 +108,7 @@ pub(crate) async fn attach(sql: &mut PgConnection, id: Uuid, apps: &[Uuid]) -> R
 }
 
 /// `false` when the app did not have it.
-pub(crate) async fn detach(sql: &mut PgConnection, id: Uuid, app_id: Uuid) -> Result<bool> {
+pub(crate) async fn detach(sql: &mut PgConnection, id: Uuid, app_id: AppUuid) -> Result<bool> {
     let unlink = sqlx::query("DELETE FROM app_resources WHERE resource_id = $1 AND app_id = $2");
     Ok(unlink.bind(id).bind(app_id).execute(sql).await?.rows_affected() > 0)
 }

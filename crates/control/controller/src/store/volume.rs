@@ -8,7 +8,7 @@ use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
-use super::{Columns as _, all};
+use super::{AppUuid, Columns as _, all};
 use crate::error::{Error, Result};
 
 fn volume(row: &PgRow) -> sqlx::Result<Volume> {
@@ -44,7 +44,7 @@ pub(crate) async fn since(sql: &mut PgConnection, since: DateTime<Utc>) -> Resul
     Ok(all(&rows.bind(since).fetch_all(sql).await?, volume)?)
 }
 
-pub(crate) async fn of_app(sql: &mut PgConnection, app_id: Uuid) -> Result<Vec<Volume>> {
+pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Volume>> {
     let rows = sqlx::query("SELECT * FROM volumes WHERE app_id = $1 ORDER BY updated_at DESC, volume_id");
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, volume)?)
 }
@@ -72,7 +72,7 @@ pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, new: &Volume) -> Re
 }
 
 /// From now on no job gets it.
-pub(crate) async fn decommission(sql: &mut PgConnection, id: Uuid, app_id: Uuid) -> Result<Volume> {
+pub(crate) async fn decommission(sql: &mut PgConnection, id: Uuid, app_id: AppUuid) -> Result<Volume> {
     let update = sqlx::query(
         "UPDATE volumes SET updated_at = now(), decommissioned_at = coalesce(decommissioned_at, now())
          WHERE volume_id = $1 AND app_id = $2 RETURNING *",

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::database::Change;
 use crate::error::Result;
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, ArtifactUuid, HasUuid as _};
 
 /// Addresses of what the blobstore need not keep when these artifacts are deleted.
 pub(in crate::api) async fn unused_files(change: &mut Change, artifacts: &[Artifact]) -> Result<BTreeSet<String>> {
@@ -49,8 +49,8 @@ pub(super) async fn delete_of_builds(
 ) -> Result<()> {
     let mut change = shared.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
-    let except = if options.except.is_empty() { None } else { Some(store::id(&options.except)?) };
-    let deleted = store::artifact::delete_of_builds(change.sql(), &app.id, except).await?;
+    let except = if options.except.is_empty() { None } else { Some(ArtifactUuid::parse(&options.except)?) };
+    let deleted = store::artifact::delete_of_builds(change.sql(), app.uuid()?, except).await?;
     let files = unused_files(&mut change, &deleted).await?;
     if !files.is_empty() {
         // Without a release, whose end would be told of.

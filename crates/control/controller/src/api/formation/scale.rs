@@ -6,7 +6,7 @@ use flynn_types::controller::{
 
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Error, Result, invalid};
-use crate::store;
+use crate::store::{self, HasUuid as _};
 
 /// What shall change; `None` stays as it is.
 pub(super) struct FormationUpdate {
@@ -42,7 +42,7 @@ pub(super) async fn apply(
     release: &Release,
     wanted: FormationUpdate,
 ) -> Result<ScaleRequest> {
-    let (app_id, release_id) = (store::id(&app.id)?, store::id(&release.id)?);
+    let (app_id, release_id) = (app.uuid()?, release.uuid()?);
     let old = store::formation::find(change.sql(), app_id, release_id).await?.map(|stored| stored.formation);
     let old = old.unwrap_or_default();
     let cancelled = store::formation::cancel_pending(change.sql(), app_id, release_id).await?;
@@ -86,8 +86,8 @@ pub(super) async fn end(
     release: &Release,
     sent: &ScaleRequest,
 ) -> Result<ScaleRequest> {
-    let id = store::id(&sent.id)?;
-    let known = store::formation::find_request(change.sql(), id, store::id(&app.id)?, store::id(&release.id)?).await?;
+    let id = store::parse_uuid(&sent.id)?;
+    let known = store::formation::find_request(change.sql(), id, app.uuid()?, release.uuid()?).await?;
     let known = known.ok_or(Error::NotFound)?;
     let Some(ended) = store::formation::end_request(change.sql(), id, sent.state).await? else { return Ok(known) };
     change.emit(event(EventType::ScaleRequest, &ended).op(Op::Update));
@@ -102,8 +102,8 @@ pub(super) async fn explain(
     id: &str,
     error: String,
 ) -> Result<ScaleRequest> {
-    let (app_id, release_id) = (store::id(&app.id)?, store::id(&release.id)?);
-    let known = store::formation::find_request(change.sql(), store::id(id)?, app_id, release_id).await?;
+    let (app_id, release_id) = (app.uuid()?, release.uuid()?);
+    let known = store::formation::find_request(change.sql(), store::parse_uuid(id)?, app_id, release_id).await?;
     let request = known.ok_or(Error::NotFound)?;
     if request.state == ScaleRequestState::Pending {
         let told = ScaleRequestEvent { request: request.clone(), error };
@@ -114,7 +114,7 @@ pub(super) async fn explain(
 
 /// Stops everything that runs of a release and deletes its formation. `false` when there is none.
 pub(crate) async fn scale_to_zero(change: &mut Change, app: &App, release: &Release) -> Result<bool> {
-    let (app_id, release_id) = (store::id(&app.id)?, store::id(&release.id)?);
+    let (app_id, release_id) = (app.uuid()?, release.uuid()?);
     let found = store::formation::find(change.sql(), app_id, release_id).await?;
     let Some(found) = found.filter(|stored| !stored.deleted) else { return Ok(false) };
     let processes = found.formation.processes.into_keys().map(|kind| (kind, 0)).collect();

@@ -9,7 +9,7 @@ use crate::api::follow::{self, Followed};
 use crate::error::Result;
 use crate::events::{Filter, Stored};
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, AppUuid, ReleaseUuid};
 
 pub(super) fn stream(shared: Shared, since: Option<String>) -> Response {
     follow::answer::<Formations>(shared, since)
@@ -34,7 +34,7 @@ impl Followed for Formations {
     async fn changed(shared: &Shared, event: &Stored) -> Result<Option<Self::Object>> {
         let Some(request) = event.data::<ScaleRequest>() else { return Ok(None) };
         let mut sql = shared.sql().await?;
-        let (app_id, release_id) = (store::id(&request.app_id)?, store::id(&request.release_id)?);
+        let (app_id, release_id) = (AppUuid::parse(&request.app_id)?, ReleaseUuid::parse(&request.release_id)?);
         let found = store::formation::find(&mut sql, app_id, release_id).await?;
         let Some(found) = found else { return Ok(None) };
         Ok(store::formation::expand(&mut sql, vec![found]).await?.pop())

@@ -14,7 +14,7 @@ use super::{host_of, of_host};
 use crate::api::attach;
 use crate::error::{Error, Result, invalid};
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, JobUuid};
 
 /// How long a host may take to find the job, which its daemon may have to do first.
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +47,7 @@ pub(super) async fn rejoin(
 /// A host that is away may come back with its jobs, and nobody waits for one that the scheduler has given up.
 async fn without_host(shared: &Shared, app: &App, id: &str) -> Result<Error> {
     let (host, uuid) = id.split_once('-').ok_or(Error::NotFound)?;
-    let job = store::job::find(&mut *shared.sql().await?, store::id(uuid)?).await?;
+    let job = store::job::find(&mut *shared.sql().await?, JobUuid::parse(uuid)?).await?;
     let is_over = |state| matches!(state, JobState::Down | JobState::Crashed | JobState::Failed);
     Ok(match job {
         Some(job) if job.app_id != app.id => Error::NotFound,

@@ -26,7 +26,7 @@ use crate::error::{Error, Result, forbidden, invalid};
 use crate::hosts::{self, Host};
 use crate::input::Input;
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, ArtifactUuid, HasUuid as _, ReleaseUuid};
 
 /// How long hosts are asked before it is said that none takes the job.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -99,10 +99,10 @@ async fn plan(shared: &Shared, app: &str, new: NewJob) -> Result<Plan> {
     release::check_job(&new)?;
     let mut sql = shared.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
-    let release_id = store::id(&new.release_id)?;
+    let release_id = ReleaseUuid::parse(&new.release_id)?;
     // Shells of databases run the release of the database's app for the app that uses it. What is secret in a release is
     // only for the app that it belongs to.
-    if new.release_env && !store::release::belongs_to(&mut sql, release_id, store::id(&app.id)?).await? {
+    if new.release_env && !store::release::belongs_to(&mut sql, release_id, app.uuid()?).await? {
         return Err(Error::NotFound);
     }
     let release = store::release::get(&mut sql, release_id).await?;
@@ -110,7 +110,7 @@ async fn plan(shared: &Shared, app: &str, new: NewJob) -> Result<Plan> {
     if ids.is_empty() {
         return Err(invalid("release.ArtifactIDs", "cannot be empty"));
     }
-    let uuids = ids.iter().map(|id| store::id(id)).collect::<Result<Vec<_>>>()?;
+    let uuids = ids.iter().map(|id| ArtifactUuid::parse(id)).collect::<Result<Vec<_>>>()?;
     let artifacts = store::artifact::get_all(&mut sql, &uuids).await?;
     if artifacts.len() < uuids.len() {
         return Err(invalid("artifacts", "name an artifact that does not exist"));

@@ -9,14 +9,14 @@ use crate::api::formation::scale_to_zero;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::shared::Shared;
-use crate::store;
+use crate::store::{self, AppUuid, HasUuid as _, ReleaseUuid};
 
 pub(super) async fn delete(State(shared): State<Shared>, Path((app, release)): Path<(String, String)>) -> Result<()> {
     let mut change = shared.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
-    let release_id = store::id(&release)?;
+    let release_id = ReleaseUuid::parse(&release)?;
     let release = store::release::get(change.sql(), release_id).await?;
-    if !store::release::belongs_to(change.sql(), release_id, store::id(&app.id)?).await? {
+    if !store::release::belongs_to(change.sql(), release_id, app.uuid()?).await? {
         return Err(Error::NotFound);
     }
     if store::release::is_current(change.sql(), release_id).await? {
@@ -24,16 +24,16 @@ pub(super) async fn delete(State(shared): State<Shared>, Path((app, release)): P
     }
     // Told to the scheduler at once, and not found by it a minute later.
     scale_to_zero(&mut change, &app, &release).await?;
-    let others = store::formation::other_apps(change.sql(), release_id, store::id(&app.id)?).await?;
+    let others = store::formation::other_apps(change.sql(), release_id, app.uuid()?).await?;
     if !others.is_empty() {
-        finished(&mut change, &app.id, &release.id, Some(others));
+        finished(&mut change, app.uuid()?, release_id, Some(others));
         return change.commit().await;
     }
     let unused = store::release::delete(change.sql(), release_id).await?;
     let artifacts = store::artifact::even_deleted(change.sql(), &unused).await?;
     let files = unused_files(&mut change, &artifacts).await?;
     if files.is_empty() {
-        finished(&mut change, &app.id, &release.id, None);
+        finished(&mut change, app.uuid()?, release_id, None);
     } else {
         let args = json!({ "AppID": app.id, "ReleaseID": release.id, "FileURIs": files });
         change.enqueue("release_cleanup", &args).await?;
@@ -42,8 +42,8 @@ pub(super) async fn delete(State(shared): State<Shared>, Path((app, release)): P
 }
 
 /// The event of a deletion that leaves nothing to do. As existing clients know it, without the app's id inside.
-fn finished(change: &mut Change, app_id: &str, release_id: &str, remaining_apps: Option<Vec<String>>) {
-    let deletion = ReleaseDeletion { release_id: release_id.to_owned(), remaining_apps, ..ReleaseDeletion::default() };
+fn finished(change: &mut Change, app_id: AppUuid, release_id: ReleaseUuid, remaining_apps: Option<Vec<String>>) {
+    let deletion = ReleaseDeletion { release_id: release_id.to_string(), remaining_apps, ..ReleaseDeletion::default() };
     let data = ReleaseDeletionEvent { release_deletion: Some(deletion), error: String::new() };
-    change.emit(NewEvent::new(EventType::ReleaseDeletion, release_id, &data).app_text(app_id));
+    change.emit(NewEvent::new(EventType::ReleaseDeletion, release_id, &data).app(app_id));
 }

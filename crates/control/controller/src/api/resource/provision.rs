@@ -98,7 +98,7 @@ pub(super) async fn deprovision(
 ) -> Result<Json<Resource>> {
     let mut sql = shared.sql().await?;
     let provider = store::resource::get_provider(&mut sql, &provider).await?;
-    let resource = store::resource::get(&mut sql, store::id(&id)?).await?;
+    let resource = store::resource::get(&mut sql, store::parse_uuid(&id)?).await?;
     drop(sql);
     if resource.provider_id != provider.id {
         return Err(Error::NotFound);
@@ -107,7 +107,7 @@ pub(super) async fn deprovision(
     let removed = async move {
         unmake(&provider, &resource.external_id).await.map_err(|err| refused(&provider, &err))?;
         let mut change = work.change().await?;
-        store::resource::delete(change.sql(), store::id(&resource.id)?).await?;
+        store::resource::delete(change.sql(), store::parse_uuid(&resource.id)?).await?;
         emit(&mut change, EventType::ResourceDeletion, &resource, &resource.apps);
         change.commit().await?;
         Ok(resource)

@@ -123,7 +123,7 @@ pub(super) async fn check_changed(
     if moves && store::route::has_dependents(change.sql(), old).await? {
         return Err(invalid("", "Route has dependent routes"));
     }
-    check(change, ports, route, Some(store::id(&old.id)?), has_certificate).await
+    check(change, ports, route, Some(store::parse_uuid(&old.id)?), has_certificate).await
 }
 
 async fn check(
