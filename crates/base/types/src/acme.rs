@@ -8,22 +8,22 @@ use crate::host::{is_default, null_as_default};
 use crate::router::Certificate;
 use crate::time::GoTime;
 
-/// Where an automatic certificate stands.
+/// The status of a managed certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ManagedCertificateStatus {
-    /// Of the object without a domain that ends a list on an event stream.
+    /// Only in the empty object that ends the initial list of a stream.
     #[default]
     #[serde(rename = "")]
     None,
     Pending,
     Issued,
     Failed,
-    /// There is one, and a newer one is being ordered.
+    /// The certificate is issued, and its replacement is being ordered.
     Renewing,
 }
 
-/// What went wrong with an order, as the certificate authority says it.
+/// An error that the certificate authority reported for an order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ManagedCertificateError {
@@ -82,7 +82,7 @@ impl ManagedCertificate {
     }
 }
 
-/// What identifies it and where it stands; never the key.
+/// Omits the key.
 impl std::fmt::Debug for ManagedCertificate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut certificate = f.debug_struct("ManagedCertificate");
@@ -114,7 +114,7 @@ pub struct AcmeConfig {
 }
 
 impl AcmeConfig {
-    /// What the API answers: whether there is a key, and not which.
+    /// Replaces the key with `has_account_key`, for API responses.
     #[must_use]
     pub fn without_key(mut self) -> Self {
         self.has_account_key |= !self.account_key.is_empty();
@@ -132,25 +132,24 @@ impl std::fmt::Debug for AcmeConfig {
     }
 }
 
-/// What routers share of a domain, through the controller.
+/// The state of a domain that routers share through the controller.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AcmeRecord {
     pub certificate: ManagedCertificate,
-    /// What the router that orders notes for itself and for its successor; it may hold keys.
+    /// Private state of the router that orders certificates, also for its successor. May contain keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notes: Option<Value>,
-    /// What all routers answer to the authority now.
+    /// The challenge response that all routers currently serve.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub challenge: Option<Value>,
-    /// Higher with each change of any record.
+    /// Increases with each change of any record.
     pub revision: i64,
-    /// It is no more.
     #[serde(skip_serializing_if = "is_default")]
     pub deleted: bool,
 }
 
-/// Never what is secret.
+/// Omits secrets.
 impl std::fmt::Debug for AcmeRecord {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut record = f.debug_struct("AcmeRecord");
@@ -164,17 +163,17 @@ impl std::fmt::Debug for AcmeRecord {
 #[serde(default)]
 pub struct AcmeRecords {
     pub records: Vec<AcmeRecord>,
-    /// The revision to ask after next.
+    /// The value for `after` in the next request.
     pub revision: i64,
-    /// What was known before is to be forgotten: these and those that follow are all there are.
+    /// The client must discard its records: this page and the following ones are the complete set.
     pub restart: bool,
-    /// There are more already.
+    /// Another page is available.
     pub more: bool,
     /// How certificates are ordered, without the account's key.
     pub config: AcmeConfig,
 }
 
-/// Who orders certificates, and as which one in turn: the controller refuses writes of earlier terms.
+/// The right to order certificates. The controller refuses writes from earlier terms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AcmeLease {
@@ -197,7 +196,7 @@ pub struct AcmeAccount {
     /// URL of the account there.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub url: String,
-    /// The address that the authority has.
+    /// The contact address that is registered with the certificate authority.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub email: String,
 }
@@ -216,10 +215,10 @@ impl std::fmt::Debug for AcmeAccount {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ExternalAccount {
-    /// Its key id. `None` keeps the account that is there, an empty one means that there is none.
+    /// The key id. Omit it to keep the current account; an empty string removes the account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eab_kid: Option<String>,
-    /// Its key in base64url. An empty one keeps the one that is there for the same id.
+    /// The key in base64url. An empty string keeps the current key if the id is unchanged.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub eab_hmac_key: String,
 }
@@ -231,8 +230,8 @@ impl std::fmt::Debug for ExternalAccount {
     }
 }
 
-/// [`AcmeConfig`] or [`AcmeAccount`] with the external account. Those types get no further fields: programs that make them may
-/// name all that there are.
+/// [`AcmeConfig`] or [`AcmeAccount`] with the external account. Adding fields to those types would break programs that
+/// construct them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}WithExternalAccount", description = "Includes the external account binding.")]
 pub struct Bound<T> {
@@ -246,8 +245,8 @@ pub struct Bound<T> {
 mod tests {
     use super::*;
 
-    /// Reads a text, checks that it is written the same way, and gives what was read.
-    fn same<T: Serialize + for<'de> Deserialize<'de>>(text: &str) -> T {
+    /// Decodes `text`, checks that it encodes to the same bytes, and returns the value.
+    fn round_trip<T: Serialize + for<'de> Deserialize<'de>>(text: &str) -> T {
         let value: T = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&value).unwrap(), text);
         value
@@ -255,35 +254,35 @@ mod tests {
 
     #[test]
     fn a_managed_certificate_has_its_names_on_the_wire() {
-        let full: ManagedCertificate = same(
+        let full: ManagedCertificate = round_trip(
             r#"{"id":"5f2c","domain":"a.example.com","route_id":"http/1","status":"renewing","cert":"C","key":"K","expires_at":"2026-05-01T10:00:00Z","last_error":"no","last_error_at":"2026-05-01T10:00:00.1Z","order_url":"https://ca/order/1","errors":[{"type":"urn:ietf:params:acme:error:dns","detail":"NXDOMAIN"}],"certificate":{"cert":"C","created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z"},"created_at":"2026-05-01T10:00:00Z","updated_at":"2026-05-01T10:00:00Z"}"#,
         );
         assert_eq!(full.status, ManagedCertificateStatus::Renewing);
         for status in ["pending", "issued", "failed", "renewing"] {
-            same::<ManagedCertificate>(&format!(r#"{{"domain":"a","status":"{status}"}}"#));
+            round_trip::<ManagedCertificate>(&format!(r#"{{"domain":"a","status":"{status}"}}"#));
         }
-        let end: ManagedCertificate = same(r#"{"domain":"","status":""}"#);
+        let end: ManagedCertificate = round_trip(r#"{"domain":"","status":""}"#);
         assert_eq!(end, ManagedCertificate::default());
     }
 
     #[test]
-    fn a_configuration_tells_that_there_is_a_key_and_not_which() {
-        let config: AcmeConfig = same(
+    fn a_redacted_configuration_reports_only_that_it_has_a_key() {
+        let config: AcmeConfig = round_trip(
             r#"{"enabled":true,"contact_email":"a@b.c","directory_url":"https://ca/dir","terms_of_service_agreed":true,"account_key":"SECRET","created_at":"2026-05-01T10:00:00Z","updated_at":"2026-05-01T10:00:00Z"}"#,
         );
-        let told = serde_json::to_string(&config.without_key()).unwrap();
-        assert!(told.contains(r#""has_account_key":true"#) && !told.contains("SECRET"), "{told}");
-        same::<AcmeConfig>(r#"{"enabled":false}"#);
+        let json = serde_json::to_string(&config.without_key()).unwrap();
+        assert!(json.contains(r#""has_account_key":true"#) && !json.contains("SECRET"), "{json}");
+        round_trip::<AcmeConfig>(r#"{"enabled":false}"#);
     }
 
     #[test]
     fn nothing_secret_is_printed() {
         let certificate = ManagedCertificate { key: "SECRET".into(), ..ManagedCertificate::default() };
-        let told = serde_json::to_string(&certificate.clone().without_key()).unwrap();
+        let json = serde_json::to_string(&certificate.clone().without_key()).unwrap();
         let config = AcmeConfig { account_key: "SECRET".into(), ..AcmeConfig::default() };
         let account = AcmeAccount { key: "SECRET".into(), ..AcmeAccount::default() };
         let notes = Some(Value::from("SECRET"));
         let record = AcmeRecord { certificate, challenge: notes.clone(), notes, ..AcmeRecord::default() };
-        assert!(!format!("{config:?} {account:?} {record:?} {told}").contains("SECRET"));
+        assert!(!format!("{config:?} {account:?} {record:?} {json}").contains("SECRET"));
     }
 }

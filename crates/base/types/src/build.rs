@@ -1,20 +1,19 @@
-//! What passes between a receiver of code and the job that builds it.
+//! The protocol between a receiver of code and its build job.
 //!
-//! A build runs code that nobody has read, so its job is given no key of the cluster. The receiver listens for it at an
-//! address that holds a secret, made for this one build and gone with it; the job finds that address in
-//! [`BUILD_URL`] and asks there for everything:
+//! A build runs untrusted code, so its job gets no cluster key. The receiver serves it at a URL with a secret that is
+//! valid only for this build. The job finds that URL in [`BUILD_URL`] and sends all requests there:
 //!
-//! | Request | Answer |
+//! | Request | Response |
 //! |---|---|
 //! | `GET /order` | 200, [`BuildOrder`] |
 //! | `GET /source` | 200, the work tree as an uncompressed tar |
-//! | `GET /cache` | 200, what the app's last build kept, as it was sent; 404 without any |
+//! | `GET /cache` | 200, the cache that the app's last build uploaded; 404 without one |
 //! | `PUT /cache` | 200; the body replaces it |
 //! | `PUT /layer/ID`, a squashfs with this SHA-512/256; [`NewLayer`] as query | 200, [`ImageLayer`] |
 //! | `POST /result`, [`BuildResult`] | 200; the last request of a build that succeeded |
-//! | `GET /alive` | 200, and a body that ends when nobody waits for the build any more: the job then ends |
+//! | `GET /alive` | 200, and a body that ends when the build is abandoned: the job then exits |
 //!
-//! What people shall read, the job writes to its output.
+//! The job writes messages for the user to its output.
 
 use std::collections::BTreeMap;
 
@@ -24,40 +23,40 @@ use crate::host::is_default;
 use crate::image::{ImageEntrypoint, ImageLayer};
 use crate::time::GoTime;
 
-/// Variable of the build job's environment: where its receiver listens for it, without a slash at the end.
+/// Environment variable of the build job: the URL of its receiver, without a trailing slash.
 pub const BUILD_URL: &str = "BUILD_URL";
 
-/// Key of [`ImageLayer::meta`] for layers of slugs that are one large folder: what this is made of, but for its files' times.
+/// Key of [`ImageLayer::meta`] for a slug layer that holds one large directory: its digest, ignoring file times.
 pub const FOLDER: &str = "slug.folder";
 
-/// What is said of a layer that is sent, besides its digest.
+/// Parameters of a layer upload, besides the digest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NewLayer {
     /// In bytes.
     pub length: u64,
-    /// What the layer gets as its [`FOLDER`]; empty for those that are more than one folder.
+    /// The layer's [`FOLDER`] value; empty unless the layer holds a single directory.
     pub folder: String,
 }
 
 impl NewLayer {
-    /// As the query of a request. A digest needs no escapes.
+    /// Returns the query string. A digest needs no escaping.
     pub fn query(&self) -> String {
         format!("length={}&folder={}", self.length, self.folder)
     }
 }
 
-/// What to build, and with what.
+/// The inputs of a build.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BuildOrder {
     pub app_id: String,
     pub app_name: String,
-    /// The commit, or what else names this state of the code; `SOURCE_VERSION` of buildpacks.
+    /// The commit or another identifier of the source; `SOURCE_VERSION` of buildpacks.
     pub source_version: String,
     /// `STACK` of buildpacks, such as `heroku-24`.
     pub stack: String,
-    /// Instead of the buildpack that recognises the code: a git repository or an archive, with `#REF` after it.
+    /// Overrides buildpack detection: a git repository or an archive, optionally followed by `#REF`.
     #[serde(skip_serializing_if = "is_default")]
     pub buildpack_url: String,
     /// The app's environment, which buildpacks find as files.
@@ -68,12 +67,12 @@ pub struct BuildOrder {
     /// Contents of the `known_hosts` file that belongs to it.
     #[serde(skip_serializing_if = "is_default")]
     pub ssh_client_hosts: String,
-    /// Of the slug that the app runs now. Those that would be the same are part of the new one as they are.
+    /// Layers of the app's current slug. The new slug reuses those that are unchanged.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub layers: Vec<ImageLayer>,
 }
 
-/// Without what is secret.
+/// Omits secrets.
 impl std::fmt::Debug for BuildOrder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BuildOrder")
@@ -84,18 +83,18 @@ impl std::fmt::Debug for BuildOrder {
     }
 }
 
-/// What a build made.
+/// The output of a build.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BuildResult {
     pub kind: BuildKind,
     /// Commands by type of process, as a Procfile has them. A slug's are started by `/runner/init start TYPE`.
     pub process_types: BTreeMap<String, String>,
-    /// Bottom first: layers that were sent, or were in the order.
+    /// Bottom first: layers that were uploaded, or reused from the order.
     pub layers: Vec<ImageLayer>,
-    /// How jobs of the image are started when nothing else is said.
+    /// The image's default entry point.
     pub entrypoint: ImageEntrypoint,
-    /// TCP ports that a container image says it listens on.
+    /// TCP ports that a container image exposes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
 }
@@ -103,25 +102,25 @@ pub struct BuildResult {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BuildKind {
-    /// An app's folder, which runs on the image of its stack.
+    /// An app's directory, which runs on the image of its stack.
     #[default]
     Slug,
     /// A whole image, as a Dockerfile makes it.
     Container,
 }
 
-/// A build that is over, as its receiver tells people of it.
+/// A finished build, as its receiver lists it.
 ///
-/// | Request at `https://git.DOMAIN`, with the credentials of a push | Answer |
+/// | Request at `https://git.DOMAIN`, with the credentials of a push | Response |
 /// |---|---|
-/// | `GET /APP.git/builds` | the last ones, newest first |
-/// | `GET /APP.git/builds/ID` | what it said, as text |
-/// | `POST /APP.git/builds` | builds what runs once more: an event for each piece of its output; an error event when it fails |
+/// | `GET /APP.git/builds` | recent builds, newest first |
+/// | `GET /APP.git/builds/ID` | the build's log, as text |
+/// | `POST /APP.git/builds` | rebuilds the running code: an event per chunk of output, an error event on failure |
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PastBuild {
     pub id: String,
-    /// The commit, or what else named the code.
+    /// The commit or another identifier of the source.
     pub revision: String,
     /// Whether its release was deployed.
     pub deployed: bool,

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::host::{is_default, null_as_default};
 
-/// Services of the platform. Apps find them, and neither join nor change them.
+/// Platform services. Apps can look them up, but cannot join or change them.
 const PLATFORM_SERVICES: [&str; 16] = [
     "blobstore",
     "cluster-monitor",
@@ -33,7 +33,7 @@ pub fn is_platform_service(name: &str) -> bool {
     PLATFORM_SERVICES.contains(&name)
 }
 
-/// Key of instances' metadata by which a controller tells the platform its own key.
+/// Key in instance metadata under which a controller publishes its API key to the platform.
 pub const SECRET_META: &str = "AUTH_KEY";
 
 /// How a service chooses its leader.
@@ -42,7 +42,7 @@ pub enum LeaderType {
     /// The registered instance with the lowest index.
     #[default]
     Oldest,
-    /// Only what `PUT leader` or a metadata write says.
+    /// Set only by `PUT leader` or a metadata write.
     Manual,
 }
 
@@ -102,7 +102,7 @@ impl Instance {
         self.addr == other.addr && self.proto == other.proto && self.meta == other.meta
     }
 
-    /// The instance as everybody may see it.
+    /// Returns the instance without its secret metadata.
     #[must_use]
     pub fn without_secrets(&self) -> Self {
         let mut public = self.clone();
@@ -204,7 +204,7 @@ impl PartialEq for ServiceMeta {
 
 impl Eq for ServiceMeta {}
 
-/// What happened in a service.
+/// The kind of a service event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
@@ -213,7 +213,7 @@ pub enum EventKind {
     /// Address, protocol or metadata of a known instance changed.
     Update,
     Down,
-    /// The leader changed; without instance there is none.
+    /// The leader changed. An event without an instance means that the service has no leader.
     Leader,
     /// The initial replay is over.
     Current,
@@ -254,13 +254,13 @@ pub struct LeaderChange {
     pub id: String,
 }
 
-/// Answer of `GET /raft/leader`.
+/// Response of `GET /raft/leader`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftLeader {
     pub host: String,
 }
 
-/// Answer of `PUT /raft/peers/:peer` and `POST /shutdown`.
+/// Response of `PUT /raft/peers/:peer` and `POST /shutdown`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastIndex {
     pub last_index: u64,
@@ -290,7 +290,7 @@ mod tests {
             proto: proto.into(),
             ..Instance::default()
         };
-        for (given, message) in [
+        for (invalid, message) in [
             (instance("", "x", ""), "discoverd: proto must be set"),
             (instance("TCP", "x", ""), "discoverd: proto must be lowercase alphanumeric"),
             (instance("http", "10.1.1.3", ""), "address 10.1.1.3: missing port in address"),
@@ -300,7 +300,7 @@ mod tests {
                 "discoverd: instance id is incorrect, expected 4997de81c126698ed54e71920861b82d",
             ),
         ] {
-            assert_eq!(given.validate().unwrap_err().to_string(), message);
+            assert_eq!(invalid.validate().unwrap_err().to_string(), message);
         }
         assert_eq!(Instance::new("tcp", "[::1]:80", BTreeMap::new()).validate(), Ok(()));
         assert_eq!(Instance::new("tcp", "[::1]:80", BTreeMap::new()).host_port(), Some(("::1", 80)));

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What went wrong, as clients match on it.
+/// The error code that clients match on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorCode {
     NotFound,
@@ -14,7 +14,7 @@ pub enum ErrorCode {
     Syntax,
     BodyTooBig,
     Unauthorized,
-    /// It is known who asks, and they may not.
+    /// The caller is authenticated but lacks permission.
     Forbidden,
     PreconditionFailed,
     RateLimited,
@@ -45,7 +45,7 @@ impl ErrorCode {
     pub fn as_str(&self) -> &str {
         match self {
             Self::Other(code) => code,
-            known => CODES.iter().find(|(code, ..)| code == known).map_or("unknown_error", |(_, text, _)| text),
+            builtin => CODES.iter().find(|(code, ..)| code == builtin).map_or("unknown_error", |(_, text, _)| text),
         }
     }
 
@@ -64,12 +64,12 @@ impl Serialize for ErrorCode {
 impl<'de> Deserialize<'de> for ErrorCode {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let known = CODES.iter().find(|(_, code, _)| *code == text).map(|(code, ..)| code.clone());
-        Ok(known.unwrap_or(Self::Other(text)))
+        let builtin = CODES.iter().find(|(_, code, _)| *code == text).map(|(code, ..)| code.clone());
+        Ok(builtin.unwrap_or(Self::Other(text)))
     }
 }
 
-/// An error as it travels in a response body.
+/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
@@ -78,7 +78,7 @@ pub struct ApiError {
     pub message: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<serde_json::Value>,
-    /// Whether the same request may succeed later without anybody's help.
+    /// Whether a retry of the same request may succeed.
     #[serde(default)]
     pub retry: bool,
 }
@@ -120,7 +120,7 @@ impl ApiError {
         Self::new(ErrorCode::ServiceUnavailable, message).retryable()
     }
 
-    /// `unknown_error`: our mistake; the message is the real reason.
+    /// `unknown_error`: a server-side failure, with its real reason as the message.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::Unknown, message)
     }
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn causes_are_told_once() {
+    fn causes_are_printed_once() {
         #[derive(Debug, thiserror::Error)]
         #[error("{text}")]
         struct Step {

@@ -18,11 +18,11 @@ pub const DEFAULT_ENTRYPOINT: &str = "_default";
 
 /// Keys of [`Artifact::meta`] with a meaning to the platform.
 pub mod artifact_meta {
-    /// Id of the app whose builds alone need this; deleted with what their later builds do without.
+    /// Id of the app whose builds alone need this artifact. It is deleted once later builds no longer use it.
     pub const BUILDS_OF: &str = "flynn.builds-of";
 }
 
-/// What a release runs: an image by the address, hash and length of its manifest.
+/// An image that a release runs, identified by the URL, hash and length of its manifest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Artifact {
@@ -51,7 +51,7 @@ pub struct Artifact {
 }
 
 impl Artifact {
-    /// The layers as a host wants them, bottom first.
+    /// Returns the layers in the host API's form, bottom first.
     pub fn mountspecs(&self) -> Vec<Mountspec> {
         let layers = self.manifest.iter().flat_map(|m| m.rootfs.first()).flat_map(|rootfs| &rootfs.layers);
         layers

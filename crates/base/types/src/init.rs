@@ -1,4 +1,4 @@
-//! What passes between the daemon, a job's monitor and the init process in its container.
+//! The protocol between the daemon, a job's monitor and the init process in its container.
 //!
 //! ```text
 //!  daemon ──control.sock (Request/Report frames, fds)──► monitor ──socketpair, fd 3 (ToInit/FromInit frames)──► init
@@ -8,7 +8,7 @@
 //! Every frame on both sockets is a big-endian `u32` length followed by that many bytes of JSON, at most
 //! [`MAX_FRAME_LEN`]. Descriptors travel as `SCM_RIGHTS` with the first byte of the frame that announces them.
 //!
-//! The daemon may come and go: the monitor keeps the state and tells it again to each new connection. Only one daemon
+//! The daemon may restart: the monitor keeps the state and reports it to each new connection. Only one daemon
 //! connection is served at a time; a newer one replaces the older.
 
 use std::collections::BTreeMap;
@@ -53,10 +53,10 @@ pub mod files {
     pub const NETNS: &str = "netns";
 }
 
-/// Internal failures of init before the job starts end it with this status.
+/// Exit status of init if it fails internally before the job starts.
 pub const EXIT_INTERNAL: i32 = 70;
 
-/// What init finds at [`CONFIG_PATH`]. The capitalised names are what scripts in images read.
+/// The content of [`CONFIG_PATH`]. Scripts in images read the capitalised names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct InitConfig {
@@ -98,15 +98,15 @@ pub struct MonitorConfig {
     /// `memory.oom_control` (version 1) or `memory.events` (version 2) of the container's cgroup, where its
     /// `oom_kill` count is found; empty when it cannot be watched.
     pub oom_file: String,
-    /// `cgroup.procs` of the container, written `SIGKILL` to when init does not end.
+    /// The container's `cgroup.procs` files. Their processes get `SIGKILL` if init does not exit.
     pub cgroup_procs: Vec<String>,
-    /// Most bytes of output that wait on disk for the daemon; beyond it the oldest are dropped.
+    /// Maximum bytes of output that wait on disk for the daemon; beyond it the oldest are dropped.
     pub spool_limit_bytes: u64,
-    /// The job has a client of its own, which may be away for this long. Its end of `flynn-attach/1` is the monitor.
+    /// How long the job's `flynn-attach/1` client may be disconnected. The monitor holds the job's end of the link.
     pub client_absence: Option<Duration>,
 }
 
-/// Where a job is, as init and monitor see it.
+/// The state of a job, as init and monitor see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum InitState {
@@ -114,8 +114,8 @@ pub enum InitState {
     Initial,
     /// The job's process was started.
     Running,
-    /// The job's process ended. `status` is what a shell would report (128 + signal for a signal), 0 when it ended by a
-    /// signal and a stop was requested, or the signal was SIGTERM or SIGINT.
+    /// The job's process exited. `status` is what a shell would report (128 + signal for a signal). It is 0 if a signal
+    /// killed the process and either a stop was requested or the signal was SIGTERM or SIGINT.
     Exited { status: i32 },
     /// The job could not be started, or init failed; the text is for people.
     Failed { error: String },
@@ -129,9 +129,9 @@ pub enum ToInit {
     Resume { id: u64 },
     /// Send a signal to the job's main process.
     Signal { id: u64, signal: i32 },
-    /// Withdraw all services, keep the process. Answered when done (or after at most 5 s).
+    /// Deregister all services and keep the process. Init replies when done, after at most 5 s.
     Deregister { id: u64 },
-    /// Withdraw all services (at most 5 s), remember that a stop was requested, send SIGTERM.
+    /// Deregister all services (at most 5 s), remember that a stop was requested, send SIGTERM.
     Stop { id: u64 },
     /// SIGKILL the job's main process and count it as a requested stop.
     Kill { id: u64 },
@@ -159,7 +159,7 @@ pub enum FromInit {
 #[serde(tag = "request", rename_all = "snake_case")]
 pub enum Request {
     ToInit(ToInit),
-    /// Asks for descriptors; answered by [`Report::Fds`].
+    /// Requests descriptors; the response is [`Report::Fds`].
     Take {
         id: u64,
         what: Stream,
@@ -168,7 +168,7 @@ pub enum Request {
     Ack {
         offset: u64,
     },
-    /// The exit was recorded: the monitor may end.
+    /// The exit was recorded, so the monitor may exit.
     Release,
 }
 
@@ -182,7 +182,7 @@ pub enum Stream {
     Pty,
     /// Read ends of stdout, stderr and init log, in this order (`disable_log` jobs without a terminal): once.
     Output,
-    /// A connection with the job's client, which speaks `flynn-attach/1`. It takes the place of the one before.
+    /// A `flynn-attach/1` connection for the job's client. It replaces the previous one.
     Client,
 }
 
@@ -209,13 +209,13 @@ pub enum Report {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         error: Option<String>,
     },
-    /// Answer to `Take`; the descriptors accompany the frame when there is no error.
+    /// Response to `Take`; the descriptors accompany the frame when there is no error.
     Fds {
         id: u64,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         error: Option<String>,
     },
-    /// The container is gone and this is how; the record is on disk.
+    /// The container has exited, and the record is on disk.
     Exit {
         record: ExitRecord,
     },
@@ -224,13 +224,13 @@ pub enum Report {
 /// How far the spool was written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpoolProgress {
-    /// Offset behind the last record.
+    /// Offset after the last record.
     pub written: u64,
     /// All streams have ended: nothing follows.
     pub closed: bool,
 }
 
-/// How a container ended, kept on disk until the daemon has taken note.
+/// How a container exited. Stays on disk until the daemon has recorded it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitRecord {
     /// `Exited` or `Failed`.
@@ -284,7 +284,7 @@ pub mod spool {
         header
     }
 
-    /// `(stream, payload length, unix microseconds)`; `None` if this is no header.
+    /// Returns `(stream, payload length, unix microseconds)`, or `None` if the header is invalid.
     pub fn parse_header(header: &[u8; HEADER_LEN]) -> Option<(u8, usize, u64)> {
         let (stream, rest) = header.split_first()?;
         let len = u32::from_be_bytes(rest.get(..4)?.try_into().ok()?) as usize;
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn spool_headers_reject_what_is_not_one() {
+    fn invalid_spool_headers_are_rejected() {
         let header = spool::header(spool::STDERR, 5, 1_700_000_000_000_000);
         assert_eq!(spool::parse_header(&header), Some((2, 5, 1_700_000_000_000_000)));
         assert_eq!(spool::parse_header(&spool::header(4, 5, 0)), None);

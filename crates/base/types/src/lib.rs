@@ -1,10 +1,10 @@
 //! Wire objects, ids and validation of Flynn's APIs.
 //!
-//! Entry points: [`id`] for names, [`host`] for the node daemon's API, [`discoverd`] for service discovery,
-//! [`controller`] for apps, releases and what runs of them, [`router`] for routes, [`acme`] for automatic certificates,
-//! [`build`] for what a build job and its receiver say to each other, [`image`] for artifacts and manifests, [`init`] for
-//! what passes between daemon, monitor and `flynn-init`, [`sirenia`] for the high availability of databases, [`status`] for
-//! the health of components.
+//! Entry points: [`id`] for names, [`host`] for the host API, [`discoverd`] for service discovery, [`controller`] for
+//! apps, releases and jobs, [`router`] for routes, [`acme`] for managed certificates, [`build`] for the protocol
+//! between a build job and its receiver, [`image`] for artifacts and manifests, [`init`] for the protocol between
+//! daemon, monitor and `flynn-init`, [`sirenia`] for the high availability of databases, [`status`] for the health of
+//! components. Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
 //! **Invariant:** the JSON of these types is what existing clients send and expect, quirks included; the tests beside

@@ -1,4 +1,4 @@
-//! What a job may use, and its textual form.
+//! Resource limits of jobs, and their text form.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub enum ResourceType {
     MaxFd,
     /// Processes of a user id.
     MaxProcs,
-    /// A kind of a newer client: kept out of the way.
+    /// A kind that only newer clients know; ignored.
     #[serde(other)]
     Unknown,
 }
@@ -38,7 +38,7 @@ impl ResourceType {
         }
     }
 
-    /// Limit of a job that names none.
+    /// Returns the limit for jobs that do not specify one.
     pub fn default_limit(self) -> Option<i64> {
         match self {
             Self::Memory => Some(1 << 30),

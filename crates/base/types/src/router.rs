@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
 
-/// What a route carries.
+/// The protocol of a route.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RouteKind {
@@ -44,7 +44,7 @@ pub struct Route {
     pub domain: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<Certificate>,
-    /// Older form of `certificate`, which wins over it; existing clients send it.
+    /// Older form of `certificate`, which existing clients send. Takes precedence over `certificate`.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub tls_cert: String,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
@@ -59,23 +59,23 @@ pub struct Route {
     pub disable_keep_alives: bool,
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub managed_certificate_domain: String,
-    /// HTTP: requests are answered with a page that says so, and backends get none.
+    /// HTTP: serve a maintenance page instead of forwarding requests.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub maintenance: bool,
-    /// HTTP: longest request body in bytes; 0 is without a limit.
+    /// HTTP: maximum request body in bytes; 0 means unlimited.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub max_body_bytes: u64,
-    /// HTTP: how backends are spoken to, `http1` (the default) or `h2c`. A text, so that a value of a later version
-    /// spoils its route only.
+    /// HTTP: the protocol to backends, `http1` (the default) or `h2c`. A string, so that a value from a later version
+    /// breaks only its own route.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub backend_protocol: String,
     /// TCP: the PROXY header that backends get first, `v1` or `v2`; none when empty.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub proxy_protocol: String,
-    /// Plain HTTP is answered with a redirect to HTTPS. Unknown to Go clients.
+    /// Redirect plain HTTP to HTTPS. Unknown to Go clients.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub https_redirect: bool,
-    /// Browsers are told to come by HTTPS only. Unknown to Go clients.
+    /// Makes browsers use only HTTPS. Unknown to Go clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hsts: Option<Hsts>,
 }
@@ -94,14 +94,14 @@ pub struct Hsts {
 }
 
 impl Route {
-    /// The PEM texts of chain and key that the route brings, if any.
+    /// Returns the route's certificate chain and key in PEM, if any.
     pub fn key_pair(&self) -> Option<(&str, &str)> {
         if !self.tls_cert.is_empty() || !self.tls_key.is_empty() {
             return Some((&self.tls_cert, &self.tls_key));
         }
         let certificate = self.certificate.as_ref()?;
-        let given = !certificate.cert.is_empty() || !certificate.key.is_empty();
-        given.then_some((&certificate.cert, &certificate.key))
+        let is_set = !certificate.cert.is_empty() || !certificate.key.is_empty();
+        is_set.then_some((&certificate.cert, &certificate.key))
     }
 
     /// The route without anything secret, for event streams and logs.
@@ -114,7 +114,7 @@ impl Route {
     }
 }
 
-/// What identifies the route; never a key.
+/// Omits keys.
 impl std::fmt::Debug for Route {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut route = f.debug_struct("Route");
@@ -159,7 +159,7 @@ pub struct Backend {
     pub job_id: String,
 }
 
-/// What happened to a route or a backend.
+/// The kind of a route or backend event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StreamEventKind {
@@ -167,7 +167,7 @@ pub enum StreamEventKind {
     Remove,
     BackendUp,
     BackendDown,
-    /// Nothing is in flight any more to a backend that is down.
+    /// A backend that is down has no more requests in flight.
     BackendDrained,
 }
 
@@ -195,7 +195,7 @@ pub struct StreamEvent {
 }
 
 impl StreamEvent {
-    /// An event that says nothing more.
+    /// Creates an event without a route or backend.
     pub fn new(event: StreamEventKind) -> Self {
         Self { event, route: None, backend: None }
     }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_go_clients_do_not_know_is_written_only_when_it_is_set() {
+    fn fields_unknown_to_go_clients_are_omitted_unless_set() {
         let text = r#"{"type":"http","service":"s","leader":false,"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z","managed_certificate_domain":"a.b","https_redirect":true,"hsts":{"max_age":60,"include_subdomains":true}}"#;
         let route: Route = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&route).unwrap(), text);

@@ -1,4 +1,4 @@
-//! How a component says whether it is well: `GET /.well-known/status`.
+//! The health that a component reports at `GET /.well-known/status`.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub struct Status {
     pub status: Health,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Whatever the component tells besides; of a whole cluster, its components by name.
+    /// Component-specific details. For a whole cluster, its components by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<serde_json::Value>,
 }
@@ -29,7 +29,7 @@ impl Status {
         Self::new(Health::Healthy, version)
     }
 
-    /// Of a component that does not tell: nothing else is known.
+    /// Returns the status of a component that does not respond.
     pub fn unreachable() -> Self {
         Self { status: Health::Unhealthy, version: None, detail: None }
     }
@@ -39,7 +39,7 @@ impl Status {
     }
 }
 
-/// The body of the answer.
+/// The response body.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StatusBody<S = Status> {
     pub data: S,

@@ -69,11 +69,14 @@ impl JsonSchema for GoTime {
     }
 }
 
-/// A rough age, as people read it: `3 hours ago`. Nothing for a time that was never set.
+/// Returns a rough age such as `3 hours ago`, or an empty string for an unset time.
 pub fn age(since: GoTime, now: DateTime<Utc>) -> String {
     let Some(since) = since.0 else { return String::new() };
     let age = (now - since).max(TimeDelta::zero());
-    let (seconds, minutes, hours, days) = (age.num_seconds(), age.num_minutes(), age.num_hours(), age.num_days());
+    let seconds = age.num_seconds();
+    let minutes = age.num_minutes();
+    let hours = age.num_hours();
+    let days = age.num_days();
     let text = match () {
         () if seconds < 1 => "Less than a second".to_owned(),
         () if seconds < 60 => format!("{seconds} seconds"),

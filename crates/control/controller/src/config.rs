@@ -2,37 +2,39 @@
 
 use std::time::Duration;
 
+use flynn_types::secret::Secret;
+
 use crate::auth::{Keys, TokenError, TokenKey};
 
-/// Longer than what the database may take for a statement.
+/// Longer than the database's statement timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What the API needs to know besides its database.
+/// The controller's settings, except for its database.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub keys: Keys,
-    /// Who signs access tokens; without one none is accepted.
+    /// Verifies access tokens. Without it, all tokens are refused.
     pub tokens: Option<TokenKey>,
     /// PEM, served at `/ca-cert`.
     pub ca_cert: String,
     /// The cluster's domain; empty for no default routes.
     pub default_route_domain: String,
-    /// Varies the names that apps are given.
+    /// Seed for generated app names.
     pub name_seed: Vec<u8>,
-    /// Log who did what.
+    /// Enables the audit log.
     pub audit: bool,
-    /// Origins that browsers may call from, with `*` and `?` as wildcards; all without.
+    /// Origins that browsers may call from, with `*` and `?` as wildcards. `None` allows all.
     pub cors_origins: Option<Vec<String>>,
     /// HTTP and HTTPS ports that routes may name besides the default ones, and ports that TCP routes may not have.
     pub ports: Ports,
-    /// Key of the hosts' API, where they ask for one.
-    pub host_key: Option<String>,
-    /// Where logs are read.
+    /// Key of the host API, if hosts require one.
+    pub host_key: Option<Secret>,
+    /// URL of the log aggregator.
     pub log_aggregator: String,
-    /// Reported by the status; `dev` without.
+    /// Reported by the status endpoint; `dev` by default.
     pub version: String,
-    /// Longest time until a request is answered that only the database has a part in.
-    pub request_limit: Duration,
+    /// Timeout for requests that depend only on the database.
+    pub request_timeout: Duration,
 }
 
 /// Ports of the routers.
@@ -42,7 +44,7 @@ pub struct Ports {
     pub https: Vec<u16>,
 }
 
-/// Variables of the environment that this component reads.
+/// Environment variables that the controller reads.
 pub mod vars {
     /// Accepted keys, separated by commas; the first is used for own calls.
     pub const AUTH_KEY: &str = "AUTH_KEY";
@@ -68,9 +70,9 @@ pub mod vars {
 /// Why settings cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("AUTH_KEY is not set: nobody could use this controller")]
+    #[error("AUTH_KEY is not set: the controller needs at least one API key")]
     NoKey,
-    #[error("ACCESS_TOKEN_KEY is no public key")]
+    #[error("ACCESS_TOKEN_KEY is not a valid public key")]
     TokenKey(#[source] TokenError),
     #[error("ACCESS_TOKEN_MAX_VALIDITY is {0:?}, it must be a number of seconds")]
     MaxValidity(String),
@@ -81,7 +83,7 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Settings of a cluster whose only key this is.
+    /// Returns the default settings with a single key.
     pub fn new(key: &str) -> Self {
         Self {
             keys: Keys::new(key, ""),
@@ -95,7 +97,7 @@ impl Config {
             host_key: None,
             log_aggregator: "http://logaggregator.discoverd".into(),
             version: "dev".into(),
-            request_limit: REQUEST_TIMEOUT,
+            request_timeout: REQUEST_TIMEOUT,
         }
     }
 
@@ -134,7 +136,7 @@ impl Config {
             audit: var(vars::AUDIT_LOG) == "true",
             cors_origins: Some(origins).filter(|origins| !origins.is_empty()),
             ports: Ports { http: ports(vars::ADDITIONAL_HTTP_PORTS)?, https: ports(vars::ADDITIONAL_HTTPS_PORTS)? },
-            host_key: Some(var(vars::FLYNN_HOST_AUTH_KEY)).filter(|key| !key.is_empty()),
+            host_key: Some(var(vars::FLYNN_HOST_AUTH_KEY)).filter(|key| !key.is_empty()).map(Secret::new),
             ..Self::new("")
         })
     }

@@ -1,4 +1,4 @@
-//! What goes wrong, and how it is answered.
+//! Request errors and their HTTP responses.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -7,7 +7,7 @@ use flynn_types::error::{ApiError, ErrorCode};
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a request is not done.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     /// 404 without a body: existing clients take that, and nothing else, for an object that does not exist.
@@ -25,24 +25,24 @@ impl From<Failure> for Error {
     }
 }
 
-/// 400 about a field.
+/// Returns a 400 error for a field.
 pub(crate) fn invalid(field: &str, text: impl AsRef<str>) -> Error {
     ApiError::validation(field, text.as_ref()).into()
 }
 
-/// 403: whoever asks may not.
+/// Returns a 403 error.
 pub(crate) fn forbidden(text: &str) -> Error {
     ApiError::new(ErrorCode::Forbidden, text).into()
 }
 
 impl Error {
-    /// The answer, or `None` for the one without a body.
-    pub(crate) fn api(self) -> Option<ApiError> {
+    /// Returns the response body, or `None` for a 404 without one.
+    pub(crate) fn into_api_error(self) -> Option<ApiError> {
         match self {
             Self::NotFound => None,
             Self::Api(error) => Some(error),
             Self::Database(sqlx::Error::RowNotFound) => None,
-            Self::Database(error) => Some(of_database(&error)),
+            Self::Database(error) => Some(from_database_error(&error)),
         }
     }
 
@@ -52,8 +52,8 @@ impl Error {
     }
 }
 
-/// What users got wrong is theirs, and only what may pass is tried again.
-fn of_database(error: &sqlx::Error) -> ApiError {
+/// Maps invalid input to 4xx, and only transient failures to a retryable 503.
+fn from_database_error(error: &sqlx::Error) -> ApiError {
     let sqlx::Error::Database(database) = error else {
         return match error {
             sqlx::Error::Io(_)
@@ -61,30 +61,30 @@ fn of_database(error: &sqlx::Error) -> ApiError {
             | sqlx::Error::PoolTimedOut
             | sqlx::Error::PoolClosed
             | sqlx::Error::WorkerCrashed => ApiError::unavailable(format!("the database cannot be reached: {error}")),
-            other => ApiError::internal(format!("the database's answer cannot be used: {other}")),
+            other => ApiError::internal(format!("invalid response from the database: {other}")),
         };
     };
     let code = database.code().unwrap_or_default();
-    let said = database.message();
+    let message = database.message();
     match &*code {
-        "23505" => ApiError::new(ErrorCode::ObjectExists, said),
+        "23505" => ApiError::new(ErrorCode::ObjectExists, message),
         "23502" | "23503" | "23514" | "22001" | "22003" | "22021" | "22P05" | "54000" | "P0001" => {
-            ApiError::validation("", said)
+            ApiError::validation("", message)
         }
-        // An operator's work, but nothing of the request is wrong: it succeeds once there is space again.
-        "53100" => ApiError::unavailable(format!("the database's disk is full: {said}")),
+        // Needs an operator, but the request is valid and succeeds once there is space.
+        "53100" => ApiError::unavailable(format!("the database's disk is full: {message}")),
         // Serialization failures, read-only after a failover, a lock or a statement that took too long.
         "40001" | "40P01" | "25006" | "25P03" | "55P03" | "57014" => {
-            ApiError::unavailable(format!("the database is not ready: {said}"))
+            ApiError::unavailable(format!("the database is not ready: {message}"))
         }
-        // Of a connection that is older than a change of the schema (`database::SchemaChange`).
-        "0A000" if said.contains("cached plan") => ApiError::unavailable("the database's schema has just changed"),
-        // Nothing left of what the server needs, a server that goes down or comes up, a disk that fails.
+        // The connection is older than a schema change (`database::SchemaChange`).
+        "0A000" if message.contains("cached plan") => ApiError::unavailable("the database's schema has just changed"),
+        // The server is out of resources, is shutting down or starting, or has an I/O error.
         code if ["53", "57P", "58"].iter().any(|class| code.starts_with(class)) => {
-            ApiError::unavailable(format!("the database is not ready: {said}"))
+            ApiError::unavailable(format!("the database is not ready: {message}"))
         }
-        code if code.starts_with("08") => ApiError::unavailable(format!("the database's connection broke: {said}")),
-        code => ApiError::internal(format!("the database failed with {code}: {said}")),
+        code if code.starts_with("08") => ApiError::unavailable(format!("the database's connection broke: {message}")),
+        code => ApiError::internal(format!("the database failed with {code}: {message}")),
     }
 }
 
@@ -93,7 +93,7 @@ impl IntoResponse for Error {
         if let Self::Database(err) = &self {
             tracing::debug!(%err, "the database refused");
         }
-        match self.api() {
+        match self.into_api_error() {
             Some(error) => Failure(error).into_response(),
             None => StatusCode::NOT_FOUND.into_response(),
         }

@@ -8,7 +8,7 @@ use flynn_types::error::ApiError;
 use rand::seq::SliceRandom as _;
 
 use crate::error::{Error, Result};
-use crate::shared::Shared;
+use crate::state::ApiState;
 
 /// Where hosts register.
 const SERVICE: &str = "flynn-host";
@@ -22,16 +22,16 @@ pub(crate) struct Host {
 }
 
 /// All registered hosts in random order.
-pub(crate) async fn all(shared: &Shared) -> Result<Vec<Host>> {
-    let discoverd = shared.discoverd.as_ref();
+pub(crate) async fn all(api: &ApiState) -> Result<Vec<Host>> {
+    let discoverd = api.discoverd.as_ref();
     let discoverd = discoverd.ok_or_else(|| ApiError::unavailable("hosts are not known: there is no discoverd"))?;
     let instances = match discoverd.instances(SERVICE).await {
         Ok(instances) => instances,
         Err(err) if err.is_not_found() => Vec::new(),
         Err(err) => return Err(ApiError::unavailable(format!("hosts cannot be found: {err}")).into()),
     };
-    let mut hosts: Vec<_> =
-        instances.iter().filter_map(|instance| host(instance, shared.config.host_key.as_deref())).collect();
+    let key = api.config.host_key.as_ref().map(|key| key.expose().as_str());
+    let mut hosts: Vec<_> = instances.iter().filter_map(|instance| host(instance, key)).collect();
     hosts.shuffle(&mut rand::rng());
     Ok(hosts)
 }
@@ -44,7 +44,7 @@ fn host(instance: &Instance, key: Option<&str>) -> Option<Host> {
 }
 
 /// The host with this id.
-pub(crate) async fn find(shared: &Shared, id: &str) -> Result<Host> {
-    let host = all(shared).await?.into_iter().find(|host| host.id == id);
+pub(crate) async fn find(api: &ApiState, id: &str) -> Result<Host> {
+    let host = all(api).await?.into_iter().find(|host| host.id == id);
     host.ok_or_else(|| Error::from(ApiError::internal(format!("host {id} is not registered: it may be down"))))
 }

@@ -1,12 +1,12 @@
-//! The controller: everything that a cluster is told to be, over HTTP, in PostgreSQL.
+//! The controller: an HTTP API for the cluster's desired state, stored in PostgreSQL.
 //!
-//! [`Config::from_vars`] reads the settings, [`serve`] runs the API. Inside: `api` has a file per resource with the
-//! handlers and their rules, `store` a file per table with the queries, `database` the schema and [`migrate`], `events`
-//! the streams, `auth` who may do what.
+//! [`Config::from_vars`] reads the settings, and [`serve`] runs the API. `api` has a file per resource with its
+//! handlers and rules, `store` a file per table with its queries, `database` the schema and [`migrate`], `events` the
+//! streams, and `auth` the credentials and permissions.
 //!
-//! **Invariant:** whatever changes is committed together with the event that tells of it. **Invariant:** ids of events
-//! become visible in their order. **Invariant:** a process keeps nothing that another one of the same cluster lacks: any
-//! of them may answer any request.
+//! **Invariant:** every change is committed together with the event that reports it.
+//! **Invariant:** ids of events become visible in their order.
+//! **Invariant:** processes keep no state of their own, so any of them can handle any request.
 
 #![forbid(unsafe_code)]
 
@@ -20,7 +20,7 @@ mod hosts;
 mod input;
 mod names;
 mod serve;
-mod shared;
+mod state;
 mod store;
 
 pub use auth::{Keys, TokenError, TokenKey};

@@ -1,4 +1,4 @@
-//! Names for apps that come without: `<animal>-<verb>-<town>`.
+//! Generates names for apps that are created without one: `<animal>-<verb>-<town>`.
 
 use sha2::{Digest as _, Sha256};
 
@@ -27,10 +27,12 @@ const TOWNS: &str = "aachen aarhus adams akron albany alta amiens ames apex arle
 /// The name of a number. Different numbers below the count of names have different names.
 pub(crate) fn name(seed: &[u8], number: u32) -> String {
     let words = |list: &'static str| list.split_whitespace().collect::<Vec<_>>();
-    let (animals, verbs, towns) = (words(ANIMALS), words(VERBS), words(TOWNS));
+    let animals = words(ANIMALS);
+    let verbs = words(VERBS);
+    let towns = words(TOWNS);
     let count = animals.len() * verbs.len() * towns.len();
     let mut index = permute(seed, number);
-    // A permutation, walked until it comes back below the count, is one of the numbers below it.
+    // Cycle walking: repeating the permutation until the result is below `count` permutes that smaller range.
     while usize::try_from(index).is_ok_and(|index| index >= count) {
         index = permute(seed, index);
     }
@@ -48,7 +50,8 @@ const HALF: u32 = 11;
 /// and Rackoff, "How to Construct Pseudorandom Permutations from Pseudorandom Functions", 1988). Nothing is secret here.
 fn permute(seed: &[u8], number: u32) -> u32 {
     const MASK: u32 = (1 << HALF) - 1;
-    let (mut left, mut right) = (number >> HALF & MASK, number & MASK);
+    let mut left = number >> HALF & MASK;
+    let mut right = number & MASK;
     for round in 0..6_u8 {
         let hash = Sha256::new().chain_update(seed).chain_update([round]).chain_update(right.to_be_bytes()).finalize();
         (left, right) = (right, left ^ u32::from(u16::from_be_bytes([hash[0], hash[1]])) & MASK);

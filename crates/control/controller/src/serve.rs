@@ -15,10 +15,10 @@ use tracing::{info, warn};
 use crate::config::Config;
 use crate::database::{self, MigrateError, SchemaChange, migrate};
 use crate::events::Feed;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::{api, store};
 
-/// How long running requests may go on at the end.
+/// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 /// Why the API does not run.
@@ -32,11 +32,11 @@ pub enum ServeError {
     Serve(#[from] io::Error),
 }
 
-/// How others find this process.
+/// The controller's registration in discoverd.
 #[derive(Clone, Debug)]
 pub struct Discovery {
     pub client: Discoverd,
-    /// What is registered as `controller`; others read the key from its metadata.
+    /// Registered as `controller`. Other components read the key from its metadata.
     pub instance: Instance,
 }
 
@@ -55,18 +55,18 @@ pub async fn serve(
         None => return Ok(()),
         Some(prepared) => prepared?,
     }
-    // Before anything is answered: a stream must not miss what is committed while the feed begins.
+    // Read before serving, so that no stream misses an event that is committed while the feed starts.
     let newest = async { store::event::newest(&mut *flynn_database::acquire(&pool).await?).await };
     let newest = newest.await.map_err(ServeError::Database)?;
     let client = discovery.as_ref().map(|discovery| discovery.client.clone());
-    let shared = Shared::new(
+    let state = ApiState::new(
         config,
         Feed::start(pool.clone(), changes, newest, shutdown.clone()),
         pool.clone(),
         client,
         shutdown.clone(),
     );
-    let router = api::router(shared.clone());
+    let router = api::router(state.clone());
     let address = listener.local_addr()?;
     let registration = discovery.map(|discovery| register(&discovery, address));
     info!(%address, "listening");
@@ -74,16 +74,16 @@ pub async fn serve(
     let options =
         ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, heartbeats, ..ServerOptions::default() };
     let serving = flynn_http::serve(listener, router, shutdown.clone(), options);
-    let leaving = async {
+    let deregistering = async {
         shutdown.cancelled().await;
         if let Some(registration) = registration {
             registration.deregister().await;
         }
     };
-    let (served, ()) = tokio::join!(serving, leaving);
-    shared.tasks.close();
-    if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, shared.tasks.wait()).await.is_err() {
-        warn!(tasks = shared.tasks.len(), "cutting off work that outlasts the grace time");
+    let (served, ()) = tokio::join!(serving, deregistering);
+    state.tasks.close();
+    if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, state.tasks.wait()).await.is_err() {
+        warn!(tasks = state.tasks.len(), "aborting tasks that exceed the shutdown grace period");
     }
     pool.close().await;
     Ok(served?)
@@ -97,6 +97,6 @@ fn register(discovery: &Discovery, address: SocketAddr) -> Registration {
 /// Waits until the database takes writes, and migrates it.
 async fn prepare(pool: &sqlx::PgPool) -> Result<(), ServeError> {
     let connection = flynn_database::wait_writable(pool).await.map_err(ServeError::Database)?;
-    // Not given back: it has other limits than those of requests.
+    // Not returned to the pool, because migrating removes its timeouts.
     Ok(migrate(&mut connection.detach()).await?)
 }

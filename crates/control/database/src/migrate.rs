@@ -1,17 +1,16 @@
-//! Bringing a database to a schema, by one process at a time.
+//! Applies schema migrations, one process at a time.
 
 use sqlx::{Connection as _, PgConnection, raw_sql};
 
-/// Does `work` while no other process does the same in this database: whoever comes second waits for the first. The
-/// connection is not used for anything else afterwards, as its limits are lifted.
+/// Runs `work` under an advisory lock, so that other processes wait. Do not reuse the connection afterwards: its
+/// timeouts are removed.
 ///
-/// Also what makes the table of migrations is work: two sessions that `CREATE TABLE IF NOT EXISTS` at the same time
-/// may both try, and one fail.
-pub async fn alone<E: From<sqlx::Error>>(
+/// The lock also covers creating the migrations table, because concurrent `CREATE TABLE IF NOT EXISTS` can fail.
+pub async fn migrate_alone<E: From<sqlx::Error>>(
     connection: &mut PgConnection,
     work: impl AsyncFnOnce(&mut PgConnection) -> Result<(), E>,
 ) -> Result<(), E> {
-    // A large database takes its time.
+    // Migrating a large database can take long.
     raw_sql("SET statement_timeout = 0; SET lock_timeout = 0; SET idle_in_transaction_session_timeout = 0")
         .execute(&mut *connection)
         .await?;
@@ -24,20 +23,21 @@ pub async fn alone<E: From<sqlx::Error>>(
     done.and_then(|()| Ok(unlocked?))
 }
 
-/// Applies a migration that the database does not have, and tells those who listen on `schema_migrations`: they open
-/// their connections anew, as prepared statements may not fit any more. It counts with all ids of `recorded`.
-pub async fn apply(
+/// Applies a migration unless the database has it, and records all ids of `recorded`. Notifies listeners on
+/// `schema_migrations`, which reconnect because their prepared statements may be stale.
+pub async fn apply_migration(
     connection: &mut PgConnection,
     recorded: std::ops::RangeInclusive<i64>,
     sql: &'static str,
 ) -> Result<(), sqlx::Error> {
-    let (from, to) = (*recorded.start(), *recorded.end());
+    let from = *recorded.start();
+    let to = *recorded.end();
     let mut transaction = connection.begin().await?;
     // Versions that do not know the advisory lock take this one.
     raw_sql("LOCK TABLE schema_migrations IN EXCLUSIVE MODE").execute(&mut *transaction).await?;
-    let known = sqlx::query("SELECT FROM schema_migrations WHERE id = $1").bind(to);
-    if known.fetch_optional(&mut *transaction).await?.is_some() {
-        return transaction.rollback().await; // one that is only dropped keeps its lock for a while
+    let existing = sqlx::query("SELECT FROM schema_migrations WHERE id = $1").bind(to);
+    if existing.fetch_optional(&mut *transaction).await?.is_some() {
+        return transaction.rollback().await; // a dropped transaction keeps its lock for a while
     }
     raw_sql(sql).execute(&mut *transaction).await?;
     let insert = sqlx::query("INSERT INTO schema_migrations SELECT generate_series($1::bigint, $2::bigint)");

@@ -1,8 +1,8 @@
-//! Where the database is.
+//! Reads connection options from environment variables.
 
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
-/// Why the environment does not say where the database is.
+/// Why the environment variables are invalid.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub enum OptionsError {
     #[error("neither FLYNN_POSTGRES nor PGHOST says where the database is")]
@@ -11,8 +11,9 @@ pub enum OptionsError {
     Port(String),
 }
 
-/// The leader of the discoverd service in `FLYNN_POSTGRES`, or the server that PostgreSQL's own variables name: `PGHOST`
-/// (a path is the folder of a Unix socket), `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE`. An empty variable counts as unset.
+/// Returns options for the leader of the discoverd service in `FLYNN_POSTGRES`, or for the server in PostgreSQL's own
+/// variables: `PGHOST` (a path is the directory of a Unix socket), `PGPORT`, `PGUSER`, `PGPASSWORD`, `PGDATABASE`. An
+/// empty variable counts as unset.
 pub fn options_from_vars(vars: &impl Fn(&str) -> Option<String>) -> Result<PgConnectOptions, OptionsError> {
     let vars = |name: &str| vars(name).filter(|value| !value.is_empty());
     let host = match (vars("FLYNN_POSTGRES"), vars("PGHOST")) {
@@ -47,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_of_the_service_goes_before_a_host() {
+    fn the_service_takes_precedence_over_pghost() {
         let options = read(&[("FLYNN_POSTGRES", "postgres"), ("PGHOST", "elsewhere"), ("PGPORT", "")]).expect("valid");
         assert_eq!((options.get_host(), options.get_port()), ("leader.postgres.discoverd", 5432));
         let all = [("PGHOST", "db"), ("PGPORT", "6000"), ("PGUSER", "me"), ("PGDATABASE", "mine")];
@@ -57,13 +58,13 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_the_folder_of_a_socket() {
+    fn a_path_is_a_socket_directory() {
         let options = read(&[("PGHOST", "/run/postgresql")]).expect("valid");
         assert_eq!(options.get_socket().expect("a socket").to_str(), Some("/run/postgresql"));
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_named() {
+    fn errors_name_the_invalid_variable() {
         assert_eq!(read(&[("FLYNN_POSTGRES", "")]).unwrap_err(), OptionsError::NoHost);
         for port in ["0", "65536", "five"] {
             let err = read(&[("PGHOST", "db"), ("PGPORT", port)]).unwrap_err();

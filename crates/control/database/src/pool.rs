@@ -4,26 +4,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
 use sqlx::{PgPool, Postgres, Transaction};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Connections at once.
 const MAX_CONNECTIONS: u32 = 20;
-/// Longest wait for a free one, and so for the end of a failover.
+/// Timeout for getting a connection, including retries during a failover.
 const TOTAL_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(25);
-/// Longest try to get one. A server whose host lost its power refuses nobody: who has begun to connect to it would wait for
-/// the operating system's patience, long after the service's name leads to another server.
+/// Timeout for one attempt. A host without power does not refuse connections, so an attempt would last until the
+/// kernel's timeout, long after the service's name resolves to another server.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a connection may take to say that it works.
+/// Timeout for a connection's health check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Connections that nobody needed for this long are closed: each is a process of the server, with memory of its own. They
-/// are given out in turn, so as many stay open as there are requests within this time.
+/// Idle connections are closed early, because each is a server process with its own memory. The pool uses them in
+/// rotation, so as many stay open as there are requests within this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the database may take to be there and writable at the start.
+/// How long to wait at startup for a writable database.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A pool for the component `application`, under which the server lists its connections.
@@ -31,90 +30,90 @@ pub fn pool(options: PgConnectOptions, application: &str) -> PgPool {
     pool_with(options, application, |_| true)
 }
 
-/// Like [`pool`], with a say in which connections are used on: those of an age for which `usable` is false are closed
-/// instead of being given out.
+/// Like [`pool`], but closes a connection instead of reusing it if `usable` returns false for its age.
 pub fn pool_with(
     options: PgConnectOptions,
     application: &str,
     usable: impl Fn(Duration) -> bool + Send + Sync + 'static,
 ) -> PgPool {
-    // No statement and no lock of ours takes long; a transaction whose client is gone must not hold what others need.
+    // Our statements and locks are all short. An abandoned transaction must not block others.
     let options = options.application_name(application).options([
         ("statement_timeout", "60s"),
         ("lock_timeout", "20s"),
         ("idle_in_transaction_session_timeout", "60s"),
-        // A client whose host lost its power in the middle of a transaction holds its locks, and with them all writes, until
-        // the server notices that nobody is there.
+        // If a client's host loses power during a transaction, its locks block all writes until the server notices the
+        // dead connection.
         ("tcp_keepalives_idle", "4"),
         ("tcp_keepalives_interval", "2"),
         ("tcp_keepalives_count", "3"),
         ("tcp_user_timeout", "10s"),
     ]);
-    let told = Arc::new(ReadOnlyLog::default());
-    let told_at_begin = Arc::clone(&told);
+    let log = Arc::new(ReadOnlyLog::default());
+    let connect_log = Arc::clone(&log);
     PgPoolOptions::new()
         .max_connections(MAX_CONNECTIONS)
         .acquire_timeout(ACQUIRE_TIMEOUT)
         .idle_timeout(IDLE_TIMEOUT)
         .max_lifetime(Duration::from_secs(30 * 60))
-        // The check that it takes writes is a round trip itself.
+        // The writability check below already makes a round trip.
         .test_before_acquire(false)
         .after_connect(move |connection, _| {
-            let told = Arc::clone(&told_at_begin);
+            let log = Arc::clone(&connect_log);
             Box::pin(async move {
-                let checked = check(connection).await;
-                told.tell(&checked);
-                checked
+                let result = check(connection).await;
+                log.record(&result);
+                result
             })
         })
         .before_acquire(move |connection, meta| {
-            let (usable, told) = (usable(meta.age), Arc::clone(&told));
-            // One that fails is closed and replaced, which is nothing to be told of as an error.
+            let usable = usable(meta.age);
+            let log = Arc::clone(&log);
+            // `Ok(false)` replaces a failed connection without making the pool log an error.
             Box::pin(async move {
                 Ok(usable && {
-                    let checked = check(connection).await;
-                    told.tell(&checked);
-                    checked.is_ok()
+                    let result = check(connection).await;
+                    log.record(&result);
+                    result.is_ok()
                 })
             })
         })
         .connect_lazy_with(options)
 }
 
-/// Tells once that the database takes no writes, and once that it does again.
+/// Logs once when the database stops accepting writes, and once when it recovers.
 #[derive(Default)]
 struct ReadOnlyLog(AtomicBool);
 
 impl ReadOnlyLog {
-    fn tell(&self, checked: &Result<(), sqlx::Error>) {
-        let fails = checked.is_err();
+    fn record(&self, result: &Result<(), sqlx::Error>) {
+        let fails = result.is_err();
         if self.0.swap(fails, Ordering::Relaxed) == fails {
             return;
         }
-        match checked {
+        match result {
             Ok(()) => info!("the database can be used again"),
             Err(err) => warn!(%err, "the database cannot be used"),
         }
     }
 }
 
-/// A connection of the pool. During a failover it comes from the new primary as soon as that takes writes.
+/// Returns a connection. During a failover, waits until the new primary accepts writes.
 pub async fn acquire(pool: &PgPool) -> Result<PoolConnection<Postgres>, sqlx::Error> {
-    patiently(|| pool.acquire()).await
+    retry_during_failover(|| pool.acquire()).await
 }
 
-/// A transaction on such a connection.
+/// Like [`acquire`], and starts a transaction.
 pub async fn begin(pool: &PgPool) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
     begin_with(pool, "BEGIN").await
 }
 
-/// Like [`begin`], with a statement of its own, which may say how isolated the transaction is.
+/// Like [`begin`], with a custom statement that can set the isolation level.
 pub async fn begin_with(pool: &PgPool, statement: &'static str) -> Result<Transaction<'static, Postgres>, sqlx::Error> {
-    patiently(|| pool.begin_with(statement)).await
+    retry_during_failover(|| pool.begin_with(statement)).await
 }
 
-/// Listens to channels, by a connection outside of the pool: one that is busy for ever must not be missing there. One that
-/// breaks is not made anew: what was told meanwhile is for the caller to find out.
+/// Listens to channels on a separate connection, so that the pool does not lose one permanently. It does not reconnect
+/// eagerly: the caller has to catch up on missed notifications.
 pub async fn listen(pool: &PgPool, channels: &[&str]) -> Result<PgListener, sqlx::Error> {
     let own = PgPoolOptions::new().max_connections(1).acquire_timeout(ACQUIRE_TIMEOUT);
     let mut listener = PgListener::connect_with(&own.connect_lazy_with((*pool.connect_options()).clone())).await?;
@@ -124,29 +123,29 @@ pub async fn listen(pool: &PgPool, channels: &[&str]) -> Result<PgListener, sqlx
     Ok(listener)
 }
 
-async fn patiently<T, F>(connect: impl FnMut() -> F) -> Result<T, sqlx::Error>
+async fn retry_during_failover<T, F>(connect: impl FnMut() -> F) -> Result<T, sqlx::Error>
 where
     F: Future<Output = Result<T, sqlx::Error>>,
 {
     let cancel = CancellationToken::new(); // the caller drops this future instead
     let backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
-    let may_pass = |err: &sqlx::Error| matches!(err, sqlx::Error::PoolTimedOut | sqlx::Error::Io(_));
-    flynn_http::retry(backoff, TOTAL_ACQUIRE_TIMEOUT, &cancel, may_pass, connect).await
+    let is_transient = |err: &sqlx::Error| matches!(err, sqlx::Error::PoolTimedOut | sqlx::Error::Io(_));
+    flynn_tasks::retry(backoff, TOTAL_ACQUIRE_TIMEOUT, &cancel, is_transient, connect).await
 }
 
 /// Waits up to five minutes until the database takes writes.
 pub async fn wait_writable(pool: &PgPool) -> Result<PoolConnection<Postgres>, sqlx::Error> {
     let cancel = CancellationToken::new(); // the caller drops this future instead
     let backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
-    flynn_http::retry(backoff, STARTUP_TIMEOUT, &cancel, |_| true, || pool.acquire()).await
+    flynn_tasks::retry(backoff, STARTUP_TIMEOUT, &cancel, |_| true, || pool.acquire()).await
 }
 
 async fn check(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     let read_only = sqlx::query_scalar::<_, String>("SHOW transaction_read_only").fetch_one(connection);
     match tokio::time::timeout(CHECK_TIMEOUT, read_only).await {
-        Ok(Ok(answer)) if answer == "off" => Ok(()),
-        Ok(Ok(_)) => Err(sqlx::Error::Protocol("it takes no writes".into())),
+        Ok(Ok(setting)) if setting == "off" => Ok(()),
+        Ok(Ok(_)) => Err(sqlx::Error::Protocol("the server is read-only".into())),
         Ok(Err(err)) => Err(err),
-        Err(_) => Err(sqlx::Error::Protocol("it does not answer".into())),
+        Err(_) => Err(sqlx::Error::Protocol("the health check timed out".into())),
     }
 }

@@ -1,4 +1,4 @@
-//! What a pool makes of a server that changes under it.
+//! Pools during a failover.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use flynn_database::{pool, wait_writable};
 use flynn_test_postgres::Database;
 use sqlx::{Connection as _, Executor as _};
 
-/// Lets the whole server take no writes, or takes that back, as the database peer does.
+/// Makes the whole server read-only or writable, as the database peer does.
 async fn read_only(database: &Database, on: bool) {
     let options = database.options().options([("default_transaction_read_only", "off")]);
     let mut connection = sqlx::PgConnection::connect_with(&options).await.expect("connect");
@@ -14,10 +14,10 @@ async fn read_only(database: &Database, on: bool) {
     let statement = format!("ALTER SYSTEM {statement}");
     connection.execute(sqlx::AssertSqlSafe(statement)).await.expect("alter the system");
     connection.execute("SELECT pg_reload_conf()").await.expect("reload");
-    // Done when a new connection has it: the server tells those that exist before it takes another.
+    // Checking a new connection is enough: the server signals the existing ones before it accepts another.
     let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
-    let seen = if on { "on" } else { "off" };
-    while setting(database).await != seen {
+    let expected = if on { "on" } else { "off" };
+    while setting(database).await != expected {
         assert!(Instant::now() < deadline, "the server does not read its settings");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -44,11 +44,11 @@ async fn a_connection_to_a_deposed_primary_is_not_given_out() {
             sqlx::query_scalar::<_, i32>(backend).fetch_one(&mut *connection).await.expect("it works")
         }
     });
-    // The old connection is closed, which only whoever asks for one does.
+    // The old connection is closed only when the task tries to acquire it.
     let mut watcher = database.connect().await;
-    let gone = "SELECT count(*) FROM pg_stat_activity WHERE pid = $1";
+    let count_backends = "SELECT count(*) FROM pg_stat_activity WHERE pid = $1";
     let deadline = Instant::now() + flynn_test_support::timeout::seconds(30);
-    while sqlx::query_scalar::<_, i64>(gone).bind(before).fetch_one(&mut watcher).await.expect("ask") > 0 {
+    while sqlx::query_scalar::<_, i64>(count_backends).bind(before).fetch_one(&mut watcher).await.expect("ask") > 0 {
         assert!(Instant::now() < deadline, "the old connection is not closed");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -59,7 +59,7 @@ async fn a_connection_to_a_deposed_primary_is_not_given_out() {
 }
 
 #[tokio::test]
-async fn connections_that_were_cut_are_replaced_and_bear_the_name() {
+async fn broken_connections_are_replaced_and_keep_the_application_name() {
     let database = Database::empty().await;
     let pool = pool(database.options(), "failover-test");
     sqlx::query("SELECT 1").execute(&pool).await.expect("a server");

@@ -1,4 +1,4 @@
-//! Deployments: the way from one release to the next.
+//! Deployments: rollouts from one release to the next.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ impl DeploymentStatus {
     }
 }
 
-/// A deployment, with the app's strategy and the old release's formation as they were when it began.
+/// A deployment, with the app's strategy and the old release's formation as they were at its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Deployment {
@@ -57,12 +57,12 @@ pub struct Deployment {
     pub deploy_batch_size: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<GoTime>,
-    /// Set once it is over, well or not.
+    /// Set when the deployment completes or fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<GoTime>,
 }
 
-/// What happened in a deployment.
+/// Reports the progress of a deployment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeploymentEvent {

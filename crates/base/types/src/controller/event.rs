@@ -1,4 +1,4 @@
-//! Events: everything that the controller changed, in the order in which it did.
+//! Events: the controller's changes, in commit order.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use crate::time::GoTime;
 
 macro_rules! event_types {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
-        /// What an event is about. All names are rows of the table `event_types`.
+        /// The type of an event's object. All names are rows of the table `event_types`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
         pub enum EventType { $($(#[$doc])* #[serde(rename = $text)] $name,)* }
 
@@ -26,7 +26,7 @@ macro_rules! event_types {
 }
 
 event_types! {
-    /// How automatic certificates are ordered. No implementation before ours emits it.
+    /// The ACME configuration changed. The Go implementation does not emit this.
     AcmeConfig = "acme_config",
     App = "app",
     AppDeletion = "app_deletion",
@@ -53,7 +53,7 @@ event_types! {
     /// Older form of `scale_request`.
     Scale = "scale",
     ScaleRequest = "scale_request",
-    /// Spelt so by existing clients.
+    /// Existing clients use this spelling.
     ScaleRequestCancelation = "scale_request_cancelation",
     Sink = "sink",
     SinkDeletion = "sink_deletion",
@@ -64,7 +64,7 @@ event_types! {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Event {
-    /// Grows; clients resume after the last one they saw.
+    /// Increases; clients resume after the last id that they saw.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub id: i64,
     #[serde(rename = "app", skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
@@ -100,7 +100,7 @@ pub struct Scale {
     pub release_id: String,
 }
 
-/// What went with an app.
+/// The objects that were deleted with an app.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AppDeletion {
@@ -116,11 +116,11 @@ pub struct AppDeletion {
 #[serde(default)]
 pub struct AppDeletionEvent {
     pub app_deletion: Option<AppDeletion>,
-    /// Empty when it went well.
+    /// Empty on success.
     pub error: String,
 }
 
-/// What went with a release.
+/// The result of deleting a release.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseDeletion {
@@ -128,7 +128,7 @@ pub struct ReleaseDeletion {
     pub app_id: String,
     #[serde(rename = "release", deserialize_with = "null_as_default")]
     pub release_id: String,
-    /// Apps that still use it, so that it stays.
+    /// Apps that still use the release and keep it from being deleted.
     pub remaining_apps: Option<Vec<String>>,
     pub deleted_files: Option<Vec<String>>,
 }
@@ -138,11 +138,11 @@ pub struct ReleaseDeletion {
 #[serde(default)]
 pub struct ReleaseDeletionEvent {
     pub release_deletion: Option<ReleaseDeletion>,
-    /// Empty when it went well.
+    /// Empty on success.
     pub error: String,
 }
 
-/// What the garbage collection of an app deleted.
+/// The releases that an app's garbage collection deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AppGarbageCollection {
@@ -156,7 +156,7 @@ pub struct AppGarbageCollection {
 #[serde(default)]
 pub struct AppGarbageCollectionEvent {
     pub app_garbage_collection: Option<AppGarbageCollection>,
-    /// Empty when it went well.
+    /// Empty on success.
     pub error: String,
 }
 

@@ -27,7 +27,7 @@ pub struct Formation {
     pub updated_at: Option<GoTime>,
 }
 
-/// A formation with everything that running it takes. `{"updated_at": "0001-01-01T00:00:00Z"}`, without an app, ends
+/// A formation with everything that is needed to run it. `{"updated_at": "0001-01-01T00:00:00Z"}`, without an app, ends
 /// the initial list of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -58,7 +58,7 @@ pub struct ExpandedFormation {
 pub enum ScaleRequestState {
     #[default]
     Pending,
-    /// A newer one took its place.
+    /// Replaced by a newer request.
     Cancelled,
     Complete,
 }
@@ -74,7 +74,7 @@ impl ScaleRequestState {
     }
 }
 
-/// A change of a formation. What was and what shall be; `None` changes nothing.
+/// A change of a formation, with the old and the desired values. `None` changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScaleRequest {
     #[serde(default, deserialize_with = "null_as_default")]
@@ -99,12 +99,12 @@ pub struct ScaleRequest {
     pub updated_at: Option<GoTime>,
 }
 
-/// What an event of a scale request tells: the request, and why it is not complete although it had time.
+/// A scale request, with the reason if it is stuck.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScaleRequestEvent {
     #[serde(flatten)]
     pub request: ScaleRequest,
-    /// In words for the app's owner. The request stays pending: the jobs may still come up.
+    /// A message for the app's owner. The request stays pending, because the jobs may still start.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub error: String,
 }

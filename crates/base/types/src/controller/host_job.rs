@@ -1,4 +1,4 @@
-//! A job of a process type, as a host is asked to run it.
+//! Builds the host job for a process type.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use crate::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
 
 /// Partition of the platform's own jobs.
 const SYSTEM_PARTITION: &str = "system";
-/// Older form of artifacts; hosts run only the newer.
+/// The only artifact type that hosts run; the others are legacy.
 const FLYNN: &str = "flynn";
 
-/// What a job of a release is made of.
+/// The inputs for building a job of a release.
 #[derive(Clone, Copy, Debug)]
 pub struct JobOf<'a> {
     pub app: &'a App,
     pub release: &'a Release,
-    /// Of the release, in its order.
+    /// The release's artifacts, in order.
     pub artifacts: &'a [Artifact],
     /// Name of the process type.
     pub kind: &'a str,

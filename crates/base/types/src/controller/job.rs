@@ -43,13 +43,13 @@ impl JobState {
         }
     }
 
-    /// Whether nothing follows: a job that is down stays down.
+    /// Whether the job has exited.
     pub fn is_terminal(self) -> bool {
         matches!(self, Self::Down | Self::Crashed | Self::Failed)
     }
 }
 
-/// A job. Identified by its `uuid`: the id that hosts know begins with the host, which is found later.
+/// A job, identified by its `uuid`. Its `id` contains the host, which is known only after placement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Job {
@@ -98,10 +98,10 @@ pub struct Job {
 pub struct NewJob {
     #[serde(rename = "release", skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub release_id: String,
-    /// Instead of the release's.
+    /// Overrides the release's artifacts.
     #[serde(rename = "artifacts", skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
     pub artifact_ids: Vec<String>,
-    /// Takes the release's environment over.
+    /// Inherit the release's environment variables.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub release_env: bool,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
@@ -120,10 +120,10 @@ pub struct NewJob {
     pub disable_log: bool,
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub resources: Resources,
-    /// A volume at `/data` that goes with the job.
+    /// Mount a volume at `/data` that is deleted with the job.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub data: bool,
-    /// More volumes that go with the job.
+    /// More volumes that are deleted with the job.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
     pub volumes: Vec<VolumeReq>,
     /// `background`, `system` or `user`.

@@ -1,7 +1,7 @@
 //! Objects of the controller's API.
 //!
-//! Ids of apps, releases and so on are UUIDs as text: the API answers a malformed one in its own way (mostly 404), so
-//! decoding does not refuse it.
+//! Ids of apps, releases and so on are UUIDs as strings. Decoding accepts malformed ones, because the API has its own
+//! response for them (mostly 404).
 
 mod app;
 mod deployment;

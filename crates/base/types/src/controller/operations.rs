@@ -38,13 +38,13 @@ pub struct ClusterBackup {
     pub completed_at: Option<GoTime>,
 }
 
-/// A certificate with its authority, as the router's app has it.
+/// The router's default certificate, with the certificate of its CA.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TlsCert {
     pub ca_cert: String,
     pub cert: String,
-    /// Base64 of the leaf's SHA-256, by which clients know the cluster.
+    /// Base64 of the leaf's SHA-256, which clients pin.
     pub pin: String,
     pub key: String,
 }

@@ -83,7 +83,7 @@ pub struct ProcessType {
     /// Older form: what follows `entrypoint` in `args`.
     #[serde(rename = "cmd", skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
     pub deprecated_cmd: Vec<String>,
-    /// Older form: the begin of `args`.
+    /// Older form: the start of `args`.
     #[serde(rename = "entrypoint", skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
     pub deprecated_entrypoint: Vec<String>,
     /// Older form: a volume at `/data`.

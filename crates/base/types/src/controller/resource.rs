@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
 
-/// An HTTP service that makes resources.
+/// An HTTP service that provisions resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Provider {
@@ -24,7 +24,7 @@ pub struct Provider {
     pub updated_at: Option<GoTime>,
 }
 
-/// What a provider made, and the apps that use it.
+/// A provisioned resource, and the apps that use it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Resource {
@@ -35,7 +35,7 @@ pub struct Resource {
     /// The provider's name for it.
     #[serde(skip_serializing_if = "is_default", deserialize_with = "null_as_default")]
     pub external_id: String,
-    /// Goes into the environment of its apps.
+    /// Environment variables for its apps.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_as_default")]
     pub env: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
@@ -44,7 +44,7 @@ pub struct Resource {
     pub created_at: Option<GoTime>,
 }
 
-/// A resource to make.
+/// A request to provision a resource.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResourceReq {

@@ -46,7 +46,7 @@ fn releases_keep_the_bytes_of_existing_clusters() {
 }
 
 #[test]
-fn older_forms_of_processes_become_today_s() {
+fn deprecated_process_fields_are_converted() {
     let mut process: ProcessType =
         serde_json::from_str(r#"{"entrypoint":["/e"],"cmd":["a","b"],"data":true}"#).unwrap();
     process.normalize();
@@ -72,7 +72,7 @@ fn the_initial_list_of_formations_ends_with_an_empty_one() {
 }
 
 #[test]
-fn a_scale_request_tells_nothing_from_zero() {
+fn a_scale_request_distinguishes_absent_from_empty() {
     let none: ScaleRequest = golden(&format!(
         r#"{{"id":"s","app":"{APP}","release":"{RELEASE}","state":"pending","created_at":null,"updated_at":null}}"#
     ));

@@ -38,7 +38,7 @@ impl VolumeState {
     }
 }
 
-/// A volume of an app, on one host for ever.
+/// A volume of an app. It never moves to another host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Volume {
@@ -69,12 +69,12 @@ pub struct Volume {
     pub created_at: Option<GoTime>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub updated_at: Option<GoTime>,
-    /// From then on no job gets it.
+    /// Once this is set, the volume is not assigned to further jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decommissioned_at: Option<GoTime>,
 }
 
-/// Where all hosts send their log lines. Without `config` in a stream it was deleted.
+/// A destination for the logs of all hosts. In a stream, a sink without `config` was deleted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Sink {

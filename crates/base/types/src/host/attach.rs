@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_refused_before_its_payload_arrives() {
+    fn an_invalid_frame_is_refused_before_its_payload_arrives() {
         assert_eq!(Frame::decode(&[9]), Err(InvalidFrame::Type(9)));
         assert_eq!(Frame::decode(b"\x03\x00\xff\xff\xff\xff"), Err(InvalidFrame::TooLong(u32::MAX as usize)));
     }

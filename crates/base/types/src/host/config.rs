@@ -1,4 +1,4 @@
-//! What a job's container is made of.
+//! The configuration of a job's container.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub struct ContainerConfig {
     /// Time between SIGTERM and SIGKILL when the job is stopped; the host's default is 30 s.
     #[serde(with = "nanos", skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<Duration>,
-    /// The job has one client, which attaches by `flynn-attach/1`, and may be away for this long. It starts when that has come.
+    /// How long the job's single `flynn-attach/1` client may be disconnected. The job starts once it has attached.
     #[serde(with = "nanos", skip_serializing_if = "Option::is_none")]
     pub client_absence: Option<Duration>,
 }

@@ -1,4 +1,4 @@
-//! Jobs and what became of them.
+//! Jobs and their status.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +19,18 @@ pub mod metadata {
     pub const SYSTEM_APP: &str = "flynn-system-app";
 }
 
-/// Header with the term in which the scheduler leads that sends a request (ours). Whoever refuses what comes with a
-/// term below the highest it has seen answers 409, with that one as `term` in the detail.
+/// Header with the leadership term of the scheduler that sends a request (not in the Go implementation). A receiver
+/// that refuses a stale term returns 409, with the highest term it has seen as `term` in the detail.
 pub const TERM_HEADER: &str = "Flynn-Scheduler-Term";
 
-/// Partition of jobs that name none.
+/// Partition of jobs that do not specify one.
 pub const DEFAULT_PARTITION: &str = "user";
 
-/// What to run.
+/// The specification of a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Job {
-    /// Taken from the URL when absent; kept as text here so that a wrong one gets an answer of its own.
+    /// Taken from the URL if absent. A string, so that an invalid id gets a specific error.
     #[serde(skip_serializing_if = "is_default")]
     pub id: String,
     /// Layers, bottom first; at least one is required.
@@ -60,8 +60,8 @@ impl Job {
         if self.partition.is_empty() { DEFAULT_PARTITION } else { &self.partition }
     }
 
-    /// Whether this is a job of the platform itself, which hosts trust. Only the platform reaches a host's API, and it takes
-    /// this from the app that the job belongs to; the partition is for whoever runs a job to choose.
+    /// Whether this is a job of a system app, which hosts trust. Only the platform reaches the host API, and it copies
+    /// this flag from the job's app. The partition proves nothing, because users can choose it.
     pub fn is_system(&self) -> bool {
         self.meta(metadata::SYSTEM_APP) == "true"
     }
@@ -92,7 +92,7 @@ impl Mountspec {
     pub const SQUASHFS: &'static str = "squashfs";
 }
 
-/// Where a job is in its life; a number on the wire, 0 omitted.
+/// The lifecycle state of a job; a number on the wire, 0 omitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum JobStatus {
@@ -101,9 +101,9 @@ pub enum JobStatus {
     Starting,
     /// The process was started.
     Running,
-    /// Ended with exit status 0.
+    /// Exited with status 0.
     Done,
-    /// Ended with another exit status.
+    /// Exited with another status.
     Crashed,
     /// Could not be started, or was lost; `error` says why.
     Failed,
@@ -153,7 +153,7 @@ pub struct ActiveJob {
     /// Process id of the container's init in the host's process namespace, while it lives.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pid: Option<i32>,
-    /// A stop was asked for before the job ran.
+    /// A stop was requested before the job ran.
     #[serde(skip_serializing_if = "is_default")]
     pub force_stop: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -165,7 +165,7 @@ pub struct ActiveJob {
     pub exit_status: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// What a starting job waits for, in words (ours: Go has no such field and ignores it).
+    /// Describes what a starting job is waiting for. The Go implementation ignores this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
 }
@@ -176,7 +176,7 @@ impl ActiveJob {
         self.job.id.parse().ok()
     }
 
-    /// What starts the job again under another id, with the same volumes.
+    /// Returns a copy of the job with another id and the same volumes, for restarting it.
     pub fn again(&self, id: &JobId) -> Job {
         let mut job = self.job.clone();
         job.id = id.to_string();
@@ -184,7 +184,7 @@ impl ActiveJob {
         if let Some(value) = env.get_mut("FLYNN_JOB_ID") {
             *value = id.to_string();
         }
-        // Given by the host to this job; the new one gets its own.
+        // The host assigned this address; the new job gets its own.
         if !self.internal_ip.is_empty() && env.get("EXTERNAL_IP") == Some(&self.internal_ip) {
             env.remove("EXTERNAL_IP");
         }

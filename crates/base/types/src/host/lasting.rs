@@ -1,19 +1,20 @@
 //! `flynn-attach/1`: the frames of [`attach`](super::attach) over connections that may break at any byte. Pure.
 //!
-//! Both ends count the frames that they send, and keep each until the other is done with it. On every connection both say
-//! first how many frames they have got, and go on behind those. So each frame arrives once and in its turn.
+//! Both ends count the frames that they send, and buffer each one until the peer acknowledges it. On every connection,
+//! both first report how many frames they have received, and resume from there. So each frame arrives once and in
+//! order.
 //!
 //! | type byte | then | |
 //! |---|---|---|
-//! | 2 to 6 | as in `flynn-attach/0` | a frame, which counts |
+//! | 2 to 6 | as in `flynn-attach/0` | a frame, which is counted |
 //! | 7 | `u64` | *resume*, first on each connection: this many frames have arrived here |
-//! | 8 | `u64` | *done*: with this many of them nothing is left to do |
-//! | 9 | | *leave*, of the client: it needs nothing more |
+//! | 8 | `u64` | *done*: acknowledges that this many frames are processed |
+//! | 9 | | *leave*: the client detaches |
 //!
-//! Both ends read whatever comes at once, so that a signal passes input which nobody reads. What slows a job down, or its
-//! client, is the [`WINDOW`]: nobody sends more data than that with which the other is not done.
+//! Both ends read all input immediately, so that a signal overtakes data that the job does not read. Backpressure comes
+//! from the [`WINDOW`], which limits unacknowledged data.
 //!
-//! The job's end of it is held by its monitor, which outlives the daemon. All between only pass bytes on.
+//! The job's monitor holds the job's end and outlives the daemon. Everything in between only relays bytes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,197 +23,199 @@ use super::attach::{self, Frame, InvalidFrame};
 
 /// Value of the `Upgrade` header.
 pub const PROTOCOL: &str = "flynn-attach/1";
-/// Value of the `Upgrade` header of those who can do with `flynn-attach/0`, too. The answer names what is spoken.
+/// `Upgrade` header of clients that also support `flynn-attach/0`. The response names the chosen protocol.
 pub const OFFER: &str = "flynn-attach/1, flynn-attach/0";
-/// Header of the controller's answer: the job to come back to.
+/// Header of the controller's response with the job id for reattaching.
 pub const JOB_HEADER: &str = "flynn-job";
 
-/// Bytes of frames that are sent before the other end is done with earlier ones. Over a line with a round trip of 50 ms
-/// that makes 80 MB/s.
+/// Limit for unacknowledged frames, in bytes. With a round trip of 50 ms it allows 80 MB/s.
 pub const WINDOW: usize = 4 << 20;
-/// What keeping a frame costs besides its bytes.
+/// Memory that a buffered frame needs besides its bytes.
 const OVERHEAD: usize = 64;
 
-/// How long the client of an app's one-off job may be away before the job goes on without it, or is stopped.
+/// How long the client of a one-off job may be disconnected before the job continues without it, or is stopped.
 pub const ABSENCE: Duration = Duration::from_secs(300);
 
 const RESUME: u8 = 7;
 const DONE: u8 = 8;
 const LEAVE: u8 = 9;
 
-/// Why a connection is of no use.
+/// A protocol violation, which makes the connection unusable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsound {
     #[error(transparent)]
     Frame(#[from] InvalidFrame),
-    #[error("the other end speaks of {0} frames, which it cannot have")]
+    #[error("the peer reports an impossible frame count of {0}")]
     Count(u64),
-    #[error("the other end sends more than there is room for")]
+    #[error("the peer exceeded the flow control window")]
     Overrun,
 }
 
-/// What has come from the other end.
+/// A message from the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Arrival {
     Frame(Frame),
-    /// The client needs nothing more.
+    /// The client detaches.
     Leave,
 }
 
-/// One end of an attachment: what it says, over however many connections, and what it has heard.
+/// The state of one end of an attachment, across any number of connections.
 #[derive(Debug, Default)]
 pub struct Link {
     /// This is `flynn-attach/0`: one connection, and nothing but frames.
     plain: bool,
-    /// Frames with which the other end is not done, as they travel.
-    kept: VecDeque<Vec<u8>>,
-    kept_bytes: usize,
-    /// How many there were before those.
-    settled: u64,
-    /// How many of `kept` went into this connection, or had arrived by an earlier one.
+    /// Encoded frames that the peer has not acknowledged.
+    unacked: VecDeque<Vec<u8>>,
+    unacked_bytes: usize,
+    /// Number of acknowledged frames.
+    acked: u64,
+    /// How many of `unacked` were written to this connection, or arrived over an earlier one.
     sent: usize,
-    /// What is said between two frames, on its way.
-    note: Vec<u8>,
-    /// How many bytes of the note, or else of the next frame, went into this connection.
-    begun: usize,
-    /// The other end has said on this connection what it has got.
-    met: bool,
-    /// Bytes that have arrived; those before `read` are understood.
+    /// The control message that is being written between two frames.
+    control: Vec<u8>,
+    /// Bytes written so far of the control message, or else of the next frame.
+    write_offset: usize,
+    /// The peer has sent *resume* on this connection.
+    resumed: bool,
+    /// Received bytes; those before `read` are decoded.
     input: Vec<u8>,
     read: usize,
     received: u64,
     done: u64,
-    /// What was last said of `done` on this connection.
-    told: Option<u64>,
-    parting: Parting,
+    /// The last value of `done` that was sent on this connection.
+    reported_done: Option<u64>,
+    leave_state: LeaveState,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Parting {
+enum LeaveState {
     #[default]
-    No,
-    Wanted,
-    Said,
+    Attached,
+    Requested,
+    Sent,
 }
 
 impl Link {
-    /// For an end that speaks `flynn-attach/0`. There is one connection, which is there already.
+    /// Creates an end that speaks `flynn-attach/0` over a single, already open connection.
     pub fn plain() -> Self {
-        Self { plain: true, met: true, ..Self::default() }
+        Self { plain: true, resumed: true, ..Self::default() }
     }
 
-    /// There is a new connection, the first or another. What was on its way in the last one is sent again, as far as it
-    /// has not arrived.
+    /// Starts a new connection. Frames that did not arrive over the previous one are sent again.
     pub fn connect(&mut self) {
-        self.note = note(RESUME, self.received);
-        (self.begun, self.sent, self.met, self.told) = (0, 0, false, None);
-        (self.input, self.read) = (Vec::new(), 0);
+        self.control = control(RESUME, self.received);
+        self.write_offset = 0;
+        self.sent = 0;
+        self.resumed = false;
+        self.reported_done = None;
+        self.input = Vec::new();
+        self.read = 0;
     }
 
-    /// Whether the other end has spoken on this connection.
+    /// Whether the peer has completed the handshake on this connection.
     pub fn is_met(&self) -> bool {
-        self.met
+        self.resumed
     }
 
-    /// Whether more data may be sent. Signals and the like may be at any time.
+    /// Whether the window has room for more data. Other frames, such as signals, may be sent at any time.
     pub fn has_room(&self) -> bool {
-        self.kept_bytes < WINDOW
+        self.unacked_bytes < WINDOW
     }
 
-    /// Whether the other end is done with all that was sent.
+    /// Whether the peer has acknowledged every frame.
     pub fn is_settled(&self) -> bool {
-        self.kept.is_empty()
+        self.unacked.is_empty()
     }
 
     pub fn send(&mut self, frame: &Frame) {
-        self.keep(frame.encode());
+        self.enqueue(frame.encode());
     }
 
     /// Sends a data frame. An empty one ends the stream.
     pub fn send_data(&mut self, stream: u8, payload: &[u8]) {
-        self.keep(attach::encode_data(stream, payload));
+        self.enqueue(attach::encode_data(stream, payload));
     }
 
-    fn keep(&mut self, frame: Vec<u8>) {
-        self.kept_bytes += frame.len() + OVERHEAD;
-        self.kept.push_back(frame);
+    fn enqueue(&mut self, frame: Vec<u8>) {
+        self.unacked_bytes += frame.len() + OVERHEAD;
+        self.unacked.push_back(frame);
     }
 
-    /// Says that nothing more is needed. After that nothing else is said.
+    /// Sends *leave*. No further frame is sent after it.
     pub fn leave(&mut self) {
-        if self.parting == Parting::No {
-            self.parting = if self.plain { Parting::Said } else { Parting::Wanted };
+        if self.leave_state == LeaveState::Attached {
+            self.leave_state = if self.plain { LeaveState::Sent } else { LeaveState::Requested };
         }
     }
 
-    /// Whether there is something for the connection.
+    /// Whether there are bytes to write.
     pub fn has_output(&self) -> bool {
-        !self.note.is_empty() || self.begun > 0 || self.owes_note() || !self.next_frame().is_empty()
+        !self.control.is_empty() || self.write_offset > 0 || self.has_pending_control() || !self.next_frame().is_empty()
     }
 
-    /// What comes next in the connection; empty when there is nothing. [`Link::wrote`] tells how much of it went.
+    /// Returns the next bytes to write, if any. Call [`Link::wrote`] with the number that were written.
     pub fn output(&mut self) -> &[u8] {
-        if self.begun == 0 && self.note.is_empty() {
-            self.note = self.next_note();
+        if self.write_offset == 0 && self.control.is_empty() {
+            self.control = self.next_control();
         }
-        let packet: &[u8] = if self.note.is_empty() { self.next_frame() } else { &self.note };
-        packet.get(self.begun..).unwrap_or_default()
+        let packet: &[u8] = if self.control.is_empty() { self.next_frame() } else { &self.control };
+        packet.get(self.write_offset..).unwrap_or_default()
     }
 
     pub fn wrote(&mut self, bytes: usize) {
         if bytes == 0 {
             return;
         }
-        self.begun += bytes;
-        let is_note = !self.note.is_empty();
-        let length = if is_note { self.note.len() } else { self.next_frame().len() };
-        if self.begun < length {
+        self.write_offset += bytes;
+        let is_control = !self.control.is_empty();
+        let length = if is_control { self.control.len() } else { self.next_frame().len() };
+        if self.write_offset < length {
             return;
         }
-        self.begun = 0;
-        if is_note {
-            self.note.clear();
+        self.write_offset = 0;
+        if is_control {
+            self.control.clear();
             return;
         }
         self.sent += 1;
         if self.plain {
-            self.drop_kept(1);
+            self.drop_acked(1);
         }
     }
 
-    fn owes_note(&self) -> bool {
-        !self.plain && (self.told != Some(self.done) || self.parting == Parting::Wanted)
+    fn has_pending_control(&self) -> bool {
+        !self.plain && (self.reported_done != Some(self.done) || self.leave_state == LeaveState::Requested)
     }
 
-    fn next_note(&mut self) -> Vec<u8> {
-        if !self.owes_note() {
+    fn next_control(&mut self) -> Vec<u8> {
+        if !self.has_pending_control() {
             Vec::new()
-        } else if self.parting == Parting::Wanted {
-            self.parting = Parting::Said;
+        } else if self.leave_state == LeaveState::Requested {
+            self.leave_state = LeaveState::Sent;
             vec![LEAVE]
         } else {
-            self.told = Some(self.done);
-            note(DONE, self.done)
+            self.reported_done = Some(self.done);
+            control(DONE, self.done)
         }
     }
 
     fn next_frame(&self) -> &[u8] {
-        // One that has begun is ended: the other end could not tell what follows.
-        let goes = self.met && (self.parting != Parting::Said || self.begun > 0);
-        self.kept.get(self.sent).filter(|_| goes).map(Vec::as_slice).unwrap_or_default()
+        // A partly written frame must be completed, or the peer could not parse what follows.
+        let may_send = self.resumed && (self.leave_state != LeaveState::Sent || self.write_offset > 0);
+        self.unacked.get(self.sent).filter(|_| may_send).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Takes in what the connection gave.
+    /// Buffers bytes that were read from the connection.
     pub fn arrived(&mut self, bytes: &[u8]) {
         self.input.drain(..self.read);
         self.read = 0;
         self.input.extend_from_slice(bytes);
     }
 
-    /// The next of what has arrived; `None` when more is needed.
+    /// Decodes the next message. Returns `None` if more bytes are needed.
     ///
     /// # Errors
-    /// The connection is of no use any more; another one may be.
+    /// Fails if the peer violates the protocol. The link can continue on a new connection.
     pub fn arrival(&mut self) -> Result<Option<Arrival>, Unsound> {
         loop {
             let input = self.input.get(self.read..).unwrap_or_default();
@@ -222,7 +225,7 @@ impl Link {
                     let Some(count) = input.get(1..9).and_then(|bytes| bytes.try_into().ok()) else { return Ok(None) };
                     self.read += 9;
                     let count = u64::from_be_bytes(count);
-                    if kind == RESUME { self.resume(count)? } else { self.settle(count)? }
+                    if kind == RESUME { self.resume(count)? } else { self.acknowledge(count)? }
                 }
                 LEAVE => {
                     self.read += 1;
@@ -238,52 +241,52 @@ impl Link {
         }
     }
 
-    /// How many frames [`Link::arrival`] has given.
+    /// How many frames [`Link::arrival`] has returned.
     pub fn received(&self) -> u64 {
         self.received
     }
 
-    /// How many frames were received with which there is still something to do.
+    /// How many received frames are not processed yet.
     pub fn unfinished(&self) -> u64 {
         self.received.saturating_sub(self.done)
     }
 
-    /// Nothing is left to do with the first so many frames of those that were received.
+    /// Acknowledges the first `frames` received frames as processed.
     pub fn finish(&mut self, frames: u64) {
         self.done = frames;
     }
 
     fn resume(&mut self, received: u64) -> Result<(), Unsound> {
-        let arrived = self.place(received, self.kept.len()).filter(|_| !self.met);
+        let arrived = self.index(received, self.unacked.len()).filter(|_| !self.resumed);
         self.sent = arrived.ok_or(Unsound::Count(received))?;
-        self.met = true;
+        self.resumed = true;
         Ok(())
     }
 
-    fn settle(&mut self, done: u64) -> Result<(), Unsound> {
-        let frames = self.place(done, self.sent).ok_or(Unsound::Count(done))?;
-        self.drop_kept(frames);
+    fn acknowledge(&mut self, done: u64) -> Result<(), Unsound> {
+        let frames = self.index(done, self.sent).ok_or(Unsound::Count(done))?;
+        self.drop_acked(frames);
         Ok(())
     }
 
-    /// Where a frame is in `kept`, if it can be meant.
-    fn place(&self, number: u64, most: usize) -> Option<usize> {
-        let place = usize::try_from(number.checked_sub(self.settled)?).ok()?;
-        (place <= most).then_some(place)
+    /// Returns the index of a frame in `unacked`, or `None` if it is out of range.
+    fn index(&self, number: u64, max: usize) -> Option<usize> {
+        let index = usize::try_from(number.checked_sub(self.acked)?).ok()?;
+        (index <= max).then_some(index)
     }
 
-    fn drop_kept(&mut self, frames: usize) {
-        let bytes: usize = self.kept.drain(..frames).map(|frame| frame.len() + OVERHEAD).sum();
-        self.kept_bytes -= bytes;
+    fn drop_acked(&mut self, frames: usize) {
+        let bytes: usize = self.unacked.drain(..frames).map(|frame| frame.len() + OVERHEAD).sum();
+        self.unacked_bytes -= bytes;
         self.sent -= frames;
-        self.settled += frames as u64;
+        self.acked += frames as u64;
     }
 }
 
-fn note(kind: u8, count: u64) -> Vec<u8> {
-    let mut note = vec![kind];
-    note.extend(count.to_be_bytes());
-    note
+fn control(kind: u8, count: u64) -> Vec<u8> {
+    let mut control = vec![kind];
+    control.extend(count.to_be_bytes());
+    control
 }
 
 #[cfg(test)]
@@ -292,49 +295,49 @@ mod tests {
 
     use super::*;
 
-    /// An end with all that it has said and heard.
+    /// An end that records the frames it sends and receives.
     struct End {
         link: Link,
-        said: Vec<Frame>,
-        heard: Vec<Frame>,
+        sent_frames: Vec<Frame>,
+        received_frames: Vec<Frame>,
         /// Written, and not read by the other.
         wire: Vec<u8>,
     }
 
     impl End {
         fn new(link: Link) -> Self {
-            Self { link, said: Vec::new(), heard: Vec::new(), wire: Vec::new() }
+            Self { link, sent_frames: Vec::new(), received_frames: Vec::new(), wire: Vec::new() }
         }
 
-        fn say(&mut self, length: usize) {
-            let payload = vec![u8::try_from(self.said.len() % 251).unwrap(); length];
-            self.said.push(Frame::Data { stream: attach::STREAM_STDOUT, payload });
-            self.link.send(self.said.last().unwrap());
+        fn send(&mut self, length: usize) {
+            let payload = vec![u8::try_from(self.sent_frames.len() % 251).unwrap(); length];
+            self.sent_frames.push(Frame::Data { stream: attach::STREAM_STDOUT, payload });
+            self.link.send(self.sent_frames.last().unwrap());
         }
 
-        fn write(&mut self, mut most: usize) {
-            while most > 0 && self.link.has_output() {
+        fn write(&mut self, mut max: usize) {
+            while max > 0 && self.link.has_output() {
                 let bytes = self.link.output();
-                let length = bytes.len().min(most);
+                let length = bytes.len().min(max);
                 assert!(length > 0, "there is output");
                 self.wire.extend(&bytes[..length]);
                 self.link.wrote(length);
-                most -= length;
+                max -= length;
             }
-            assert!(most == 0 || self.link.output().is_empty());
+            assert!(max == 0 || self.link.output().is_empty());
         }
 
-        fn read(&mut self, from: &mut Self, most: usize) {
-            let length = from.wire.len().min(most);
+        fn read(&mut self, from: &mut Self, max: usize) {
+            let length = from.wire.len().min(max);
             self.link.arrived(&from.wire[..length]);
             from.wire.drain(..length);
             while let Some(arrival) = self.link.arrival().unwrap() {
-                let Arrival::Frame(frame) = arrival else { panic!("nobody leaves") };
-                self.heard.push(frame);
+                let Arrival::Frame(frame) = arrival else { panic!("unexpected leave") };
+                self.received_frames.push(frame);
             }
         }
 
-        fn say_all_to(&mut self, other: &mut Self) {
+        fn flush_to(&mut self, other: &mut Self) {
             self.write(usize::MAX);
             other.read(self, usize::MAX);
             other.link.finish(other.link.received());
@@ -355,46 +358,46 @@ mod tests {
         ) {
             let mut ends = [End::new(Link::default()), End::new(Link::default())];
             connect(&mut ends);
-            for (who, what, amount) in steps {
+            for (side, action, amount) in steps {
                 let [one, other] = &mut ends;
-                let (me, you) = if who == 0 { (one, other) } else { (other, one) };
-                match what {
-                    0 | 1 => me.say(amount),
-                    2 => me.write(amount),
-                    3 => me.read(you, amount),
-                    4 => me.link.finish(me.link.received() - me.link.unfinished() / 2),
+                let (local, peer) = if side == 0 { (one, other) } else { (other, one) };
+                match action {
+                    0 | 1 => local.send(amount),
+                    2 => local.write(amount),
+                    3 => local.read(peer, amount),
+                    4 => local.link.finish(local.link.received() - local.link.unfinished() / 2),
                     _ => connect(&mut ends),
                 }
             }
             connect(&mut ends);
             let [mut one, mut other] = ends;
-            // Greetings, frames, and what is said of them.
+            // One round each for handshakes, frames and acknowledgements.
             for _ in 0..3 {
-                one.say_all_to(&mut other);
-                other.say_all_to(&mut one);
+                one.flush_to(&mut other);
+                other.flush_to(&mut one);
             }
-            prop_assert_eq!(&one.said, &other.heard);
-            prop_assert_eq!(&other.said, &one.heard);
+            prop_assert_eq!(&one.sent_frames, &other.received_frames);
+            prop_assert_eq!(&other.sent_frames, &one.received_frames);
             prop_assert!(one.link.is_settled() && other.link.is_settled());
         }
     }
 
     #[test]
-    fn data_stops_at_the_window_until_the_other_end_is_done_with_it() {
+    fn a_full_window_blocks_data_until_it_is_acknowledged() {
         let mut ends = [End::new(Link::default()), End::new(Link::default())];
         connect(&mut ends);
         let [one, other] = &mut ends;
         other.write(usize::MAX);
         one.read(other, usize::MAX);
         while one.link.has_room() {
-            one.say(64 << 10);
+            one.send(64 << 10);
         }
-        assert_eq!(one.said.len(), WINDOW >> 16);
+        assert_eq!(one.sent_frames.len(), WINDOW >> 16);
         one.write(usize::MAX);
         other.read(one, usize::MAX);
         other.write(usize::MAX);
         one.read(other, usize::MAX);
-        assert!(!one.link.has_room(), "it has arrived, but nobody has read it");
+        assert!(!one.link.has_room(), "the data is not acknowledged yet");
         other.link.finish(1);
         other.write(usize::MAX);
         one.read(other, usize::MAX);
@@ -402,33 +405,33 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_ends_the_frame_under_way_and_says_nothing_else() {
+    fn leaving_completes_the_current_frame_and_sends_no_more() {
         let mut one = End::new(Link::default());
         one.link.connect();
-        one.link.arrived(&note(RESUME, 0));
+        one.link.arrived(&control(RESUME, 0));
         assert_eq!(one.link.arrival(), Ok(None));
         one.write(18); // resume and done
-        one.say(3);
-        one.say(3);
+        one.send(3);
+        one.send(3);
         one.write(4);
         one.link.leave();
         one.write(usize::MAX);
-        assert_eq!(one.wire[18..], [one.said[0].encode(), vec![LEAVE]].concat());
+        assert_eq!(one.wire[18..], [one.sent_frames[0].encode(), vec![LEAVE]].concat());
     }
 
     #[test]
-    fn counts_that_cannot_be_are_refused() {
-        for (notes, wrong) in [
-            ([note(RESUME, 2), vec![]], 2),
-            ([note(DONE, 1), vec![]], 1),
-            ([note(RESUME, 0), note(DONE, 1)], 1),
-            ([note(RESUME, 1), note(RESUME, 1)], 1),
+    fn impossible_counts_are_refused() {
+        for (messages, wrong) in [
+            ([control(RESUME, 2), vec![]], 2),
+            ([control(DONE, 1), vec![]], 1),
+            ([control(RESUME, 0), control(DONE, 1)], 1),
+            ([control(RESUME, 1), control(RESUME, 1)], 1),
         ] {
             let mut link = Link::default();
             link.send_data(1, b"a");
             link.connect();
-            link.arrived(&notes.concat());
-            assert_eq!(link.arrival(), Err(Unsound::Count(wrong)), "{notes:?}");
+            link.arrived(&messages.concat());
+            assert_eq!(link.arrival(), Err(Unsound::Count(wrong)), "{messages:?}");
         }
     }
 

@@ -20,7 +20,7 @@ pub struct SinkInfo {
     pub host_managed: bool,
 }
 
-/// The kind of a sink; a text on the wire, so that an unknown one gets an answer of its own.
+/// The kind of a sink. A string on the wire, so that an unknown one gets a specific error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum SinkKind {
@@ -59,11 +59,11 @@ impl From<SinkKind> for String {
     }
 }
 
-/// Begin of the lines in the init log by which a host says that output is missing in a log. Readers get them whatever
-/// streams they ask for.
+/// Prefix of the init log lines in which a host reports missing output. Readers get them regardless of the streams that
+/// they request.
 pub const MISSING_OUTPUT: &str = "flynn-host: ";
 
-/// Up to where a sink has received messages.
+/// The position up to which a sink has received messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SinkCursor {

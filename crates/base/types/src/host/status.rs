@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Port, is_default, null_as_default};
 use crate::time::{GoTime, nanos};
 
-/// Answer of `GET /host/status`, the health check of load balancers and of the operator's guide.
+/// Response of `GET /host/status`, the health check for load balancers and operators.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostStatus {
@@ -66,7 +66,7 @@ pub struct ResourceCheck {
     pub ports: Vec<Port>,
 }
 
-/// Body and answer of `POST /host/update`.
+/// Request and response of `POST /host/update`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Command {

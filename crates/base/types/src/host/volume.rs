@@ -11,7 +11,7 @@ use crate::time::GoTime;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum VolumeType {
-    /// Holds what apps keep: never collected.
+    /// Persistent app data; never garbage collected.
     #[default]
     Data,
     /// An image layer.

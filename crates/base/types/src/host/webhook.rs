@@ -17,7 +17,7 @@ pub struct Webhook {
     pub created_at: GoTime,
 }
 
-/// What is POSTed. Never holds environment, arguments or mounts.
+/// The body of a webhook request. Never contains environment, arguments or mounts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WebhookEvent {

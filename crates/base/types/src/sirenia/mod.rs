@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::discoverd::Instance;
 
-/// Names a peer: the UUID on its volume. Jobs and addresses come and go, the volume's data is what counts.
+/// Identifies a peer by the UUID on its volume, which outlives its jobs and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PeerId(pub String);
@@ -29,7 +29,7 @@ impl std::fmt::Display for PeerId {
 pub struct IdKey(pub String);
 
 impl IdKey {
-    /// The key that the peers of a process type publish; `None` for what is no replicated database.
+    /// Returns the key that the peers of a process type publish, or `None` if it is not a replicated database.
     pub fn of_process_type(process_type: &str) -> Option<Self> {
         let key = match process_type {
             "postgres" => "POSTGRES_ID",
@@ -40,14 +40,14 @@ impl IdKey {
         Some(Self(key.to_owned()))
     }
 
-    /// Who the instance is. One that does not say is nobody but itself: its address is its name.
+    /// Returns an instance's peer id. Falls back to the instance id, which is derived from its address.
     pub fn peer(&self, instance: &Instance) -> PeerId {
         // MariaDB's processes of the Go implementation looked for this one.
         let older = (self.0 == "MARIADB_ID").then(|| instance.meta.get("MYSQL_ID")).flatten();
         PeerId(instance.meta.get(&self.0).or(older).unwrap_or(&instance.id).clone())
     }
 
-    /// Whether both are the same peer, at whatever address.
+    /// Whether both instances are the same peer, regardless of address.
     pub fn same(&self, one: &Instance, other: &Instance) -> bool {
         self.peer(one) == self.peer(other)
     }

@@ -9,7 +9,7 @@ use crate::discoverd::{Instance, ServiceMeta};
 use crate::host::{is_default, null_as_default};
 use crate::time::GoTime;
 
-/// Who does what in a cluster of database peers. The `data` of the service's metadata.
+/// The roles of the peers in a database cluster. Stored as `data` in the service's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterState {
@@ -34,23 +34,24 @@ pub struct ClusterState {
     pub deposed: Vec<Instance>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tunables: Option<Tunables>,
-    /// What newer versions and other programs keep here.
+    /// Preserves the fields of newer versions and other programs.
     #[serde(flatten)]
     pub other: BTreeMap<String, Value>,
 }
 
 impl ClusterState {
-    /// The state in a service's metadata. Nothing, `null`, and the generation 0 without a primary are none.
+    /// Reads the state from a service's metadata. Returns `None` for no data, `null`, or generation 0 without a
+    /// primary.
     ///
     /// # Errors
-    /// When it is something else than a cluster state.
+    /// Fails if the data is not a cluster state.
     pub fn from_meta(meta: &ServiceMeta) -> Result<Option<Self>, serde_json::Error> {
         let text = meta.data.as_ref().map_or("null", |data| data.get());
         let state: Option<Self> = serde_json::from_str(text)?;
         Ok(state.filter(|state| state.generation > 0 || state.primary.is_some()))
     }
 
-    /// Everyone who is listed, in the order of roles.
+    /// Returns all listed peers: primary, sync, asyncs, deposed.
     pub fn members(&self) -> impl Iterator<Item = &Instance> {
         self.primary.iter().chain(&self.sync).chain(&self.asyncs).chain(&self.deposed)
     }
@@ -60,7 +61,7 @@ fn empty_as_null<S: serde::Serializer>(list: &[Instance], serializer: S) -> Resu
     (!list.is_empty()).then_some(list).serialize(serializer)
 }
 
-/// Since when and why nothing changes by itself.
+/// When and why automatic changes were stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Freeze {

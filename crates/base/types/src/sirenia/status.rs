@@ -1,4 +1,4 @@
-//! What a peer tells of itself: `GET /status`.
+//! The status that a peer reports at `GET /status`.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,10 +7,10 @@ use crate::discoverd::Instance;
 use crate::host::null_as_default;
 use crate::time::GoTime;
 
-/// What a peer is in its cluster, or what its database is told to be.
+/// A peer's role in its cluster, or the role that its database is configured for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Before the first evaluation, or nothing that can be trusted says more.
+    /// Before the first evaluation, or without reliable information.
     #[default]
     Unknown,
     /// Takes writes.
@@ -22,7 +22,7 @@ pub enum Role {
     Unassigned,
     /// Was the primary until another took over.
     Deposed,
-    /// Of a database only: does not run.
+    /// Only for a database: it is stopped.
     None,
 }
 
@@ -59,7 +59,7 @@ impl Serialize for Role {
     }
 }
 
-/// What is no role is unknown, as the Go implementation reads it.
+/// An unrecognized role reads as `Unknown`, as in the Go implementation.
 impl<'de> Deserialize<'de> for Role {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
@@ -81,14 +81,14 @@ pub struct Status {
 pub struct PeerInfo {
     pub id: PeerId,
     pub role: Role,
-    /// When configuring the database failed last, while it is not as it should be.
+    /// When configuring the database last failed. Cleared once it succeeds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_pending: Option<GoTime>,
     pub state: Option<ClusterState>,
-    /// Who is registered, oldest first.
+    /// The registered peers, oldest first.
     #[serde(deserialize_with = "null_as_default")]
     pub peers: Vec<Instance>,
-    /// What the peer waits for, in words. Ours: the Go implementation tells nothing.
+    /// Describes what the peer is waiting for. Not in the Go implementation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
 }
@@ -99,7 +99,7 @@ pub struct PeerInfo {
 pub struct DatabaseInfo {
     pub config: Option<Config>,
     pub running: bool,
-    /// The downstream, once it has everything.
+    /// The downstream peer, once it has caught up.
     pub synced_downstream: Option<Instance>,
     /// Own log position.
     pub xlog: String,
@@ -109,7 +109,7 @@ pub struct DatabaseInfo {
     pub read_write: bool,
 }
 
-/// What a database is told to be.
+/// The desired configuration of a database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {

@@ -81,6 +81,6 @@ fn a_peer_is_its_volume_and_not_its_address() {
     assert!(key.same(&peer, &at("10.0.0.2:3306", &[("MYSQL_ID", "x")])), "the Go implementation's key");
     assert!(!key.same(&peer, &at("10.0.0.1:3306", &[("MARIADB_ID", "y")])), "another volume at its address");
     let nameless = at("10.0.0.1:3306", &[("POSTGRES_ID", "x")]);
-    assert_eq!(key.peer(&nameless).0, nameless.id, "who does not say is its address");
+    assert_eq!(key.peer(&nameless).0, nameless.id, "falls back to the instance id");
     assert_eq!(IdKey::of_process_type("web"), None);
 }

@@ -1,4 +1,5 @@
-//! How certificates are ordered, and what the routers share for it. One of them holds the lease and orders; each of its writes says the lease's term.
+//! ACME configuration, and the state that routers share. The router that holds the lease orders certificates; each of
+//! its writes carries the lease's term.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,30 +16,30 @@ use super::{managed_certificate, route};
 use crate::api::endpoints::Endpoints;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
-use crate::input::{Document, Input};
-use crate::shared::Shared;
+use crate::input::{Input, RawBody};
+use crate::state::ApiState;
 use crate::store;
 
-/// How long a lease is kept for a router that says nothing.
+/// How long a lease lasts without renewal.
 const LEASE_TTL: Duration = Duration::from_secs(15);
-/// Records in one answer.
-const PAGE: usize = 500;
+/// Maximum number of records in one response.
+const PAGE_SIZE: usize = 500;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/acme/config", "How certificates are ordered", read_config)
-        .put("/acme/config", "Set how certificates are ordered", set_config)
+        .get("/acme/config", "The ACME configuration", read_config)
+        .put("/acme/config", "Set the ACME configuration", set_config)
         .request::<Bound<AcmeConfig>>()
-        .put("/acme/lease", "Take the right to order certificates, or keep it", take_lease)
+        .put("/acme/lease", "Acquire or renew the lease for ordering certificates", acquire_lease)
         .request::<AcmeLease>()
-        .delete("/acme/lease/{holder}", "Give the right to order certificates back", release_lease)
-        .get("/acme/account", "The account with the authority, for who orders (?term=)", read_account)
-        .put("/acme/account", "Record the account with the authority (?term=)", set_account)
+        .delete("/acme/lease/{holder}", "Release the lease for ordering certificates", release_lease)
+        .get("/acme/account", "The ACME account, for the lease holder (?term=)", read_account)
+        .put("/acme/account", "Record the ACME account (?term=)", set_account)
         .request::<AcmeAccount>()
-        .get("/acme/records", "What routers share of each domain, after a revision (?after=)", records)
-        .put("/acme/records/{domain}", "Record what became of a domain, or what to answer for it (?term=)", write)
+        .get("/acme/records", "Domain records that changed after a revision (?after=)", records)
+        .put("/acme/records/{domain}", "Record a domain's certificate or challenge (?term=)", write)
         .request::<AcmeRecord>()
-        .delete("/acme/records/{domain}", "Forget a domain that no route names (?term=)", delete)
+        .delete("/acme/records/{domain}", "Delete a domain that no route uses (?term=)", delete)
 }
 
 type Parameters = Query<BTreeMap<String, String>>;
@@ -52,8 +53,8 @@ fn number(Query(parameters): &Parameters, name: &str) -> Result<i64> {
 }
 
 /// Leaves out the account's key, which only the router that orders certificates gets.
-async fn read_config(State(shared): State<Shared>) -> Result<Json<Bound<AcmeConfig>>> {
-    Ok(Json(without_keys(store::acme::config(&mut *shared.sql().await?).await?)))
+async fn read_config(State(api): State<ApiState>) -> Result<Json<Bound<AcmeConfig>>> {
+    Ok(Json(without_keys(store::acme::config(&mut *api.sql().await?).await?)))
 }
 
 fn without_keys(mut config: Bound<AcmeConfig>) -> Bound<AcmeConfig> {
@@ -62,22 +63,23 @@ fn without_keys(mut config: Bound<AcmeConfig>) -> Bound<AcmeConfig> {
 }
 
 async fn set_config(
-    State(shared): State<Shared>,
-    Input(sent): Input<Bound<AcmeConfig>>,
+    State(api): State<ApiState>,
+    Input(input): Input<Bound<AcmeConfig>>,
 ) -> Result<Json<Bound<AcmeConfig>>> {
-    if sent.object.enabled && !sent.object.terms_of_service_agreed {
+    if input.object.enabled && !input.object.terms_of_service_agreed {
         return Err(invalid("terms_of_service_agreed", "terms of service must be agreed to when enabling ACME"));
     }
-    let (kid, key) = (sent.external_account.eab_kid.as_deref(), &sent.external_account.eab_hmac_key);
+    let kid = input.external_account.eab_kid.as_deref();
+    let key = &input.external_account.eab_hmac_key;
     if BASE64_URL_SAFE_NO_PAD.decode(key.trim_end_matches('=')).is_err() {
         return Err(invalid("eab_hmac_key", "must be base64url"));
     }
-    let mut change = shared.change().await?;
-    let known = store::acme::config(change.sql()).await?.external_account.eab_kid;
-    if key.is_empty() && kid.is_some_and(|kid| !kid.is_empty() && known.as_deref() != Some(kid)) {
+    let mut change = api.change().await?;
+    let current_kid = store::acme::config(change.sql()).await?.external_account.eab_kid;
+    if key.is_empty() && kid.is_some_and(|kid| !kid.is_empty() && current_kid.as_deref() != Some(kid)) {
         return Err(invalid("eab_hmac_key", "is required with eab_kid"));
     }
-    store::acme::set_config(change.sql(), &sent).await?;
+    store::acme::set_config(change.sql(), &input).await?;
     let config = without_keys(store::acme::config(change.sql()).await?);
     change.emit(NewEvent::new(EventType::AcmeConfig, 1, &config));
     change.commit().await?;
@@ -88,82 +90,83 @@ fn superseded() -> Error {
     ApiError::new(ErrorCode::Conflict, "another router orders certificates now").into()
 }
 
-async fn take_lease(State(shared): State<Shared>, Input(sent): Input<AcmeLease>) -> Result<Json<AcmeLease>> {
-    let holder = sent.holder.parse().map_err(|_| invalid("holder", "must be a UUID"))?;
-    let mut sql = shared.sql().await?;
-    let term = store::acme::take_lease(&mut sql, holder, LEASE_TTL.as_secs_f64()).await?.ok_or_else(superseded)?;
-    Ok(Json(AcmeLease { holder: sent.holder, term }))
+async fn acquire_lease(State(api): State<ApiState>, Input(input): Input<AcmeLease>) -> Result<Json<AcmeLease>> {
+    let holder = input.holder.parse().map_err(|_| invalid("holder", "must be a UUID"))?;
+    let mut sql = api.sql().await?;
+    let term = store::acme::acquire_lease(&mut sql, holder, LEASE_TTL.as_secs_f64()).await?.ok_or_else(superseded)?;
+    Ok(Json(AcmeLease { holder: input.holder, term }))
 }
 
-async fn release_lease(State(shared): State<Shared>, Path(holder): Path<String>) -> Result<()> {
-    store::acme::release_lease(&mut *shared.sql().await?, store::parse_uuid(&holder)?).await
+async fn release_lease(State(api): State<ApiState>, Path(holder): Path<String>) -> Result<()> {
+    store::acme::release_lease(&mut *api.sql().await?, store::parse_uuid(&holder)?).await
 }
 
-/// A change by who holds the lease, and keeps it until the change is done.
-async fn fenced(shared: &Shared, parameters: &Parameters) -> Result<Change> {
-    let mut change = shared.change().await?;
+/// Starts a transaction for the lease holder, which keeps the lease until it commits. Fails if `term` is stale.
+async fn begin_fenced(api: &ApiState, parameters: &Parameters) -> Result<Change> {
+    let mut change = api.change().await?;
     let term = number(parameters, "term")?;
-    if store::acme::is_term(change.sql(), term).await? { Ok(change) } else { Err(superseded()) }
+    if store::acme::is_current_term(change.sql(), term).await? { Ok(change) } else { Err(superseded()) }
 }
 
-async fn read_account(State(shared): State<Shared>, parameters: Parameters) -> Result<Json<Bound<AcmeAccount>>> {
-    let mut change = fenced(&shared, &parameters).await?;
+async fn read_account(State(api): State<ApiState>, parameters: Parameters) -> Result<Json<Bound<AcmeAccount>>> {
+    let mut change = begin_fenced(&api, &parameters).await?;
     Ok(Json(store::acme::account(change.sql()).await?))
 }
 
 async fn set_account(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     parameters: Parameters,
-    Input(sent): Input<AcmeAccount>,
+    Input(input): Input<AcmeAccount>,
 ) -> Result<()> {
-    let mut change = fenced(&shared, &parameters).await?;
-    store::acme::set_account(change.sql(), &sent).await?;
+    let mut change = begin_fenced(&api, &parameters).await?;
+    store::acme::set_account(change.sql(), &input).await?;
     change.commit().await
 }
 
-/// What changed. That something did is told by events.
-async fn records(State(shared): State<Shared>, parameters: Parameters) -> Result<Json<AcmeRecords>> {
+/// Returns the records that changed after a revision. Events notify routers when to ask.
+async fn records(State(api): State<ApiState>, parameters: Parameters) -> Result<Json<AcmeRecords>> {
     let after = number(&parameters, "after")?;
-    let mut sql = shared.sql().await?;
+    let mut sql = api.sql().await?;
     let config = store::acme::config(&mut sql).await?.object.without_key();
-    // A revision that was never given is of a later state of the database, which is no more.
+    // A revision newer than ours means that the database was restored to an older state.
     let restart = after == 0 || store::managed_certificate::newest_revision(&mut sql).await? < after;
     let after = if restart { 0 } else { after };
-    let limit = i64::try_from(PAGE).expect("a small number");
+    let limit = i64::try_from(PAGE_SIZE).expect("a small number");
     let records = store::managed_certificate::records(&mut sql, after, limit).await?;
     let revision = records.last().map_or(after, |record| record.revision);
-    Ok(Json(AcmeRecords { revision, restart, more: records.len() == PAGE, config, records }))
+    Ok(Json(AcmeRecords { revision, restart, more: records.len() == PAGE_SIZE, config, records }))
 }
 
-/// What was sent is written: the certificate with the notes about it, or the challenge, where `null` ends it.
+/// Writes the challenge if the body has one (`null` removes it), otherwise the certificate and its notes.
 async fn write(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(domain): Path<String>,
     parameters: Parameters,
-    body: Document,
+    body: RawBody,
 ) -> Result<Json<AcmeRecord>> {
-    let sent: AcmeRecord = body.decode()?;
-    let mut change = fenced(&shared, &parameters).await?;
+    let input: AcmeRecord = body.decode()?;
+    let mut change = begin_fenced(&api, &parameters).await?;
     let record = if body.fields.contains_key("challenge") {
-        store::managed_certificate::challenge(change.sql(), &domain, sent.challenge.as_ref()).await?
+        store::managed_certificate::set_challenge(change.sql(), &domain, input.challenge.as_ref()).await?
     } else {
-        let certificate = &sent.certificate;
+        let certificate = &input.certificate;
         if !certificate.cert.is_empty() {
             route::check_certificate(&certificate.cert, &certificate.key)?;
         }
-        store::managed_certificate::note(change.sql(), &domain, certificate, &sent.notes.unwrap_or_default()).await?
+        store::managed_certificate::record_order(change.sql(), &domain, certificate, &input.notes.unwrap_or_default())
+            .await?
     };
     managed_certificate::emit(&mut change, &record.certificate);
     change.commit().await?;
     Ok(Json(record))
 }
 
-async fn delete(State(shared): State<Shared>, Path(domain): Path<String>, parameters: Parameters) -> Result<()> {
+async fn delete(State(api): State<ApiState>, Path(domain): Path<String>, parameters: Parameters) -> Result<()> {
     let term = number(&parameters, "term")?;
-    let mut change = shared.change().await?;
-    // Before all other locks, as for changes of routes: none begins to name the domain meanwhile.
+    let mut change = api.change().await?;
+    // Keeps routes from starting to use the domain. Route changes also take this lock first.
     store::route::lock_all(change.sql()).await?;
-    if !store::acme::is_term(change.sql(), term).await? {
+    if !store::acme::is_current_term(change.sql(), term).await? {
         return Err(superseded());
     }
     if let Some(record) = store::managed_certificate::delete(change.sql(), &domain).await? {

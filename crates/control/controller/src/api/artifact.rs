@@ -13,7 +13,7 @@ use crate::api::endpoints::Endpoints;
 use crate::database::NewEvent;
 use crate::error::{Result, invalid};
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, ArtifactUuid};
 
 pub(super) use unused::unused_files;
@@ -24,22 +24,22 @@ pub(super) fn endpoints() -> Endpoints {
         .post("/artifacts", "Create an artifact; its manifest is fetched and verified", create)
         .request::<Artifact>()
         .get("/artifacts/{id}", "An artifact", read)
-        .delete("/apps/{app}/build-images", "Delete what only builds of an app needed", unused::delete_of_builds)
+        .delete("/apps/{app}/build-images", "Delete an app's build artifacts", unused::delete_build_artifacts)
 }
 
-async fn list(State(shared): State<Shared>) -> Result<Json<Vec<Artifact>>> {
-    Ok(Json(store::artifact::list(&mut *shared.sql().await?).await?))
+async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Artifact>>> {
+    Ok(Json(store::artifact::list(&mut *api.sql().await?).await?))
 }
 
-async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Artifact>> {
-    Ok(Json(store::artifact::get(&mut *shared.sql().await?, ArtifactUuid::parse(&id)?).await?))
+async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Artifact>> {
+    Ok(Json(store::artifact::get(&mut *api.sql().await?, ArtifactUuid::parse(&id)?).await?))
 }
 
-async fn create(State(shared): State<Shared>, Input(mut artifact): Input<Artifact>) -> Result<Json<Artifact>> {
+async fn create(State(api): State<ApiState>, Input(mut artifact): Input<Artifact>) -> Result<Json<Artifact>> {
     if artifact.size < 0 {
         return Err(invalid("size", "must be greater than zero"));
     }
-    // Not within the transaction: a download takes its time.
+    // Outside the transaction, because a download can be slow.
     if artifact.kind == "flynn" && artifact.manifest.is_none() {
         if artifact.size == 0 {
             return Err(invalid("size", "must be greater than zero"));
@@ -55,7 +55,7 @@ async fn create(State(shared): State<Shared>, Input(mut artifact): Input<Artifac
     } else {
         artifact.id.parse().map_err(|_| invalid("id", "must be a UUID"))?
     };
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let created = store::artifact::insert(change.sql(), &artifact, id).await?;
     change.emit(NewEvent::new(EventType::Artifact, &created.id, &created));
     change.commit().await?;

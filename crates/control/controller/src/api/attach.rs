@@ -12,34 +12,35 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tracing::debug;
 
-use crate::shared::Shared;
+use crate::state::ApiState;
 
-/// With a job, on its host.
+/// A connection to a job on its host.
 pub(super) type Connection = (AttachSender, AttachReceiver);
 
-/// Answers with another protocol, and passes on what client and job say in it, until either side ends.
-pub(super) fn switch(shared: &Shared, job: &str, connection: Connection, upgrade: OnUpgrade) -> Response {
-    let lasts = connection.1.lasts();
-    let shutdown = shared.shutdown.clone();
-    shared.tasks.spawn(async move { shutdown.run_until_cancelled(relay(upgrade, connection)).await });
+/// Returns a 101 response, and relays between client and job until either side disconnects.
+pub(super) fn upgrade_and_relay(api: &ApiState, job: &str, connection: Connection, upgrade: OnUpgrade) -> Response {
+    let is_resumable = connection.1.lasts();
+    let shutdown = api.shutdown.clone();
+    api.tasks.spawn(async move { shutdown.run_until_cancelled(relay(upgrade, connection)).await });
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static(if lasts { lasting::PROTOCOL } else { PROTOCOL }));
-    if let Some(job) = HeaderValue::from_str(job).ok().filter(|_| lasts) {
+    headers.insert(header::UPGRADE, HeaderValue::from_static(if is_resumable { lasting::PROTOCOL } else { PROTOCOL }));
+    if let Some(job) = HeaderValue::from_str(job).ok().filter(|_| is_resumable) {
         headers.insert(lasting::JOB_HEADER, job);
     }
     response
 }
 
-async fn relay(upgrade: OnUpgrade, (sender, receiver): Connection) {
+async fn relay(upgrade: OnUpgrade, connection: Connection) {
+    let (sender, receiver) = connection;
     let client = match upgrade.await {
         Ok(client) => TokioIo::new(client),
-        Err(err) => return debug!(%err, "the client went before it was attached"),
+        Err(err) => return debug!(%err, "client disconnected before it was attached"),
     };
     if receiver.lasts() {
-        // Bytes, whatever they mean: that is between the client and the job's monitor.
+        // Only the client and the job's monitor interpret this protocol.
         let ended = flynn_http::join(client, receiver.into_connection(sender)).await;
         return debug!(?ended, "the connection between a client and its job has ended");
     }
@@ -57,15 +58,15 @@ async fn to_host(mut client: impl AsyncRead + Unpin, mut host: AttachSender) {
             Ok(Some((frame, used))) => {
                 buffer.advance(used);
                 if let Err(err) = host.send(frame).await {
-                    return debug!(%err, "the host takes nothing more");
+                    return debug!(%err, "cannot send to the host");
                 }
                 continue;
             }
             Ok(None) => {}
-            Err(err) => return debug!(%err, "the client sends no frames"),
+            Err(err) => return debug!(%err, "client sent an invalid frame"),
         }
         match client.read_buf(&mut buffer).await {
-            Ok(0) => return debug!("the client has ended the connection"),
+            Ok(0) => return debug!("client closed the connection"),
             Ok(_) => {}
             Err(err) => return debug!(%err, "the client's connection broke"),
         }
@@ -87,8 +88,8 @@ async fn to_client(mut host: AttachReceiver, mut client: impl AsyncWrite + Unpin
             client.flush().await
         };
         if let Err(err) = passed.await {
-            return debug!(%err, "the client takes nothing more");
+            return debug!(%err, "cannot send to the client");
         }
     }
-    let _ = client.shutdown().await; // it may be gone
+    let _ = client.shutdown().await; // the client may have disconnected
 }

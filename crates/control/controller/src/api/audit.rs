@@ -1,4 +1,4 @@
-//! A line for each request that says who did what.
+//! The audit log: one line for each request, with its caller.
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
@@ -16,18 +16,19 @@ use crate::error::Error;
 /// Longest JSON body in bytes.
 const MAX_BODY: usize = 1_000_000;
 const REDACTED: &str = "[redacted]";
-/// Parts of names of variables whose values are nobody's business.
+/// The value of an environment variable is redacted if its name contains one of these.
 const SECRET_VARIABLES: [&str; 5] = ["key", "token", "pass", "secret", "url"];
-/// Fields whose values never are.
+/// Fields that are always redacted.
 const SECRET_FIELDS: [&str; 3] = ["key", "tls_key", "account_key"];
 
-/// Answers the request and writes the line.
-pub(super) async fn answer(identity: Identity, request: Request, next: Next) -> Response {
+/// Handles the request and logs it.
+pub(super) async fn log_request(identity: Identity, request: Request, next: Next) -> Response {
     let text = |headers: &HeaderMap, name: &str| {
         headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
     };
     let user_agent = text(request.headers(), "user-agent");
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     let is_json = text(request.headers(), header::CONTENT_TYPE.as_str()).contains("application/json");
     let (request, body) = if is_json {
         let (parts, body) = request.into_parts();
@@ -36,37 +37,39 @@ pub(super) async fn answer(identity: Identity, request: Request, next: Next) -> 
             return Error::from(ApiError::new(ErrorCode::BodyTooBig, text)).into_response();
         };
         let bytes: Bytes = collected.to_bytes();
-        let told = told(&path, &bytes);
-        (Request::from_parts(parts, Body::from(bytes)), told)
+        let redacted = redacted_body(&path, &bytes);
+        (Request::from_parts(parts, Body::from(bytes)), redacted)
     } else {
         (request, String::new())
     };
     let response = next.run(request).await;
-    let (auth_id, auth_user, status) = (identity.id, identity.user, response.status().as_u16());
+    let auth_id = identity.id;
+    let auth_user = identity.user;
+    let status = response.status().as_u16();
     info!(%method, path, auth_id, auth_user, user_agent, status, body, "request audited");
     response
 }
 
-/// A body without what is secret; nothing of one that is no JSON.
-fn told(path: &str, body: &[u8]) -> String {
+/// Returns the body without secrets, or an empty string if it is not JSON.
+fn redacted_body(path: &str, body: &[u8]) -> String {
     let Ok(mut value) = serde_json::from_slice::<Value>(body) else { return String::new() };
     // Addresses and configurations of providers and sinks hold passwords.
-    let whole = ["/providers", "/sinks"].iter().any(|begin| path.starts_with(begin));
-    redact(&mut value, if whole { &["url", "config"] } else { &[] });
+    let has_secret_config = ["/providers", "/sinks"].iter().any(|prefix| path.starts_with(prefix));
+    redact(&mut value, if has_secret_config { &["url", "config"] } else { &[] });
     value.to_string()
 }
 
-fn redact(value: &mut Value, more: &[&str]) {
+fn redact(value: &mut Value, extra_fields: &[&str]) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| redact(item, more)),
+        Value::Array(items) => items.iter_mut().for_each(|item| redact(item, extra_fields)),
         Value::Object(fields) => {
             for (name, value) in fields {
                 match value {
                     Value::Null => {}
-                    value if more.contains(&name.as_str()) => *value = REDACTED.into(),
+                    value if extra_fields.contains(&name.as_str()) => *value = REDACTED.into(),
                     Value::String(_) if SECRET_FIELDS.contains(&name.as_str()) => *value = REDACTED.into(),
                     Value::Object(variables) if name == "env" => redact_env(variables),
-                    value => redact(value, more),
+                    value => redact(value, extra_fields),
                 }
             }
         }
@@ -90,20 +93,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_secret_is_not_told() {
+    fn secrets_are_redacted() {
         let env = json!({ "PORT": "80", "DATABASE_URL": "SECRET", "Api_Token": "SECRET", "PASSWORD": "SECRET" });
         let release = json!({ "env": env, "processes": { "web": { "env": env, "args": ["a"] } } });
         let route = json!({ "tls_key": "SECRET", "certificate": { "cert": "C", "key": "SECRET" }, "domain": "a.org" });
         let sink = json!({ "kind": "syslog", "config": { "url": "SECRET" } });
-        for (path, body, kept) in [
+        for (path, body, expected) in [
             ("/releases", release, r#""args":["a"]"#),
             ("/apps/a/routes", route, r#""cert":"C""#),
             ("/sinks", sink, r#""kind":"syslog""#),
             ("/providers", json!({ "name": "pg", "url": "http://u:SECRET@pg" }), r#""name":"pg""#),
         ] {
-            let told = told(path, body.to_string().as_bytes());
-            assert!(!told.contains("SECRET") && told.contains(kept), "{told}");
+            let redacted = redacted_body(path, body.to_string().as_bytes());
+            assert!(!redacted.contains("SECRET") && redacted.contains(expected), "{redacted}");
         }
-        assert_eq!(told("/apps", b"{"), "");
+        assert_eq!(redacted_body("/apps", b"{"), "");
     }
 }

@@ -1,4 +1,4 @@
-//! What is about the whole cluster: its domain and its hosts.
+//! Cluster-wide endpoints: the domain, hosts and statistics.
 
 use std::collections::BTreeMap;
 
@@ -12,45 +12,45 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::debug;
 
-use super::job::of_host;
+use super::job::host_error;
 use crate::api::endpoints::Endpoints;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::hosts::{self, Host};
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, ReleaseUuid};
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .put("/domain", "Change the cluster's domain; the worker does it", migrate_domain)
+        .put("/domain", "Change the cluster's domain (asynchronous)", migrate_domain)
         .request::<DomainMigration>()
         .get("/hosts", "All hosts", list_hosts)
-        .get("/hosts/{host}/stats", "Figures of a host", host_stats)
-        .get("/cluster/stats", "Figures of all hosts that answer", cluster_stats)
-        .get("/cluster/jobs-stats", "Figures of all jobs", jobs_stats)
-        .get("/apps/{app}/jobs-stats", "Figures of an app's jobs", jobs_stats_of_app)
+        .get("/hosts/{host}/stats", "Statistics of a host", host_stats)
+        .get("/cluster/stats", "Statistics of all reachable hosts", cluster_stats)
+        .get("/cluster/jobs-stats", "Statistics of all jobs", jobs_stats)
+        .get("/apps/{app}/jobs-stats", "Statistics of an app's jobs", jobs_stats_of_app)
 }
 
-/// Ordered here; the worker carries it out.
+/// Enqueues the migration for the worker.
 async fn migrate_domain(
-    State(shared): State<Shared>,
-    Input(sent): Input<DomainMigration>,
+    State(api): State<ApiState>,
+    Input(input): Input<DomainMigration>,
 ) -> Result<Json<DomainMigration>> {
-    let current = &shared.config.default_route_domain;
-    if sent.old_domain != *current {
-        let text = format!("Can't migrate from {:?} when currently using {current:?}", sent.old_domain);
+    let current = &api.config.default_route_domain;
+    if input.old_domain != *current {
+        let text = format!("Can't migrate from {:?} when currently using {current:?}", input.old_domain);
         return Err(invalid("", text));
     }
-    if sent.domain.is_empty() || sent.domain == *current {
+    if input.domain.is_empty() || input.domain == *current {
         return Err(invalid("domain", "must be another domain"));
     }
-    if !is_domain(&sent.domain) {
+    if !is_domain(&input.domain) {
         return Err(invalid("domain", "must be a name in DNS, in ASCII and lower case"));
     }
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let old_tls_cert = router_certificate(&mut change).await?;
-    let stored = store::cluster::insert_migration(change.sql(), &DomainMigration { old_tls_cert, ..sent }).await?;
+    let stored = store::cluster::insert_migration(change.sql(), &DomainMigration { old_tls_cert, ..input }).await?;
     let data = DomainMigrationEvent { domain_migration: Some(stored.clone()), error: String::new() };
     change.emit(NewEvent::new(EventType::DomainMigration, &stored.id, &data));
     change.enqueue("domain_migration", &stored).await?;
@@ -58,7 +58,7 @@ async fn migrate_domain(
     Ok(Json(stored))
 }
 
-/// Whether certificates and names below it can be made for it.
+/// Whether `text` is a DNS name that can have subdomains and certificates.
 fn is_domain(text: &str) -> bool {
     let is_label = |label: &str| {
         let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -67,7 +67,7 @@ fn is_domain(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_label)
 }
 
-/// What the router's app serves by default; none before it is deployed.
+/// Returns the router's default certificate, or `None` before the router is deployed.
 async fn router_certificate(change: &mut Change) -> Result<Option<TlsCert>> {
     let release = match store::app::get(change.sql(), "router").await {
         Ok(router) => match ReleaseUuid::parse(&router.release_id) {
@@ -88,71 +88,73 @@ struct HostInfo {
     addr: String,
 }
 
-async fn list_hosts(State(shared): State<Shared>) -> Result<Json<Vec<HostInfo>>> {
-    let mut hosts = hosts::all(&shared).await?;
+async fn list_hosts(State(api): State<ApiState>) -> Result<Json<Vec<HostInfo>>> {
+    let mut hosts = hosts::all(&api).await?;
     hosts.sort_by(|one, other| one.id.cmp(&other.id));
     Ok(Json(hosts.into_iter().map(|host| HostInfo { id: host.id, tags: host.tags, addr: host.addr }).collect()))
 }
 
-async fn host_stats(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<HostStats>> {
-    let host = hosts::all(&shared).await?.into_iter().find(|host| host.id == id).ok_or(Error::NotFound)?;
-    host.client.stats().await.map(Json).map_err(of_host)
+async fn host_stats(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<HostStats>> {
+    let host = hosts::all(&api).await?.into_iter().find(|host| host.id == id).ok_or(Error::NotFound)?;
+    host.client.stats().await.map(Json).map_err(host_error)
 }
 
-/// What each host gives, at the same time; those that do not answer are left out.
-async fn of_each<T, F>(hosts: Vec<Host>, ask: impl Fn(Host) -> F) -> Vec<T>
+/// Queries all hosts concurrently and skips those that fail.
+async fn query_hosts<T, F>(hosts: Vec<Host>, query: impl Fn(Host) -> F) -> Vec<T>
 where
     F: Future<Output = Result<T, ClientError>>,
 {
-    let answers = futures_util::future::join_all(hosts.into_iter().map(ask)).await;
-    let told = |answer: Result<T, ClientError>| answer.inspect_err(|err| debug!(%err, "a host gives no figures")).ok();
-    answers.into_iter().filter_map(told).collect()
+    let results = futures_util::future::join_all(hosts.into_iter().map(query)).await;
+    let skip_failed = |result: Result<T, ClientError>| {
+        result.inspect_err(|err| debug!(%err, "cannot get the statistics of a host")).ok()
+    };
+    results.into_iter().filter_map(skip_failed).collect()
 }
 
-async fn cluster_stats(State(shared): State<Shared>) -> Result<Json<Vec<HostStats>>> {
-    Ok(Json(of_each(hosts::all(&shared).await?, |host| async move { host.client.stats().await }).await))
+async fn cluster_stats(State(api): State<ApiState>) -> Result<Json<Vec<HostStats>>> {
+    Ok(Json(query_hosts(hosts::all(&api).await?, |host| async move { host.client.stats().await }).await))
 }
 
-async fn jobs_stats(State(shared): State<Shared>) -> Result<Json<Vec<Map<String, Value>>>> {
-    Ok(Json(figures(&shared).await?))
+async fn jobs_stats(State(api): State<ApiState>) -> Result<Json<Vec<Map<String, Value>>>> {
+    Ok(Json(collect_jobs_stats(&api).await?))
 }
 
 async fn jobs_stats_of_app(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(app): Path<String>,
 ) -> Result<Json<Vec<Map<String, Value>>>> {
-    let app = store::app::get(&mut *shared.sql().await?, &app).await?;
-    let mut figures = figures(&shared).await?;
-    figures.retain(|job| job.get("app_id").is_some_and(|id| *id == app.id));
-    Ok(Json(figures))
+    let app = store::app::get(&mut *api.sql().await?, &app).await?;
+    let mut job_stats = collect_jobs_stats(&api).await?;
+    job_stats.retain(|job| job.get("app_id").is_some_and(|id| *id == app.id));
+    Ok(Json(job_stats))
 }
 
-/// Where a job's metadata says whose it is.
-const OWNER: [(&str, &str); 4] = [
+/// Response fields that identify a job's owner, with their keys in the job's metadata.
+const OWNER_FIELDS: [(&str, &str); 4] = [
     ("app_id", metadata::APP),
     ("app_name", metadata::APP_NAME),
     ("release_id", metadata::RELEASE),
     ("process_type", metadata::TYPE),
 ];
 
-/// Figures of all jobs, each with whose it is.
-async fn figures(shared: &Shared) -> Result<Vec<Map<String, Value>>> {
-    let each = of_each(hosts::all(shared).await?, figures_of);
+/// Returns the statistics of all jobs, each with its owner.
+async fn collect_jobs_stats(api: &ApiState) -> Result<Vec<Map<String, Value>>> {
+    let each = query_hosts(hosts::all(api).await?, host_jobs_stats);
     Ok(each.await.concat())
 }
 
-async fn figures_of(host: Host) -> Result<Vec<Map<String, Value>>, ClientError> {
+async fn host_jobs_stats(host: Host) -> Result<Vec<Map<String, Value>>, ClientError> {
     let (stats, jobs) = tokio::try_join!(host.client.jobs_stats(), host.client.jobs(true))?;
     let jobs = stats.jobs.into_iter().filter_map(|stats| {
-        let Ok(Value::Object(mut figures)) = serde_json::to_value(&stats) else { return None };
-        figures.insert("host_id".into(), host.id.clone().into());
+        let Ok(Value::Object(mut job_stats)) = serde_json::to_value(&stats) else { return None };
+        job_stats.insert("host_id".into(), host.id.clone().into());
         let job = jobs.get(&stats.job_id).map(|active| &active.job);
-        for (name, key) in OWNER {
+        for (name, key) in OWNER_FIELDS {
             if let Some(value) = job.map(|job| job.meta(key)).filter(|value| !value.is_empty()) {
-                figures.insert(name.into(), value.into());
+                job_stats.insert(name.into(), value.into());
             }
         }
-        Some(figures)
+        Some(job_stats)
     });
     Ok(jobs.collect())
 }

@@ -1,4 +1,4 @@
-//! Calls from browsers.
+//! Cross-origin resource sharing (CORS) for browsers.
 
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderMap};
@@ -6,16 +6,16 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
-use crate::shared::Shared;
+use crate::state::ApiState;
 
 const METHODS: HeaderValue = HeaderValue::from_static("GET,POST,PUT,PATCH,DELETE,HEAD");
 const HEADERS: HeaderValue =
     HeaderValue::from_static("Auth-Key,Authorization,Accept,Content-Type,If-Match,If-None-Match,X-GRPC-Web");
 const EXPOSED: HeaderValue = HeaderValue::from_static("ETag,Content-Disposition");
 
-pub(super) async fn cors(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+pub(super) async fn cors(State(api): State<ApiState>, request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN).cloned();
-    let allowed = origin.filter(|origin| is_allowed(shared.config.cors_origins.as_deref(), origin));
+    let allowed = origin.filter(|origin| is_allowed(api.config.cors_origins.as_deref(), origin));
     let Some(origin) = allowed else { return next.run(request).await };
     let mut response =
         if request.method() == Method::OPTIONS { StatusCode::OK.into_response() } else { next.run(request).await };

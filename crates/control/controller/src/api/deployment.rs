@@ -13,37 +13,37 @@ use crate::api::endpoints::Endpoints;
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Result, invalid};
 use crate::input::{Input, ReleaseRef};
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, DeploymentUuid, HasUuid as _, ReleaseUuid};
 
-/// Existing clients compare it to the letter.
+/// Existing clients compare this text.
 const IN_PROGRESS: &str = "Cannot create deploy, there is already one in progress for this app.";
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .post("/apps/{app}/deploy", "Deploy a release; the worker does it", create)
+        .post("/apps/{app}/deploy", "Deploy a release (asynchronous)", create)
         .request::<ReleaseRef>()
         .get("/apps/{app}/deployments", "Deployments of an app, newest first", list)
         .get("/deployments/{id}", "A deployment", read)
-        .delete("/deployments/{id}", "Cancel a deployment; the worker takes it back", cancel)
+        .delete("/deployments/{id}", "Cancel a deployment and roll it back", cancel)
 }
 
-async fn list(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Deployment>>> {
-    let mut sql = shared.sql().await?;
+async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Deployment>>> {
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::deployment::of_app(&mut sql, app.uuid()?).await?))
 }
 
-async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Deployment>> {
-    Ok(Json(store::deployment::get(&mut *shared.sql().await?, DeploymentUuid::parse(&id)?).await?))
+async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Deployment>> {
+    Ok(Json(store::deployment::get(&mut *api.sql().await?, DeploymentUuid::parse(&id)?).await?))
 }
 
 async fn create(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(app): Path<String>,
     Input(ReleaseRef { id, .. }): Input<ReleaseRef>,
 ) -> Result<Json<Deployment>> {
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
     let (old, deployment) = snapshot(&mut change, &app, &release).await?;
@@ -66,36 +66,37 @@ async fn create(
         status: Some(status),
         ..DeploymentEvent::default()
     };
-    change.emit(NewEvent::new(EventType::Deployment, &deployment.id, &event).app_text(&app.id).op(Op::Create));
+    change.emit(NewEvent::new(EventType::Deployment, &deployment.id, &event).app_str(&app.id).op(Op::Create));
     change.commit().await?;
     Ok(Json(deployment))
 }
 
-/// Ends a deployment that is under way. The worker takes back what it did; asking again changes nothing.
-async fn cancel(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Deployment>> {
+/// Cancels a running deployment, which the worker then rolls back. Idempotent.
+async fn cancel(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Deployment>> {
     let id = DeploymentUuid::parse(&id)?;
-    let mut change = shared.change().await?;
-    let known = store::deployment::get(change.sql(), id).await?;
-    // The worker locks it to end a deployment, and so does whoever gives the app its new release.
-    let app = store::app::lock(change.sql(), &known.app_id).await?;
+    let mut change = api.change().await?;
+    let before_lock = store::deployment::get(change.sql(), id).await?;
+    // Finishing a deployment and switching the app's release take this lock too.
+    let app = store::app::lock(change.sql(), &before_lock.app_id).await?;
     let deployment = store::deployment::get(change.sql(), id).await?;
     if deployment.finished_at.is_some() {
         let status = deployment.status.unwrap_or_default().as_str();
         return Err(ApiError::conflict(format!("deployment {id} is over already: it is {status}")).into());
     }
     if app.release_id == deployment.new_release_id {
-        let text = format!("the app has the release of deployment {id} already: deploy the one before to go back");
+        let text =
+            format!("the app has the release of deployment {id} already: deploy the previous release to roll back");
         return Err(ApiError::conflict(text).into());
     }
     store::deployment::cancel(change.sql(), id).await?;
-    if !change.hasten("deployment", id).await? {
+    if !change.wake_job("deployment", id).await? {
         change.enqueue("deployment", &json!({ "ID": deployment.id })).await?;
     }
     change.commit().await?;
     Ok(Json(deployment))
 }
 
-/// The app's settings and what runs of the old release, as they are now.
+/// Returns the old release, and a deployment with the app's current settings and formation.
 async fn snapshot(change: &mut Change, app: &App, release: &Release) -> Result<(Option<Release>, Deployment)> {
     let mut deployment = Deployment {
         app_id: app.id.clone(),
@@ -107,14 +108,14 @@ async fn snapshot(change: &mut Change, app: &App, release: &Release) -> Result<(
         ..Deployment::default()
     };
     let Ok(old_id) = ReleaseUuid::parse(&app.release_id) else { return Ok((None, deployment)) };
-    let old = store::release::get_even_deleted(change.sql(), old_id).await?;
+    let old = store::release::get_including_deleted(change.sql(), old_id).await?;
     if let Some(stored) = store::formation::find(change.sql(), app.uuid()?, old_id).await? {
         (deployment.processes, deployment.tags) = (stored.formation.processes, stored.formation.tags);
     }
     if app.strategy == Strategy::Sirenia.as_str()
         && let Some(kind) = old.env.get("SIRENIA_PROCESS").or(release.env.get("SIRENIA_PROCESS"))
     {
-        // With the peers that an earlier deployment could not bring back: they are the same cluster.
+        // Includes peers that an earlier deployment could not roll back: they belong to the same cluster.
         let formations = store::formation::of_app(change.sql(), app.uuid()?).await?;
         let peers = formations.iter().filter_map(|formation| formation.processes.get(kind)).sum::<i64>();
         if peers > 0 {
@@ -128,7 +129,7 @@ fn batch_size(app: &App) -> Result<Option<i32>> {
     let Some(text) = app.meta.get(app_meta::DEPLOY_BATCH_SIZE) else { return Ok(None) };
     match text.parse() {
         Ok(size) if size > 0 => Ok(Some(size)),
-        // It says nothing to other strategies.
+        // Other strategies ignore the batch size.
         _ if app.strategy != Strategy::InBatches.as_str() => Ok(None),
         _ => Err(invalid(
             "",

@@ -10,12 +10,12 @@ use schemars::{JsonSchema, SchemaGenerator};
 
 use super::openapi::{self, Operation, RequestSchema, SchemaFn};
 use crate::error::Result;
-use crate::input::Checked;
-use crate::shared::Shared;
+use crate::input::RequestBody;
+use crate::state::ApiState;
 
 /// A set of routes with their descriptions.
 pub(super) struct Endpoints {
-    router: Router<Shared>,
+    router: Router<ApiState>,
     pub(super) operations: Vec<Operation>,
 }
 
@@ -23,7 +23,7 @@ macro_rules! methods {
     ($($name:ident: $method:ident,)*) => {
         $(pub(super) fn $name<H, T, Args>(mut self, path: &'static str, summary: &'static str, handler: H) -> Self
         where
-            H: Handler<T, Shared> + TypedHandler<Args>,
+            H: Handler<T, ApiState> + TypedHandler<Args>,
             T: 'static,
         {
             let response = H::RESPONSE_SCHEMA;
@@ -47,7 +47,7 @@ impl Endpoints {
     }
 
     /// Declares the request body of the endpoint that was added last.
-    pub(super) fn request<T: Checked>(mut self) -> Self {
+    pub(super) fn request<T: RequestBody>(mut self) -> Self {
         self.last().request = Some(RequestSchema { schema: SchemaGenerator::subschema_for::<T>, limits: T::FIELDS });
         self
     }
@@ -69,7 +69,7 @@ impl Endpoints {
     }
 
     /// Returns a router that serves the endpoints, and their description at `/openapi.json`.
-    pub(super) fn into_router(self) -> Router<Shared> {
+    pub(super) fn into_router(self) -> Router<ApiState> {
         let document = Bytes::from(openapi::document(&self.operations).to_string());
         let response = ([(header::CONTENT_TYPE, "application/json")], document);
         self.router.route("/openapi.json", get(move || std::future::ready(response.clone())))

@@ -11,7 +11,7 @@ use flynn_types::controller::Event;
 use crate::api::endpoints::Endpoints;
 use crate::error::{Error, Result, invalid};
 use crate::events::{self, Filter};
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::event::Bounds;
 use crate::store::{self, HasUuid as _};
 
@@ -25,29 +25,30 @@ pub(super) fn endpoints() -> Endpoints {
 type Parameters = BTreeMap<String, String>;
 
 async fn list_or_stream(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Query(parameters): Query<Parameters>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let filter = filter(&shared, &parameters).await?;
+    let filter = filter(&api, &parameters).await?;
     let count = number(&parameters, "count")?;
     // Anything else streams.
     if headers.get(header::ACCEPT).is_some_and(|accept| accept == "application/json") {
-        let (before, since) = (number(&parameters, "before_id")?, number(&parameters, "since_id")?);
+        let before = number(&parameters, "before_id")?;
+        let since = number(&parameters, "since_id")?;
         let bounds = Bounds { before, since, count: count.filter(|count| *count > 0) };
-        return Ok(Json(store::event::list(&mut *shared.sql().await?, &filter, &bounds).await?).into_response());
+        return Ok(Json(store::event::list(&mut *api.sql().await?, &filter, &bounds).await?).into_response());
     }
     let last = last_event_id(&headers)?;
     let past = parameters.get("past").is_some_and(|past| past == "true");
     let after = if past || last > 0 { Some(last) } else { None };
     let count = count.filter(|count| *count > 0);
-    Ok(flynn_http::sse_items(events::resumed(&shared.pool, &shared.feed, filter, after, count).await?))
+    Ok(flynn_http::sse_items(events::resumed(&api.pool, &api.feed, filter, after, count).await?))
 }
 
-async fn filter(shared: &Shared, parameters: &Parameters) -> Result<Filter> {
+async fn filter(api: &ApiState, parameters: &Parameters) -> Result<Filter> {
     let text = |name: &str| parameters.get(name).filter(|text| !text.is_empty());
     let app_id = match text("app_id") {
-        Some(app) => Some(store::app::get(&mut *shared.sql().await?, app).await?.uuid()?),
+        Some(app) => Some(store::app::get(&mut *api.sql().await?, app).await?.uuid()?),
         None => None,
     };
     let kinds = text("object_types").map(|kinds| kinds.split(',').map(str::to_owned).collect()).unwrap_or_default();
@@ -59,15 +60,15 @@ fn number(parameters: &Parameters, name: &str) -> Result<Option<i64>> {
     text.map(|text| text.parse().map_err(|_| invalid("", format!("{name} is invalid")))).transpose()
 }
 
-/// Refused before the stream begins.
+/// Fails if the header is malformed, before the stream starts.
 fn last_event_id(headers: &HeaderMap) -> Result<i64> {
     let Some(value) = headers.get("last-event-id").filter(|value| !value.is_empty()) else { return Ok(0) };
     let id = value.to_str().ok().and_then(|text| text.parse().ok());
     id.ok_or_else(|| invalid("", "Last-Event-Id is invalid"))
 }
 
-async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Event>> {
+async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Event>> {
     let id = id.parse().map_err(|_| Error::NotFound)?;
-    let event = store::event::get(&mut *shared.sql().await?, id).await?;
+    let event = store::event::get(&mut *api.sql().await?, id).await?;
     event.map(Json).ok_or(Error::NotFound)
 }

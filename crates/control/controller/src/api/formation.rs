@@ -19,7 +19,7 @@ use crate::api::endpoints::Endpoints;
 use crate::database::Change;
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, HasUuid as _, ReleaseUuid};
 use scale::FormationUpdate;
 
@@ -28,14 +28,14 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/formations", "Active formations (?active=true), or a stream of all (?since=)", active_or_stream)
         .response::<Vec<ExpandedFormation>>()
         .get("/apps/{app}/formations", "Formations of an app", list)
-        .get("/apps/{app}/formations/{release}", "A formation; with ?expand=true all that it takes to run", read)
+        .get("/apps/{app}/formations/{release}", "A formation; ?expand=true adds app, release and artifacts", read)
         .response::<Formation>()
         .put("/apps/{app}/formations/{release}", "Set how many jobs of a release run", set)
         .request::<Formation>()
         .delete("/apps/{app}/formations/{release}", "Stop all jobs of a release", delete)
         .put(
             "/apps/{app}/scale/{release}",
-            "Create a scale request, end one, or say what keeps it pending",
+            "Create or finish a scale request, or report why it is pending",
             put_request,
         )
         .request::<ScaleRequestEvent>()
@@ -44,33 +44,33 @@ pub(super) fn endpoints() -> Endpoints {
 type Parameters = BTreeMap<String, String>;
 
 async fn active_or_stream(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Query(parameters): Query<Parameters>,
     headers: HeaderMap,
 ) -> Result<Response> {
     if flynn_http::wants_events(&headers) {
-        return Ok(stream::stream(shared, parameters.get("since").cloned()));
+        return Ok(stream::stream(api, parameters.get("since").cloned()));
     }
     if parameters.get("active").is_none_or(|active| active != "true") {
         return Err(invalid("", "must either request a stream or only active formations"));
     }
-    let mut sql = shared.sql().await?;
+    let mut sql = api.sql().await?;
     let active = store::formation::active(&mut sql).await?;
     Ok(Json(store::formation::expand(&mut sql, active).await?).into_response())
 }
 
-async fn list(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Formation>>> {
-    let mut sql = shared.sql().await?;
+async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Formation>>> {
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::formation::of_app(&mut sql, app.uuid()?).await?))
 }
 
 async fn read(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path((app, release)): Path<(String, String)>,
     Query(parameters): Query<Parameters>,
 ) -> Result<Response> {
-    let mut sql = shared.sql().await?;
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
     let found = store::formation::find(&mut sql, app.uuid()?, ReleaseUuid::parse(&release)?).await?;
     let found = found.filter(|stored| !stored.deleted).ok_or(Error::NotFound)?;
@@ -81,40 +81,40 @@ async fn read(
     Ok(Json(found.formation).into_response())
 }
 
-/// The app, locked, and a release that it may run; unknown ones are 404.
-async fn subject(change: &mut Change, app: &str, release: &str) -> Result<(App, Release)> {
+/// Locks the app and loads the release. Fails with 404 if either does not exist.
+async fn lock_app_with_release(change: &mut Change, app: &str, release: &str) -> Result<(App, Release)> {
     let app = store::app::lock(change.sql(), app).await?;
     let release = store::release::get(change.sql(), ReleaseUuid::parse(release)?).await?;
     Ok((app, release))
 }
 
 async fn set(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path((app, release)): Path<(String, String)>,
     Input(formation): Input<Formation>,
 ) -> Result<Json<Formation>> {
-    let mut change = shared.change().await?;
-    let (app, release) = subject(&mut change, &app, &release).await?;
+    let mut change = api.change().await?;
+    let (app, release) = lock_app_with_release(&mut change, &app, &release).await?;
     if release.artifact_ids.is_empty() {
         return Err(invalid("", "release is not deployable"));
     }
-    // Nothing said means nothing runs.
+    // An empty formation scales every process type to zero.
     let mut processes = formation.processes;
     if processes.is_empty() {
         processes = release.processes.keys().map(|kind| (kind.clone(), 0)).collect();
     }
-    let wanted =
+    let update =
         FormationUpdate { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
-    scale::check(&wanted, &release, "processes")?;
-    scale::apply(&mut change, &app, &release, wanted).await?;
+    scale::check(&update, &release, "processes")?;
+    scale::apply(&mut change, &app, &release, update).await?;
     let stored = store::formation::find(change.sql(), app.uuid()?, release.uuid()?).await?;
     change.commit().await?;
     stored.map(|stored| Json(stored.formation)).ok_or(Error::NotFound)
 }
 
-async fn delete(State(shared): State<Shared>, Path((app, release)): Path<(String, String)>) -> Result<()> {
-    let mut change = shared.change().await?;
-    let (app, release) = subject(&mut change, &app, &release).await?;
+async fn delete(State(api): State<ApiState>, Path((app, release)): Path<(String, String)>) -> Result<()> {
+    let mut change = api.change().await?;
+    let (app, release) = lock_app_with_release(&mut change, &app, &release).await?;
     if !scale_to_zero(&mut change, &app, &release).await? {
         return Err(Error::NotFound);
     }
@@ -122,23 +122,23 @@ async fn delete(State(shared): State<Shared>, Path((app, release)): Path<(String
 }
 
 async fn put_request(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path((app, release)): Path<(String, String)>,
     Input(ScaleRequestEvent { request, error }): Input<ScaleRequestEvent>,
 ) -> Result<Json<ScaleRequest>> {
-    let mut change = shared.change().await?;
-    let (app, release) = subject(&mut change, &app, &release).await?;
+    let mut change = api.change().await?;
+    let (app, release) = lock_app_with_release(&mut change, &app, &release).await?;
     let request = if request.state == ScaleRequestState::Pending && !error.is_empty() {
         scale::explain(&mut change, &app, &release, &request.id, error).await?
     } else if request.state == ScaleRequestState::Pending {
-        let wanted = FormationUpdate { processes: request.new_processes, tags: request.new_tags };
-        if wanted.processes.is_none() && wanted.tags.is_none() {
+        let update = FormationUpdate { processes: request.new_processes, tags: request.new_tags };
+        if update.processes.is_none() && update.tags.is_none() {
             return Err(invalid("", "scale request must have either processes or tags set"));
         }
-        scale::check(&wanted, &release, "new_processes")?;
-        scale::apply(&mut change, &app, &release, wanted).await?
+        scale::check(&update, &release, "new_processes")?;
+        scale::apply(&mut change, &app, &release, update).await?
     } else {
-        scale::end(&mut change, &app, &release, &request).await?
+        scale::finish(&mut change, &app, &release, &request).await?
     };
     change.commit().await?;
     Ok(Json(request))

@@ -1,10 +1,10 @@
 //! Jobs.
 
 mod container;
-mod rejoin;
+mod reattach;
 mod run;
 
-pub(super) use run::listen;
+pub(super) use run::run_for_output;
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -19,44 +19,44 @@ use crate::database::NewEvent;
 use crate::error::{Error, Result, invalid};
 use crate::hosts::Host;
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{AppUuid, HasUuid as _, JobUuid, ReleaseUuid};
 use crate::{hosts, store};
 
-/// Characters by which reasons are told apart: an index of the database takes no long texts.
-const REASON_LENGTH: usize = 200;
+/// Characters of a reason that count for deduplicating events: a database index cannot hold long strings.
+const MAX_REASON_LEN: usize = 200;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
-        .get("/active-jobs", "Jobs that run or will, newest update first", active)
+        .get("/active-jobs", "Active jobs, newest update first", active)
         .get("/apps/{app}/jobs", "Jobs of an app, newest first", list)
         .post("/apps/{app}/jobs", "Run a one-off job; with Upgrade: flynn-attach/0 or /1 attached to it", run::run)
         .response::<Job>()
         .request::<NewJob>()
         .get("/apps/{app}/jobs/{job}", "A job", read)
-        .put("/apps/{app}/jobs/{job}", "Record what became of a job", record)
+        .put("/apps/{app}/jobs/{job}", "Record the state of a job", record)
         .request::<Job>()
         .delete("/apps/{app}/jobs/{job}", "Stop a job", kill)
         .post(
             "/apps/{app}/jobs/{job}/attach",
-            "Come back to a job that was run with Upgrade: flynn-attach/1",
-            rejoin::rejoin,
+            "Reattach to a job that was run with Upgrade: flynn-attach/1",
+            reattach::reattach,
         )
 }
 
-async fn active(State(shared): State<Shared>) -> Result<Json<Vec<Job>>> {
-    Ok(Json(store::job::active(&mut *shared.sql().await?).await?))
+async fn active(State(api): State<ApiState>) -> Result<Json<Vec<Job>>> {
+    Ok(Json(store::job::active(&mut *api.sql().await?).await?))
 }
 
-async fn list(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Job>>> {
-    let mut sql = shared.sql().await?;
+async fn list(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Job>>> {
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::job::of_app(&mut sql, app.uuid()?).await?))
 }
 
-/// A job of this app, by its UUID or by the id that its host knows.
-async fn find(shared: &Shared, app: &str, job: &str) -> Result<Job> {
-    let mut sql = shared.sql().await?;
+/// Finds a job of this app by its UUID or by its `<host>-<uuid>` id.
+async fn find(api: &ApiState, app: &str, job: &str) -> Result<Job> {
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
     let id =
         JobUuid::parse(job).or_else(|err| job.split_once('-').map_or(Err(err), |(_, uuid)| JobUuid::parse(uuid)))?;
@@ -64,12 +64,12 @@ async fn find(shared: &Shared, app: &str, job: &str) -> Result<Job> {
     found.filter(|job| job.app_id == app.id).ok_or(Error::NotFound)
 }
 
-async fn read(State(shared): State<Shared>, Path((app, job)): Path<(String, String)>) -> Result<Json<Job>> {
-    Ok(Json(find(&shared, &app, &job).await?))
+async fn read(State(api): State<ApiState>, Path((app, job)): Path<(String, String)>) -> Result<Json<Job>> {
+    Ok(Json(find(&api, &app, &job).await?))
 }
 
-/// What the scheduler knows of a job. The path's ids say nothing that the body does not.
-async fn record(State(shared): State<Shared>, Input(job): Input<Job>) -> Result<Json<Job>> {
+/// Records a job's state for the scheduler. The ids come from the body; those in the path are ignored.
+async fn record(State(api): State<ApiState>, Input(job): Input<Job>) -> Result<Json<Job>> {
     let uuid = |field: &'static str, text: &str| {
         text.parse::<Uuid>().map_err(|_| invalid(field, format!("must be a UUID, not {text:?}")))
     };
@@ -77,7 +77,7 @@ async fn record(State(shared): State<Shared>, Input(job): Input<Job>) -> Result<
     let app_id = AppUuid(uuid("app", &job.app_id)?);
     let release_id = ReleaseUuid(uuid("release", &job.release_id)?);
     let volumes = job.volume_ids.iter().map(|id| uuid("volumes", id)).collect::<Result<Vec<_>>>()?;
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let recorded = store::job::upsert(change.sql(), id, app_id, release_id, &job, &volumes).await;
     let recorded = recorded.map_err(|err| {
         let foreign = [
@@ -93,49 +93,49 @@ async fn record(State(shared): State<Shared>, Input(job): Input<Job>) -> Result<
     let stored = store::job::find(change.sql(), id).await?.ok_or(Error::NotFound)?;
     let state = stored.state.unwrap_or_default().as_str();
     if !recorded {
-        let wanted = job.state.unwrap_or_default().as_str();
-        return Err(ApiError::conflict(format!("job {id} is {state} and cannot be {wanted} again")).into());
+        let requested = job.state.unwrap_or_default().as_str();
+        return Err(ApiError::conflict(format!("job {id} is {state} and cannot be {requested} again")).into());
     }
-    // One event for each state, and for each reason why a job that waits does so.
-    let waits = matches!(stored.state, Some(JobState::Pending | JobState::Blocked));
-    let reason = stored.host_error.iter().filter(|_| waits).flat_map(|reason| reason.chars());
-    let unique: String = format!("{id}|{state}|").chars().chain(reason.take(REASON_LENGTH)).collect();
+    // One event for each state, and for each reason why the job is waiting.
+    let is_waiting = matches!(stored.state, Some(JobState::Pending | JobState::Blocked));
+    let reason = stored.host_error.iter().filter(|_| is_waiting).flat_map(|reason| reason.chars());
+    let unique: String = format!("{id}|{state}|").chars().chain(reason.take(MAX_REASON_LEN)).collect();
     let event = NewEvent::new(EventType::Job, id, &stored).app(app_id).unique(unique);
     change.emit(event);
     change.commit().await?;
     Ok(Json(stored))
 }
 
-/// Stops a job on its host and waits for its end.
-async fn kill(State(shared): State<Shared>, Path((app, id)): Path<(String, String)>) -> Result<()> {
-    let (host, id) = match find(&shared, &app, &id).await {
+/// Stops a job on its host and waits until it exits.
+async fn kill(State(api): State<ApiState>, Path((app, id)): Path<(String, String)>) -> Result<()> {
+    let (host, id) = match find(&api, &app, &id).await {
         Ok(job) if job.host_id.is_empty() => {
             return Err(invalid("", "cannot kill a job which has not been placed on a host"));
         }
-        Ok(job) => (hosts::find(&shared, &job.host_id).await?, job.id),
-        // It may have begun a moment ago, or the scheduler is away.
-        Err(Error::NotFound) if shared.discoverd.is_some() => {
-            let app = store::app::get(&mut *shared.sql().await?, &app).await?;
-            (host_of(&shared, &app, &id).await?.ok_or(Error::NotFound)?, id)
+        Ok(job) => (hosts::find(&api, &job.host_id).await?, job.id),
+        // The job may not be recorded yet: it has just started, or the scheduler is down.
+        Err(Error::NotFound) if api.discoverd.is_some() => {
+            let app = store::app::get(&mut *api.sql().await?, &app).await?;
+            (host_of(&api, &app, &id).await?.ok_or(Error::NotFound)?, id)
         }
         Err(err) => return Err(err),
     };
-    host.client.stop_job(&id).await.map_err(of_host)
+    host.client.stop_job(&id).await.map_err(host_error)
 }
 
-/// The host that an id names, which is asked whether it has this job of the app. `None` when the host is not there.
-async fn host_of(shared: &Shared, app: &App, id: &str) -> Result<Option<Host>> {
+/// Returns the host in a job's id, or `None` if it is not registered. Fails unless it has this job of the app.
+async fn host_of(api: &ApiState, app: &App, id: &str) -> Result<Option<Host>> {
     let (host, _) = id.split_once('-').ok_or(Error::NotFound)?;
-    let Some(host) = hosts::all(shared).await?.into_iter().find(|found| found.id == host) else { return Ok(None) };
-    let job = host.client.job(id).await.map_err(of_host)?.job;
+    let Some(host) = hosts::all(api).await?.into_iter().find(|found| found.id == host) else { return Ok(None) };
+    let job = host.client.job(id).await.map_err(host_error)?.job;
     if job.meta(metadata::APP) == app.id { Ok(Some(host)) } else { Err(Error::NotFound) }
 }
 
-/// What a host said, passed on.
-pub(super) fn of_host(error: ClientError) -> Error {
+/// Converts the error of a host request. The host's own API errors pass unchanged.
+pub(super) fn host_error(error: ClientError) -> Error {
     match error {
         ClientError::Status { error, .. } => error.into(),
         error if error.is_retryable() => ApiError::unavailable(format!("the host does not answer: {error}")).into(),
-        error => ApiError::internal(format!("the host's answer cannot be used: {error}")).into(),
+        error => ApiError::internal(format!("invalid response from the host: {error}")).into(),
     }
 }

@@ -17,17 +17,17 @@ use tokio_util::io::StreamReader;
 
 use crate::api::endpoints::Endpoints;
 use crate::error::{Error, Result, invalid};
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store;
 
-/// Parameters that are passed on.
+/// Query parameters that are forwarded to the log aggregator.
 const PARAMETERS: [&str; 5] = ["follow", "job_id", "lines", "process_type", STREAMS];
 const STREAMS: &str = "stream_types";
-/// What who names no streams gets: what the app says, without what is said of its jobs.
-const OUTPUT: &str = "stdout,stderr";
+/// The app's own output, without the platform's messages about its jobs.
+const DEFAULT_STREAMS: &str = "stdout,stderr";
 /// Longest line in bytes.
 const MAX_LINE: usize = 1 << 20;
-/// Apps may say nothing for as long as they like.
+/// An app may be silent for any length of time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) fn endpoints() -> Endpoints {
@@ -43,20 +43,20 @@ struct Chunk {
 }
 
 async fn log(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(app): Path<String>,
     Query(parameters): Query<BTreeMap<String, String>>,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let app = store::app::get(&mut *shared.sql().await?, &app).await?;
+    let app = store::app::get(&mut *api.sql().await?, &app).await?;
     if parameters.get("lines").is_some_and(|lines| !lines.is_empty() && lines.parse::<u64>().is_err()) {
         return Err(invalid("lines", "must be a number of lines"));
     }
-    let mut passed = parameters;
-    passed.retain(|name, value| PARAMETERS.contains(&name.as_str()) && (name != STREAMS || !value.is_empty()));
-    passed.entry(STREAMS.to_owned()).or_insert_with(|| OUTPUT.to_owned());
-    let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(passed).finish();
-    let client = Client::new(&shared.config.log_aggregator).with_stall_limit(IDLE_TIMEOUT);
+    let mut forwarded = parameters;
+    forwarded.retain(|name, value| PARAMETERS.contains(&name.as_str()) && (name != STREAMS || !value.is_empty()));
+    forwarded.entry(STREAMS.to_owned()).or_insert_with(|| DEFAULT_STREAMS.to_owned());
+    let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(forwarded).finish();
+    let client = Client::new(&api.config.log_aggregator).with_stall_limit(IDLE_TIMEOUT);
     let opened = client.open(&format!("/log/{}?{query}", app.id), &HeaderMap::new()).await;
     let download = opened.map_err(|err| unavailable(&err))?;
     if flynn_http::wants_events(&headers) {

@@ -13,14 +13,14 @@ use flynn_types::router::{Certificate, Route, RouteKind};
 use sqlx::PgConnection;
 use uuid::Uuid;
 
-use super::follow::{self, Followed};
 use super::route;
+use super::watch::{self, Watchable};
 use crate::api::endpoints::Endpoints;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
-use crate::events::{Filter, Stored};
+use crate::events::{Filter, StoredEvent};
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store;
 
 const DISABLED: &str =
@@ -31,24 +31,24 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/managed-certificates", "Automatic certificates as a list or a stream (?since=)", list_or_stream)
         .response::<Vec<ManagedCertificate>>()
         .get("/managed-certificates/{id}", "An automatic certificate", read)
-        .put("/managed-certificates/{id}", "Record what became of an automatic certificate", update)
+        .put("/managed-certificates/{id}", "Record the state of an automatic certificate", update)
         .request::<ManagedCertificate>()
 }
 
 async fn list_or_stream(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Query(parameters): Query<BTreeMap<String, String>>,
     headers: HeaderMap,
 ) -> Result<Response> {
     let since = parameters.get("since").cloned();
     if flynn_http::wants_events(&headers) {
-        return Ok(follow::answer::<Certificates>(shared, since));
+        return Ok(watch::stream::<Certificates>(api, since));
     }
-    let mut sql = shared.sql().await?;
+    let mut sql = api.sql().await?;
     let certificates = match since {
         None => store::managed_certificate::list(&mut sql).await?,
         Some(text) => {
-            let since = follow::timestamp(Some(&text));
+            let since = watch::timestamp(Some(&text));
             let since = since.map_err(|_| invalid("", "since must be a valid RFC3339 timestamp"))?;
             store::managed_certificate::since(&mut sql, since).await?
         }
@@ -58,20 +58,20 @@ async fn list_or_stream(
 
 struct Certificates;
 
-impl Followed for Certificates {
+impl Watchable for Certificates {
     type Object = ManagedCertificate;
 
     fn filter() -> Filter {
         Filter::of_kinds(&[EventType::ManagedCertificate])
     }
 
-    async fn initial(shared: &Shared, since: DateTime<Utc>) -> Result<VecDeque<Self::Object>> {
-        Ok(store::managed_certificate::since(&mut *shared.sql().await?, since).await?.into())
+    async fn initial(api: &ApiState, since: DateTime<Utc>) -> Result<VecDeque<Self::Object>> {
+        Ok(store::managed_certificate::since(&mut *api.sql().await?, since).await?.into())
     }
 
-    /// Read anew: the event is without the key.
-    async fn changed(shared: &Shared, event: &Stored) -> Result<Option<Self::Object>> {
-        match store::managed_certificate::get(&mut *shared.sql().await?, store::parse_uuid(&event.object_id)?).await {
+    /// Reads the certificate again, because the event lacks the key.
+    async fn changed(api: &ApiState, event: &StoredEvent) -> Result<Option<Self::Object>> {
+        match store::managed_certificate::get(&mut *api.sql().await?, store::parse_uuid(&event.object_id)?).await {
             Ok(certificate) => Ok(Some(certificate)),
             Err(Error::NotFound) => Ok(None),
             Err(err) => Err(err),
@@ -79,39 +79,39 @@ impl Followed for Certificates {
     }
 }
 
-async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<ManagedCertificate>> {
-    Ok(Json(store::managed_certificate::get(&mut *shared.sql().await?, store::parse_uuid(&id)?).await?))
+async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<ManagedCertificate>> {
+    Ok(Json(store::managed_certificate::get(&mut *api.sql().await?, store::parse_uuid(&id)?).await?))
 }
 
 /// Updates a certificate for a client other than our routers. An issued one is presented by its route from now on.
 async fn update(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(id): Path<String>,
-    Input(mut sent): Input<ManagedCertificate>,
+    Input(mut input): Input<ManagedCertificate>,
 ) -> Result<Json<ManagedCertificate>> {
-    (sent.cert, sent.key) = (sent.cert.trim().to_owned(), sent.key.trim().to_owned());
-    let issued = sent.status == ManagedCertificateStatus::Issued && !sent.cert.is_empty() && !sent.key.is_empty();
+    (input.cert, input.key) = (input.cert.trim().to_owned(), input.key.trim().to_owned());
+    let issued = input.status == ManagedCertificateStatus::Issued && !input.cert.is_empty() && !input.key.is_empty();
     if issued {
-        route::check_certificate(&sent.cert, &sent.key)?;
+        route::check_certificate(&input.cert, &input.key)?;
     }
-    let mut change = shared.change().await?;
-    let stored = store::managed_certificate::update(change.sql(), store::parse_uuid(&id)?, &sent).await?;
+    let mut change = api.change().await?;
+    let stored = store::managed_certificate::update(change.sql(), store::parse_uuid(&id)?, &input).await?;
     emit(&mut change, &stored);
     if issued {
-        tell_route(&mut change, &stored).await?;
+        emit_route_event(&mut change, &stored).await?;
     }
     change.commit().await?;
     Ok(Json(stored))
 }
 
-/// Tells of a change. Whoever needs the key asks for it.
+/// Emits a change event without the private key. Clients that need the key fetch it.
 pub(super) fn emit(change: &mut Change, certificate: &ManagedCertificate) {
-    let told = certificate.clone().without_key();
-    change.emit(NewEvent::new(EventType::ManagedCertificate, &certificate.id, &told));
+    let redacted = certificate.clone().without_key();
+    change.emit(NewEvent::new(EventType::ManagedCertificate, &certificate.id, &redacted));
 }
 
-/// Tells that the route of a certificate, which may be gone by now, presents another one.
-async fn tell_route(change: &mut Change, certificate: &ManagedCertificate) -> Result<()> {
+/// Emits an event for the route of a changed certificate, if the route still exists.
+async fn emit_route_event(change: &mut Change, certificate: &ManagedCertificate) -> Result<()> {
     match store::route::get(change.sql(), RouteKind::Http, store::parse_uuid(&certificate.route_id)?).await {
         Ok(route) => {
             change.emit(route::event(EventType::Route, &route));
@@ -122,12 +122,12 @@ async fn tell_route(change: &mut Change, certificate: &ManagedCertificate) -> Re
     }
 }
 
-/// The name of a domain in the table.
+/// Returns a domain in the form that the table stores.
 fn domain_of(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// From now on the route has the automatic certificate of a domain. Its own one waits beneath.
+/// Gives a route the managed certificate of a domain. The route's own certificate stays as a fallback.
 pub(super) async fn attach(change: &mut Change, route_id: Uuid, domain: &str) -> Result<()> {
     if !store::acme::config(change.sql()).await?.object.enabled {
         return Err(invalid("", DISABLED));
@@ -138,7 +138,7 @@ pub(super) async fn attach(change: &mut Change, route_id: Uuid, domain: &str) ->
     Ok(())
 }
 
-/// The automatic certificate that a route presents, if it does.
+/// Returns the managed certificate that a route presents, if any.
 pub(super) async fn presented(sql: &mut PgConnection, route: &Route) -> Result<Option<Certificate>> {
     let mut one = [Route { certificate: None, ..route.clone() }];
     present(sql, &mut one).await?;
@@ -146,7 +146,7 @@ pub(super) async fn presented(sql: &mut PgConnection, route: &Route) -> Result<O
     Ok(route.certificate)
 }
 
-/// Shows clients the certificates that are presented, also where those are automatic. Routers know them anyway.
+/// Fills in the managed certificates that routes present, for clients. Routers already know them.
 pub(super) async fn present(sql: &mut PgConnection, routes: &mut [Route]) -> Result<()> {
     let domains = routes.iter().map(|route| domain_of(&route.managed_certificate_domain));
     let domains: Vec<String> = domains.filter(|domain| !domain.is_empty()).collect();

@@ -1,6 +1,7 @@
 //! The HTTP API: a file per resource.
 
 mod acme;
+mod admission;
 mod app;
 mod artifact;
 mod attach;
@@ -10,9 +11,7 @@ mod cluster;
 mod cors;
 mod deployment;
 mod endpoints;
-mod entry;
 mod event;
-mod follow;
 mod formation;
 mod job;
 mod log;
@@ -24,6 +23,7 @@ mod route;
 mod sink;
 mod status;
 mod volume;
+mod watch;
 
 use axum::Router;
 use axum::extract::Request;
@@ -31,17 +31,17 @@ use axum::http::{Method, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 
-use crate::shared::Shared;
+use crate::state::ApiState;
 use endpoints::Endpoints;
 pub(crate) use status::HealthCheck;
 
-/// All endpoints, behind credentials and within CORS.
-pub(crate) fn router(shared: Shared) -> Router {
+/// Returns all endpoints, wrapped in the authentication and CORS middleware.
+pub(crate) fn router(api: ApiState) -> Router {
     let routes = endpoints().into_router().fallback(unknown).method_not_allowed_fallback(unknown);
     routes
-        .layer(middleware::from_fn_with_state(shared.clone(), entry::enter))
-        .layer(middleware::from_fn_with_state(shared.clone(), cors::cors))
-        .with_state(shared)
+        .layer(middleware::from_fn_with_state(api.clone(), admission::admit))
+        .layer(middleware::from_fn_with_state(api.clone(), cors::cors))
+        .with_state(api)
 }
 
 fn endpoints() -> Endpoints {
@@ -65,7 +65,7 @@ fn endpoints() -> Endpoints {
         .merge(volume::endpoints())
 }
 
-/// What no endpoint has: a redirection to the path as it is written here, or 404.
+/// Handles unknown paths: redirects to the path without extra slashes, or returns 404.
 async fn unknown(request: Request) -> Response {
     let path = request.uri().path();
     let clean = format!("/{}", path.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/"));

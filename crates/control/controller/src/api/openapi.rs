@@ -121,7 +121,7 @@ fn add_limits(schema: &mut Value, kind: Kind, schemas: &mut Value) {
                 add_limits(&mut schema["properties"][name], *kind, schemas);
             }
         }
-        Kind::Time | Kind::Flag | Kind::Any => {}
+        Kind::Time | Kind::Bool | Kind::Any => {}
     }
 }
 
@@ -181,7 +181,7 @@ mod tests {
         let (json_type, nested) = match kind {
             Kind::Text(_) => ("string", vec![]),
             Kind::Time => ("time", vec![]),
-            Kind::Flag => ("boolean", vec![]),
+            Kind::Bool => ("boolean", vec![]),
             Kind::Number(..) => ("integer", vec![]),
             Kind::Any => ("any", vec![]),
             Kind::List(item) => ("array", vec![("*", *item)]),

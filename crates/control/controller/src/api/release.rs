@@ -13,7 +13,7 @@ use crate::api::endpoints::Endpoints;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::{Input, ReleaseRef};
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, AppUuid, ArtifactUuid, DeploymentUuid, HasUuid as _, ReleaseUuid};
 
 pub(super) fn endpoints() -> Endpoints {
@@ -23,27 +23,27 @@ pub(super) fn endpoints() -> Endpoints {
         .request::<Release>()
         .get("/releases/{id}", "A release", read)
         .get("/apps/{app}/releases", "Releases of an app, newest first", list_of_app)
-        .delete("/apps/{app}/releases/{id}", "Delete a release and what only it used", delete::delete)
+        .delete("/apps/{app}/releases/{id}", "Delete a release and its unshared files", delete::delete)
         .get("/apps/{app}/release", "The current release of an app", current)
         .put("/apps/{app}/release", "Set the current release without a deployment", set_current)
         .request::<ReleaseRef>()
 }
 
-async fn list(State(shared): State<Shared>) -> Result<Json<Vec<Release>>> {
-    Ok(Json(store::release::list(&mut *shared.sql().await?).await?))
+async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Release>>> {
+    Ok(Json(store::release::list(&mut *api.sql().await?).await?))
 }
 
-async fn read(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Json<Release>> {
-    Ok(Json(store::release::get(&mut *shared.sql().await?, ReleaseUuid::parse(&id)?).await?))
+async fn read(State(api): State<ApiState>, Path(id): Path<String>) -> Result<Json<Release>> {
+    Ok(Json(store::release::get(&mut *api.sql().await?, ReleaseUuid::parse(&id)?).await?))
 }
 
-async fn list_of_app(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Release>>> {
-    let mut sql = shared.sql().await?;
+async fn list_of_app(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Release>>> {
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::release::of_app(&mut sql, app.uuid()?).await?))
 }
 
-async fn create(State(shared): State<Shared>, Input(release): Input<Release>) -> Result<Json<Release>> {
+async fn create(State(api): State<ApiState>, Input(release): Input<Release>) -> Result<Json<Release>> {
     let release = normalized(release)?;
     let uuid = |field: &'static str, text: &str| {
         text.parse::<Uuid>().map_err(|_| invalid(field, format!("must hold UUIDs, not {text:?}")))
@@ -52,19 +52,19 @@ async fn create(State(shared): State<Shared>, Input(release): Input<Release>) ->
     let app_id = AppUuid(uuid("app_id", &release.app_id)?);
     let artifacts =
         release.artifact_ids.iter().map(|id| uuid("artifacts", id).map(ArtifactUuid)).collect::<Result<Vec<_>>>()?;
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let app = store::app::get(change.sql(), &app_id.to_string()).await.map_err(|err| match err {
         Error::NotFound => invalid("app_id", format!("names no app: {app_id}")),
         err => err,
     })?;
     if let Ok(current) = ReleaseUuid::parse(&app.release_id) {
-        let current = store::release::get_even_deleted(change.sql(), current).await?;
+        let current = store::release::get_including_deleted(change.sql(), current).await?;
         check(&release, Some(&current))?;
     } else {
         check(&release, None)?;
     }
-    let known = store::artifact::lock_all(change.sql(), &artifacts).await?;
-    if let Some(unknown) = artifacts.iter().find(|id| !known.contains(id)) {
+    let existing = store::artifact::lock_all(change.sql(), &artifacts).await?;
+    if let Some(unknown) = artifacts.iter().find(|id| !existing.contains(id)) {
         return Err(invalid("artifacts", format!("name no artifact: {unknown}")));
     }
     store::release::insert(change.sql(), id, app_id, &release, &artifacts).await.map_err(|err| {
@@ -82,17 +82,17 @@ async fn create(State(shared): State<Shared>, Input(release): Input<Release>) ->
     Ok(Json(created))
 }
 
-/// Refuses what could never run.
+/// Refuses a release that could never run.
 fn check(release: &Release, current: Option<&Release>) -> Result<()> {
     rules::first_problem(release, current).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
 }
 
 /// Refuses a one-off job that could never run.
 pub(super) fn check_job(job: &NewJob) -> Result<()> {
-    rules::problem_of_job(job).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
+    rules::first_job_problem(job).map_or(Ok(()), |(field, reason)| Err(invalid(&field, reason)))
 }
 
-/// Older forms become today's, defaults are filled in.
+/// Converts deprecated fields and fills in defaults.
 fn normalized(mut release: Release) -> Result<Release> {
     if release.app_id.is_empty() {
         let text = r#"Required error. The data must be an object with "app_id" as one of its keys"#;
@@ -114,25 +114,25 @@ fn normalized(mut release: Release) -> Result<Release> {
     Ok(release)
 }
 
-async fn current(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Release>> {
-    let mut sql = shared.sql().await?;
+async fn current(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Release>> {
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::release::get(&mut sql, ReleaseUuid::parse(&app.release_id)?).await?))
 }
 
 async fn set_current(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(app): Path<String>,
     Input(ReleaseRef { id, deployment }): Input<ReleaseRef>,
 ) -> Result<Json<Release>> {
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
     let release = of_app(&mut change, &app, &id.unwrap_or_default()).await?;
     if let Some(deployment) = deployment.filter(|id| !id.is_empty()) {
         let id = DeploymentUuid::parse(&deployment).map_err(|_| invalid("deployment", "must be a UUID"))?;
-        // Whoever cancels it locks the app too.
-        if !store::deployment::goes_on(change.sql(), id, app.uuid()?).await? {
-            return Err(ApiError::conflict(format!("deployment {id} is over or to end")).into());
+        // Cancelling locks the app too, so it cannot race with this check.
+        if !store::deployment::is_in_progress(change.sql(), id, app.uuid()?).await? {
+            return Err(ApiError::conflict(format!("deployment {id} is finished or cancelled")).into());
         }
     }
     make_current(&mut change, &app, &release).await?;
@@ -150,14 +150,14 @@ pub(super) async fn of_app(change: &mut Change, app: &App, id: &str) -> Result<R
     store::release::get(change.sql(), release_id).await
 }
 
-/// Points the app at a release and tells of it.
+/// Sets the app's current release and emits the event.
 pub(super) async fn make_current(change: &mut Change, app: &App, release: &Release) -> Result<()> {
     let prev_release = match ReleaseUuid::parse(&app.release_id) {
-        Ok(id) => Some(store::release::get_even_deleted(change.sql(), id).await?),
+        Ok(id) => Some(store::release::get_including_deleted(change.sql(), id).await?),
         Err(_) => None,
     };
     store::app::set_release(change.sql(), app.uuid()?, release.uuid()?).await?;
     let data = AppRelease { prev_release, release: Some(release.clone()) };
-    change.emit(NewEvent::new(EventType::AppRelease, &release.id, &data).app_text(&app.id));
+    change.emit(NewEvent::new(EventType::AppRelease, &release.id, &data).app_str(&app.id));
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::api::endpoints::Endpoints;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, AppUuid, HasUuid as _};
 
 pub(super) fn endpoints() -> Endpoints {
@@ -24,43 +24,43 @@ pub(super) fn endpoints() -> Endpoints {
         .get("/resources", "All resources, newest first", list)
         .get("/apps/{app}/resources", "Resources of an app", list_of_app)
         .get("/providers/{provider}/resources", "Resources of a provider", list_of_provider)
-        .post("/providers/{provider}/resources", "Make a resource", provision::provision)
+        .post("/providers/{provider}/resources", "Provision a resource", provision::provision)
         .request::<ResourceReq>()
         .get("/providers/{provider}/resources/{id}", "A resource", read)
         .put("/providers/{provider}/resources/{id}", "Record a resource that exists", record)
         .request::<Resource>()
-        .delete("/providers/{provider}/resources/{id}", "Unmake a resource", provision::deprovision)
-        .put("/providers/{provider}/resources/{id}/apps/{app}", "Give a resource to an app", attach)
-        .delete("/providers/{provider}/resources/{id}/apps/{app}", "Take a resource from an app", detach)
+        .delete("/providers/{provider}/resources/{id}", "Deprovision a resource", provision::deprovision)
+        .put("/providers/{provider}/resources/{id}/apps/{app}", "Attach a resource to an app", attach)
+        .delete("/providers/{provider}/resources/{id}/apps/{app}", "Detach a resource from an app", detach)
 }
 
-async fn list_providers(State(shared): State<Shared>) -> Result<Json<Vec<Provider>>> {
-    Ok(Json(store::resource::providers(&mut *shared.sql().await?).await?))
+async fn list_providers(State(api): State<ApiState>) -> Result<Json<Vec<Provider>>> {
+    Ok(Json(store::resource::providers(&mut *api.sql().await?).await?))
 }
 
-async fn read_provider(State(shared): State<Shared>, Path(provider): Path<String>) -> Result<Json<Provider>> {
-    Ok(Json(store::resource::get_provider(&mut *shared.sql().await?, &provider).await?))
+async fn read_provider(State(api): State<ApiState>, Path(provider): Path<String>) -> Result<Json<Provider>> {
+    Ok(Json(store::resource::get_provider(&mut *api.sql().await?, &provider).await?))
 }
 
-async fn create_provider(State(shared): State<Shared>, Input(sent): Input<Provider>) -> Result<Json<Provider>> {
-    let id = if sent.id.is_empty() {
+async fn create_provider(State(api): State<ApiState>, Input(input): Input<Provider>) -> Result<Json<Provider>> {
+    let id = if input.id.is_empty() {
         Uuid::new_v4()
     } else {
-        sent.id.parse().map_err(|_| invalid("id", "must be a UUID"))?
+        input.id.parse().map_err(|_| invalid("id", "must be a UUID"))?
     };
-    if !url::Url::parse(&sent.url).is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host()) {
+    if !url::Url::parse(&input.url).is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host()) {
         return Err(invalid(
             "url",
-            format!("must be an http or https URL, which the controller asks, not {:?}", sent.url),
+            format!("must be an http or https URL, which the controller asks, not {:?}", input.url),
         ));
     }
-    let mut change = shared.change().await?;
-    let created = store::resource::insert_provider(change.sql(), id, &sent).await.map_err(|err| {
-        let taken = |what: String| ApiError::new(ErrorCode::ObjectExists, what).into();
+    let mut change = api.change().await?;
+    let created = store::resource::insert_provider(change.sql(), id, &input).await.map_err(|err| {
+        let already_exists = |message: String| ApiError::new(ErrorCode::ObjectExists, message).into();
         if err.is_constraint("providers_name_key") {
-            taken(format!("provider {:?} already exists", sent.name))
+            already_exists(format!("provider {:?} already exists", input.name))
         } else if err.is_constraint("providers_url_key") {
-            taken(format!("a provider at {} already exists", sent.url))
+            already_exists(format!("a provider at {} already exists", input.url))
         } else {
             err
         }
@@ -70,29 +70,29 @@ async fn create_provider(State(shared): State<Shared>, Input(sent): Input<Provid
     Ok(Json(created))
 }
 
-async fn list(State(shared): State<Shared>) -> Result<Json<Vec<Resource>>> {
-    Ok(Json(store::resource::list(&mut *shared.sql().await?).await?))
+async fn list(State(api): State<ApiState>) -> Result<Json<Vec<Resource>>> {
+    Ok(Json(store::resource::list(&mut *api.sql().await?).await?))
 }
 
-async fn list_of_app(State(shared): State<Shared>, Path(app): Path<String>) -> Result<Json<Vec<Resource>>> {
-    let mut sql = shared.sql().await?;
+async fn list_of_app(State(api): State<ApiState>, Path(app): Path<String>) -> Result<Json<Vec<Resource>>> {
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, &app).await?;
     Ok(Json(store::resource::of_app(&mut sql, app.uuid()?).await?))
 }
 
-async fn list_of_provider(State(shared): State<Shared>, Path(provider): Path<String>) -> Result<Json<Vec<Resource>>> {
-    let mut sql = shared.sql().await?;
+async fn list_of_provider(State(api): State<ApiState>, Path(provider): Path<String>) -> Result<Json<Vec<Resource>>> {
+    let mut sql = api.sql().await?;
     let provider = store::resource::get_provider(&mut sql, &provider).await?;
     Ok(Json(store::resource::of_provider(&mut sql, store::parse_uuid(&provider.id)?).await?))
 }
 
-async fn read(State(shared): State<Shared>, Path((provider, id)): Path<(String, String)>) -> Result<Json<Resource>> {
-    let mut sql = shared.sql().await?;
+async fn read(State(api): State<ApiState>, Path((provider, id)): Path<(String, String)>) -> Result<Json<Resource>> {
+    let mut sql = api.sql().await?;
     store::resource::get_provider(&mut sql, &provider).await?;
     Ok(Json(store::resource::get(&mut sql, store::parse_uuid(&id)?).await?))
 }
 
-/// Ids of apps given by id or name.
+/// Resolves app names or ids to ids.
 async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<AppUuid>> {
     let mut ids = Vec::new();
     for reference in references {
@@ -105,18 +105,18 @@ async fn apps(change: &mut Change, references: &[String]) -> Result<Vec<AppUuid>
     Ok(ids)
 }
 
-/// One event for each of these apps, or one without any.
+/// Emits one event for each app, or a single one if there are no apps.
 fn emit(change: &mut Change, kind: EventType, resource: &Resource, apps: &[String]) {
     let event = || NewEvent::new(kind, &resource.id, resource);
     if apps.is_empty() {
         change.emit(event());
     }
     for app in apps {
-        change.emit(event().app_text(app));
+        change.emit(event().app_str(app));
     }
 }
 
-/// Stores a resource, with links to its apps, and tells of it.
+/// Stores a resource, links it to its apps and emits the events.
 async fn store(
     change: &mut Change,
     id: Uuid,
@@ -138,27 +138,27 @@ async fn store(
     Ok(stored)
 }
 
-/// Records what a provider made before, for example in another cluster.
+/// Records a resource that is already provisioned, for example in another cluster.
 async fn record(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path((provider, id)): Path<(String, String)>,
-    Input(sent): Input<Resource>,
+    Input(input): Input<Resource>,
 ) -> Result<Json<Resource>> {
-    if sent.external_id.is_empty() {
+    if input.external_id.is_empty() {
         return Err(invalid("external_id", "must not be empty"));
     }
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
-    let apps = apps(&mut change, &sent.apps).await?;
-    let stored = store(&mut change, store::parse_uuid(&id)?, &provider, &sent, &apps).await?;
+    let apps = apps(&mut change, &input.apps).await?;
+    let stored = store(&mut change, store::parse_uuid(&id)?, &provider, &input, &apps).await?;
     change.commit().await?;
     Ok(Json(stored))
 }
 
 type Link = Path<(String, String, String)>;
 
-async fn attach(State(shared): State<Shared>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
-    let mut change = shared.change().await?;
+async fn attach(State(api): State<ApiState>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
+    let mut change = api.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
     let id = store::parse_uuid(&id)?;
     store::resource::get(change.sql(), id).await?;
@@ -171,8 +171,8 @@ async fn attach(State(shared): State<Shared>, Path((provider, id, app)): Link) -
 }
 
 /// Other resources of the app, and other apps of the resource, stay linked.
-async fn detach(State(shared): State<Shared>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
-    let mut change = shared.change().await?;
+async fn detach(State(api): State<ApiState>, Path((provider, id, app)): Link) -> Result<Json<Resource>> {
+    let mut change = api.change().await?;
     store::resource::get_provider(change.sql(), &provider).await?;
     let id = store::parse_uuid(&id)?;
     let app = store::app::get(change.sql(), &app).await?;
@@ -185,7 +185,7 @@ async fn detach(State(shared): State<Shared>, Path((provider, id, app)): Link) -
     Ok(Json(stored))
 }
 
-/// What a request for a resource says, with the default of its configuration.
+/// Returns the request's configuration for the provider, `{}` by default.
 fn config(request: &ResourceReq) -> serde_json::Value {
     match &request.config {
         None | Some(serde_json::Value::Null) => serde_json::json!({}),

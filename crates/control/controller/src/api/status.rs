@@ -1,4 +1,4 @@
-//! Health, and the certificate of the cluster's authority.
+//! Health checks and the cluster's CA certificate.
 
 use std::time::{Duration, Instant};
 
@@ -13,12 +13,12 @@ use sqlx::PgPool;
 
 use crate::api::endpoints::Endpoints;
 use crate::error::Error;
-use crate::shared::Shared;
+use crate::state::ApiState;
 
 /// Where load balancers and monitoring ask without a key.
 pub(super) const PUBLIC_STATUS: &str = "/status";
 
-/// How long the answer to one public health check serves for all others.
+/// How long the result of a public health check is cached.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Load balancers wait for 5 to 10 seconds.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -27,10 +27,10 @@ pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/.well-known/status", "Health", status)
         .get(PUBLIC_STATUS, "Health, without a key", public_status)
-        .get("/ca-cert", "Certificate of the cluster's authority", ca_cert)
+        .get("/ca-cert", "The cluster's CA certificate", ca_cert)
 }
 
-/// The latest public health check. Everybody may ask, so however many do, the database is asked once per interval.
+/// Caches the public health check, so that unauthenticated callers cause at most one query per interval.
 #[derive(Default)]
 pub(crate) struct HealthCheck(Mutex<Option<(Instant, SharedFuture<BoxFuture<'static, bool>>)>>);
 
@@ -39,11 +39,13 @@ impl HealthCheck {
         let check = {
             let mut latest = self.0.lock();
             match &*latest {
-                Some((begun, check)) if begun.elapsed() < CHECK_INTERVAL || check.peek().is_none() => check.clone(),
+                Some((started_at, check)) if started_at.elapsed() < CHECK_INTERVAL || check.peek().is_none() => {
+                    check.clone()
+                }
                 _ => {
                     let pool = pool.clone();
                     let check = async move {
-                        tokio::time::timeout(CHECK_TIMEOUT, database_answers(&pool)).await.unwrap_or(false)
+                        tokio::time::timeout(CHECK_TIMEOUT, is_database_reachable(&pool)).await.unwrap_or(false)
                     };
                     latest.insert((Instant::now(), check.boxed().shared())).1.clone()
                 }
@@ -53,24 +55,24 @@ impl HealthCheck {
     }
 }
 
-async fn database_answers(pool: &PgPool) -> bool {
+async fn is_database_reachable(pool: &PgPool) -> bool {
     let ping = async {
         sqlx::query("SELECT 1").execute(&mut *flynn_database::acquire(pool).await?).await.map_err(Error::from)
     };
     ping.await.inspect_err(|err| tracing::warn!(%err, "the database does not answer")).is_ok()
 }
 
-async fn status(State(shared): State<Shared>) -> Response {
-    let healthy = database_answers(&shared.pool).await;
-    health(healthy, json!({ "status": word(healthy), "version": shared.config.version }))
+async fn status(State(api): State<ApiState>) -> Response {
+    let healthy = is_database_reachable(&api.pool).await;
+    health(healthy, json!({ "status": status_name(healthy), "version": api.config.version }))
 }
 
-async fn public_status(State(shared): State<Shared>) -> Response {
-    let healthy = shared.health_check.is_healthy(&shared.pool).await;
-    health(healthy, json!({ "status": word(healthy) }))
+async fn public_status(State(api): State<ApiState>) -> Response {
+    let healthy = api.health_check.is_healthy(&api.pool).await;
+    health(healthy, json!({ "status": status_name(healthy) }))
 }
 
-fn word(healthy: bool) -> &'static str {
+fn status_name(healthy: bool) -> &'static str {
     if healthy { "healthy" } else { "unhealthy" }
 }
 
@@ -80,6 +82,6 @@ fn health(healthy: bool, data: Value) -> Response {
     (code, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-async fn ca_cert(State(shared): State<Shared>) -> Response {
-    ([(header::CONTENT_TYPE, "application/x-x509-ca-cert")], shared.config.ca_cert.clone()).into_response()
+async fn ca_cert(State(api): State<ApiState>) -> Response {
+    ([(header::CONTENT_TYPE, "application/x-x509-ca-cert")], api.config.ca_cert.clone()).into_response()
 }

@@ -1,9 +1,9 @@
-//! Who asks, and what they may do.
+//! Authentication and authorization.
 
 mod keys;
+mod protobuf;
 mod scope;
 mod token;
-mod wire;
 
 pub use keys::Keys;
 pub use token::{TokenError, TokenKey};
@@ -12,11 +12,12 @@ use axum::http::{HeaderMap, Method, header};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use chrono::{DateTime, Utc};
+use flynn_types::secret::Secret;
 
 use crate::config::Config;
 use scope::Access;
 
-/// Who asks, for logs, and what they may do.
+/// The caller's name for logs, and their permissions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Identity {
     /// The key's or the token's id.
@@ -27,38 +28,38 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn may(&self, method: &Method, path: &str) -> bool {
+    pub(crate) fn is_allowed(&self, method: &Method, path: &str) -> bool {
         self.access.allows(method, path)
     }
 
-    /// Whether it may do everything: what gives power over the cluster takes that.
-    pub(crate) fn governs(&self) -> bool {
+    /// Whether the caller has full access. Operations that give control over the cluster require it.
+    pub(crate) fn is_admin(&self) -> bool {
         self.access == Access::All
     }
 }
 
-/// What a request brings to show who it is from.
+/// The content of the `Authorization` header.
 enum Credentials {
-    Key(String),
-    Token(String),
+    Key(Secret),
+    Token(Secret),
 }
 
-/// Whether a request brings a key at all: the authority's certificate is for everybody who does not.
+/// Whether a request has a key. Requests without one may read the CA certificate.
 pub(crate) fn has_password(headers: &HeaderMap) -> bool {
-    matches!(credentials(headers), Some(Credentials::Key(key)) if !key.is_empty())
+    matches!(credentials(headers), Some(Credentials::Key(key)) if !key.expose().is_empty())
 }
 
-/// `None` is 401, whatever the reason.
+/// Authenticates a request. `None` means 401.
 pub(crate) fn identify(config: &Config, headers: &HeaderMap, now: DateTime<Utc>) -> Option<Identity> {
     match credentials(headers)? {
         Credentials::Key(key) => {
-            let id = config.keys.id_of(&key)?;
+            let id = config.keys.id_of(key.expose())?;
             Some(Identity { id, ..Identity::default() })
         }
         Credentials::Token(text) => {
-            let token = config.tokens.as_ref()?.verify(&text, now);
+            let token = config.tokens.as_ref()?.verify(text.expose(), now);
             let token = token.inspect_err(|err| tracing::debug!(%err, "access token refused")).ok()?;
-            Some(Identity { id: token.id, user: token.user, access: Access::of_token(token.scopes, token.grants) })
+            Some(Identity { id: token.id, user: token.user, access: Access::from_token(token.scopes, token.grants) })
         }
     }
 }
@@ -67,16 +68,16 @@ fn credentials(headers: &HeaderMap) -> Option<Credentials> {
     let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, rest) = value.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(Credentials::Token(rest.trim().to_owned()));
+        return Some(Credentials::Token(rest.trim().into()));
     }
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
     let decoded = String::from_utf8(BASE64_STANDARD.decode(rest.trim()).ok()?).ok()?;
     let (user, password) = decoded.split_once(':')?;
-    // Clients that know only Basic send tokens so.
+    // Clients that support only Basic authentication send the token as this user's password.
     let is_token = user == "Bearer";
-    Some(if is_token { Credentials::Token(password.to_owned()) } else { Credentials::Key(password.to_owned()) })
+    Some(if is_token { Credentials::Token(password.into()) } else { Credentials::Key(password.into()) })
 }
 
 #[cfg(test)]

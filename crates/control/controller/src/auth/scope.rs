@@ -1,10 +1,10 @@
-//! What tokens allow.
+//! Permissions of access tokens.
 
 use std::collections::BTreeMap;
 
 use axum::http::Method;
 
-/// What a credential may do.
+/// The permissions of a credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Access {
     #[default]
@@ -13,17 +13,17 @@ pub(crate) enum Access {
     Apps(BTreeMap<String, Vec<String>>),
 }
 
-/// One app and what is allowed with it.
+/// An app id and the permissions for that app.
 pub(crate) type Grant = (String, Vec<String>);
 
-fn is_everything(permission: &str) -> bool {
+fn is_admin_scope(permission: &str) -> bool {
     matches!(permission, "*" | "cluster:admin")
 }
 
 impl Access {
-    /// A token without scopes and grants is of the time before them, and allows everything.
-    pub(crate) fn of_token(scopes: Vec<String>, grants: Vec<Grant>) -> Self {
-        let everything = scopes.is_empty() && grants.is_empty() || scopes.iter().any(|scope| is_everything(scope));
+    /// A token without scopes and grants predates them, and allows everything.
+    pub(crate) fn from_token(scopes: Vec<String>, grants: Vec<Grant>) -> Self {
+        let everything = scopes.is_empty() && grants.is_empty() || scopes.iter().any(|scope| is_admin_scope(scope));
         if everything { Self::All } else { Self::Apps(grants.into_iter().collect()) }
     }
 
@@ -36,7 +36,7 @@ impl Access {
             Method::GET | Method::HEAD => &["app:read", "app:write", "app:deploy"],
             _ => &["app:write", "app:deploy"],
         };
-        permissions.iter().any(|permission| is_everything(permission) || sufficient.contains(&permission.as_str()))
+        permissions.iter().any(|permission| is_admin_scope(permission) || sufficient.contains(&permission.as_str()))
     }
 }
 
@@ -49,7 +49,7 @@ mod tests {
         let access = |scopes: &[&str], grants: &[(&str, &[&str])]| {
             let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
             let grants = grants.iter().map(|(app, permissions)| ((*app).to_owned(), own(permissions))).collect();
-            Access::of_token(own(scopes), grants)
+            Access::from_token(own(scopes), grants)
         };
         for everything in [access(&[], &[]), access(&["*"], &[]), access(&["x", "cluster:admin"], &[("a", &[])])] {
             assert_eq!(everything, Access::All);

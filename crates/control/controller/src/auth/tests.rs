@@ -5,7 +5,7 @@ use chrono::{TimeDelta, TimeZone as _};
 
 use super::*;
 
-/// A field of a message: bytes.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let length = u8::try_from(content.len() & 0x7f).unwrap() | if content.len() > 127 { 0x80 } else { 0 };
     let mut field = vec![number << 3 | 2, length];
@@ -55,7 +55,8 @@ fn now() -> DateTime<Utc> {
 fn tokens_are_checked() {
     let authority = Authority::new();
     let key = authority.key();
-    let (before, after) = (now() - TimeDelta::minutes(10), now() + TimeDelta::minutes(10));
+    let before = now() - TimeDelta::minutes(10);
+    let after = now() + TimeDelta::minutes(10);
     let good = [field(3, b"ann@example.com"), time(4, before), time(5, after), field(6, b"x")];
     let text = authority.sign(&good);
     let token = key.verify(&text, now()).unwrap();

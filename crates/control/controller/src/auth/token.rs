@@ -8,10 +8,10 @@ use base64::prelude::{BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD};
 use chrono::{DateTime, TimeDelta, Utc};
 use sha2::{Digest as _, Sha256};
 
+use super::protobuf::{self, Malformed, Value};
 use super::scope::Grant;
-use super::wire::{self, Malformed, Value};
 
-/// Begin of the public key of a P-256 key in PKIX form, up to its uncompressed point (RFC 5480).
+/// Prefix of a P-256 public key in PKIX form, up to its uncompressed point (RFC 5480).
 const P256_PREFIX: &[u8] = &[
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce,
     0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
@@ -40,14 +40,14 @@ pub enum TokenError {
     Expired,
 }
 
-/// The public key of whoever signs tokens.
+/// The public key of the token issuer.
 #[derive(Clone, Debug)]
 pub struct TokenKey {
     point: Vec<u8>,
     max_validity: TimeDelta,
 }
 
-/// What a token says that is signed well.
+/// The claims of a verified token.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     /// For logs: its hash.
@@ -76,7 +76,7 @@ impl TokenKey {
         let (data, signature) = signed(&decoded).map_err(|Malformed| TokenError::Signed)?;
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.point);
         key.verify(data, signature).map_err(|_| TokenError::Signature)?;
-        let content = Content::read(data).map_err(|Malformed| TokenError::Token)?;
+        let content = Claims::read(data).map_err(|Malformed| TokenError::Token)?;
         let (issued, expires) = content.issued.zip(content.expires).ok_or(TokenError::Timestamp)?;
         if expires - issued > self.max_validity || issued > now + CLOCK_SKEW {
             return Err(TokenError::Validity);
@@ -91,11 +91,12 @@ impl TokenKey {
 
 /// `SignedData`: 1 data, 2 signature.
 fn signed(message: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let (mut data, mut signature) = (&[][..], &[][..]);
-    wire::fields(message, |number, value| {
+    let mut data = &[][..];
+    let mut signature = &[][..];
+    protobuf::fields(message, |number, value| {
         match number {
-            1 => data = wire::bytes(value)?,
-            2 => signature = wire::bytes(value)?,
+            1 => data = protobuf::bytes(value)?,
+            2 => signature = protobuf::bytes(value)?,
             _ => {}
         }
         Ok(())
@@ -103,9 +104,9 @@ fn signed(message: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
     Ok((data, signature))
 }
 
-/// `AccessToken`, as far as it matters here.
+/// The fields of `AccessToken` that the controller uses.
 #[derive(Default)]
-struct Content {
+struct Claims {
     user: String,
     issued: Option<DateTime<Utc>>,
     expires: Option<DateTime<Utc>>,
@@ -113,16 +114,16 @@ struct Content {
     grants: Vec<Grant>,
 }
 
-impl Content {
+impl Claims {
     fn read(message: &[u8]) -> Result<Self, Malformed> {
         let mut content = Self::default();
-        wire::fields(message, |number, value| {
+        protobuf::fields(message, |number, value| {
             match number {
-                3 => content.user = wire::text(value)?,
-                4 => content.issued = Some(timestamp(wire::bytes(value)?)?),
-                5 => content.expires = Some(timestamp(wire::bytes(value)?)?),
-                6 => content.scopes.push(wire::text(value)?),
-                7 => content.grants.push(grant(wire::bytes(value)?)?),
+                3 => content.user = protobuf::text(value)?,
+                4 => content.issued = Some(timestamp(protobuf::bytes(value)?)?),
+                5 => content.expires = Some(timestamp(protobuf::bytes(value)?)?),
+                6 => content.scopes.push(protobuf::text(value)?),
+                7 => content.grants.push(grant(protobuf::bytes(value)?)?),
                 _ => {}
             }
             Ok(())
@@ -133,8 +134,9 @@ impl Content {
 
 /// `google.protobuf.Timestamp`: 1 seconds, 2 nanoseconds.
 fn timestamp(message: &[u8]) -> Result<DateTime<Utc>, Malformed> {
-    let (mut seconds, mut nanos) = (0, 0);
-    wire::fields(message, |number, value| {
+    let mut seconds = 0;
+    let mut nanos = 0;
+    protobuf::fields(message, |number, value| {
         match (number, value) {
             (1, Value::Number(number)) => seconds = number.cast_signed(),
             (2, Value::Number(number)) => nanos = u32::try_from(number).map_err(|_| Malformed)?,
@@ -147,11 +149,12 @@ fn timestamp(message: &[u8]) -> Result<DateTime<Utc>, Malformed> {
 
 /// `AppGrant`: 1 app id, 2 permissions.
 fn grant(message: &[u8]) -> Result<Grant, Malformed> {
-    let (mut app, mut permissions) = (String::new(), Vec::new());
-    wire::fields(message, |number, value| {
+    let mut app = String::new();
+    let mut permissions = Vec::new();
+    protobuf::fields(message, |number, value| {
         match number {
-            1 => app = wire::text(value)?,
-            2 => permissions.push(wire::text(value)?),
+            1 => app = protobuf::text(value)?,
+            2 => permissions.push(protobuf::text(value)?),
             _ => {}
         }
         Ok(())

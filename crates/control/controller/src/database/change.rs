@@ -1,4 +1,4 @@
-//! A change: one transaction, and the events that tell of it.
+//! A change: one transaction, and the events that report it.
 
 use std::fmt::Display;
 
@@ -11,7 +11,7 @@ use sqlx::{PgConnection, PgPool, Postgres, Transaction};
 use crate::error::Result;
 use crate::store::{AppUuid, DeploymentUuid};
 
-/// What a stored event says about the object, for streams that tell new ones from changed ones.
+/// Lets streams distinguish created objects from updated ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     Create,
@@ -27,7 +27,7 @@ impl Op {
     }
 }
 
-/// An event to be.
+/// An event that is not stored yet.
 pub(crate) struct NewEvent {
     kind: EventType,
     object_id: String,
@@ -38,7 +38,7 @@ pub(crate) struct NewEvent {
 }
 
 impl NewEvent {
-    /// The object after the change, without an app.
+    /// Creates an event without an app. `data` is the object after the change.
     pub(crate) fn new(kind: EventType, object_id: impl Display, data: &impl Serialize) -> Self {
         let data = serde_json::value::to_raw_value(data).expect("wire types have string keys only");
         Self { kind, object_id: object_id.to_string(), app_id: None, data, op: None, unique_id: None }
@@ -49,8 +49,8 @@ impl NewEvent {
         self
     }
 
-    /// For ids as they travel; what is no id is no app.
-    pub(crate) fn app_text(self, app_id: &str) -> Self {
+    /// Sets the app from the string id of a wire object. An empty or malformed id sets no app.
+    pub(crate) fn app_str(self, app_id: &str) -> Self {
         self.app(app_id.parse::<AppUuid>().ok())
     }
 
@@ -59,7 +59,7 @@ impl NewEvent {
         self
     }
 
-    /// Only one event has this text.
+    /// Drops the event if another one has the same `unique_id`.
     pub(crate) fn unique(mut self, unique_id: String) -> Self {
         self.unique_id = Some(unique_id);
         self
@@ -86,7 +86,7 @@ impl Change {
         self.events.push(event);
     }
 
-    /// Orders a job for the worker, which hears of it when the transaction is committed.
+    /// Enqueues a job for the worker, which is notified when the transaction commits.
     pub(crate) async fn enqueue(&mut self, class: &str, args: &impl Serialize) -> Result<()> {
         let insert = sqlx::query("INSERT INTO que_jobs (job_class, args) VALUES ($1, $2::text::json)");
         let args = serde_json::to_string(args).expect("wire types have string keys only");
@@ -95,10 +95,10 @@ impl Change {
         Ok(())
     }
 
-    /// Lets the worker go on at once with a job about this object: one that it has, or that waits to be tried again.
-    /// `false` if there is none.
-    pub(crate) async fn hasten(&mut self, class: &str, id: DeploymentUuid) -> Result<bool> {
-        // As text: rows from elsewhere may hold JSON that PostgreSQL does not look into.
+    /// Wakes the worker for a deployment's job, whether it is running or waiting for a retry. Returns `false` if the
+    /// queue has no such job.
+    pub(crate) async fn wake_job(&mut self, class: &str, id: DeploymentUuid) -> Result<bool> {
+        // Searches the text, because other writers may store JSON that PostgreSQL's operators reject.
         let update = sqlx::query(
             "UPDATE que_jobs SET run_at = least(run_at, now())
              WHERE queue = '' AND job_class = $1 AND strpos(args::text, $2) > 0",

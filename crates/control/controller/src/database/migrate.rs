@@ -33,12 +33,12 @@ pub enum MigrateError {
     Read(#[from] sqlx::Error),
 }
 
-/// Applies what is missing, each migration in a transaction of its own. Others may do the same at the same time.
+/// Applies missing migrations, each in its own transaction. Safe to run from several processes at once.
 pub async fn migrate(connection: &mut PgConnection) -> Result<(), MigrateError> {
     flynn_database::migrate_alone(connection, async |connection| {
-        let known = sqlx::query("SELECT count(*), coalesce(max(id), 0) FROM schema_migrations WHERE id <= $1");
-        let known = known.bind(BASELINE).fetch_one(&mut *connection).await?;
-        match (known.get::<i64, _>(0), known.get::<i64, _>(1)) {
+        let row = sqlx::query("SELECT count(*), coalesce(max(id), 0) FROM schema_migrations WHERE id <= $1");
+        let row = row.bind(BASELINE).fetch_one(&mut *connection).await?;
+        match (row.get::<i64, _>(0), row.get::<i64, _>(1)) {
             (BASELINE, _) => {}
             // The Go implementation's schema for an empty database.
             (0, _) => {

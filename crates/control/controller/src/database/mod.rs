@@ -13,13 +13,13 @@ use sqlx::postgres::PgConnectOptions;
 pub(crate) use change::{Change, NewEvent, Op};
 pub use migrate::{MigrateError, migrate};
 
-/// When the schema changed last, as far as this process heard of it.
+/// When this process was last notified of a schema change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SchemaChange(Arc<Mutex<Option<Instant>>>);
 
 impl SchemaChange {
-    /// From now on, older connections are not used any more.
-    pub(crate) fn happened(&self) {
+    /// Retires all connections that are open now.
+    pub(crate) fn record(&self) {
         *self.0.lock() = Some(Instant::now());
     }
 

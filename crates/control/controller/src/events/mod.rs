@@ -1,4 +1,4 @@
-//! Streams of events: what is stored, then what comes, without gaps.
+//! Event streams: stored events, then live ones, without gaps.
 
 mod feed;
 mod stream;
@@ -22,7 +22,7 @@ impl Filter {
         Self { kinds: kinds.iter().map(|kind| kind.as_str().to_owned()).collect(), ..Self::default() }
     }
 
-    fn matches(&self, event: &Stored) -> bool {
+    fn matches(&self, event: &StoredEvent) -> bool {
         self.app_id.is_none_or(|id| event.app_id == Some(id))
             && (self.kinds.is_empty() || self.kinds.contains(&event.kind))
             && self.object_id.as_ref().is_none_or(|id| *id == event.object_id)
@@ -31,7 +31,7 @@ impl Filter {
 
 /// An event as it is stored.
 #[derive(Clone, Debug)]
-pub(crate) struct Stored {
+pub(crate) struct StoredEvent {
     pub(crate) id: i64,
     pub(crate) app_id: Option<AppUuid>,
     pub(crate) kind: String,
@@ -40,7 +40,7 @@ pub(crate) struct Stored {
     pub(crate) event: flynn_types::controller::Event,
 }
 
-impl Stored {
+impl StoredEvent {
     /// The object that the event carries, if it can be read.
     pub(crate) fn data<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_str(self.event.data.as_ref()?.get()).ok()

@@ -8,27 +8,27 @@ use flynn_types::controller::Event;
 use futures_util::Stream;
 use sqlx::PgPool;
 
-use super::feed::{Ended, Subscription};
-use super::{Feed, Filter, Stored};
+use super::feed::{CloseReason, Subscription};
+use super::{Feed, Filter, StoredEvent};
 use crate::error::Result;
 use crate::store;
 
 /// Stored events read at once.
-const PAGE: i64 = 200;
+const PAGE_SIZE: i64 = 200;
 
 struct State {
     pool: PgPool,
     filter: Filter,
     subscription: Subscription,
-    page: VecDeque<Stored>,
+    page: VecDeque<StoredEvent>,
     /// Stored events up to this id are still read from the table.
     until: i64,
     last: i64,
 }
 
-/// Events after `after`, or only those to come. With `count`, of the stored ones only this many of the newest.
+/// Streams the events after `after`, or only future ones. `count` limits the stored events to the newest ones.
 ///
-/// The subscription is older than the view of the table, and what the table gave is not given again.
+/// Subscribes before it reads the table, and skips live events that the table already returned.
 pub(crate) async fn resumed(
     pool: &PgPool,
     feed: &Feed,
@@ -57,9 +57,9 @@ impl State {
         if self.page.is_empty() && self.last < self.until {
             let page = async {
                 let mut connection = flynn_database::acquire(&self.pool).await?;
-                store::event::page(&mut connection, &self.filter, self.last, self.until, PAGE).await
+                store::event::page(&mut connection, &self.filter, self.last, self.until, PAGE_SIZE).await
             };
-            self.page = page.await.map_err(|_| Ended::Blind.to_string())?.into();
+            self.page = page.await.map_err(|_| CloseReason::DatabaseUnreachable.to_string())?.into();
             if self.page.is_empty() {
                 self.last = self.until;
             }
@@ -69,7 +69,7 @@ impl State {
             return Ok(stored.event);
         }
         loop {
-            let event = self.subscription.next().await.map_err(|ended| ended.to_string())?;
+            let event = self.subscription.next().await.map_err(|reason| reason.to_string())?;
             if event.id > self.last {
                 self.last = event.id;
                 return Ok(event.event.clone());
@@ -78,21 +78,21 @@ impl State {
     }
 }
 
-/// Only what comes, as it is stored: nothing that a query which begins when this has returned sees already.
+/// Streams only future events. A query that starts after this returns sees the effect of all earlier ones.
 pub(crate) async fn live(
     pool: &PgPool,
     feed: &Feed,
     filter: Filter,
-) -> Result<impl Stream<Item = Result<Arc<Stored>, String>> + Send + use<>> {
+) -> Result<impl Stream<Item = Result<Arc<StoredEvent>, String>> + Send + use<>> {
     let subscription = feed.subscribe(filter);
-    let seen = store::event::newest(&mut *flynn_database::acquire(pool).await?).await?;
+    let newest_id = store::event::newest(&mut *flynn_database::acquire(pool).await?).await?;
     Ok(futures_util::stream::unfold(Some(subscription), move |subscription| async move {
         let mut subscription = subscription?;
         loop {
             match subscription.next().await {
-                Ok(event) if event.id <= seen => {}
+                Ok(event) if event.id <= newest_id => {}
                 Ok(event) => return Some((Ok(event), Some(subscription))),
-                Err(ended) => return Some((Err(ended.to_string()), None)),
+                Err(reason) => return Some((Err(reason.to_string()), None)),
             }
         }
     }))

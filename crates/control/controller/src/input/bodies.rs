@@ -1,4 +1,5 @@
-//! The fields of each object that clients send, and its rules beyond their types.
+//! Limits and rules for each request body.
+//! A test in `api::openapi` fails if these fields differ from those of the wire types.
 
 use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, Bound, ManagedCertificate};
 use flynn_types::controller::{
@@ -9,21 +10,21 @@ use flynn_types::image::Artifact;
 use flynn_types::router::Route;
 
 use super::schema::{Field, Kind};
-use super::{Checked, Rule};
+use super::{RequestBody, Rule};
 
 const NAME: Kind = Kind::NAME;
 const LONG: Kind = Kind::LONG;
 const TEXTS: Kind = Kind::TEXTS;
 const TEXT_MAP: Kind = Kind::TEXT_MAP;
 const NAMES: Kind = Kind::List(&NAME);
-const FLAG: Kind = Kind::Flag;
+const BOOL: Kind = Kind::Bool;
 const TIME: Kind = Kind::Time;
 const I32: Kind = Kind::Number(i32::MIN as i64, i32::MAX as i64);
 const I64: Kind = Kind::Number(i64::MIN, i64::MAX);
 const COUNT: Kind = Kind::Number(0, i64::MAX);
 const U32: Kind = Kind::Number(0, u32::MAX as i64);
 const U16: Kind = Kind::Number(0, u16::MAX as i64);
-/// What the database stores in 255 characters.
+/// For `varchar(255)` columns.
 const SHORT: Kind = Kind::Text(255);
 
 const COUNTS: Kind = Kind::Map(&Kind::Number(i64::MIN, i64::MAX));
@@ -34,20 +35,20 @@ const CHECK: Kind = Kind::Object(&[
     ("type", LONG),
     ("interval", COUNT),
     ("threshold", U32),
-    ("kill_down", FLAG),
+    ("kill_down", BOOL),
     ("start_timeout", COUNT),
     ("path", LONG),
     ("host", LONG),
     ("match", LONG),
     ("status", U16),
 ]);
-const SERVICE: Kind = Kind::Object(&[("name", LONG), ("create", FLAG), ("check", CHECK)]);
+const SERVICE: Kind = Kind::Object(&[("name", LONG), ("create", BOOL), ("check", CHECK)]);
 const PORT: Kind = Kind::Object(&[("port", U16), ("proto", LONG), ("service", SERVICE)]);
-const VOLUME_REQ: Kind = Kind::Object(&[("path", LONG), ("delete_on_stop", FLAG)]);
+const VOLUME_REQ: Kind = Kind::Object(&[("path", LONG), ("delete_on_stop", BOOL)]);
 const MOUNT: Kind = Kind::Object(&[
     ("location", LONG),
     ("target", LONG),
-    ("writeable", FLAG),
+    ("writeable", BOOL),
     ("device", LONG),
     ("data", LONG),
     ("flags", I64),
@@ -61,27 +62,27 @@ const DEVICE: Kind = Kind::Object(&[
     ("file_mode", U32),
     ("uid", U32),
     ("gid", U32),
-    ("allow", FLAG),
+    ("allow", BOOL),
 ]);
 const PROCESS: Kind = Kind::Object(&[
     ("args", TEXTS),
     ("env", TEXT_MAP),
     ("ports", Kind::List(&PORT)),
     ("volumes", Kind::List(&VOLUME_REQ)),
-    ("omni", FLAG),
-    ("host_network", FLAG),
-    ("host_pid_namespace", FLAG),
+    ("omni", BOOL),
+    ("host_network", BOOL),
+    ("host_pid_namespace", BOOL),
     ("service", LONG),
-    ("resurrect", FLAG),
+    ("resurrect", BOOL),
     ("resources", RESOURCES),
     ("mounts", Kind::List(&MOUNT)),
     ("profiles", TEXTS),
     ("linux_capabilities", TEXTS),
     ("allowed_devices", Kind::List(&DEVICE)),
-    ("writeable_cgroups", FLAG),
+    ("writeable_cgroups", BOOL),
     ("cmd", TEXTS),
     ("entrypoint", TEXTS),
-    ("data", FLAG),
+    ("data", BOOL),
 ]);
 
 const ENTRYPOINT: Kind = Kind::Object(&[
@@ -112,7 +113,7 @@ const CERTIFICATE: Kind = Kind::Object(&[
     ("created_at", TIME),
     ("updated_at", TIME),
 ]);
-const HSTS: Kind = Kind::Object(&[("max_age", COUNT), ("include_subdomains", FLAG), ("preload", FLAG)]);
+const HSTS: Kind = Kind::Object(&[("max_age", COUNT), ("include_subdomains", BOOL), ("preload", BOOL)]);
 const ACME_ERROR: Kind = Kind::Object(&[("type", LONG), ("detail", LONG)]);
 
 /// Names of all strategies.
@@ -137,7 +138,7 @@ const JOB_STATES: &[&str] = &["pending", "blocked", "starting", "up", "stopping"
 
 macro_rules! bodies {
     ($($object:ty: [$($rule:expr),* $(,)?], [$(($field:literal, $kind:expr)),* $(,)?];)*) => {
-        $(impl Checked for $object {
+        $(impl RequestBody for $object {
             const RULES: &[Rule] = &[$($rule),*];
             const FIELDS: &[Field] = &[$(($field, $kind)),*];
         })*
@@ -177,9 +178,9 @@ bodies! {
         ("host_error", LONG), ("run_at", TIME), ("restarts", I32), ("created_at", TIME), ("updated_at", TIME),
     ];
     NewJob: [Rule::Required("release"), Rule::OneOf("partition", &["background", "system", "user"])], [
-        ("release", NAME), ("artifacts", NAMES), ("release_env", FLAG), ("args", TEXTS), ("env", TEXT_MAP),
-        ("meta", TEXT_MAP), ("tty", FLAG), ("tty_columns", U16), ("tty_lines", U16), ("disable_log", FLAG),
-        ("resources", RESOURCES), ("data", FLAG), ("volumes", Kind::List(&VOLUME_REQ)), ("partition", LONG),
+        ("release", NAME), ("artifacts", NAMES), ("release_env", BOOL), ("args", TEXTS), ("env", TEXT_MAP),
+        ("meta", TEXT_MAP), ("tty", BOOL), ("tty_columns", U16), ("tty_lines", U16), ("disable_log", BOOL),
+        ("resources", RESOURCES), ("data", BOOL), ("volumes", Kind::List(&VOLUME_REQ)), ("partition", LONG),
         ("profiles", TEXTS), ("mounts_from", LONG),
     ];
     Provider: [Rule::Required("name"), Rule::Required("url"), Rule::Uri("url")], [
@@ -191,21 +192,21 @@ bodies! {
     ];
     ResourceReq: [], [("apps", NAMES), ("config", Kind::Any)];
     Route: [Rule::OneOfRequired("type", &["http", "tcp"])], [
-        ("type", LONG), ("id", NAME), ("parent_ref", LONG), ("service", LONG), ("port", U16), ("leader", FLAG),
+        ("type", LONG), ("id", NAME), ("parent_ref", LONG), ("service", LONG), ("port", U16), ("leader", BOOL),
         ("created_at", TIME), ("updated_at", TIME), ("domain", LONG), ("certificate", CERTIFICATE), ("tls_cert", LONG),
-        ("tls_key", LONG), ("sticky", FLAG), ("path", NAME), ("drain_backends", FLAG), ("disable_keep_alives", FLAG),
-        ("managed_certificate_domain", SHORT), ("maintenance", FLAG), ("max_body_bytes", COUNT),
-        ("backend_protocol", LONG), ("proxy_protocol", LONG), ("https_redirect", FLAG), ("hsts", HSTS),
+        ("tls_key", LONG), ("sticky", BOOL), ("path", NAME), ("drain_backends", BOOL), ("disable_keep_alives", BOOL),
+        ("managed_certificate_domain", SHORT), ("maintenance", BOOL), ("max_body_bytes", COUNT),
+        ("backend_protocol", LONG), ("proxy_protocol", LONG), ("https_redirect", BOOL), ("hsts", HSTS),
     ];
     Sink: [Rule::OneOfRequired("kind", &["syslog"])], [
-        ("id", NAME), ("kind", LONG), ("host_managed", FLAG), ("config", Kind::Any), ("created_at", TIME),
+        ("id", NAME), ("kind", LONG), ("host_managed", BOOL), ("config", Kind::Any), ("created_at", TIME),
         ("updated_at", TIME),
     ];
     Volume: [
         Rule::OneOf("type", &["data", "squashfs", "ext2"]),
         Rule::OneOf("state", &["pending", "created", "destroyed"]),
     ], [
-        ("path", LONG), ("delete_on_stop", FLAG), ("id", NAME), ("host_id", NAME), ("type", LONG), ("state", LONG),
+        ("path", LONG), ("delete_on_stop", BOOL), ("id", NAME), ("host_id", NAME), ("type", LONG), ("state", LONG),
         ("app", NAME), ("release", NAME), ("job", NAME), ("job_type", NAME), ("meta", TEXT_MAP), ("created_at", TIME),
         ("updated_at", TIME), ("decommissioned_at", TIME),
     ];
@@ -224,22 +225,22 @@ bodies! {
     AcmeLease: [], [("holder", NAME), ("term", I64)];
     AcmeRecord: [], [
         ("certificate", Kind::Object(ManagedCertificate::FIELDS)), ("notes", Kind::Any), ("challenge", Kind::Any),
-        ("revision", I64), ("deleted", FLAG),
+        ("revision", I64), ("deleted", BOOL),
     ];
     Bound<AcmeConfig>: [], [
-        ("enabled", FLAG), ("contact_email", SHORT), ("directory_url", Kind::Text(512)),
-        ("terms_of_service_agreed", FLAG), ("account_key", LONG), ("has_account_key", FLAG), ("eab_kid", SHORT),
+        ("enabled", BOOL), ("contact_email", SHORT), ("directory_url", Kind::Text(512)),
+        ("terms_of_service_agreed", BOOL), ("account_key", LONG), ("has_account_key", BOOL), ("eab_kid", SHORT),
         ("eab_hmac_key", LONG), ("created_at", TIME), ("updated_at", TIME),
     ];
     ReleaseRef: [], [("id", LONG), ("deployment", NAME)];
 }
 
-/// `{"id": "…"}`, which names a release; other fields ignored.
+/// Names a release. Other fields are ignored.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 pub(crate) struct ReleaseRef {
     #[serde(default)]
     pub(crate) id: Option<String>,
-    /// The deployment on whose behalf it is done: not, if that one is over or to end.
+    /// The deployment that switches the release. The request fails if that deployment is finished or cancelled.
     #[serde(default)]
     pub(crate) deployment: Option<String>,
 }

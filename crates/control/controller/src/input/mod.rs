@@ -1,7 +1,7 @@
-//! JSON that clients send: decoded, then checked.
+//! Validates and decodes JSON request bodies.
 //!
-//! Types that do not fit are one error for all (`syntax_error`), with the field as detail; a value that is no member of an
-//! enumeration, or lacks, is told with its field, in the words of the JSON schema validator that clients know.
+//! Every type mismatch is a `syntax_error` with the field in its detail. Missing values and invalid enum values are
+//! reported with the messages of the JSON schema validator that existing clients know.
 
 mod bodies;
 mod schema;
@@ -18,24 +18,24 @@ use crate::error::{Error, Result, invalid};
 pub(crate) use bodies::{ReleaseRef, STRATEGIES};
 pub(crate) use schema::{Field, Kind};
 
-/// A checked body.
+/// A validated and decoded body.
 pub(crate) struct Input<T>(pub(crate) T);
 
-impl<T: Checked, S: Send + Sync> FromRequest<S> for Input<T> {
+impl<T: RequestBody, S: Send + Sync> FromRequest<S> for Input<T> {
     type Rejection = Error;
 
     async fn from_request(request: Request, _: &S) -> Result<Self> {
-        Ok(Self(Document::read(request).await?.decode()?))
+        Ok(Self(RawBody::read(request).await?.decode()?))
     }
 }
 
-/// A body with everything that was sent, for endpoints that tell what is absent from what is empty.
-pub(crate) struct Document {
+/// An undecoded body, for endpoints that distinguish absent fields from empty ones.
+pub(crate) struct RawBody {
     raw: Box<RawValue>,
     pub(crate) fields: Map<String, Value>,
 }
 
-impl<S: Send + Sync> FromRequest<S> for Document {
+impl<S: Send + Sync> FromRequest<S> for RawBody {
     type Rejection = Error;
 
     async fn from_request(request: Request, _: &S) -> Result<Self> {
@@ -43,26 +43,26 @@ impl<S: Send + Sync> FromRequest<S> for Document {
     }
 }
 
-impl Document {
+impl RawBody {
     async fn read(request: Request) -> Result<Self, Failure> {
         let Json(raw) = Json::<Box<RawValue>>::read(request).await?;
         match serde_json::from_str(raw.get()) {
             Ok(Value::Object(fields)) => Ok(Self { raw, fields }),
-            // As Go's decoder takes it: nothing is set.
+            // Go's decoder treats `null` as an empty object.
             Ok(Value::Null) => Ok(Self { raw: RawValue::from_string("{}".into()).expect("JSON"), fields: Map::new() }),
             _ => Err(ApiError::syntax().into()),
         }
     }
 
-    /// The typed object, when it follows its rules.
-    pub(crate) fn decode<T: Checked>(&self) -> Result<T> {
+    /// Validates the body and decodes it.
+    pub(crate) fn decode<T: RequestBody>(&self) -> Result<T> {
         schema::check_fields(T::FIELDS, &self.fields, "")?;
         for rule in T::RULES {
             rule.check(&self.fields)?;
         }
         let decoded = match schema::without_nulls(T::FIELDS, &self.fields) {
             Some(value) => serde_path_to_error::deserialize(value),
-            // The text as it came: some of it is stored so.
+            // Decodes the original text, because some fields are stored verbatim.
             None => serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(self.raw.get())),
         };
         decoded.map_err(|err| {
@@ -71,16 +71,16 @@ impl Document {
         })
     }
 
-    /// Sets a field that something else than the body decides.
+    /// Overrides a field.
     pub(crate) fn set(&mut self, field: &str, text: &str) {
         self.fields.insert(field.to_owned(), text.into());
         let raw = serde_json::value::to_raw_value(&self.fields);
         self.raw = raw.expect("it was JSON before");
     }
 
-    /// Refuses fields that are not among the known ones.
-    pub(crate) fn only(&self, known: &[&str]) -> Result<()> {
-        match self.fields.keys().find(|key| !known.contains(&key.as_str())) {
+    /// Fails if the body has other fields than these.
+    pub(crate) fn deny_unknown_fields(&self, allowed: &[&str]) -> Result<()> {
+        match self.fields.keys().find(|key| !allowed.contains(&key.as_str())) {
             None => Ok(()),
             Some(key) => {
                 let text = format!(r#"Additional properties aren't allowed, found "{key}" as one of its keys"#);
@@ -91,7 +91,7 @@ impl Document {
 }
 
 /// An object that clients send.
-pub(crate) trait Checked: DeserializeOwned + JsonSchema {
+pub(crate) trait RequestBody: DeserializeOwned + JsonSchema {
     /// Rules beyond the types of fields.
     const RULES: &[Rule];
     const FIELDS: &'static [Field];
@@ -99,9 +99,9 @@ pub(crate) trait Checked: DeserializeOwned + JsonSchema {
 
 /// A rule about one field of an object.
 pub(crate) enum Rule {
-    /// Absent and empty are fine.
+    /// One of these values, or absent or empty.
     OneOf(&'static str, &'static [&'static str]),
-    /// Absent and empty are not.
+    /// One of these values.
     OneOfRequired(&'static str, &'static [&'static str]),
     Required(&'static str),
     /// An absolute URI, when there is one.
@@ -134,7 +134,7 @@ impl Rule {
     }
 }
 
-/// Whether a value is a member, in the words that clients know.
+/// Fails unless `value` is allowed, with the message that existing clients know.
 pub(crate) fn one_of(field: &str, value: &str, allowed: &[&str]) -> Result<()> {
     if allowed.contains(&value) {
         return Ok(());

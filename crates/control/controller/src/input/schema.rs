@@ -1,31 +1,31 @@
-//! What bodies may hold: by this they are checked before they are decoded, and described at `/openapi.json`.
+//! Checks the types and limits of JSON values before they are decoded.
 //!
-//! As Go's decoder takes them, fields that are not known are left alone, and `null` is as good as nothing.
+//! Like Go's decoder, it ignores unknown fields and treats `null` as absent.
 
 use flynn_types::error::ApiError;
 use flynn_types::time::GoTime;
 use serde_json::{Map, Value, json};
 
-/// Longest text where nothing else limits it.
-const LONG: usize = 1 << 20;
-/// Deepest nesting of lists and objects in what is stored as it comes.
-const DEPTH: usize = 32;
+/// Default limit for strings, in bytes.
+const MAX_TEXT_LEN: usize = 1 << 20;
+/// Maximum nesting of JSON that is stored verbatim.
+const MAX_DEPTH: usize = 32;
 
-/// What a value is.
+/// The type and limits of a JSON value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     /// Text of at most this many bytes.
     Text(usize),
     /// A time as in RFC 3339.
     Time,
-    Flag,
+    Bool,
     /// A whole number within these bounds.
     Number(i64, i64),
     List(&'static Kind),
     /// An object whose keys are names.
     Map(&'static Kind),
     Object(&'static [Field]),
-    /// Whatever it is, it is stored.
+    /// Any JSON that the database can store.
     Any,
 }
 
@@ -33,35 +33,35 @@ pub(crate) enum Kind {
 pub(crate) type Field = (&'static str, Kind);
 
 impl Kind {
-    pub(crate) const LONG: Self = Self::Text(LONG);
-    /// What is or may be looked for by an index of the database.
+    pub(crate) const LONG: Self = Self::Text(MAX_TEXT_LEN);
+    /// A string that is short enough for a database index.
     pub(crate) const NAME: Self = Self::Text(2000);
     pub(crate) const TEXTS: Self = Self::List(&Self::LONG);
     pub(crate) const TEXT_MAP: Self = Self::Map(&Self::LONG);
 
-    /// Finds the first value that is none of this kind. `path` says where it is.
+    /// Fails at the first invalid value. `path` locates `value` in the body.
     fn check(self, value: &Value, path: &str) -> Result<(), ApiError> {
         match (self, value) {
-            (Self::Text(longest), Value::String(text)) => check_text(text, longest, path),
+            (Self::Text(max_len), Value::String(text)) => check_text(text, max_len, path),
             (Self::Time, Value::String(_)) if serde_json::from_value::<GoTime>(value.clone()).is_ok() => Ok(()),
-            (Self::Flag, Value::Bool(_)) => Ok(()),
-            (Self::Number(from, to), Value::Number(number)) => {
+            (Self::Bool, Value::Bool(_)) => Ok(()),
+            (Self::Number(min, max), Value::Number(number)) => {
                 if number.is_f64() && number.as_f64().is_some_and(|number| number.abs() < 1e15) {
                     return Err(mismatch(path, "a whole number"));
                 }
-                let is_within = number.as_i64().is_some_and(|number| (from..=to).contains(&number));
-                if is_within { Ok(()) } else { Err(invalid(path, &format!("must be a number from {from} to {to}"))) }
+                let is_within = number.as_i64().is_some_and(|number| (min..=max).contains(&number));
+                if is_within { Ok(()) } else { Err(invalid(path, &format!("must be a number from {min} to {max}"))) }
             }
             (Self::List(item), Value::Array(items)) => items
                 .iter()
                 .enumerate()
-                .try_for_each(|(index, value)| item.check(value, &within(path, &index.to_string()))),
+                .try_for_each(|(index, value)| item.check(value, &join_path(path, &index.to_string()))),
             (Self::Map(item), Value::Object(fields)) => fields.iter().try_for_each(|(key, value)| {
-                check_text(key, LONG, path)?;
-                item.check(value, &within(path, key))
+                check_text(key, MAX_TEXT_LEN, path)?;
+                item.check(value, &join_path(path, key))
             }),
-            (Self::Object(known), Value::Object(fields)) => check_fields(known, fields, path),
-            (Self::Any, value) => check_any(value, path, DEPTH),
+            (Self::Object(declared), Value::Object(fields)) => check_fields(declared, fields, path),
+            (Self::Any, value) => check_any(value, path, MAX_DEPTH),
             (kind, _) => Err(mismatch(path, kind.name())),
         }
     }
@@ -70,7 +70,7 @@ impl Kind {
         match self {
             Self::Text(_) => "a text",
             Self::Time => "a time as in RFC 3339",
-            Self::Flag => "true or false",
+            Self::Bool => "true or false",
             Self::Number(..) => "a whole number",
             Self::List(_) => "a list",
             Self::Map(_) | Self::Object(_) => "an object",
@@ -80,29 +80,29 @@ impl Kind {
 }
 
 /// Checks the known fields of an object.
-pub(crate) fn check_fields(known: &[Field], fields: &Map<String, Value>, path: &str) -> Result<(), ApiError> {
-    for (name, kind) in known {
+pub(crate) fn check_fields(declared: &[Field], fields: &Map<String, Value>, path: &str) -> Result<(), ApiError> {
+    for (name, kind) in declared {
         if let Some(value) = fields.get(*name).filter(|value| !value.is_null()) {
-            kind.check(value, &within(path, name))?;
+            kind.check(value, &join_path(path, name))?;
         }
     }
     Ok(())
 }
 
-/// The object without known fields that are `null`; `None` if there are none.
-pub(crate) fn without_nulls(known: &'static [Field], fields: &Map<String, Value>) -> Option<Value> {
+/// Returns the object without its known fields that are `null`, or `None` if it has no such field.
+pub(crate) fn without_nulls(declared: &'static [Field], fields: &Map<String, Value>) -> Option<Value> {
     let mut value = Value::Object(fields.clone());
-    strip(Kind::Object(known), &mut value).then_some(value)
+    strip(Kind::Object(declared), &mut value).then_some(value)
 }
 
-/// Whether there was something to remove.
+/// Returns whether anything was removed.
 fn strip(kind: Kind, value: &mut Value) -> bool {
     match (kind, value) {
-        (Kind::Object(known), Value::Object(fields)) => {
+        (Kind::Object(declared), Value::Object(fields)) => {
             let before = fields.len();
-            fields.retain(|name, value| !value.is_null() || known.iter().all(|(known, _)| known != name));
+            fields.retain(|name, value| !value.is_null() || declared.iter().all(|(declared, _)| declared != name));
             let removed = fields.len() < before;
-            let nested = known.iter().filter_map(|(name, kind)| Some(strip(*kind, fields.get_mut(*name)?)));
+            let nested = declared.iter().filter_map(|(name, kind)| Some(strip(*kind, fields.get_mut(*name)?)));
             nested.fold(removed, |any, one| any | one)
         }
         (Kind::Map(item), Value::Object(fields)) => {
@@ -115,28 +115,28 @@ fn strip(kind: Kind, value: &mut Value) -> bool {
 
 fn check_any(value: &Value, path: &str, depth: usize) -> Result<(), ApiError> {
     if depth == 0 {
-        return Err(invalid(path, &format!("must not be nested deeper than {DEPTH} levels")));
+        return Err(invalid(path, &format!("must not be nested deeper than {MAX_DEPTH} levels")));
     }
     match value {
-        Value::String(text) => check_text(text, LONG, path),
+        Value::String(text) => check_text(text, MAX_TEXT_LEN, path),
         Value::Array(items) => items.iter().try_for_each(|value| check_any(value, path, depth - 1)),
         Value::Object(fields) => fields.iter().try_for_each(|(key, value)| {
-            check_text(key, LONG, path)?;
+            check_text(key, MAX_TEXT_LEN, path)?;
             check_any(value, path, depth - 1)
         }),
         _ => Ok(()),
     }
 }
 
-fn check_text(text: &str, longest: usize, path: &str) -> Result<(), ApiError> {
-    if text.len() > longest {
-        return Err(invalid(path, &format!("must have at most {longest} bytes")));
+fn check_text(text: &str, max_len: usize, path: &str) -> Result<(), ApiError> {
+    if text.len() > max_len {
+        return Err(invalid(path, &format!("must have at most {max_len} bytes")));
     }
     // PostgreSQL has no way to store it.
     if text.contains('\0') { Err(invalid(path, "must not contain the character U+0000")) } else { Ok(()) }
 }
 
-fn within(path: &str, name: &str) -> String {
+fn join_path(path: &str, name: &str) -> String {
     if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
@@ -144,7 +144,7 @@ fn invalid(path: &str, text: &str) -> ApiError {
     ApiError::validation(path, text)
 }
 
-/// The message is the one that clients know; where it is and what belongs there is told beside it.
+/// Returns the `syntax_error` that clients know, with the field and the expected type in its detail.
 pub(crate) fn mismatch(path: &str, expected: &str) -> ApiError {
     let detail = json!({ "field": path, "expected": expected });
     ApiError::syntax().with_detail(detail)

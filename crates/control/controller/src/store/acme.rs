@@ -1,4 +1,4 @@
-//! How certificates are ordered, and by whom: `acme_config` and `acme_lease`.
+//! `acme_config` and `acme_lease`.
 
 use flynn_types::acme::{AcmeAccount, AcmeConfig, Bound, ExternalAccount};
 use flynn_types::time::GoTime;
@@ -14,7 +14,7 @@ fn external_account(row: &PgRow) -> Result<ExternalAccount> {
     Ok(ExternalAccount { eab_kid: Some(kid).filter(|kid| !kid.is_empty()), eab_hmac_key: row.try_get("eab_hmac_key")? })
 }
 
-/// With the keys of the accounts.
+/// Returns the configuration, including its keys.
 pub(crate) async fn config(sql: &mut PgConnection) -> Result<Bound<AcmeConfig>> {
     let row = sqlx::query("SELECT * FROM acme_config WHERE id = 1").fetch_one(sql).await?;
     let account_key: String = row.or_default("account_key")?;
@@ -31,7 +31,7 @@ pub(crate) async fn config(sql: &mut PgConnection) -> Result<Bound<AcmeConfig>> 
     Ok(Bound { object: config, external_account: external_account(&row)? })
 }
 
-/// A key that is not given stays. Another one has another account, and so has another external account.
+/// An empty key keeps the stored one. A different key or external account resets the account's registration.
 pub(crate) async fn set_config(sql: &mut PgConnection, new: &Bound<AcmeConfig>) -> Result<()> {
     let update = sqlx::query(
         "UPDATE acme_config SET enabled = $1, contact_email = $2, directory_url = $3, terms_of_service_agreed = $4,
@@ -42,14 +42,14 @@ pub(crate) async fn set_config(sql: &mut PgConnection, new: &Bound<AcmeConfig>) 
             updated_at = now()
          WHERE id = 1",
     );
-    let (new, external) = (&new.object, &new.external_account);
+    let Bound { object: new, external_account: external } = new;
     let update = update.bind(new.enabled).bind(&new.contact_email).bind(&new.directory_url);
     let update = update.bind(new.terms_of_service_agreed).bind(&new.account_key);
     update.bind(&external.eab_kid).bind(&external.eab_hmac_key).execute(sql).await?;
     Ok(())
 }
 
-/// The account, as far as it is made.
+/// Returns the account, which may not be registered yet.
 pub(crate) async fn account(sql: &mut PgConnection) -> Result<Bound<AcmeAccount>> {
     let row = sqlx::query("SELECT * FROM acme_config WHERE id = 1").fetch_one(sql).await?;
     let account = AcmeAccount {
@@ -71,9 +71,9 @@ pub(crate) async fn set_account(sql: &mut PgConnection, new: &AcmeAccount) -> Re
     Ok(())
 }
 
-/// Gives the lease to who asks, for this many seconds, unless another one has it. Returns the term.
-pub(crate) async fn take_lease(sql: &mut PgConnection, holder: Uuid, seconds: f64) -> Result<Option<i64>> {
-    // Who has it stays in the same term, also when it ran out and nobody else came.
+/// Acquires or renews the lease for `seconds`. Returns the term, or `None` if another router holds the lease.
+pub(crate) async fn acquire_lease(sql: &mut PgConnection, holder: Uuid, seconds: f64) -> Result<Option<i64>> {
+    // The holder keeps its term even after expiry, unless another router took the lease in between.
     let update = sqlx::query_scalar(
         "UPDATE acme_lease SET term = term + CASE WHEN holder = $1 THEN 0 ELSE 1 END, holder = $1,
             expires_at = clock_timestamp() + make_interval(secs => $2)
@@ -82,15 +82,15 @@ pub(crate) async fn take_lease(sql: &mut PgConnection, holder: Uuid, seconds: f6
     Ok(update.bind(holder).bind(seconds).fetch_optional(sql).await?)
 }
 
-/// Lets others have it at once.
+/// Releases the lease, so that other routers need not wait for it to expire.
 pub(crate) async fn release_lease(sql: &mut PgConnection, holder: Uuid) -> Result<()> {
     let update = sqlx::query("UPDATE acme_lease SET holder = NULL, expires_at = '-infinity' WHERE holder = $1");
     update.bind(holder).execute(sql).await?;
     Ok(())
 }
 
-/// Whether this is the present term. Nobody begins another one before this transaction ends.
-pub(crate) async fn is_term(sql: &mut PgConnection, term: i64) -> Result<bool> {
+/// Whether `term` is current. No new term can start until this transaction ends.
+pub(crate) async fn is_current_term(sql: &mut PgConnection, term: i64) -> Result<bool> {
     let present = sqlx::query_scalar("SELECT term = $1 AND holder IS NOT NULL FROM acme_lease WHERE id = 1 FOR SHARE");
     Ok(present.bind(term).fetch_one(sql).await?)
 }

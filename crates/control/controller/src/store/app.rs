@@ -21,14 +21,14 @@ pub(crate) fn app(row: &PgRow) -> sqlx::Result<App> {
     })
 }
 
-/// Whether a reference may be an id.
+/// Returns the reference as an id if it has the form of one.
 fn as_id(reference: &str) -> Option<AppUuid> {
     let lower = reference.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
     reference.parse().ok().filter(|_| lower)
 }
 
-/// An app by id or name. `lock` keeps others from changing it until the transaction ends, but not from referring to it:
-/// whoever writes an event does, while it holds the lock that orders events.
+/// Finds an app by id or name. `lock` blocks updates until the transaction ends, but not foreign key checks: inserting
+/// an event makes one while it holds the lock that orders events.
 async fn look_up(sql: &mut PgConnection, reference: &str, lock: bool) -> Result<App> {
     let found = if lock {
         sqlx::query(
@@ -57,7 +57,7 @@ pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<App>> {
     Ok(all(&rows.fetch_all(sql).await?, app)?)
 }
 
-/// Inserts what is filled in already; an index refuses a name that is taken.
+/// Inserts an app whose defaults are filled in. A unique index refuses a duplicate name.
 pub(crate) async fn insert(sql: &mut PgConnection, new: &App) -> Result<App> {
     let insert = sqlx::query(
         "INSERT INTO apps (app_id, name, meta, strategy, deploy_timeout) VALUES ($1, $2, $3, $4, $5) RETURNING *",
@@ -72,13 +72,13 @@ pub(crate) async fn is_name_taken(sql: &mut PgConnection, name: &str) -> Result<
     Ok(taken.bind(name).fetch_one(sql).await?)
 }
 
-/// Also deleted ones.
+/// Includes deleted apps.
 pub(crate) async fn get_all(sql: &mut PgConnection, ids: &[AppUuid]) -> Result<Vec<App>> {
     let rows = sqlx::query("SELECT * FROM apps WHERE app_id = ANY($1)").bind(ids);
     Ok(all(&rows.fetch_all(sql).await?, app)?)
 }
 
-/// Stores what may change.
+/// Stores the mutable fields.
 pub(crate) async fn update(sql: &mut PgConnection, changed: &App) -> Result<App> {
     let update = sqlx::query(
         "UPDATE apps SET strategy = $2, meta = $3, deploy_timeout = $4, updated_at = now() WHERE app_id = $1 RETURNING *",
@@ -93,7 +93,7 @@ pub(crate) async fn set_release(sql: &mut PgConnection, app_id: AppUuid, release
     Ok(())
 }
 
-/// The next number for a name that is made up.
+/// Returns the next number for a generated name.
 pub(crate) async fn next_name_id(sql: &mut PgConnection) -> Result<u32> {
     let next: i64 = sqlx::query_scalar("SELECT nextval('name_ids')").fetch_one(sql).await?;
     Ok(u32::try_from(next & 0xffff_ffff).expect("it has 32 bits"))

@@ -1,4 +1,4 @@
-//! `artifacts`, and `release_artifacts` as far as it leads to them.
+//! `artifacts` and their links in `release_artifacts`.
 
 use flynn_types::image::Artifact;
 use flynn_types::image::artifact_meta::BUILDS_OF;
@@ -33,7 +33,7 @@ pub(crate) async fn get(sql: &mut PgConnection, id: ArtifactUuid) -> Result<Arti
     Ok(artifact(&row.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
-/// Those that exist, in the order of `ids`.
+/// Returns the artifacts that exist, in the order of `ids`.
 pub(crate) async fn get_all(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Result<Vec<Artifact>> {
     let rows = sqlx::query(
         "SELECT a.* FROM unnest($1::uuid[]) WITH ORDINALITY wanted (id, position)
@@ -48,7 +48,7 @@ pub(crate) async fn find(sql: &mut PgConnection, kind: &str, uri: &str) -> Resul
     Ok(row.bind(kind).bind(uri).fetch_optional(sql).await?.as_ref().map(artifact).transpose()?)
 }
 
-/// Inserts it, or gives the one that is there.
+/// Inserts an artifact, or returns the existing one with the same type and URI.
 pub(crate) async fn insert(sql: &mut PgConnection, new: &Artifact, id: ArtifactUuid) -> Result<Artifact> {
     let insert = sqlx::query(
         "INSERT INTO artifacts (artifact_id, type, uri, meta, manifest, hashes, size, layer_url_template)
@@ -64,14 +64,13 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Artifact, id: ArtifactU
     }
 }
 
-/// Deleted ones too.
-pub(crate) async fn even_deleted(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Result<Vec<Artifact>> {
+pub(crate) async fn get_all_including_deleted(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Result<Vec<Artifact>> {
     let rows = sqlx::query("SELECT * FROM artifacts WHERE artifact_id = ANY($1)").bind(ids);
     Ok(all(&rows.fetch_all(sql).await?, artifact)?)
 }
 
-/// Deletes those that belong to builds of an app, but for one, and gives them. What a release has stays.
-pub(crate) async fn delete_of_builds(
+/// Deletes and returns an app's build artifacts. Keeps `except`, and those that a release uses.
+pub(crate) async fn delete_build_artifacts(
     sql: &mut PgConnection,
     app_id: AppUuid,
     except: Option<ArtifactUuid>,
@@ -85,7 +84,7 @@ pub(crate) async fn delete_of_builds(
     Ok(all(&rows.bind(BUILDS_OF).bind(app_id.to_string()).bind(except).fetch_all(sql).await?, artifact)?)
 }
 
-/// Which of these exist; they stay until the transaction ends.
+/// Returns the ids that exist, and blocks their deletion until the transaction ends.
 pub(crate) async fn lock_all(sql: &mut PgConnection, ids: &[ArtifactUuid]) -> Result<Vec<ArtifactUuid>> {
     let rows = sqlx::query_scalar(
         "SELECT artifact_id FROM artifacts WHERE artifact_id = ANY($1) AND deleted_at IS NULL FOR SHARE",

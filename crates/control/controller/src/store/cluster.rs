@@ -26,13 +26,13 @@ fn backup(row: &PgRow) -> sqlx::Result<ClusterBackup> {
     })
 }
 
-/// The one that changed last.
+/// Returns the most recently updated backup.
 pub(crate) async fn latest_backup(sql: &mut PgConnection) -> Result<ClusterBackup> {
     let row = sqlx::query("SELECT * FROM backups WHERE deleted_at IS NULL ORDER BY updated_at DESC LIMIT 1");
     Ok(backup(&row.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
-/// Stores a new one, which has no id yet, or what became of one.
+/// Inserts a backup that has no id yet, or records its result.
 pub(crate) async fn record_backup(sql: &mut PgConnection, changed: &ClusterBackup) -> Result<ClusterBackup> {
     let status = match changed.status {
         BackupStatus::Running => "running",

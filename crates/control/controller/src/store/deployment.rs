@@ -12,15 +12,15 @@ use crate::error::{Error, Result};
 fn deployment(row: &PgRow) -> sqlx::Result<Deployment> {
     use DeploymentStatus::{Complete, Failed, Pending, Running};
     let status: Option<String> = row.try_get("status")?;
-    let known =
-        |status: String| [Pending, Running, Complete, Failed].into_iter().find(|known| known.as_str() == status);
+    let parse_status =
+        |status: String| [Pending, Running, Complete, Failed].into_iter().find(|variant| variant.as_str() == status);
     Ok(Deployment {
         id: row.id("deployment_id")?,
         app_id: row.id("app_id")?,
         old_release_id: row.optional_id("old_release_id")?,
         new_release_id: row.id("new_release_id")?,
         strategy: row.try_get("strategy")?,
-        status: status.and_then(known),
+        status: status.and_then(parse_status),
         processes: row.json("processes")?,
         tags: row.json("tags")?,
         deploy_timeout: row.try_get("deploy_timeout")?,
@@ -63,7 +63,7 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Deployment, kind: &str,
     Ok(deployment(&insert.bind(finished).bind(status).fetch_one(sql).await?)?)
 }
 
-/// From now on the worker takes it back.
+/// Marks a deployment as cancelled, so that the worker rolls it back.
 pub(crate) async fn cancel(sql: &mut PgConnection, id: DeploymentUuid) -> Result<()> {
     let cancel = sqlx::query(
         "UPDATE deployments SET cancelled_at = coalesce(cancelled_at, now())
@@ -73,8 +73,8 @@ pub(crate) async fn cancel(sql: &mut PgConnection, id: DeploymentUuid) -> Result
     Ok(())
 }
 
-/// Whether it is a deployment of this app that is neither over nor cancelled.
-pub(crate) async fn goes_on(sql: &mut PgConnection, id: DeploymentUuid, app_id: AppUuid) -> Result<bool> {
+/// Whether this app has the deployment, and it is neither finished nor cancelled.
+pub(crate) async fn is_in_progress(sql: &mut PgConnection, id: DeploymentUuid, app_id: AppUuid) -> Result<bool> {
     let found = sqlx::query(
         "SELECT FROM deployments
          WHERE deployment_id = $1 AND app_id = $2 AND finished_at IS NULL AND cancelled_at IS NULL",

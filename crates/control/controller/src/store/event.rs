@@ -7,22 +7,23 @@ use sqlx::types::Json;
 use sqlx::{PgConnection, Postgres, QueryBuilder, Row as _};
 
 use super::{AppUuid, Columns as _, all};
-use crate::events::{Filter, Stored};
+use crate::events::{Filter, StoredEvent};
 
 const SELECT: &str = "SELECT event_id, app_id, object_type, object_id, data, created_at FROM events WHERE true";
 
-fn stored(row: &PgRow) -> sqlx::Result<Stored> {
-    let (id, kind, object_id) =
-        (row.try_get("event_id")?, row.try_get::<String, _>("object_type")?, row.try_get::<String, _>("object_id")?);
+fn stored(row: &PgRow) -> sqlx::Result<StoredEvent> {
+    let id = row.try_get("event_id")?;
+    let kind = row.try_get::<String, _>("object_type")?;
+    let object_id = row.try_get::<String, _>("object_id")?;
     let event = Event {
         id,
         app_id: row.optional_id("app_id")?,
-        object_type: EventType::ALL.iter().copied().find(|known| known.as_str() == kind),
+        object_type: EventType::ALL.iter().copied().find(|variant| variant.as_str() == kind),
         object_id: object_id.clone(),
         data: row.try_get::<Option<Json<Box<RawValue>>>, _>("data")?.map(|json| json.0),
         created_at: row.time("created_at")?,
     };
-    Ok(Stored { id, app_id: row.try_get::<Option<AppUuid>, _>("app_id")?, kind, object_id, event })
+    Ok(StoredEvent { id, app_id: row.try_get::<Option<AppUuid>, _>("app_id")?, kind, object_id, event })
 }
 
 fn filtered(filter: &Filter) -> QueryBuilder<Postgres> {
@@ -45,7 +46,7 @@ pub(crate) async fn newest(sql: &mut PgConnection) -> sqlx::Result<i64> {
 }
 
 /// All events after one, oldest first.
-pub(crate) async fn after(sql: &mut PgConnection, id: i64, limit: i64) -> sqlx::Result<Vec<Stored>> {
+pub(crate) async fn after(sql: &mut PgConnection, id: i64, limit: i64) -> sqlx::Result<Vec<StoredEvent>> {
     page(sql, &Filter::default(), id, i64::MAX, limit).await
 }
 
@@ -56,7 +57,7 @@ pub(crate) async fn page(
     after: i64,
     until: i64,
     limit: i64,
-) -> sqlx::Result<Vec<Stored>> {
+) -> sqlx::Result<Vec<StoredEvent>> {
     let mut query = filtered(filter);
     query.push(" AND event_id > ").push_bind(after).push(" AND event_id <= ").push_bind(until);
     query.push(" ORDER BY event_id LIMIT ").push_bind(limit);
@@ -79,7 +80,7 @@ pub(crate) async fn start_of_newest(
     Ok(if short { after } else { events.last().map_or(after, |event| event.id - 1) })
 }
 
-/// Which part of a list.
+/// Limits a list of events.
 #[derive(Default)]
 pub(crate) struct Bounds {
     pub(crate) before: Option<i64>,

@@ -15,15 +15,15 @@ use uuid::Uuid;
 use super::{AppUuid, Columns as _, ReleaseUuid, all};
 use crate::error::Result;
 
-/// A row, also of a formation that was deleted.
-pub(crate) struct Stored {
+/// A formation, which may be deleted.
+pub(crate) struct StoredFormation {
     pub(crate) formation: Formation,
     pub(crate) deleted: bool,
     /// The request that was pending for these very counts and tags.
     pending_request: Option<Uuid>,
 }
 
-/// Selects [`Stored`] rows. The pending request comes from the same statement, and so from the same snapshot: given old
+/// Selects [`StoredFormation`] rows. The pending request comes from the same statement, and so from the same snapshot: given old
 /// counts with a newer request, a scheduler would report that request as complete without starting a job.
 fn select_stored(condition: &'static str) -> AssertSqlSafe<String> {
     AssertSqlSafe(format!(
@@ -34,8 +34,8 @@ fn select_stored(condition: &'static str) -> AssertSqlSafe<String> {
     ))
 }
 
-fn stored(row: &PgRow) -> sqlx::Result<Stored> {
-    Ok(Stored {
+fn stored(row: &PgRow) -> sqlx::Result<StoredFormation> {
+    Ok(StoredFormation {
         formation: formation(row)?,
         deleted: row.time("deleted_at")?.is_some(),
         pending_request: row.try_get("pending_request")?,
@@ -53,7 +53,11 @@ fn formation(row: &PgRow) -> sqlx::Result<Formation> {
     })
 }
 
-pub(crate) async fn find(sql: &mut PgConnection, app_id: AppUuid, release_id: ReleaseUuid) -> Result<Option<Stored>> {
+pub(crate) async fn find(
+    sql: &mut PgConnection,
+    app_id: AppUuid,
+    release_id: ReleaseUuid,
+) -> Result<Option<StoredFormation>> {
     let row = sqlx::query(select_stored("app_id = $1 AND release_id = $2"));
     Ok(row.bind(app_id).bind(release_id).fetch_optional(sql).await?.as_ref().map(stored).transpose()?)
 }
@@ -65,8 +69,8 @@ pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Ve
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, formation)?)
 }
 
-/// Those that some job runs of, newest update first.
-pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Stored>> {
+/// Returns the formations with a count above zero, newest update first.
+pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<StoredFormation>> {
     let rows = sqlx::query(select_stored(
         "deleted_at IS NULL AND jsonb_typeof(processes) = 'object'
             AND (SELECT sum(value::bigint) FROM jsonb_each_text(processes)) > 0 ORDER BY updated_at DESC",
@@ -74,9 +78,12 @@ pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Stored>> {
     Ok(all(&rows.fetch_all(sql).await?, stored)?)
 }
 
-/// Live ones that changed since, the last change last, so that a reader who is cut off goes on from there. From the
-/// beginning of time only those of which something runs or shall: of all others there is nothing to know.
-pub(crate) async fn since(sql: &mut PgConnection, since: chrono::DateTime<chrono::Utc>) -> Result<Vec<Stored>> {
+/// Returns the live formations that changed since a time, oldest change first, so that a disconnected reader can
+/// resume. A reader that starts at the epoch gets only those with jobs or a pending request: it needs no others.
+pub(crate) async fn since(
+    sql: &mut PgConnection,
+    since: chrono::DateTime<chrono::Utc>,
+) -> Result<Vec<StoredFormation>> {
     let rows = sqlx::query(select_stored(
         "deleted_at IS NULL AND updated_at >= $1
             AND ($1 > 'epoch'::timestamptz + interval '1 day'
@@ -102,7 +109,7 @@ pub(crate) async fn other_apps(
     Ok(ids.iter().map(AppUuid::to_string).collect())
 }
 
-/// Stores counts and tags; a deleted formation lives again.
+/// Stores counts and tags. Restores a deleted formation.
 pub(crate) async fn upsert(
     sql: &mut PgConnection,
     app_id: AppUuid,
@@ -129,22 +136,22 @@ pub(crate) async fn delete(sql: &mut PgConnection, app_id: AppUuid, release_id: 
     Ok(())
 }
 
-/// Adds what running them takes, with few queries however many there are.
-pub(crate) async fn expand(sql: &mut PgConnection, formations: Vec<Stored>) -> Result<Vec<ExpandedFormation>> {
+/// Adds app, release, artifacts and pending request to each formation, with a constant number of queries.
+pub(crate) async fn expand(sql: &mut PgConnection, formations: Vec<StoredFormation>) -> Result<Vec<ExpandedFormation>> {
     let app_ids: Vec<AppUuid> = formations.iter().filter_map(|stored| stored.formation.app_id.parse().ok()).collect();
     let release_ids: Vec<ReleaseUuid> =
         formations.iter().filter_map(|stored| stored.formation.release_id.parse().ok()).collect();
     let apps = super::app::get_all(sql, &app_ids).await?;
     let apps: BTreeMap<_, _> = apps.into_iter().map(|app| (app.id.clone(), app)).collect();
-    let releases = super::release::get_all_even_deleted(sql, &release_ids).await?;
+    let releases = super::release::get_all_including_deleted(sql, &release_ids).await?;
     let releases: BTreeMap<_, _> = releases.into_iter().map(|release| (release.id.clone(), release)).collect();
     let artifact_ids: Vec<_> =
         releases.values().flat_map(|release| &release.artifact_ids).filter_map(|id| id.parse().ok()).collect();
-    let artifacts = super::artifact::even_deleted(sql, &artifact_ids).await?;
+    let artifacts = super::artifact::get_all_including_deleted(sql, &artifact_ids).await?;
     let artifacts: BTreeMap<_, _> = artifacts.into_iter().map(|artifact| (artifact.id.clone(), artifact)).collect();
     let request_ids: Vec<_> = formations.iter().filter_map(|stored| stored.pending_request).collect();
     let mut pending = pending(sql, &request_ids).await?;
-    let expanded = formations.into_iter().map(|Stored { formation, deleted, .. }| {
+    let expanded = formations.into_iter().map(|StoredFormation { formation, deleted, .. }| {
         let release = releases.get(&formation.release_id).cloned();
         ExpandedFormation {
             app: apps.get(&formation.app_id).cloned(),
@@ -172,7 +179,7 @@ fn request(row: &PgRow) -> sqlx::Result<ScaleRequest> {
         id: row.id("scale_request_id")?,
         app_id: row.id("app_id")?,
         release_id: row.id("release_id")?,
-        state: states.into_iter().find(|known| known.as_str() == state).unwrap_or_default(),
+        state: states.into_iter().find(|variant| variant.as_str() == state).unwrap_or_default(),
         old_processes: row.json("old_processes")?,
         new_processes: row.json("new_processes")?,
         old_tags: row.json("old_tags")?,
@@ -191,7 +198,7 @@ async fn pending(sql: &mut PgConnection, ids: &[Uuid]) -> Result<BTreeMap<(Strin
     Ok(requests.into_iter().map(|request| (key(&request), as_pending(request))).collect())
 }
 
-/// Cancels what is pending for a formation.
+/// Cancels and returns a formation's pending requests.
 pub(crate) async fn cancel_pending(
     sql: &mut PgConnection,
     app_id: AppUuid,
@@ -221,8 +228,8 @@ pub(crate) async fn insert_request(
     Ok(request(&insert.fetch_one(sql).await?)?)
 }
 
-/// Ends a request. `None` when it has ended before.
-pub(crate) async fn end_request(
+/// Sets the final state of a request. Returns `None` if it is no longer pending.
+pub(crate) async fn finish_request(
     sql: &mut PgConnection,
     id: Uuid,
     state: ScaleRequestState,

@@ -40,7 +40,7 @@ fn job(row: &PgRow) -> sqlx::Result<Job> {
         app_id: row.id("app_id")?,
         release_id: row.id("release_id")?,
         kind: row.or_default("process_type")?,
-        state: STATES.into_iter().find(|known| known.as_str() == state),
+        state: STATES.into_iter().find(|variant| variant.as_str() == state),
         args: row.json("args")?,
         volume_ids: volumes.iter().map(Uuid::to_string).collect(),
         meta: row.json("meta")?,
@@ -58,13 +58,13 @@ pub(crate) async fn find(sql: &mut PgConnection, id: JobUuid) -> Result<Option<J
     Ok(row.as_ref().map(job).transpose()?)
 }
 
-/// All that were ever recorded, newest first.
+/// Returns all recorded jobs of an app, newest first.
 pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Job>> {
     let rows = sqlx::query(select!("app_id = $1 ORDER BY created_at DESC, job_id"));
     Ok(all(&rows.bind(app_id).fetch_all(sql).await?, job)?)
 }
 
-/// Those that run, or will; newest update first.
+/// Returns the jobs that have not exited, newest update first.
 pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Job>> {
     let rows = sqlx::query(select!(
         "state IN ('pending', 'blocked', 'starting', 'up', 'stopping') ORDER BY updated_at DESC, job_id"
@@ -72,8 +72,8 @@ pub(crate) async fn active(sql: &mut PgConnection) -> Result<Vec<Job>> {
     Ok(all(&rows.fetch_all(sql).await?, job)?)
 }
 
-/// Records a job. `false` when it has ended and was to be in another state again. One that was only taken for
-/// over, as its host was away, has no exit status: it may be found running.
+/// Records a job. Returns `false` if that would move it out of a terminal state. A job that was marked down only
+/// because its host was unreachable has no exit status, and may turn out to be running.
 pub(crate) async fn upsert(
     sql: &mut PgConnection,
     id: JobUuid,

@@ -34,7 +34,7 @@ fn certificate(row: &PgRow) -> sqlx::Result<ManagedCertificate> {
         route_id: row.id("route_id")?,
         status: [Pending, Issued, Failed, Renewing]
             .into_iter()
-            .find(|known| status_name(*known) == status)
+            .find(|variant| status_name(*variant) == status)
             .unwrap_or(Pending),
         cert: row.or_default("cert")?,
         key: row.or_default("key")?,
@@ -53,7 +53,7 @@ pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<ManagedCertificat
     Ok(all(&rows.fetch_all(sql).await?, certificate)?)
 }
 
-/// Those that changed since, oldest change first.
+/// Returns the certificates that changed since a time, oldest change first.
 pub(crate) async fn since(sql: &mut PgConnection, since: DateTime<Utc>) -> Result<Vec<ManagedCertificate>> {
     let rows = sqlx::query(
         "SELECT * FROM managed_certificates WHERE deleted_at IS NULL AND updated_at >= $1 ORDER BY updated_at, id",
@@ -66,8 +66,8 @@ pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<ManagedCerti
     Ok(certificate(&row.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
-/// The certificate of a domain for this route: a new one is pending, an issued one is kept while it is valid. What
-/// failed before is tried again at once.
+/// Assigns a domain's certificate to a route. A new one is pending, an issued one is kept while it is valid, and a
+/// failed one is retried immediately.
 pub(crate) async fn attach(sql: &mut PgConnection, route_id: Uuid, domain: &str) -> Result<ManagedCertificate> {
     let upsert = sqlx::query(
         "INSERT INTO managed_certificates AS m (domain, route_id) VALUES ($1, $2)
@@ -92,7 +92,7 @@ pub(crate) async fn update(sql: &mut PgConnection, id: Uuid, new: &ManagedCertif
     Ok(certificate(&row.ok_or(Error::NotFound)?)?)
 }
 
-/// Certificates of these domains that can be presented, as routes have them.
+/// Returns the unexpired certificates of these domains, in the form that routes use.
 pub(crate) async fn presented(sql: &mut PgConnection, domains: &[String]) -> Result<BTreeMap<String, Certificate>> {
     let rows = sqlx::query(
         "SELECT * FROM managed_certificates
@@ -130,8 +130,8 @@ pub(crate) async fn records(sql: &mut PgConnection, after: i64, limit: i64) -> R
     Ok(all(&rows.bind(after).bind(limit).fetch_all(sql).await?, record)?)
 }
 
-/// Stores what the router that orders made of a domain.
-pub(crate) async fn note(
+/// Stores the certificate and the notes of the router that holds the lease.
+pub(crate) async fn record_order(
     sql: &mut PgConnection,
     domain: &str,
     new: &ManagedCertificate,
@@ -148,8 +148,12 @@ pub(crate) async fn note(
     Ok(record(&update.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
-/// What routers answer for a domain from now on.
-pub(crate) async fn challenge(sql: &mut PgConnection, domain: &str, challenge: Option<&Value>) -> Result<AcmeRecord> {
+/// Sets or clears the ACME challenge that routers serve for a domain.
+pub(crate) async fn set_challenge(
+    sql: &mut PgConnection,
+    domain: &str,
+    challenge: Option<&Value>,
+) -> Result<AcmeRecord> {
     let update = sqlx::query(
         "UPDATE managed_certificates SET challenge = $2 WHERE domain = $1 AND deleted_at IS NULL RETURNING *",
     );

@@ -1,4 +1,4 @@
-//! Queries, one file per kind of object. SQL in plain sight; rules are with the handlers.
+//! SQL queries, one file per kind of object. Validation belongs to the handlers.
 
 pub(crate) mod acme;
 pub(crate) mod app;
@@ -26,13 +26,13 @@ use uuid::Uuid;
 
 pub(crate) use id::{AppUuid, ArtifactUuid, DeploymentUuid, HasUuid, JobUuid, ReleaseUuid, parse_uuid};
 
-/// Columns as the wire objects have them.
+/// Converts columns to the field types of wire objects.
 pub(crate) trait Columns {
     fn id(&self, column: &str) -> sqlx::Result<String>;
     /// Empty for NULL.
     fn optional_id(&self, column: &str) -> sqlx::Result<String>;
     fn time(&self, column: &str) -> sqlx::Result<Option<GoTime>>;
-    /// The default for NULL, also for one inside the document.
+    /// Returns the default for SQL NULL and for JSON `null`.
     fn json<T: DeserializeOwned + Default>(&self, column: &str) -> sqlx::Result<T>;
     /// The default for NULL.
     fn or_default<'r, T>(&'r self, column: &str) -> sqlx::Result<T>

@@ -40,12 +40,12 @@ pub(crate) async fn get(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Relea
     Ok(release(&row.ok_or(Error::NotFound)?)?)
 }
 
-/// Also one that was deleted, for formations that still end.
-pub(crate) async fn get_even_deleted(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Release> {
+/// Includes deleted releases, whose formations may still be stopping.
+pub(crate) async fn get_including_deleted(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Release> {
     Ok(release(&sqlx::query(select!("release_id = $1")).bind(id).fetch_one(sql).await?)?)
 }
 
-pub(crate) async fn get_all_even_deleted(sql: &mut PgConnection, ids: &[ReleaseUuid]) -> Result<Vec<Release>> {
+pub(crate) async fn get_all_including_deleted(sql: &mut PgConnection, ids: &[ReleaseUuid]) -> Result<Vec<Release>> {
     Ok(all(&sqlx::query(select!("release_id = ANY($1)")).bind(ids).fetch_all(sql).await?, release)?)
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn list(sql: &mut PgConnection) -> Result<Vec<Release>> {
     Ok(all(&rows.fetch_all(sql).await?, release)?)
 }
 
-/// Those that were made for an app, and those that it has formations of.
+/// Returns an app's own releases, and those that it has a formation for.
 pub(crate) async fn of_app(sql: &mut PgConnection, app_id: AppUuid) -> Result<Vec<Release>> {
     let rows = sqlx::query(select!(
         "deleted_at IS NULL AND (app_id = $1 OR release_id IN
@@ -107,7 +107,7 @@ pub(crate) async fn delete(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Ve
          RETURNING artifact_id",
     );
     let unlinked: Vec<ArtifactUuid> = unlink.bind(id).fetch_all(&mut *sql).await?;
-    // First locked, then looked at again: a release that is being created keeps its artifacts (`artifact::lock_all`).
+    // Locks before checking for uses, so that a release being created keeps its artifacts (`artifact::lock_all`).
     let lock = sqlx::query("SELECT FROM artifacts WHERE artifact_id = ANY($1) ORDER BY artifact_id FOR UPDATE");
     lock.bind(&unlinked).execute(&mut *sql).await?;
     let unused = sqlx::query_scalar(
@@ -119,7 +119,7 @@ pub(crate) async fn delete(sql: &mut PgConnection, id: ReleaseUuid) -> Result<Ve
     Ok(unused.bind(unlinked).fetch_all(sql).await?)
 }
 
-/// Of these layers, those that no live artifact has.
+/// Returns the layers among these that no live artifact uses.
 pub(crate) async fn unused_layers(sql: &mut PgConnection, layers: &[String]) -> Result<Vec<String>> {
     let unused = sqlx::query_scalar(
         "SELECT id FROM unnest($1::text[]) id WHERE NOT EXISTS (

@@ -86,7 +86,7 @@ pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Resource> {
     Ok(resource(&row.ok_or(Error::NotFound)?)?)
 }
 
-/// Records a resource; one that is there already stays, with what it is now.
+/// Inserts a resource, or updates and restores an existing one.
 pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, provider_id: Uuid, new: &Resource) -> Result<()> {
     let insert = sqlx::query(
         "INSERT INTO resources (resource_id, provider_id, external_id, env) VALUES ($1, $2, $3, $4)
@@ -107,7 +107,7 @@ pub(crate) async fn attach(sql: &mut PgConnection, id: Uuid, apps: &[AppUuid]) -
     Ok(())
 }
 
-/// `false` when the app did not have it.
+/// Returns `false` if the resource was not attached to the app.
 pub(crate) async fn detach(sql: &mut PgConnection, id: Uuid, app_id: AppUuid) -> Result<bool> {
     let unlink = sqlx::query("DELETE FROM app_resources WHERE resource_id = $1 AND app_id = $2");
     Ok(unlink.bind(id).bind(app_id).execute(sql).await?.rows_affected() > 0)

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::{Columns as _, all};
 use crate::error::{Error, Result};
 
-/// Columns of both kinds, those that one lacks at their default.
+/// Selects HTTP and TCP routes. Columns that a kind lacks have their defaults.
 const SELECT: &str = "SELECT * FROM (
         SELECT 'http' AS type, r.id, parent_ref, service, port, leader, drain_backends, domain, sticky, path,
             disable_keep_alives, managed_certificate_domain, r.created_at, r.updated_at, r.deleted_at,
@@ -59,7 +59,7 @@ fn route(row: &PgRow) -> sqlx::Result<Route> {
     })
 }
 
-/// All of one app, or all there are; newest first.
+/// Returns the routes of one app or of all apps, newest first.
 pub(crate) async fn list(sql: &mut PgConnection, parent_ref: Option<&str>) -> Result<Vec<Route>> {
     let query = format!("{SELECT} AND ($1::text IS NULL OR parent_ref = $1) ORDER BY created_at DESC, id");
     let rows = sqlx::query(sqlx::AssertSqlSafe(query)).bind(parent_ref).fetch_all(sql).await?;
@@ -79,14 +79,14 @@ pub(crate) fn name(kind: RouteKind) -> &'static str {
     }
 }
 
-/// Others change routes after this transaction: rules are about several routes at once.
+/// Serializes route changes until the transaction ends, because the rules span several routes.
 pub(crate) async fn lock_all(sql: &mut PgConnection) -> Result<()> {
     let lock = sqlx::query("SELECT pg_advisory_xact_lock(hashtext('flynn'), hashtext('routes'))");
     lock.execute(sql).await?;
     Ok(())
 }
 
-/// How routes of a service drain; `None` when it has no other.
+/// Returns `drain_backends` of a service's other routes, or `None` if it has no others.
 pub(crate) async fn drains(sql: &mut PgConnection, service: &str, except: Option<Uuid>) -> Result<Option<bool>> {
     let drains = sqlx::query_scalar(
         "SELECT drain_backends FROM (
@@ -163,7 +163,7 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Route) -> Result<Uuid> 
     Ok(id)
 }
 
-/// Stores what may change.
+/// Stores the mutable fields.
 pub(crate) async fn update(sql: &mut PgConnection, id: Uuid, changed: &Route) -> Result<()> {
     let update = match changed.kind {
         RouteKind::Http => sqlx::query(

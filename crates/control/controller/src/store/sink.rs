@@ -22,7 +22,7 @@ fn sink(row: &PgRow) -> sqlx::Result<Sink> {
     })
 }
 
-/// All that changed since, newest update first; all there are from the begin of time.
+/// Returns the sinks that changed since a time, newest update first.
 pub(crate) async fn since(sql: &mut PgConnection, since: DateTime<Utc>) -> Result<Vec<Sink>> {
     let rows = sqlx::query(
         "SELECT * FROM sinks WHERE deleted_at IS NULL AND updated_at >= $1 ORDER BY updated_at DESC, sink_id",

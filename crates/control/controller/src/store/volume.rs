@@ -20,8 +20,8 @@ fn volume(row: &PgRow) -> sqlx::Result<Volume> {
         delete_on_stop: row.try_get("delete_on_stop")?,
         id: row.id("volume_id")?,
         host_id: row.try_get("host_id")?,
-        kind: kinds.into_iter().find(|known| known.as_str() == kind).unwrap_or_default(),
-        state: states.into_iter().find(|known| known.as_str() == state).unwrap_or_default(),
+        kind: kinds.into_iter().find(|variant| variant.as_str() == kind).unwrap_or_default(),
+        state: states.into_iter().find(|variant| variant.as_str() == state).unwrap_or_default(),
         app_id: row.optional_id("app_id")?,
         release_id: row.optional_id("release_id")?,
         job_id: Some(row.optional_id("job_id")?).filter(|id| !id.is_empty()),
@@ -54,7 +54,7 @@ pub(crate) async fn get(sql: &mut PgConnection, id: Uuid) -> Result<Volume> {
     Ok(volume(&row.ok_or(Error::NotFound)?)?)
 }
 
-/// What the scheduler knows of a volume. What does not change stays.
+/// Records a volume for the scheduler. An update changes only host, state, job and metadata.
 pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, new: &Volume) -> Result<Volume> {
     let upsert = sqlx::query(
         "INSERT INTO volumes (volume_id, host_id, type, state, app_id, release_id, job_id, job_type, path,
@@ -71,7 +71,7 @@ pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, new: &Volume) -> Re
     Ok(volume(&upsert.bind(new.delete_on_stop).bind(Json(&new.meta)).fetch_one(sql).await?)?)
 }
 
-/// From now on no job gets it.
+/// Keeps the volume from being assigned to further jobs.
 pub(crate) async fn decommission(sql: &mut PgConnection, id: Uuid, app_id: AppUuid) -> Result<Volume> {
     let update = sqlx::query(
         "UPDATE volumes SET updated_at = now(), decommissioned_at = coalesce(decommissioned_at, now())

@@ -7,21 +7,21 @@ use flynn_types::controller::{Event, EventType};
 use flynn_types::router::Route;
 use serde_json::{Value, json};
 
-use crate::fixture::{Answer, Controller};
+use crate::fixture::{Controller, Response};
 
 const ROUTES: &str = "/apps/shop/routes";
 
 /// A certificate and its key.
 fn pair(domain: &str) -> (String, String) {
-    let made = rcgen::generate_simple_self_signed([domain.to_owned()]).unwrap();
-    (made.cert.pem().trim().to_owned(), made.signing_key.serialize_pem().trim().to_owned())
+    let generated = rcgen::generate_simple_self_signed([domain.to_owned()]).unwrap();
+    (generated.cert.pem().trim().to_owned(), generated.signing_key.serialize_pem().trim().to_owned())
 }
 
 fn automatic(domain: &str) -> Value {
     json!({ "type": "http", "service": "shop-web", "domain": domain, "managed_certificate_domain": domain })
 }
 
-/// A controller that may order, with an app.
+/// Starts a controller with ACME enabled and one app.
 async fn enabled() -> Controller {
     let controller = Controller::start().await;
     controller.app("shop").await;
@@ -31,8 +31,7 @@ async fn enabled() -> Controller {
 }
 
 impl Controller {
-    /// The term of a new lease.
-    async fn lead(&self, holder: &str) -> Answer {
+    async fn acquire_lease(&self, holder: &str) -> Response {
         self.put("/acme/lease", &json!({ "holder": holder })).await
     }
 
@@ -40,7 +39,7 @@ impl Controller {
         self.get(&format!("/acme/records?after={after}")).await.json()
     }
 
-    async fn shown(&self, route: &Route) -> Route {
+    async fn fetch_route(&self, route: &Route) -> Route {
         self.get(&format!("{ROUTES}/http/{}", route.id)).await.json()
     }
 }
@@ -78,14 +77,14 @@ async fn automatic_certificates_are_ordered_and_presented() {
     assert_eq!(stored.status, ManagedCertificateStatus::Issued);
     assert_eq!(stream.next().await, stored);
     assert_eq!(controller.get(&certificate).await.json::<ManagedCertificate>(), stored);
-    assert_eq!(cert(&controller.shown(&created).await), Some(&*chain));
+    assert_eq!(cert(&controller.fetch_route(&created).await), Some(&*chain));
     let wrong = json!({ "domain": "a.org", "status": "issued", "cert": chain, "key": pair("a.org").1 });
     controller
         .put(&certificate, &wrong)
         .await
         .error(400, "Certificate invalid: tls: private key does not match public key");
     controller.get("/managed-certificates/x").await.not_found();
-    // A route that is made anew has it at once.
+    // A recreated route gets the certificate immediately.
     controller.delete(&format!("{ROUTES}/http/{}", created.id)).await.empty();
     let again: Route = controller.post(ROUTES, &route).await.json();
     assert_eq!(cert(&again), Some(&*chain));
@@ -96,7 +95,7 @@ async fn automatic_certificates_are_ordered_and_presented() {
 }
 
 #[tokio::test]
-async fn the_routes_own_certificate_waits_beneath_the_automatic_one() {
+async fn the_routes_own_certificate_is_the_fallback_for_the_managed_one() {
     let controller = enabled().await;
     let ((own, own_key), (automatic, key)) = (pair("a.org"), pair("a.org"));
     let route =
@@ -109,16 +108,16 @@ async fn the_routes_own_certificate_waits_beneath_the_automatic_one() {
         route[field] = value;
         controller.put(&path, &route).await.json::<Route>()
     };
-    // As it is written is of no interest.
+    // Case and a trailing dot do not matter.
     assert_eq!(cert(&update("managed_certificate_domain", json!("A.org.")).await), Some(&*own), "none is issued yet");
     let managed: Vec<ManagedCertificate> = controller.get("/managed-certificates").await.json();
     assert_eq!(managed[0].domain, "a.org");
     let issued = json!({ "status": "issued", "cert": automatic, "key": key, "expires_at": "2100-01-01T00:00:00Z" });
     controller.put(&format!("/managed-certificates/{}", managed[0].id), &issued).await.json::<ManagedCertificate>();
-    let shown: Vec<Route> = controller.get(ROUTES).await.json();
-    assert_eq!(cert(&shown[0]), Some(&*automatic));
-    // Who writes back what was read changes nothing.
-    let back: Route = controller.put(&path, &json!(shown[0])).await.json();
+    let listed: Vec<Route> = controller.get(ROUTES).await.json();
+    assert_eq!(cert(&listed[0]), Some(&*automatic));
+    // Writing back the route as it was read changes nothing.
+    let back: Route = controller.put(&path, &json!(listed[0])).await.json();
     assert_eq!(cert(&back), Some(&*automatic));
     let routers: Vec<Route> = controller.get("/routes").await.json();
     assert_eq!(cert(&routers[0]), Some(&*own), "routers know both");
@@ -126,7 +125,7 @@ async fn the_routes_own_certificate_waits_beneath_the_automatic_one() {
 }
 
 #[tokio::test]
-async fn one_router_orders_and_what_a_former_one_writes_is_refused() {
+async fn writes_of_a_former_lease_holder_are_refused() {
     let controller = enabled().await;
     controller.post(ROUTES, &automatic("a.org")).await.json::<Route>();
     let [one, two] = [(); 2].map(|()| uuid::Uuid::new_v4().to_string());
@@ -134,36 +133,36 @@ async fn one_router_orders_and_what_a_former_one_writes_is_refused() {
     let write = async |term: i64, body: Value| controller.put(&format!("/acme/records/a.org?term={term}"), &body).await;
     let failed = json!({ "certificate": { "status": "failed", "last_error": "no" }, "notes": { "failure": 1 } });
     write(0, failed.clone()).await.error(409, superseded);
-    let first: AcmeLease = controller.lead(&one).await.json();
-    controller.lead(&two).await.error(409, superseded);
-    assert_eq!(controller.lead(&one).await.json::<AcmeLease>(), first, "who has it keeps it");
+    let first: AcmeLease = controller.acquire_lease(&one).await.json();
+    controller.acquire_lease(&two).await.error(409, superseded);
+    assert_eq!(controller.acquire_lease(&one).await.json::<AcmeLease>(), first, "the holder keeps its term");
     let record: AcmeRecord = write(first.term, failed.clone()).await.json();
     assert_eq!((&*record.certificate.last_error, &record.notes), ("no", &Some(json!({ "failure": 1 }))));
     let account = format!("/acme/account?term={}", first.term);
     controller.put(&account, &json!({ "key": "K", "directory": "d", "url": "u" })).await.empty();
-    // Its time is over, or it gives the lease back.
+    // The lease expires, or its holder releases it.
     let mut sql = controller.database.connect().await;
     sqlx::query("UPDATE acme_lease SET expires_at = now()").execute(&mut sql).await.unwrap();
-    assert_eq!(controller.lead(&one).await.json::<AcmeLease>(), first, "nobody came meanwhile");
+    assert_eq!(controller.acquire_lease(&one).await.json::<AcmeLease>(), first, "no other router took the lease");
     sqlx::query("UPDATE acme_lease SET expires_at = now()").execute(&mut sql).await.unwrap();
-    let second: AcmeLease = controller.lead(&two).await.json();
+    let second: AcmeLease = controller.acquire_lease(&two).await.json();
     assert!(second.term > first.term);
     write(first.term, failed.clone()).await.error(409, superseded);
     write(first.term, json!({ "challenge": { "token": "t" } })).await.error(409, superseded);
     controller.get(&account).await.error(409, superseded);
     controller.put(&account, &json!({ "key": "K" })).await.error(409, superseded);
     controller.delete(&format!("/acme/records/a.org?term={}", first.term)).await.error(409, superseded);
-    let known: AcmeAccount = controller.get(&format!("/acme/account?term={}", second.term)).await.json();
-    assert_eq!((&*known.key, &*known.directory, &*known.url), ("K", "d", "u"));
+    let stored: AcmeAccount = controller.get(&format!("/acme/account?term={}", second.term)).await.json();
+    assert_eq!((&*stored.key, &*stored.directory, &*stored.url), ("K", "d", "u"));
     controller.delete(&format!("/acme/lease/{one}")).await.empty();
-    controller.lead(&one).await.error(409, superseded);
+    controller.acquire_lease(&one).await.error(409, superseded);
     controller.delete(&format!("/acme/lease/{two}")).await.empty();
     write(second.term, failed).await.error(409, superseded);
-    controller.lead(&one).await.json::<AcmeLease>();
+    controller.acquire_lease(&one).await.json::<AcmeLease>();
 }
 
 #[tokio::test]
-async fn routers_hear_of_each_change_and_of_nothing_twice() {
+async fn routers_receive_each_change_once() {
     let controller = enabled().await;
     let empty = controller.records(0).await;
     assert!(empty.restart && !empty.more && empty.records.is_empty() && empty.config.enabled);
@@ -171,40 +170,41 @@ async fn routers_hear_of_each_change_and_of_nothing_twice() {
     let all = controller.records(0).await;
     assert_eq!((all.records.len(), &*all.records[0].certificate.domain), (1, "a.org"));
     assert!(controller.records(all.revision).await.records.is_empty());
-    let term = controller.lead(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
+    let term = controller.acquire_lease(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
     let path = format!("/acme/records/a.org?term={term}");
-    // Whoever follows is told of each change, also of the configuration, and asks then.
+    // Each change emits an event, also for the configuration. Routers then fetch the records.
     let mut changes = controller.stream::<Event>("/events?object_types=managed_certificate,acme_config").await;
     let challenge = json!({ "challenge": { "token": "t" } });
     let written: AcmeRecord = controller.put(&path, &challenge).await.json();
     assert_eq!(changes.next().await.object_type, Some(EventType::ManagedCertificate));
-    let heard = controller.records(all.revision).await;
+    let page = controller.records(all.revision).await;
     let config =
         json!({ "enabled": true, "contact_email": "b@b.c", "terms_of_service_agreed": true, "account_key": "K" });
     controller.put("/acme/config", &config).await.json::<AcmeConfig>();
-    let told = changes.next().await;
-    let told = told.data.filter(|_| told.object_type == Some(EventType::AcmeConfig)).expect("the configuration");
-    assert!(told.get().contains("b@b.c") && !told.get().contains(r#""K""#), "{told}");
-    assert_eq!((heard.records, heard.restart), (vec![written.clone()], false));
+    let payload = changes.next().await;
+    let payload =
+        payload.data.filter(|_| payload.object_type == Some(EventType::AcmeConfig)).expect("the configuration");
+    assert!(payload.get().contains("b@b.c") && !payload.get().contains(r#""K""#), "{payload}");
+    assert_eq!((page.records, page.restart), (vec![written.clone()], false));
     assert_eq!(written.challenge, Some(json!({ "token": "t" })));
     let ended: AcmeRecord = controller.put(&path, &json!({ "challenge": null })).await.json();
     assert_eq!((ended.challenge, ended.certificate.status), (None, ManagedCertificateStatus::Pending));
-    // A domain that a route names stays; then it is told to be gone.
+    // A domain stays while a route uses it. Afterwards it is reported as deleted.
     controller.delete(&path).await.empty();
     assert!(controller.records(ended.revision).await.records.is_empty());
     controller.delete(&format!("{ROUTES}/http/{}", route.id)).await.empty();
     controller.delete(&path).await.empty();
-    let gone = controller.records(ended.revision).await;
-    assert!(gone.records.len() == 1 && gone.records[0].deleted);
+    let deleted = controller.records(ended.revision).await;
+    assert!(deleted.records.len() == 1 && deleted.records[0].deleted);
     assert!(controller.records(0).await.records.is_empty());
     controller.put(&path, &challenge).await.not_found();
-    // A database that was taken back to an older state knows less than who asks.
-    let restarted = controller.records(gone.revision + 5).await;
+    // After a restore, the client's revision can be newer than the database's.
+    let restarted = controller.records(deleted.revision + 5).await;
     assert!(restarted.restart && restarted.records.is_empty());
 }
 
 #[tokio::test]
-async fn an_account_on_the_authoritys_website_is_for_the_router_that_orders() {
+async fn only_the_lease_holder_gets_the_external_account_key() {
     let controller = Controller::start().await;
     let configure = async |kid: &str, key: &str| {
         let config = json!({ "enabled": true, "terms_of_service_agreed": true, "eab_kid": kid, "eab_hmac_key": key });
@@ -212,9 +212,9 @@ async fn an_account_on_the_authoritys_website_is_for_the_router_that_orders() {
     };
     configure("one", "").await.error(400, "eab_hmac_key is required with eab_kid");
     configure("one", "no key!").await.error(400, "eab_hmac_key must be base64url");
-    let told = configure("one", "c2VjcmV0").await.text();
-    assert!(told.contains(r#""eab_kid":"one""#) && !told.contains("c2VjcmV0"), "{told}");
-    let term = controller.lead(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
+    let payload = configure("one", "c2VjcmV0").await.text();
+    assert!(payload.contains(r#""eab_kid":"one""#) && !payload.contains("c2VjcmV0"), "{payload}");
+    let term = controller.acquire_lease(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
     let account = async || {
         let account = controller.get(&format!("/acme/account?term={term}")).await.json::<Bound<AcmeAccount>>();
         let external = account.external_account;
@@ -222,10 +222,10 @@ async fn an_account_on_the_authoritys_website_is_for_the_router_that_orders() {
     };
     let registered = json!({ "key": "K", "directory": "https://ca/dir", "url": "https://ca/1" });
     controller.put(&format!("/acme/account?term={term}"), &registered).await.empty();
-    // The key stays where it is not given again.
+    // An omitted key is kept.
     configure("one", "").await.json::<AcmeConfig>();
     assert_eq!(account().await, ("one".into(), "c2VjcmV0".into(), "https://ca/1".into()));
-    // Clients that know nothing of it change nothing of it.
+    // Clients that do not know these fields leave them unchanged.
     let plain = json!({ "enabled": true, "terms_of_service_agreed": true });
     controller.put("/acme/config", &plain).await.json::<AcmeConfig>();
     assert_eq!(account().await, ("one".into(), "c2VjcmV0".into(), "https://ca/1".into()));

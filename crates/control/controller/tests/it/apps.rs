@@ -5,15 +5,15 @@ use serde_json::json;
 use crate::fixture::{Controller, data};
 
 #[tokio::test]
-async fn a_new_app_has_everything() {
+async fn a_new_app_gets_defaults() {
     let controller = Controller::start().await;
     let app: App = controller.post("/apps", &json!({})).await.json();
     assert_eq!((app.strategy.as_str(), app.deploy_timeout), ("one-by-one", 120));
     assert_eq!(app.meta["gc.max_inactive_slug_releases"], "10");
     assert!(app.created_at.is_some() && app.updated_at == app.created_at && app.id.len() == 36);
-    let given = json!({ "id": "6d1f1c1e-0d4b-4b7c-8d0f-3c1b7e0a1d11", "name": "shop", "strategy": "sirenia",
+    let request = json!({ "id": "6d1f1c1e-0d4b-4b7c-8d0f-3c1b7e0a1d11", "name": "shop", "strategy": "sirenia",
         "deploy_timeout": 7, "meta": { "gc.max_inactive_slug_releases": "false", "a": "b" }, "release": "ignored" });
-    let shop: App = controller.post("/apps", &given).await.json();
+    let shop: App = controller.post("/apps", &request).await.json();
     assert_eq!((shop.id.as_str(), shop.name.as_str()), ("6d1f1c1e-0d4b-4b7c-8d0f-3c1b7e0a1d11", "shop"));
     assert_eq!((shop.strategy.as_str(), shop.deploy_timeout, shop.meta.len()), ("sirenia", 7, 2));
     for reference in ["shop", &shop.id] {
@@ -23,8 +23,8 @@ async fn a_new_app_has_everything() {
     let events = controller.events("app").await;
     assert_eq!(serde_json::from_value::<App>(data(&events[1])).unwrap(), shop);
     assert_eq!((&events[1].app_id, &events[1].object_id), (&shop.id, &shop.id));
-    for nobody in ["nobody", "6D1F1C1E-0d4b-4b7c-8d0f-3c1b7e0a1d11", "00000000-0d4b-4b7c-8d0f-3c1b7e0a1d11"] {
-        controller.get(&format!("/apps/{nobody}")).await.not_found();
+    for unknown_id in ["nobody", "6D1F1C1E-0d4b-4b7c-8d0f-3c1b7e0a1d11", "00000000-0d4b-4b7c-8d0f-3c1b7e0a1d11"] {
+        controller.get(&format!("/apps/{unknown_id}")).await.not_found();
     }
 }
 
@@ -48,7 +48,7 @@ async fn bad_apps_are_refused() {
 }
 
 #[tokio::test]
-async fn updates_change_what_may_change() {
+async fn updates_change_only_mutable_fields() {
     let controller = Controller::start().await;
     let mut app = controller.app("shop").await;
     let update = async |fields| controller.post("/apps/shop", &fields).await;
@@ -70,7 +70,7 @@ async fn updates_change_what_may_change() {
 }
 
 #[tokio::test]
-async fn made_up_names_avoid_those_that_are_taken() {
+async fn generated_names_skip_existing_ones() {
     let controller = Controller::start().await;
     let first: App = controller.post("/apps", &json!({})).await.json();
     let mut sql = controller.database.connect().await;
@@ -80,7 +80,7 @@ async fn made_up_names_avoid_those_that_are_taken() {
 }
 
 #[tokio::test]
-async fn deletion_is_ordered_and_the_cluster_s_own_apps_are_kept() {
+async fn deletion_is_enqueued_and_critical_apps_need_force() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     controller.delete("/apps/shop").await.empty();

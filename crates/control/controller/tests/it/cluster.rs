@@ -7,7 +7,7 @@ use crate::fixture::{Controller, KEY, authorization, data};
 const VOLUME: &str = "22222222-0d4b-4b7c-8d0f-3c1b7e0a1d11";
 
 #[tokio::test]
-async fn volumes_follow_what_the_scheduler_says() {
+async fn the_scheduler_records_volumes() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     controller.app("other").await;
@@ -39,7 +39,7 @@ async fn volumes_follow_what_the_scheduler_says() {
 }
 
 #[tokio::test]
-async fn sinks_come_and_go() {
+async fn sinks_are_created_and_deleted() {
     let controller = Controller::start().await;
     let post = async |sink: Value| controller.post("/sinks", &sink).await;
     let kinds = "kind Enum error. The data must be equal to one of these values [syslog].";
@@ -51,11 +51,11 @@ async fn sinks_come_and_go() {
     for id in [&second.id, &first.id, &String::new()] {
         assert_eq!(stream.next().await["id"], **id);
     }
-    // Also one that is older than the newest.
+    // Deleting an older sink is streamed too.
     let deleted: Sink = controller.delete(&format!("/sinks/{}", first.id)).await.json();
     assert!(deleted.config.is_some());
-    let told = stream.next().await;
-    assert_eq!((told["id"].as_str(), told.get("config")), (Some(&*first.id), None));
+    let item = stream.next().await;
+    assert_eq!((item["id"].as_str(), item.get("config")), (Some(&*first.id), None));
     for request in [
         controller.get(&format!("/sinks/{}", first.id)).await,
         controller.delete(&format!("/sinks/{}", first.id)).await,
@@ -67,7 +67,7 @@ async fn sinks_come_and_go() {
 }
 
 #[tokio::test]
-async fn the_latest_backup_is_told() {
+async fn the_latest_backup_is_returned() {
     let controller = Controller::start().await;
     controller.get("/backup").await.not_found();
     let mut sql = controller.database.connect().await;
@@ -79,7 +79,7 @@ async fn the_latest_backup_is_told() {
 }
 
 #[tokio::test]
-async fn a_change_of_domain_is_ordered() {
+async fn a_domain_migration_is_enqueued() {
     let controller = Controller::start_with(|config| config.default_route_domain = "old.example.com".into()).await;
     let router = controller
         .post("/apps", &json!({ "name": "router", "meta": { "flynn-system-app": "true" } }))
@@ -109,12 +109,12 @@ async fn a_change_of_domain_is_ordered() {
 #[tokio::test]
 async fn logs_are_passed_on() {
     use axum::extract::{Path, RawQuery};
-    let answer = async |Path(channel): Path<String>, RawQuery(query): RawQuery| {
+    let handler = async |Path(channel): Path<String>, RawQuery(query): RawQuery| {
         format!("{{\"msg\":\"{channel}?{}\"}}\n{{\"msg\":\"two\"}}\n", query.unwrap_or_default())
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let router = axum::Router::new().route("/log/{channel}", axum::routing::get(answer));
+    let router = axum::Router::new().route("/log/{channel}", axum::routing::get(handler));
     tokio::spawn(async move { axum::serve(listener, router).await });
     let controller = Controller::start_with(|config| config.log_aggregator = url).await;
     let app = controller.app("shop").await;

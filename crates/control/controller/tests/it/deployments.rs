@@ -14,12 +14,12 @@ async fn kind(controller: &Controller, deployment: &Deployment) -> String {
 }
 
 #[tokio::test]
-async fn a_deployment_is_recorded_and_ordered() {
+async fn a_deployment_is_recorded_and_enqueued() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let deploy = async |id: &str| controller.post("/apps/shop/deploy", &json!({ "id": id })).await;
     let first = controller.release(&app, &["web"]).await;
-    // Nothing runs, so that it is done at once.
+    // Nothing runs, so the deployment completes immediately.
     let done: Deployment = deploy(&first.id).await.json();
     assert_eq!((done.status, done.old_release_id.as_str()), (Some(DeploymentStatus::Complete), ""));
     assert!(done.finished_at.is_some() && done.deploy_timeout == 120 && done.strategy == "one-by-one");
@@ -47,9 +47,12 @@ async fn a_deployment_is_recorded_and_ordered() {
     assert_eq!((jobs.len(), jobs[0].0.as_str(), &jobs[0].1.0), (1, "deployment", &json!({ "ID": pending.id })));
     deploy(&second.id).await.error(400, "Cannot create deploy, there is already one in progress for this app.");
     let events = controller.events("deployment,app_release").await;
-    let told: Vec<_> =
+    let emitted: Vec<_> =
         events.iter().map(|event| (event.object_type.unwrap().as_str(), event.object_id.clone())).collect();
-    assert_eq!(told, [("app_release", first.id), ("deployment", done.id.clone()), ("deployment", pending.id.clone())]);
+    assert_eq!(
+        emitted,
+        [("app_release", first.id), ("deployment", done.id.clone()), ("deployment", pending.id.clone())]
+    );
     assert_eq!(
         (data(&events[2])["status"].as_str(), data(&events[2])["release"].as_str()),
         (Some("pending"), Some(&*second.id))
@@ -63,9 +66,10 @@ async fn a_deployment_is_recorded_and_ordered() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_deployed_is_refused() {
+async fn invalid_deployments_are_refused() {
     let controller = Controller::start().await;
-    let (app, other) = (controller.app("shop").await, controller.app("other").await);
+    let app = controller.app("shop").await;
+    let other = controller.app("other").await;
     let foreign = release(&controller, &other, &[]).await;
     let own = release(&controller, &app, &[]).await;
     let deploy = async |id: &str| controller.post("/apps/shop/deploy", &json!({ "id": id })).await;
@@ -83,7 +87,7 @@ async fn what_cannot_be_deployed_is_refused() {
 }
 
 #[tokio::test]
-async fn a_deployment_is_cancelled_while_it_can_be_taken_back() {
+async fn a_deployment_can_be_cancelled_until_its_release_is_current() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let deploy = async |id: &str| controller.post("/apps/shop/deploy", &json!({ "id": id })).await;
@@ -91,13 +95,13 @@ async fn a_deployment_is_cancelled_while_it_can_be_taken_back() {
     let done: Deployment = deploy(&first.id).await.json();
     let cancel = async |id: &str| controller.delete(&format!("/deployments/{id}")).await;
     cancel(&done.id).await.error(409, &format!("deployment {} is over already: it is complete", done.id));
-    for nobody in ["x", "00000000-0000-4000-8000-000000000000"] {
-        cancel(nobody).await.not_found();
+    for unknown_id in ["x", "00000000-0000-4000-8000-000000000000"] {
+        cancel(unknown_id).await.not_found();
     }
     controller.put(&format!("/apps/shop/formations/{}", first.id), &json!({ "processes": { "web": 2 } })).await;
     let second = release(&controller, &app, &first.artifact_ids).await;
     let pending: Deployment = deploy(&second.id).await.json();
-    // The worker tries it again in a while, but now there is more to do.
+    // Cancelling must wake a job that waits for its retry.
     let mut sql = controller.database.connect().await;
     sqlx::query("UPDATE que_jobs SET run_at = now() + interval '1 day'").execute(&mut sql).await.unwrap();
     let pool = sqlx::postgres::PgPoolOptions::new().connect_lazy_with(controller.database.options());
@@ -105,25 +109,27 @@ async fn a_deployment_is_cancelled_while_it_can_be_taken_back() {
     listener.listen("que_jobs").await.unwrap();
     for _ in 0..2 {
         assert_eq!(cancel(&pending.id).await.json::<Deployment>(), pending, "asking again changes nothing");
-        let told = tokio::time::timeout(flynn_test_support::timeout::seconds(30), listener.recv()).await;
-        assert_eq!(told.expect("told at once").unwrap().payload(), "deployment");
+        let emitted = tokio::time::timeout(flynn_test_support::timeout::seconds(30), listener.recv()).await;
+        assert_eq!(emitted.expect("an immediate notification").unwrap().payload(), "deployment");
     }
     let due = "SELECT count(*), bool_and(run_at <= now()) FROM que_jobs";
     let due: (i64, bool) = sqlx::query_as(due).fetch_one(&mut sql).await.unwrap();
     assert_eq!(due, (1, true));
-    // A job that is lost is ordered anew.
+    // A lost job is enqueued again.
     sqlx::query("DELETE FROM que_jobs").execute(&mut sql).await.unwrap();
     cancel(&pending.id).await.json::<Deployment>();
     let args: sqlx::types::Json<Value> =
         sqlx::query_scalar("SELECT args FROM que_jobs").fetch_one(&mut sql).await.unwrap();
     assert_eq!(args.0, json!({ "ID": pending.id }));
-    // On its behalf, the app gets no release any more.
+    // A cancelled deployment cannot switch the app's release.
     let switch = json!({ "id": second.id, "deployment": pending.id });
-    let refused = format!("deployment {} is over or to end", pending.id);
+    let refused = format!("deployment {} is finished or cancelled", pending.id);
     controller.put("/apps/shop/release", &switch).await.error(409, &refused);
-    // Who has got its release is not taken back.
+    // Once the app has the new release, it is too late to cancel.
     controller.put("/apps/shop/release", &json!({ "id": second.id })).await.json::<Release>();
-    let late =
-        format!("the app has the release of deployment {} already: deploy the one before to go back", pending.id);
+    let late = format!(
+        "the app has the release of deployment {} already: deploy the previous release to roll back",
+        pending.id
+    );
     cancel(&pending.id).await.error(409, &late);
 }

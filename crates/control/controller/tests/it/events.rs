@@ -33,7 +33,7 @@ async fn lists_are_filtered() {
 }
 
 #[tokio::test]
-async fn a_stream_begins_where_it_is_told_and_goes_on() {
+async fn a_stream_starts_at_the_requested_event_and_continues_live() {
     let controller = Controller::start().await;
     for name in ["a", "b", "c"] {
         controller.app(name).await;
@@ -60,7 +60,7 @@ async fn a_stream_begins_where_it_is_told_and_goes_on() {
     controller.raw(Method::GET, "/events", &headers, "").await.error(400, "Last-Event-Id is invalid");
 }
 
-/// Transactions that end in another order than they began must not hide events from those who resume.
+/// Transactions that commit out of order must not hide events from clients that resume.
 #[tokio::test]
 async fn ids_become_visible_in_their_order() {
     let controller = Controller::start().await;
@@ -85,7 +85,8 @@ async fn ids_become_visible_in_their_order() {
     }
     slow.execute("COMMIT").await.unwrap();
     late.await.unwrap().unwrap();
-    let (second, third) = (stream.next().await, stream.next().await);
+    let second = stream.next().await;
+    let third = stream.next().await;
     assert_eq!((second.object_id.as_str(), third.object_type), ("slow", Some(EventType::App)));
     assert!(first.id < second.id && second.id < third.id);
 }
@@ -105,7 +106,7 @@ async fn a_stream_survives_the_loss_of_all_connections_without_a_gap() {
 }
 
 #[tokio::test]
-async fn a_reader_that_does_not_read_is_cut_off_and_others_go_on() {
+async fn a_stalled_reader_is_disconnected_without_blocking_others() {
     let controller = Controller::start().await;
     controller.app("first").await;
     let mut slow = open_with_small_buffer(&controller).await;
@@ -115,17 +116,18 @@ async fn a_reader_that_does_not_read_is_cut_off_and_others_go_on() {
     let many = "INSERT INTO events (object_type, object_id, data)
         SELECT 'key', n::text, to_jsonb(repeat('x', 4000)) FROM generate_series(1, 5000) n";
     sql.execute(many).await.unwrap();
-    // What is told to one was told to all.
+    // Once one reader has the event, the feed has offered it to all.
     assert_eq!(reader.next().await.object_id, "5000");
     let mut received = Vec::new();
     let ended = async { while tokio::io::AsyncReadExt::read_buf(&mut slow, &mut received).await.unwrap() > 0 {} };
     let ended = tokio::time::timeout(flynn_test_support::timeout::seconds(60), ended).await;
-    let (length, end) = (received.len(), String::from_utf8_lossy(&received[received.len().saturating_sub(200)..]));
-    assert!(ended.is_ok(), "the stream goes on after {length} bytes: {end}");
+    let length = received.len();
+    let end = String::from_utf8_lossy(&received[received.len().saturating_sub(200)..]);
+    assert!(ended.is_ok(), "the stream is still open after {length} bytes: {end}");
     assert!(end.contains("event: error\ndata: event stream buffer overflow\n\n"), "{end}");
 }
 
-/// A stream whose client takes little before it reads.
+/// Opens a stream with a small receive buffer.
 async fn open_with_small_buffer(controller: &Controller) -> tokio::net::TcpStream {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
@@ -137,7 +139,7 @@ async fn open_with_small_buffer(controller: &Controller) -> tokio::net::TcpStrea
         "GET /events HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\nauthorization: {authorization}\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).await.unwrap();
-    // The answer's head: from then on events come.
+    // Events follow the response headers.
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.unwrap());

@@ -1,5 +1,4 @@
-//! What the API makes of a database that fails: clients hear that they may ask again, nothing is half done, and when the
-//! database is back nobody has to help.
+//! The API while its database fails: errors are retryable, no change is partial, and it recovers on its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,68 +16,68 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::fixture::{Answer, Controller};
+use crate::fixture::{Controller, Response};
 
 async fn controller(options: PgConnectOptions) -> Controller {
     let controller =
-        Controller::start_in(Database::at(options), None, |config| config.request_limit = Duration::from_secs(15))
+        Controller::start_in(Database::at(options), None, |config| config.request_timeout = Duration::from_secs(15))
             .await;
     controller.app("first").await;
     controller
 }
 
-/// 503, and to be asked again.
+/// Asserts a retryable 503 and returns its message.
 #[track_caller]
-fn may_be_asked_again(answer: &Answer) -> String {
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{}", answer.text());
-    let error: ApiError = serde_json::from_slice(&answer.body).expect("an error in JSON");
+fn assert_retryable(response: &Response) -> String {
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE, "{}", response.text());
+    let error: ApiError = serde_json::from_slice(&response.body).expect("an error in JSON");
     assert!(error.retry, "{}", error.message);
     error.message
 }
 
 /// Waits until an app can be created.
-async fn recovers(controller: &Controller, name: &str) {
+async fn wait_until_recovered(controller: &Controller, name: &str) {
     let deadline = Instant::now() + flynn_test_support::timeout::seconds(120);
     loop {
-        let answer = controller.post("/apps", &json!({ "name": name })).await;
-        if answer.status == StatusCode::OK {
+        let response = controller.post("/apps", &json!({ "name": name })).await;
+        if response.status == StatusCode::OK {
             return;
         }
-        let said = may_be_asked_again(&answer);
-        assert!(Instant::now() < deadline, "it does not recover: {said}");
+        let message = assert_retryable(&response);
+        assert!(Instant::now() < deadline, "it does not recover: {message}");
     }
 }
 
-/// What was acknowledged is there, and each app with its event.
+/// Asserts that every acknowledged app exists, and that each app has exactly one event.
 async fn assert_consistent(controller: &Controller, acknowledged: &BTreeSet<String>) {
     let apps: Vec<App> = controller.get("/apps").await.json();
     let names: BTreeSet<_> = apps.iter().map(|app| app.name.clone()).collect();
     let lost: Vec<_> = acknowledged.difference(&names).collect();
     assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
-    let mut told = BTreeMap::<String, usize>::new();
+    let mut event_counts = BTreeMap::<String, usize>::new();
     for event in controller.events("app").await {
-        *told.entry(event.object_id).or_default() += 1;
+        *event_counts.entry(event.object_id).or_default() += 1;
     }
     let expected: BTreeMap<_, _> = apps.into_iter().map(|app| (app.id, 1)).collect();
-    assert_eq!(told, expected, "each app has one event, and each event an app");
+    assert_eq!(event_counts, expected, "each app has one event, and each event an app");
 }
 
 #[tokio::test]
-async fn the_public_health_check_fails_while_the_database_is_away() {
+async fn the_public_health_check_fails_while_the_database_is_down() {
     let mut server = OwnServer::start(Limits::default()).await;
     let controller = controller(server.options()).await;
-    let becomes = async |status: u16| {
+    let wait_for_status = async |status: u16| {
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
         while controller.raw(Method::GET, "/status", &[], "").await.status != status {
             assert!(Instant::now() < deadline, "the health check does not answer {status}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    becomes(200).await;
+    wait_for_status(200).await;
     server.kill().await;
-    becomes(500).await;
+    wait_for_status(500).await;
     server.start_again().await;
-    becomes(200).await;
+    wait_for_status(200).await;
 }
 
 #[tokio::test]
@@ -89,24 +88,26 @@ async fn a_server_that_is_killed_under_writes_loses_none_that_was_acknowledged()
     let stop = CancellationToken::new();
     let writers: Vec<_> = (0..4)
         .map(|writer| {
-            let (controller, acknowledged, stop) = (Arc::clone(&controller), Arc::clone(&acknowledged), stop.clone());
+            let controller = Arc::clone(&controller);
+            let acknowledged = Arc::clone(&acknowledged);
+            let stop = stop.clone();
             tokio::spawn(async move {
                 for number in 0.. {
                     if stop.is_cancelled() {
                         break;
                     }
                     let name = format!("app-{writer}-{number}");
-                    let answer = controller.post("/apps", &json!({ "name": name })).await;
-                    if answer.status == StatusCode::OK {
+                    let response = controller.post("/apps", &json!({ "name": name })).await;
+                    if response.status == StatusCode::OK {
                         acknowledged.lock().unwrap().insert(name);
                     } else {
-                        may_be_asked_again(&answer);
+                        assert_retryable(&response);
                     }
                 }
             })
         })
         .collect();
-    let written = async |number: usize| {
+    let wait_for_writes = async |number: usize| {
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(120);
         let goal = acknowledged.lock().unwrap().len() + number;
         while acknowledged.lock().unwrap().len() < goal {
@@ -115,11 +116,11 @@ async fn a_server_that_is_killed_under_writes_loses_none_that_was_acknowledged()
         }
     };
     for _ in 0..3 {
-        written(20).await;
+        wait_for_writes(20).await;
         server.kill().await;
         server.start_again().await;
     }
-    written(20).await;
+    wait_for_writes(20).await;
     stop.cancel();
     for writer in writers {
         writer.await.unwrap();
@@ -129,37 +130,37 @@ async fn a_server_that_is_killed_under_writes_loses_none_that_was_acknowledged()
 }
 
 #[tokio::test]
-async fn a_full_disk_is_told_and_writes_go_on_when_there_is_space() {
+async fn a_full_disk_is_reported_and_writes_resume_when_there_is_space() {
     let mut server = OwnServer::start(Limits { disk_mb: Some(160), ..Limits::default() }).await;
     let controller = controller(server.options()).await;
     server.fill_disk().await;
     let mut acknowledged = BTreeSet::from(["first".to_owned()]);
-    // Nothing that could be made smaller.
+    // Random data does not compress.
     let large = || (0..10_000).map(|_| uuid::Uuid::new_v4().to_string()).collect::<String>();
-    let said = loop {
+    let message = loop {
         let name = format!("app-{}", acknowledged.len());
-        let answer = controller.post("/apps", &json!({ "name": name, "meta": { "large": large() } })).await;
-        if answer.status != StatusCode::OK {
-            break may_be_asked_again(&answer);
+        let response = controller.post("/apps", &json!({ "name": name, "meta": { "large": large() } })).await;
+        if response.status != StatusCode::OK {
+            break assert_retryable(&response);
         }
         acknowledged.insert(name);
         assert!(acknowledged.len() < 100, "the disk is not full");
     };
-    assert!(said.starts_with("the database"), "{said}");
+    assert!(message.starts_with("the database"), "{message}");
     server.free_disk().await;
-    server.start_again().await; // one that could not write its log has ended
-    recovers(&controller, "last").await;
+    server.start_again().await; // the server exits if it cannot write its log
+    wait_until_recovered(&controller, "last").await;
     acknowledged.insert("last".to_owned());
     assert_consistent(&controller, &acknowledged).await;
 }
 
 #[tokio::test]
-async fn when_no_connections_are_left_clients_hear_that_they_may_ask_again() {
+async fn running_out_of_connections_is_a_retryable_error() {
     let server = OwnServer::start(Limits { connections: 12, ..Limits::default() }).await;
     let controller = controller(server.options()).await;
     let mut others = vec![PgConnection::connect_with(&server.options()).await.unwrap()];
     let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
-    // Whatever becomes free is taken, until the API has none.
+    // Takes every free connection slot until the API has no connection left.
     let of_api = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'controller'";
     while sqlx::query_scalar::<_, i64>(of_api).fetch_one(&mut others[0]).await.unwrap() > 0 {
         let cut = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'controller'";
@@ -169,14 +170,14 @@ async fn when_no_connections_are_left_clients_hear_that_they_may_ask_again() {
         }
         assert!(Instant::now() < deadline, "the API still has connections");
     }
-    let said = may_be_asked_again(&controller.post("/apps", &json!({ "name": "refused" })).await);
-    assert!(said.contains("database"), "{said}");
+    let message = assert_retryable(&controller.post("/apps", &json!({ "name": "refused" })).await);
+    assert!(message.contains("database"), "{message}");
     drop(others);
-    recovers(&controller, "last").await;
+    wait_until_recovered(&controller, "last").await;
     assert_consistent(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
 }
 
-/// Lets the whole server take no writes, or takes that back.
+/// Makes the whole server read-only or writable.
 async fn read_only(server: &OwnServer, on: bool) {
     let options = server.options().options([("default_transaction_read_only", "off")]);
     let mut sql = PgConnection::connect_with(&options).await.unwrap();
@@ -186,50 +187,51 @@ async fn read_only(server: &OwnServer, on: bool) {
 }
 
 #[tokio::test]
-async fn a_server_that_takes_no_writes_is_waited_for_and_then_told_of() {
+async fn a_read_only_server_causes_a_retryable_error() {
     let server = OwnServer::start(Limits::default()).await;
     let controller = controller(server.options()).await;
     read_only(&server, true).await;
-    let answers = futures_util::future::join_all((0..5).map(|number| {
+    let responses = futures_util::future::join_all((0..5).map(|number| {
         let controller = &controller;
         async move { controller.post("/apps", &json!({ "name": format!("refused-{number}") })).await }
     }));
     // The first may have got through before the server read its settings.
     let (refused, rest): (Vec<_>, Vec<_>) =
-        answers.await.into_iter().partition(|answer| answer.status == StatusCode::SERVICE_UNAVAILABLE);
-    assert!(rest.iter().all(|answer| answer.status == StatusCode::OK), "{}", rest[0].text());
-    refused.iter().for_each(|answer| drop(may_be_asked_again(answer)));
+        responses.await.into_iter().partition(|response| response.status == StatusCode::SERVICE_UNAVAILABLE);
+    assert!(rest.iter().all(|response| response.status == StatusCode::OK), "{}", rest[0].text());
+    refused.iter().for_each(|response| drop(assert_retryable(response)));
     assert!(!refused.is_empty());
     read_only(&server, false).await;
-    recovers(&controller, "last").await;
+    wait_until_recovered(&controller, "last").await;
     assert_consistent(&controller, &BTreeSet::from(["first".to_owned(), "last".to_owned()])).await;
 }
 
-/// The way to a server, which may lose everything without a word.
-struct Way {
+/// A proxy to a server that can silently drop all traffic.
+struct BlackholeProxy {
     port: u16,
     lost: Arc<Mutex<CancellationToken>>,
     _forwarding: AbortOnDropHandle<()>,
 }
 
-impl Way {
+impl BlackholeProxy {
     async fn to(socket: PathBuf) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let lost = Arc::new(Mutex::new(CancellationToken::new()));
-        let known = Arc::clone(&lost);
+        let current = Arc::clone(&lost);
         let forwarding = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
             loop {
                 let (mut client, _) = listener.accept().await.unwrap();
-                let (lost, socket) = (known.lock().unwrap().clone(), socket.clone());
+                let lost = current.lock().unwrap().clone();
+                let socket = socket.clone();
                 connections.spawn(async move {
                     let forward = async {
                         let mut server = UnixStream::connect(socket).await.ok()?;
                         tokio::io::copy_bidirectional(&mut client, &mut server).await.ok()
                     };
                     if lost.run_until_cancelled(forward).await.is_none() {
-                        std::future::pending::<()>().await; // it stays open, and nothing comes
+                        std::future::pending::<()>().await; // keeps the connection open and silent
                     }
                 });
             }
@@ -237,22 +239,22 @@ impl Way {
         Self { port, lost, _forwarding: AbortOnDropHandle::new(forwarding) }
     }
 
-    /// From now on nothing arrives, and no end of a connection either.
-    fn lose(&self) {
+    /// Drops all traffic without closing the clients' connections.
+    fn drop_traffic(&self) {
         self.lost.lock().unwrap().cancel();
     }
 
     /// New connections get through again.
-    fn find(&self) {
+    fn restore(&self) {
         *self.lost.lock().unwrap() = CancellationToken::new();
     }
 }
 
 #[tokio::test]
-async fn a_database_whose_host_vanished_without_a_word_is_noticed() {
+async fn a_database_that_stops_responding_is_noticed() {
     let server = OwnServer::start(Limits::default()).await;
-    let way = Way::to(server.socket()).await;
-    let options = PgConnectOptions::new_without_pgpass().host("127.0.0.1").port(way.port);
+    let proxy = BlackholeProxy::to(server.socket()).await;
+    let options = PgConnectOptions::new_without_pgpass().host("127.0.0.1").port(proxy.port);
     let options = options.username("flynn").database("postgres").ssl_mode(sqlx::postgres::PgSslMode::Disable);
     let controller = controller(options).await;
     let mut stream = controller.stream::<Event>("/events").await;
@@ -260,7 +262,7 @@ async fn a_database_whose_host_vanished_without_a_word_is_noticed() {
     let mut other = PgConnection::connect_with(&server.options()).await.unwrap();
     let mut lock = other.begin().await.unwrap();
     lock.execute("LOCK TABLE apps IN ACCESS EXCLUSIVE MODE").await.unwrap();
-    // Within its transaction the other one sees activity as it was at first.
+    // A separate connection, because `pg_stat_activity` does not change within a transaction.
     let mut watcher = PgConnection::connect_with(&server.options()).await.unwrap();
     let body = json!({ "name": "waits" });
     let waiting = controller.post("/apps", &body);
@@ -271,17 +273,17 @@ async fn a_database_whose_host_vanished_without_a_word_is_noticed() {
             assert!(Instant::now() < deadline, "no statement waits for the lock");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        way.lose();
+        proxy.drop_traffic();
     };
-    let (answer, ()) = tokio::join!(waiting, losing);
-    may_be_asked_again(&answer);
+    let (response, ()) = tokio::join!(waiting, losing);
+    assert_retryable(&response);
     lock.rollback().await.unwrap();
-    may_be_asked_again(&controller.get("/apps").await);
-    // Streams end when nobody knows what they miss.
+    assert_retryable(&controller.get("/apps").await);
+    // Streams are closed, because they may be missing events.
     let ended = stream.outcome().await.expect("an error first").expect_err("nothing happened");
     assert!(ended.contains("the database cannot be read"), "{ended}");
-    way.find();
-    recovers(&controller, "last").await;
+    proxy.restore();
+    wait_until_recovered(&controller, "last").await;
     let mut stream = controller.stream::<Event>("/events?past=true").await;
     while stream.next().await.object_id != controller.get("/apps/last").await.json::<App>().id {}
 }
@@ -301,7 +303,7 @@ async fn an_idle_api_holds_few_connections() {
             break;
         }
         assert!(Instant::now() < deadline, "{number} connections of an idle API");
-        // As a cluster does at its quietest.
+        // The load of an idle cluster.
         controller.get("/apps/first").await;
         tokio::time::sleep(Duration::from_secs(2)).await;
     }

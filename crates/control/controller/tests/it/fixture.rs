@@ -35,14 +35,14 @@ pub(crate) struct Controller {
     _serving: AbortOnDropHandle<()>,
 }
 
-/// An answer, read whole.
-pub(crate) struct Answer {
+/// A response with its complete body.
+pub(crate) struct Response {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl Response {
     #[track_caller]
     pub(crate) fn json<T: DeserializeOwned>(&self) -> T {
         assert_eq!(self.status, StatusCode::OK, "{}", self.text());
@@ -117,43 +117,43 @@ impl Controller {
     }
 
     /// A request with exactly these headers.
-    pub(crate) async fn raw(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+    pub(crate) async fn raw(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> Response {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.url));
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::from(body.to_owned())).expect("a request");
-        let answered = async {
-            let (parts, body) = self.http.request(request).await.expect("an answer").into_parts();
-            Answer {
+        let response = async {
+            let (parts, body) = self.http.request(request).await.expect("a response").into_parts();
+            Response {
                 status: parts.status,
                 headers: parts.headers,
                 body: body.collect().await.expect("a body").to_bytes(),
             }
         };
-        tokio::time::timeout(flynn_test_support::timeout::seconds(120), answered).await.expect("an answer in time")
+        tokio::time::timeout(flynn_test_support::timeout::seconds(120), response).await.expect("a response in time")
     }
 
-    pub(crate) async fn send(&self, method: Method, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn send(&self, method: Method, path: &str, body: &Value) -> Response {
         let authorization = authorization(KEY);
         let headers =
             [("authorization", &*authorization), ("content-type", "application/json"), ("accept", "application/json")];
         self.raw(method, path, &headers, &if body.is_null() { String::new() } else { body.to_string() }).await
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> Response {
         self.send(Method::GET, path, &Value::Null).await
     }
 
-    pub(crate) async fn post(&self, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> Response {
         self.send(Method::POST, path, body).await
     }
 
-    pub(crate) async fn put(&self, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn put(&self, path: &str, body: &Value) -> Response {
         self.send(Method::PUT, path, body).await
     }
 
-    pub(crate) async fn delete(&self, path: &str) -> Answer {
+    pub(crate) async fn delete(&self, path: &str) -> Response {
         self.send(Method::DELETE, path, &Value::Null).await
     }
 
@@ -189,12 +189,12 @@ impl Controller {
     }
 }
 
-/// What a stream gives, with a limit to the patience.
+/// Reads a stream's items with a timeout.
 pub(crate) struct Items<T>(Pin<Box<dyn Stream<Item = Result<T, String>> + Send>>);
 
 impl<T> Items<T> {
     pub(crate) async fn next(&mut self) -> T {
-        self.outcome().await.expect("the stream goes on").expect("an item")
+        self.outcome().await.expect("the stream is still open").expect("an item")
     }
 
     /// The next item, an error, or the end.

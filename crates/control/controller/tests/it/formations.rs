@@ -60,8 +60,8 @@ async fn scaling_while_a_formation_is_read_never_pairs_old_counts_with_the_new_r
         transaction.commit().await.unwrap();
     };
     let both = async { tokio::join!(controller.get("/formations?active=true"), scaling) };
-    let (answer, ()) = tokio::time::timeout(flynn_test_support::timeout::seconds(30), both).await.unwrap();
-    let [formation] = answer.json::<[ExpandedFormation; 1]>();
+    let (response, ()) = tokio::time::timeout(flynn_test_support::timeout::seconds(30), both).await.unwrap();
+    let [formation] = response.json::<[ExpandedFormation; 1]>();
     assert_eq!(counts(&formation.processes), [("web", 1)]);
     let pending = formation.pending_scale_request.unwrap();
     assert_eq!((pending.id, pending.state), (first.id, ScaleRequestState::Pending));
@@ -88,9 +88,9 @@ async fn every_change_is_a_request() {
     assert_eq!((&expanded.tags["web"]["ssd"], expanded.artifacts.len()), (&"true".to_owned(), 1));
     let pending = expanded.pending_scale_request.unwrap();
     assert_eq!((pending.id, pending.updated_at), (third.id.clone(), None));
-    // The completed one stays complete, the pending one is told to be cancelled in both ways.
-    let told = controller.events("scale_request,scale_request_cancelation").await;
-    let told: Vec<_> = told
+    // The completed request stays complete. The pending one gets both cancellation events.
+    let emitted = controller.events("scale_request,scale_request_cancelation").await;
+    let emitted: Vec<_> = emitted
         .iter()
         .map(|event| {
             (
@@ -108,11 +108,11 @@ async fn every_change_is_a_request() {
         ("scale_request_cancelation", &second.id, "cancelled"),
         ("scale_request", &second.id, "cancelled"),
     ];
-    assert_eq!(told, expected.map(|(kind, id, state)| (kind, id.as_str(), state.to_owned())));
+    assert_eq!(emitted, expected.map(|(kind, id, state)| (kind, id.as_str(), state.to_owned())));
     let legacy = controller.events("scale").await;
     assert_eq!(legacy[1].object_id, format!("{}:{}", app.id, release.id));
     assert_eq!(data(&legacy[1])["processes"], json!({ "web": 1, "worker": 2 }));
-    // What has ended does not change.
+    // A finished request does not change.
     let late: ScaleRequest = scale(json!({ "id": second.id, "state": "complete" })).await.json();
     assert_eq!(late.state, ScaleRequestState::Cancelled);
     let states = "state Enum error. The data must be equal to one of these values [pending cancelled complete].";
@@ -124,7 +124,7 @@ async fn every_change_is_a_request() {
 
 /// Existing clients see a request that is pending still.
 #[tokio::test]
-async fn a_request_that_is_stuck_is_told_with_the_reason_and_stays_pending() {
+async fn a_stuck_request_reports_its_reason_and_stays_pending() {
     let controller = Controller::start().await;
     let (_, release) = app_with_release(&controller).await;
     let path = format!("/apps/shop/scale/{}", release.id);
@@ -132,15 +132,15 @@ async fn a_request_that_is_stuck_is_told_with_the_reason_and_stays_pending() {
     let request: ScaleRequest = scale(json!({ "state": "pending", "new_processes": { "web": 1 } })).await.json();
     let stuck = json!({ "id": request.id, "state": "pending", "error": "no host has tag disk=ssd" });
     assert_eq!(scale(stuck.clone()).await.json::<ScaleRequest>(), request);
-    let told = async || {
+    let emitted = async || {
         let events = controller.events("scale_request").await;
         events.iter().map(|event| (data(event)["state"].clone(), data(event)["error"].clone())).collect::<Vec<_>>()
     };
     let expected = [(json!("pending"), Value::Null), (json!("pending"), json!("no host has tag disk=ssd"))];
-    assert_eq!(told().await, expected);
+    assert_eq!(emitted().await, expected);
     scale(json!({ "id": request.id, "state": "complete" })).await;
     scale(stuck).await;
-    assert_eq!(told().await.len(), 3, "what has ended is not stuck");
+    assert_eq!(emitted().await.len(), 3, "a finished request is not stuck");
     let unknown = json!({ "id": "00000000-0d4b-4b7c-8d0f-3c1b7e0a1d11", "state": "pending", "error": "why" });
     scale(unknown).await.not_found();
 }
@@ -167,7 +167,7 @@ async fn a_deleted_formation_stops_and_comes_back() {
 }
 
 #[tokio::test]
-async fn the_scheduler_sees_what_is_and_what_changes() {
+async fn the_stream_sends_current_formations_and_then_changes() {
     let controller = Controller::start().await;
     let (_, release) = app_with_release(&controller).await;
     let path = format!("/apps/shop/formations/{}", release.id);
@@ -177,20 +177,20 @@ async fn the_scheduler_sees_what_is_and_what_changes() {
     assert_eq!((first.release.unwrap().id, counts(&first.processes)), (release.id.clone(), vec![("web", 1)]));
     assert_eq!(stream.next().await, ExpandedFormation::default());
     controller.put(&path, &json!({ "processes": { "web": 3 } })).await;
-    // One for the request, one for the one that it cancels; both say what is now.
+    // One item for the new request and one for the cancelled one; both have the current counts.
     for _ in 0..2 {
         assert_eq!(counts(&stream.next().await.processes), [("web", 3)]);
     }
     controller.delete(&path).await.empty();
     let deleted = stream.next().await;
     assert!(deleted.deleted && deleted.processes.is_empty() && deleted.app.is_some());
-    // Of what does not run only those need to know who saw it run.
+    // Only readers that resume need formations that are scaled to zero.
     controller.put(&path, &json!({ "processes": { "web": 0 } })).await;
     let now: ExpandedFormation = controller.get(&format!("{path}?expand=true")).await.json();
     let done = json!({ "id": now.pending_scale_request.expect("asked for").id, "state": "complete" });
     controller.put(&format!("/apps/shop/scale/{}", release.id), &done).await;
-    let mut anew = controller.stream::<ExpandedFormation>("/formations?since=0001-01-01T00:00:00Z").await;
-    assert_eq!(anew.next().await, ExpandedFormation::default());
+    let mut from_start = controller.stream::<ExpandedFormation>("/formations?since=0001-01-01T00:00:00Z").await;
+    assert_eq!(from_start.next().await, ExpandedFormation::default());
     let mut resumed = controller.stream::<ExpandedFormation>("/formations?since=2020-01-01T00:00:00Z").await;
     assert_eq!(resumed.next().await.release.unwrap().id, release.id);
     let mut later = controller.stream::<ExpandedFormation>("/formations?since=2100-01-01T00:00:00Z").await;

@@ -28,21 +28,21 @@ use crate::fixture::Controller;
 struct Cluster {
     discoverd: Discoverd,
     client: DiscoverdClient,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Cluster {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let config =
-            Config { register: false, ..Config::new("h1", address, folder.path().join("raft.redb"), Vec::new()) };
+            Config { register: false, ..Config::new("h1", address, directory.path().join("raft.redb"), Vec::new()) };
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = DiscoverdClient::from_list(&format!("http://{address}")).unwrap();
         let client = client.with_patience(flynn_test_support::timeout::seconds(30));
         client.add_service("flynn-host", &ServiceConfig::default()).await.unwrap();
-        Self { discoverd, client, _folder: folder }
+        Self { discoverd, client, _directory: directory }
     }
 
     async fn controller(&self) -> Controller {
@@ -52,20 +52,20 @@ impl Cluster {
     }
 
     /// Waits until the instances of a service are as they should be.
-    async fn instances(&self, service: &str, right: impl Fn(&[Instance]) -> bool) -> Vec<Instance> {
+    async fn instances(&self, service: &str, condition: impl Fn(&[Instance]) -> bool) -> Vec<Instance> {
         let deadline = std::time::Instant::now() + flynn_test_support::timeout::seconds(30);
         loop {
             let found = self.client.instances(service).await.unwrap_or_default();
-            if right(&found) {
+            if condition(&found) {
                 return found;
             }
             assert!(std::time::Instant::now() < deadline, "{service} has {found:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await; // between two looks
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     async fn host(&self, id: &str, behaviour: Behaviour) -> TestHost {
-        let host = TestHost { behaviour, seen: Arc::new(watch::Sender::new(Observed::default())) };
+        let host = TestHost { behaviour, observed: Arc::new(watch::Sender::new(Observed::default())) };
         let router = axum::Router::new()
             .route("/host/jobs/{id}", put(add).delete(stop).get(read))
             .route("/attach", post(attach))
@@ -96,13 +96,16 @@ struct Observed {
 #[derive(Clone)]
 struct TestHost {
     behaviour: Behaviour,
-    seen: Arc<watch::Sender<Observed>>,
+    observed: Arc<watch::Sender<Observed>>,
 }
 
 impl TestHost {
-    async fn wait(&self, what: impl Fn(&Observed) -> bool) {
-        let mut seen = self.seen.subscribe();
-        let waited = tokio::time::timeout(flynn_test_support::timeout::seconds(30), seen.wait_for(|seen| what(seen)));
+    async fn wait(&self, condition: impl Fn(&Observed) -> bool) {
+        let mut observed = self.observed.subscribe();
+        let waited = tokio::time::timeout(
+            flynn_test_support::timeout::seconds(30),
+            observed.wait_for(|observed| condition(observed)),
+        );
         waited.await.expect("the host is asked in time").unwrap();
     }
 }
@@ -112,39 +115,39 @@ async fn add(State(host): State<TestHost>, axum::Json(job): axum::Json<flynn_typ
         let error = json!({ "code": "service_unavailable", "message": "host is draining", "retry": true });
         return (StatusCode::SERVICE_UNAVAILABLE, axum::Json(error)).into_response();
     }
-    host.seen.send_modify(|seen| seen.jobs.push(job));
+    host.observed.send_modify(|observed| observed.jobs.push(job));
     StatusCode::OK.into_response()
 }
 
 async fn read(State(host): State<TestHost>, Path(id): Path<String>) -> axum::Json<ActiveJob> {
-    let job = host.seen.borrow().jobs.iter().find(|job| job.id == id).unwrap().clone();
+    let job = host.observed.borrow().jobs.iter().find(|job| job.id == id).unwrap().clone();
     axum::Json(ActiveJob { job, ..ActiveJob::default() })
 }
 
 async fn stop(State(host): State<TestHost>, Path(id): Path<String>) -> Response {
-    if host.seen.borrow().jobs.iter().all(|job| job.id != id) {
+    if host.observed.borrow().jobs.iter().all(|job| job.id != id) {
         let error = json!({ "code": "object_not_found", "message": "unknown job", "retry": false });
         return (StatusCode::NOT_FOUND, axum::Json(error)).into_response();
     }
-    host.seen.send_modify(|seen| seen.stopped.push(id));
+    host.observed.send_modify(|observed| observed.stopped.push(id));
     StatusCode::OK.into_response()
 }
 
-/// Says that it waits, and once the job is there gives back what comes until the input ends; to a job's own client as it is.
+/// Waits until the job exists, then echoes data frames until the input ends. Echoes raw bytes for `flynn-attach/1`.
 async fn attach(State(host): State<TestHost>, mut request: Request) -> Response {
-    let lasts = request.headers()[header::UPGRADE].to_str().unwrap().contains(lasting::PROTOCOL);
+    let is_resumable = request.headers()[header::UPGRADE].to_str().unwrap().contains(lasting::PROTOCOL);
     let upgrade = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let mut stream = TokioIo::new(upgrade.await.unwrap());
         stream.write_all(&Frame::Waiting.encode()).await.unwrap();
-        host.wait(|seen| !seen.jobs.is_empty()).await;
+        host.wait(|observed| !observed.jobs.is_empty()).await;
         if host.behaviour == Behaviour::Hangs {
             return std::future::pending().await;
         }
         stream.write_all(&Frame::Success.encode()).await.unwrap();
-        if lasts {
+        if is_resumable {
             let (mut from, mut to) = tokio::io::split(stream);
-            let _ = tokio::io::copy(&mut from, &mut to).await; // until it ends, however
+            let _ = tokio::io::copy(&mut from, &mut to).await; // an error also ends the echo
             return;
         }
         let mut buffer = Vec::new();
@@ -159,7 +162,7 @@ async fn attach(State(host): State<TestHost>, mut request: Request) -> Response 
         }
         stream.write_all(&Frame::Exit(7).encode()).await.unwrap();
     });
-    let protocol = if lasts { lasting::PROTOCOL } else { PROTOCOL };
+    let protocol = if is_resumable { lasting::PROTOCOL } else { PROTOCOL };
     (StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)]).into_response()
 }
 
@@ -176,7 +179,7 @@ async fn frame(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Vec<u8>) -> O
     }
 }
 
-/// An app with a release, and what runs a job of it.
+/// Creates an app with a release, and returns the request for a one-off job.
 async fn job(controller: &Controller) -> Value {
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;
@@ -189,36 +192,36 @@ async fn jobs_run_on_a_host_that_takes_them() {
     let controller = cluster.controller().await;
     let drains = cluster.host("host1", Behaviour::Drains).await;
     let runs = cluster.host("host2", Behaviour::Runs).await;
-    let wanted = job(&controller).await;
-    let started: Job = controller.post("/apps/shop/jobs", &wanted).await.json();
+    let new_job = job(&controller).await;
+    let started: Job = controller.post("/apps/shop/jobs", &new_job).await.json();
     assert_eq!(
         (started.host_id.as_str(), started.state, started.args.as_slice()),
         ("host2", None, &["sh".to_owned()][..])
     );
     assert_eq!(started.id, format!("host2-{}", started.uuid));
     {
-        let seen = runs.seen.borrow();
-        let job = &seen.jobs[0];
+        let observed = runs.observed.borrow();
+        let job = &observed.jobs[0];
         assert_eq!(
             (job.id.as_str(), job.config.stdin, job.config.env["A"].as_str()),
             (started.id.as_str(), false, "1")
         );
-        assert!(seen.stopped.is_empty() && drains.seen.borrow().jobs.is_empty());
+        assert!(observed.stopped.is_empty() && drains.observed.borrow().jobs.is_empty());
     }
-    // Before the scheduler has told of it; only with its app.
+    // A job can be stopped before the scheduler records it, but only through its own app.
     controller.app("other").await;
     controller.delete(&format!("/apps/other/jobs/{}", started.id)).await.not_found();
     controller.delete(&format!("/apps/shop/jobs/host3-{}", started.uuid)).await.not_found();
     controller.delete(&format!("/apps/shop/jobs/{}", started.id)).await.empty();
-    // The host's own words about a job that it does not know.
+    // The host's error for an unknown job is passed on.
     let app: flynn_types::controller::App = controller.get("/apps/shop").await.json();
     let record = async |uuid: &str| {
-        let job = json!({ "uuid": uuid, "id": format!("host2-{uuid}"), "host_id": "host2", "app": app.id, "release": wanted["release"], "state": "up" });
+        let job = json!({ "uuid": uuid, "id": format!("host2-{uuid}"), "host_id": "host2", "app": app.id, "release": new_job["release"], "state": "up" });
         controller.put("/apps/shop/jobs/x", &job).await.json::<Job>()
     };
     record(&started.uuid).await;
     controller.delete(&format!("/apps/shop/jobs/{}", started.id)).await.empty();
-    assert_eq!(runs.seen.borrow().stopped, [started.id.as_str(), &started.id]);
+    assert_eq!(runs.observed.borrow().stopped, [started.id.as_str(), &started.id]);
     let unknown = record("11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11").await;
     let error = controller.delete(&format!("/apps/shop/jobs/{}", unknown.uuid)).await.error(404, "unknown job");
     assert_eq!(error.code.as_str(), "object_not_found");
@@ -231,8 +234,8 @@ async fn an_attached_client_sees_frames_only() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     cluster.host("host1", Behaviour::Runs).await;
-    let wanted = job(&controller).await;
-    let mut stream = controller.client().upgrade("/apps/shop/jobs", &wanted, PROTOCOL).await.unwrap();
+    let new_job = job(&controller).await;
+    let mut stream = controller.client().upgrade("/apps/shop/jobs", &new_job, PROTOCOL).await.unwrap();
     let send = async |stream: &mut (dyn AsyncWrite + Unpin + Send), text: &str| {
         let frame = Frame::Data { stream: 0, payload: text.as_bytes().to_vec() };
         stream.write_all(&frame.encode()).await.unwrap();
@@ -250,39 +253,40 @@ async fn an_attached_client_sees_frames_only() {
 }
 
 #[tokio::test]
-async fn a_client_comes_back_to_its_own_job() {
+async fn a_client_reattaches_to_its_own_job() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     let host = cluster.host("host1", Behaviour::Runs).await;
-    let (client, wanted) = (controller.client(), job(&controller).await);
-    let gives_back = async |mut stream: flynn_http::Hijacked| {
-        let (said, mut heard) = (b"\x07 whatever it means", [0; 19]);
-        stream.write_all(said).await.unwrap();
+    let client = controller.client();
+    let new_job = job(&controller).await;
+    let assert_echoes = async |mut stream: flynn_http::Hijacked| {
+        let (payload, mut echoed) = (b"\x07 whatever it means", [0; 19]);
+        stream.write_all(payload).await.unwrap();
         stream.flush().await.unwrap();
-        stream.read_exact(&mut heard).await.unwrap();
-        assert_eq!(heard, *said);
+        stream.read_exact(&mut echoed).await.unwrap();
+        assert_eq!(echoed, *payload);
     };
-    let stream = client.upgrade("/apps/shop/jobs", &wanted, lasting::OFFER).await.unwrap();
+    let stream = client.upgrade("/apps/shop/jobs", &new_job, lasting::OFFER).await.unwrap();
     assert!(stream.speaks(lasting::PROTOCOL));
     let id = stream.header(lasting::JOB_HEADER).unwrap().to_owned();
-    assert_eq!(host.seen.borrow().jobs[0].config.client_absence, Some(lasting::ABSENCE));
-    gives_back(stream).await;
+    assert_eq!(host.observed.borrow().jobs[0].config.client_absence, Some(lasting::ABSENCE));
+    assert_echoes(stream).await;
     let again = client.upgrade(&format!("/apps/shop/jobs/{id}/attach"), &(), lasting::PROTOCOL).await.unwrap();
-    gives_back(again).await;
+    assert_echoes(again).await;
     controller.app("other").await;
     let foreign = client.upgrade(&format!("/apps/other/jobs/{id}/attach"), &(), lasting::PROTOCOL).await;
     assert!(foreign.err().unwrap().is_not_found());
 
-    // Without its host it may come back, until the scheduler has given it up.
+    // While the host is unreachable the client may retry, until the scheduler marks the job as down.
     let instance = cluster.instances("flynn-host", |found| found.len() == 1).await.remove(0);
     cluster.client.remove_instance("flynn-host", &instance.id).await.unwrap();
     let app: flynn_types::controller::App = controller.get("/apps/shop").await.json();
     for (state, reason, retry) in [
-        ("up", "host host1 is away, and the job with it", true),
+        ("up", "host host1 is unreachable, and the job with it", true),
         ("down", "host host1 is lost, and the job with it", false),
     ] {
         let record = json!({ "uuid": id.split_once('-').unwrap().1, "id": id, "host_id": "host1", "app": app.id,
-            "release": wanted["release"], "state": state });
+            "release": new_job["release"], "state": state });
         controller.put("/apps/shop/jobs/x", &record).await.json::<Job>();
         let client = client.clone().with_retry_patience(Duration::ZERO);
         let again = client.upgrade(&format!("/apps/shop/jobs/{id}/attach"), &(), lasting::PROTOCOL).await;
@@ -292,24 +296,24 @@ async fn a_client_comes_back_to_its_own_job() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_leaves_no_job_behind() {
+async fn a_client_that_disconnects_leaves_no_job_behind() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     let host = cluster.host("host1", Behaviour::Hangs).await;
-    let wanted = job(&controller).await;
+    let new_job = job(&controller).await;
     {
         let client = controller.client();
-        let upgrade = client.upgrade("/apps/shop/jobs", &wanted, PROTOCOL);
+        let upgrade = client.upgrade("/apps/shop/jobs", &new_job, PROTOCOL);
         tokio::select! {
             _ = upgrade => panic!("the job never starts"),
-            () = host.wait(|seen| seen.jobs.len() == 1) => {}
+            () = host.wait(|observed| observed.jobs.len() == 1) => {}
         }
     }
-    host.wait(|seen| seen.stopped.len() == 1).await;
+    host.wait(|observed| observed.stopped.len() == 1).await;
 }
 
 #[tokio::test]
-async fn the_api_is_found_with_one_key_and_withdrawn_at_the_end() {
+async fn the_api_registers_with_one_key_and_deregisters_at_shutdown() {
     let cluster = Cluster::start().await;
     let controller = cluster.controller().await;
     let found = cluster.instances("controller", |found| found.len() == 1).await;

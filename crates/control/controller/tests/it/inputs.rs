@@ -1,5 +1,5 @@
-//! Bodies with something wrong in every field of every endpoint, made from the API's own description: each is refused
-//! with the field's name, and none is answered as a mistake of ours.
+//! Sends invalid values in every field of every endpoint, generated from the API description. Each must be refused with
+//! the field's name, and must not cause a server error.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use serde_json::{Map, Value, json};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::fixture::{Answer, Controller, KEY, authorization, manifest};
+use crate::fixture::{Controller, KEY, Response, authorization, manifest};
 
-/// What an endpoint must make of a value.
+/// The expected response to a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    /// It is the client's mistake, and the field is named.
+enum Expectation {
+    /// A client error that names the field.
     Refused,
-    /// Whatever it makes of it: no mistake of ours.
-    Answered,
+    /// Anything but a server error.
+    NoServerError,
 }
 
 /// Returns a schema with references replaced by their targets, enums by strings, and without the null of optional values.
@@ -40,38 +40,38 @@ fn resolve(schema: &Value, document: &Value) -> Value {
 }
 
 /// Values for a field of this description.
-fn values(schema: &Value) -> Vec<(Value, Verdict)> {
-    use Verdict::{Answered, Refused};
+fn values(schema: &Value) -> Vec<(Value, Expectation)> {
+    use Expectation::{NoServerError, Refused};
     let deep = (0..100).fold(json!(1), |inner, _| json!([inner]));
-    let mut values = vec![(Value::Null, Answered)];
+    let mut values = vec![(Value::Null, NoServerError)];
     let mut wrong = |list: &[Value]| values.extend(list.iter().map(|value| (value.clone(), Refused)));
     match schema["type"].as_str() {
         Some("string") if schema["format"] == "date-time" => {
             wrong(&[json!("yesterday"), json!(""), json!(5), json!({}), json!([]), deep]);
         }
         Some("string") => {
-            let longest = usize::try_from(schema["maxLength"].as_u64().expect("a limit")).expect("small");
+            let max_len = usize::try_from(schema["maxLength"].as_u64().expect("a limit")).expect("small");
             wrong(&[json!(5), json!(1.5), json!(true), json!([]), json!({}), json!(["a"]), deep]);
-            wrong(&[json!("a\0b"), json!("x".repeat(longest + 1))]);
+            wrong(&[json!("a\0b"), json!("x".repeat(max_len + 1))]);
             let odd = ["", "ünï 😀 \u{202e}\u{feff}", "'; DROP TABLE apps; --", "../../etc/passwd"];
-            values.extend(odd.map(|text| (json!(text), Answered)));
-            values.push((json!("😀".repeat(longest.min(2000) / 4)), Answered));
+            values.extend(odd.map(|text| (json!(text), NoServerError)));
+            values.push((json!("😀".repeat(max_len.min(2000) / 4)), NoServerError));
         }
         Some("integer") => {
             wrong(&[json!("5"), json!(1.5), json!(true), json!([]), json!({}), json!(1e300), json!(u64::MAX), deep]);
             for (limit, beyond) in [("minimum", -1), ("maximum", 1)] {
                 let limit = schema[limit].as_i64().expect("a limit");
-                values.push((json!(limit), Answered));
+                values.push((json!(limit), NoServerError));
                 if let Some(beyond) = limit.checked_add(beyond) {
                     values.push((json!(beyond), Refused));
                 }
             }
-            values.extend([json!(-1), json!(0)].map(|value| (value, Answered)));
+            values.extend([json!(-1), json!(0)].map(|value| (value, NoServerError)));
         }
         Some("boolean") => wrong(&[json!("true"), json!(1), json!([]), json!({}), deep]),
         Some("array") => wrong(&[json!("a"), json!(5), json!({}), json!(true)]),
         Some("object") => wrong(&[json!("a"), json!(5), json!([]), json!(true)]),
-        // Whatever it is, it is stored; but not everything can be.
+        // Any JSON is accepted if the database can store it.
         None => values.extend([(deep, Refused), (json!({ "a": "\0" }), Refused), (json!({ "\0": 1 }), Refused)]),
         Some(other) => panic!("an unknown type: {other}"),
     }
@@ -79,12 +79,12 @@ fn values(schema: &Value) -> Vec<(Value, Verdict)> {
 }
 
 /// All values in place of a field, each with the path that names it.
-fn variants(schema: &Value, path: &str) -> Vec<(Value, Verdict, String)> {
+fn variants(schema: &Value, path: &str) -> Vec<(Value, Expectation, String)> {
     let mut all: Vec<_> =
-        values(schema).into_iter().map(|(value, verdict)| (value, verdict, path.to_owned())).collect();
+        values(schema).into_iter().map(|(value, expectation)| (value, expectation, path.to_owned())).collect();
     let mut nest = |inner: &Value, name: &str, wrap: &dyn Fn(Value) -> Value| {
         let inner = variants(inner, &format!("{path}.{name}"));
-        all.extend(inner.into_iter().map(|(value, verdict, path)| (wrap(value), verdict, path)));
+        all.extend(inner.into_iter().map(|(value, expectation, path)| (wrap(value), expectation, path)));
     };
     if let Some(items) = schema.get("items") {
         nest(items, "0", &|value| json!([value]));
@@ -96,12 +96,12 @@ fn variants(schema: &Value, path: &str) -> Vec<(Value, Verdict, String)> {
         nest(field, name, &|value| json!({ name: value }));
     }
     if schema.get("additionalProperties").is_some() {
-        all.push((json!({ "a\0b": {} }), Verdict::Refused, path.to_owned()));
+        all.push((json!({ "a\0b": {} }), Expectation::Refused, path.to_owned()));
     }
     all
 }
 
-/// A provider that makes everything.
+/// Starts a provider that accepts every request.
 async fn provider() -> (String, AbortOnDropHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -110,12 +110,13 @@ async fn provider() -> (String, AbortOnDropHandle<()>) {
     (url, AbortOnDropHandle::new(tokio::spawn(async move { serving.await.unwrap() })))
 }
 
-/// For each endpoint with a body: its path, and a body that is fine.
+/// Returns a path and a valid body for each endpoint that takes a body.
 async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String, String), (String, Value)> {
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;
     controller.post("/apps/shop/deploy", &json!({ "id": release.id })).await.json::<Deployment>();
-    let (app, release) = (app.id, release.id);
+    let app = app.id;
+    let release = release.id;
     controller.post("/providers", &json!({ "name": "made", "url": provider })).await.json::<Value>();
     let enable = json!({ "enabled": true, "contact_email": "a@example.com", "terms_of_service_agreed": true });
     controller.put("/acme/config", &enable).await.json::<Value>();
@@ -194,19 +195,19 @@ async fn endpoints(controller: &Controller, provider: &str) -> BTreeMap<(String,
     list.into_iter().map(|(method, path, url, body)| ((method.into(), path.to_owned()), (url, body))).collect()
 }
 
-/// What is wrong with an answer.
-fn fault(answer: &Answer, verdict: Verdict, path: &str, asked: &str) -> Option<String> {
-    let said = answer.text();
-    let status = answer.status.as_u16();
+/// Describes the problem if a response is not as expected.
+fn fault(response: &Response, expectation: Expectation, path: &str, request: &str) -> Option<String> {
+    let text = response.text();
+    let status = response.status.as_u16();
     // There is no host to run it on.
-    let no_host = status == 503 && asked.starts_with("post /apps/{app}/jobs ");
+    let no_host = status == 503 && request.starts_with("post /apps/{app}/jobs ");
     if status >= 500 && !no_host {
-        return Some(format!("{asked}: {status} {said}"));
+        return Some(format!("{request}: {status} {text}"));
     }
     let field = path.trim_start_matches('.');
-    let refused = (400..500).contains(&status) && said.contains(field);
-    (verdict == Verdict::Refused && !refused)
-        .then(|| format!("{asked}: {field} is not refused by name: {status} {said:.200}"))
+    let refused = (400..500).contains(&status) && text.contains(field);
+    (expectation == Expectation::Refused && !refused)
+        .then(|| format!("{request}: {field} is not refused by name: {status} {text:.200}"))
 }
 
 #[tokio::test]
@@ -215,7 +216,9 @@ async fn bad_values_in_any_field_are_refused_by_name() {
     let controller = Controller::start_with(|config| config.default_route_domain = "example.com".into()).await;
     let endpoints = endpoints(&controller, &provider).await;
     let description: Value = controller.get("/openapi.json").await.json();
-    let (mut seen, mut sent, mut faults) = (0, 0, Vec::new());
+    let mut endpoint_count = 0;
+    let mut sent = 0;
+    let mut faults = Vec::new();
     for (path, operations) in description["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {
             let Some(body) = operation.get("requestBody") else {
@@ -225,40 +228,45 @@ async fn bad_values_in_any_field_are_refused_by_name() {
                 );
                 continue;
             };
-            seen += 1;
-            let (url, fine) = &endpoints[&(method.clone(), path.clone())];
+            endpoint_count += 1;
+            let (url, valid) = &endpoints[&(method.clone(), path.clone())];
             let verb: Method = method.to_uppercase().parse().unwrap();
             let schema = resolve(&body["content"]["application/json"]["schema"], &description);
             let fields = schema["properties"].as_object().unwrap();
             for (field, schema) in fields {
-                // The path's word counts.
+                // The type in the path overrides the one in the body.
                 if method == "put" && path.contains("/routes/") && field == "type" {
                     continue;
                 }
-                for (value, verdict, at) in variants(schema, &format!(".{field}")) {
-                    let mut body = fine.clone();
+                for (value, expectation, at) in variants(schema, &format!(".{field}")) {
+                    let mut body = valid.clone();
                     body[field] = value;
-                    let answer = controller.send(verb.clone(), url, &body).await;
+                    let response = controller.send(verb.clone(), url, &body).await;
                     let shown: String = body.to_string().chars().take(300).collect();
-                    faults.extend(fault(&answer, verdict, &at, &format!("{method} {path} {shown}")));
+                    faults.extend(fault(&response, expectation, &at, &format!("{method} {path} {shown}")));
                     sent += 1;
                 }
-                let mut body = fine.clone();
+                let mut body = valid.clone();
                 body.as_object_mut().unwrap().remove(field);
-                let answer = controller.send(verb.clone(), url, &body).await;
-                faults.extend(fault(&answer, Verdict::Answered, "", &format!("{method} {path} without {field}")));
+                let response = controller.send(verb.clone(), url, &body).await;
+                faults.extend(fault(
+                    &response,
+                    Expectation::NoServerError,
+                    "",
+                    &format!("{method} {path} without {field}"),
+                ));
             }
             let authorization = authorization(KEY);
             let headers = [("authorization", &*authorization), ("content-type", "application/json")];
             let nested = "[".repeat(100_000);
             for text in ["", "[]", "5", "\"x\"", "{", "{\"a\":", "\u{0}", "{}{", "NaN", &nested] {
-                let answer = controller.raw(verb.clone(), url, &headers, text).await;
-                faults.extend(fault(&answer, Verdict::Answered, "", &format!("{method} {path} {text:.20}")));
+                let response = controller.raw(verb.clone(), url, &headers, text).await;
+                faults.extend(fault(&response, Expectation::NoServerError, "", &format!("{method} {path} {text:.20}")));
             }
         }
     }
     assert!(faults.is_empty(), "{} of {sent}:\n{}", faults.len(), faults.join("\n"));
-    assert_eq!(seen, endpoints.len(), "an endpoint is described without what it takes");
+    assert_eq!(endpoint_count, endpoints.len(), "an endpoint is described without what it takes");
     assert!(sent > 2000, "only {sent} bodies were sent");
     controller.get("/.well-known/status").await.json::<Value>();
 }
@@ -273,7 +281,7 @@ const BODILESS: [&str; 5] = [
 ];
 
 #[tokio::test]
-async fn odd_paths_and_queries_are_no_mistake_of_ours() {
+async fn odd_paths_and_queries_cause_no_server_error() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let description: Value = controller.get("/openapi.json").await.json();
@@ -292,11 +300,11 @@ async fn odd_paths_and_queries_are_no_mistake_of_ours() {
                     ("content-type", "application/json"),
                     ("accept", "application/json"),
                 ];
-                let answer = controller.raw(method.clone(), &url, &headers, &body.to_string()).await;
-                let status = answer.status.as_u16();
+                let response = controller.raw(method.clone(), &url, &headers, &body.to_string()).await;
+                let status = response.status.as_u16();
                 // Without discovery there are no hosts, no logs and no backups.
                 let lacks_others = ["/hosts", "stats", "/log", "/backup"].iter().any(|part| path.contains(part));
-                assert!(status < 500 || lacks_others, "{method} {url:.100}: {status} {}", answer.text());
+                assert!(status < 500 || lacks_others, "{method} {url:.100}: {status} {}", response.text());
             }
         }
     }
@@ -313,8 +321,8 @@ async fn odd_paths_and_queries_are_no_mistake_of_ours() {
         "count=0&past=maybe",
     ] {
         for path in ["/events", "/volumes", "/sinks", "/formations", "/managed-certificates"] {
-            let answer = controller.get(&format!("{path}?{query}&since=%00")).await;
-            assert!(answer.status.as_u16() < 500, "{path}?{query}: {} {}", answer.status, answer.text());
+            let response = controller.get(&format!("{path}?{query}&since=%00")).await;
+            assert!(response.status.as_u16() < 500, "{path}?{query}: {} {}", response.status, response.text());
         }
     }
     controller.get("/.well-known/status").await.json::<Value>();

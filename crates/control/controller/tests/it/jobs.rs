@@ -29,7 +29,7 @@ async fn the_scheduler_records_jobs() {
     let job: Job = put(up.clone()).await.json();
     assert_eq!((&job.id, job.host_id.as_str(), job.restarts, &*job.meta["k"]), (&id, "host1", Some(2), "v"));
     assert_eq!(job.volume_ids, [VOLUME]);
-    // Its host is away, and comes back with it.
+    // The job's host becomes unreachable, then returns with the job running.
     put(json!({ "id": id, "state": "down", "host_error": "host host1 is away" })).await.json::<Job>();
     assert_eq!(put(up).await.json::<Job>().state, Some(JobState::Up));
     for reference in [JOB, &id] {
@@ -43,7 +43,7 @@ async fn the_scheduler_records_jobs() {
         (down.state, down.exit_status, down.host_error.as_deref()),
         (Some(JobState::Down), Some(7), Some("why"))
     );
-    // A late word of an earlier state.
+    // A late report of an earlier state.
     put(json!({ "state": "up" })).await.error(409, &format!("job {JOB} is down and cannot be up again"));
     assert!(controller.get("/active-jobs").await.json::<Vec<Job>>().is_empty());
     assert_eq!(controller.get("/apps/shop/jobs").await.json::<Vec<Job>>(), [down]);
@@ -52,7 +52,7 @@ async fn the_scheduler_records_jobs() {
 }
 
 #[tokio::test]
-async fn jobs_of_nothing_are_refused() {
+async fn jobs_with_unknown_references_are_refused() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;
@@ -72,7 +72,7 @@ async fn jobs_of_nothing_are_refused() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_killed_or_run_is_refused() {
+async fn invalid_kill_and_run_requests_are_refused() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let release = controller.release(&app, &["web"]).await;

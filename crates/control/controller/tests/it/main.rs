@@ -3,10 +3,10 @@
 #![forbid(unsafe_code)]
 
 mod acme;
+mod admission;
 mod apps;
 mod cluster;
 mod deployments;
-mod entry;
 mod events;
 mod faults;
 mod fixture;

@@ -35,8 +35,9 @@ async fn an_empty_database_gets_the_go_schema_and_ours() {
 
 #[tokio::test]
 async fn databases_of_the_go_implementation_and_its_fork_are_taken_over() {
-    let made = rcgen::generate_simple_self_signed(["a.org".to_owned()]).unwrap();
-    let (cert, key) = (made.cert.pem().trim().to_owned(), made.signing_key.serialize_pem().trim().to_owned());
+    let generated = rcgen::generate_simple_self_signed(["a.org".to_owned()]).unwrap();
+    let cert = generated.cert.pem().trim().to_owned();
+    let key = generated.signing_key.serialize_pem().trim().to_owned();
     let [http, tcp, certificate] = [(); 3].map(|()| uuid::Uuid::new_v4().to_string());
     let fill = format!(
         "INSERT INTO http_routes (id, parent_ref, service, domain, sticky)
@@ -55,7 +56,8 @@ async fn databases_of_the_go_implementation_and_its_fork_are_taken_over() {
             raw_sql(fork).execute(&mut database.connect().await).await.unwrap();
         }
         // Two processes start at the same time.
-        let (mut one, mut two) = (database.connect().await, database.connect().await);
+        let mut one = database.connect().await;
+        let mut two = database.connect().await;
         let (first, second) = tokio::join!(migrate(&mut one), migrate(&mut two));
         assert!(first.is_ok() && second.is_ok(), "{first:?} {second:?}");
         assert_eq!(ids(&database).await.last(), Some(&1012));
@@ -76,9 +78,10 @@ async fn automatic_certificates_and_their_configuration_of_a_fork_are_kept() {
     let mut sql = database.connect().await;
     // As that fork makes its tables.
     raw_sql(include_str!("../../migrations/1000_managed_certificates.sql")).execute(&mut sql).await.unwrap();
-    let made = rcgen::generate_simple_self_signed(["a.org".to_owned()]).unwrap();
-    let (cert, key) = (made.cert.pem().trim().to_owned(), made.signing_key.serialize_pem().trim().to_owned());
-    // It links what is issued to the route, and tells the key in events.
+    let generated = rcgen::generate_simple_self_signed(["a.org".to_owned()]).unwrap();
+    let cert = generated.cert.pem().trim().to_owned();
+    let key = generated.signing_key.serialize_pem().trim().to_owned();
+    // The fork links issued certificates to their routes, and includes the key in events.
     let fill = format!(
         "INSERT INTO http_routes (parent_ref, service, domain, managed_certificate_domain)
             SELECT 'controller/apps/' || app_id, 'old-web', 'a.org', 'a.org' FROM apps;
@@ -100,11 +103,11 @@ async fn automatic_certificates_and_their_configuration_of_a_fork_are_kept() {
     let routes: Vec<Route> = controller.get("/apps/old/routes").await.json();
     assert_eq!(routes[0].certificate.as_ref().map(|shown| &shown.cert), Some(&cert));
     let own: Vec<Route> = controller.get("/routes").await.json();
-    assert_eq!(own[0].certificate, None, "it is none that somebody gave the route");
+    assert_eq!(own[0].certificate, None, "it is not the route's own certificate");
     assert!(!controller.get("/events").await.text().contains("PRIVATE KEY"));
 }
 
-/// Those with a database of the router's own among them: the last Go version brings them to 49.
+/// This includes clusters whose router has its own database. The last Go version migrates them to 49.
 #[tokio::test]
 async fn older_databases_are_refused_and_left_alone() {
     let database = restored(40).await;
@@ -124,7 +127,7 @@ async fn a_change_of_the_schema_by_a_newer_version_does_no_harm() {
     let newer = "ALTER TABLE apps ADD COLUMN newer text; SELECT pg_notify('schema_migrations', '5000');";
     let mut stream = controller.stream::<flynn_types::controller::Event>("/events").await;
     raw_sql(newer).execute(&mut sql).await.unwrap();
-    // Told after the other, on the same connection.
+    // This notification arrives after the schema's, on the same connection.
     sql.execute("INSERT INTO events (object_type, object_id) VALUES ('key', 'x')").await.unwrap();
     assert_eq!(stream.next().await.object_id, "x");
     controller.get("/apps/shop").await.json::<flynn_types::controller::App>();

@@ -48,7 +48,7 @@ async fn a_one_off_job_that_cannot_run_is_refused() {
 }
 
 #[tokio::test]
-async fn an_app_gets_no_name_whose_address_cannot_lead_to_it() {
+async fn an_app_name_needs_a_usable_default_domain() {
     let controller = Controller::start_with(|config| config.default_route_domain = "example.com".into()).await;
     controller.app("shop").await;
     let git = json!({ "type": "http", "service": "shop-web", "domain": "git.example.com" });

@@ -31,9 +31,9 @@ async fn manifests_are_fetched_and_verified() {
     post(artifact(text.len(), "ab")).await.error(400, &failed(wrong));
     let none = json!({ "type": "flynn", "uri": uri, "size": 5 });
     post(none).await.error(400, &failed("verify: no hashes provided".into()));
-    let gone = json!({ "type": "flynn", "uri": format!("{server}/gone"), "size": 5, "hashes": { "sha256": "a" } });
-    let gone_text = format!("manifest failed to download from {server}/gone: unexpected HTTP status: 404");
-    post(gone).await.error(400, &gone_text);
+    let not_found = json!({ "type": "flynn", "uri": format!("{server}/gone"), "size": 5, "hashes": { "sha256": "a" } });
+    let not_found_text = format!("manifest failed to download from {server}/gone: unexpected HTTP status: 404");
+    post(not_found).await.error(400, &not_found_text);
     let created: Artifact = post(artifact(text.len(), &hash)).await.json();
     assert_eq!(created.manifest.as_ref().unwrap().id(), hash, "reads give the same manifest");
     assert_eq!(controller.get(&format!("/artifacts/{}", created.id)).await.json::<Artifact>(), created);
@@ -86,8 +86,10 @@ async fn releases_are_checked_and_completed() {
 #[tokio::test]
 async fn the_current_release_is_one_of_the_app() {
     let controller = Controller::start().await;
-    let (app, other) = (controller.app("shop").await, controller.app("other").await);
-    let (first, foreign) = (controller.release(&app, &["web"]).await, controller.release(&other, &["web"]).await);
+    let app = controller.app("shop").await;
+    let other = controller.app("other").await;
+    let first = controller.release(&app, &["web"]).await;
+    let foreign = controller.release(&other, &["web"]).await;
     controller.get("/apps/shop/release").await.not_found();
     let set = async |id: &str| controller.put("/apps/shop/release", &json!({ "id": id, "env": {} })).await;
     assert_eq!(set(&first.id).await.json::<Release>(), first);
@@ -102,9 +104,10 @@ async fn the_current_release_is_one_of_the_app() {
 }
 
 #[tokio::test]
-async fn a_deleted_release_takes_what_only_it_used() {
+async fn deleting_a_release_deletes_its_unshared_files() {
     let controller = Controller::start().await;
-    let (app, other) = (controller.app("shop").await, controller.app("other").await);
+    let app = controller.app("shop").await;
+    let other = controller.app("other").await;
     let artifact = json!({ "type": "flynn", "uri": "http://blobstore.discoverd/one.json", "manifest": manifest(),
         "meta": { "blobstore": "true" }, "layer_url_template": "http://blobstore.discoverd/{id}.squashfs" });
     let stored: Artifact = controller.post("/artifacts", &artifact).await.json();
@@ -112,8 +115,9 @@ async fn a_deleted_release_takes_what_only_it_used() {
         let release = json!({ "app_id": app.id, "artifacts": artifacts, "processes": { "web": {} } });
         controller.post("/releases", &release).await.json()
     };
-    let (current, old, shared) =
-        (create(json!([])).await, create(json!([stored.id])).await, create(json!([stored.id])).await);
+    let current = create(json!([])).await;
+    let old = create(json!([stored.id])).await;
+    let shared = create(json!([stored.id])).await;
     controller.put("/apps/shop/release", &json!({ "id": current.id })).await;
     let delete = async |id: &str| controller.delete(&format!("/apps/shop/releases/{id}")).await;
     delete(&current.id).await.error(400, "cannot delete current app release");
@@ -152,15 +156,15 @@ async fn a_deleted_release_takes_what_only_it_used() {
 }
 
 #[tokio::test]
-async fn what_only_builds_needed_goes_with_the_layers_that_nothing_else_has() {
+async fn build_artifacts_are_deleted_with_their_unshared_layers() {
     let controller = Controller::start().await;
     let app = controller.app("shop").await;
     let image = async |name: &str, layers: &[&str], meta: Value| -> Artifact {
         let layers: Vec<_> = layers.iter().map(|id| json!({ "id": id })).collect();
         let manifest = json!({ "_type": manifest()["_type"], "rootfs": [{ "layers": layers }] });
-        let place = "http://blobstore.discoverd";
-        let artifact = json!({ "type": "flynn", "uri": format!("{place}/{name}.json"), "manifest": manifest, "meta": meta,
-            "layer_url_template": format!("{place}/{{id}}.squashfs") });
+        let blobstore = "http://blobstore.discoverd";
+        let artifact = json!({ "type": "flynn", "uri": format!("{blobstore}/{name}.json"), "manifest": manifest, "meta": meta,
+            "layer_url_template": format!("{blobstore}/{{id}}.squashfs") });
         controller.post("/artifacts", &artifact).await.json()
     };
     let of_builds = json!({ "blobstore": "true", "flynn.builds-of": app.id });
@@ -169,12 +173,12 @@ async fn what_only_builds_needed_goes_with_the_layers_that_nothing_else_has() {
     let other = image("other", &["c"], json!({ "blobstore": "true" })).await;
     controller.delete(&format!("/apps/shop/build-images?except={}", new.id)).await.empty();
     controller.get(&format!("/artifacts/{}", old.id)).await.not_found();
-    for kept in [new, other] {
-        assert_eq!(controller.get(&format!("/artifacts/{}", kept.id)).await.json::<Artifact>(), kept);
+    for artifact in [new, other] {
+        assert_eq!(controller.get(&format!("/artifacts/{}", artifact.id)).await.json::<Artifact>(), artifact);
     }
     let mut sql = controller.database.connect().await;
     let jobs = sqlx::query_as::<_, (String, sqlx::types::Json<Value>)>("SELECT job_class, args FROM que_jobs");
     let files = json!(["http://blobstore.discoverd/a.squashfs", "http://blobstore.discoverd/old.json"]);
-    let wanted = json!({ "AppID": app.id, "ReleaseID": "", "FileURIs": files });
-    assert_eq!(jobs.fetch_all(&mut sql).await.unwrap(), [("release_cleanup".to_owned(), sqlx::types::Json(wanted))]);
+    let expected = json!({ "AppID": app.id, "ReleaseID": "", "FileURIs": files });
+    assert_eq!(jobs.fetch_all(&mut sql).await.unwrap(), [("release_cleanup".to_owned(), sqlx::types::Json(expected))]);
 }

@@ -7,31 +7,31 @@ use serde_json::{Value, json};
 
 use crate::fixture::Controller;
 
-/// What a provider was asked, oldest first.
+/// The requests that a provider received, oldest first.
 type RequestLog = Arc<Mutex<Vec<String>>>;
 
-/// A provider: makes numbered resources, unless it is told to refuse.
+/// Starts a provider that creates resources unless their configuration has `refuse`.
 async fn provider() -> (String, RequestLog) {
-    let asked = RequestLog::default();
-    let make = async |State(asked): State<RequestLog>, axum::Json(config): axum::Json<Value>| {
-        let mut asked = asked.lock().unwrap();
-        asked.push(format!("make {config}"));
+    let requests = RequestLog::default();
+    let provision = async |State(requests): State<RequestLog>, axum::Json(config): axum::Json<Value>| {
+        let mut requests = requests.lock().unwrap();
+        requests.push(format!("make {config}"));
         if config["refuse"] == true {
             return (StatusCode::CONFLICT, "no room").into_response();
         }
         axum::Json(json!({ "id": config["id"].as_str().unwrap_or("/r/1 ü"), "env": { "URL": "x" } })).into_response()
     };
-    let unmake = async |State(asked): State<RequestLog>, Query(query): Query<Value>| {
-        asked.lock().unwrap().push(format!("unmake {}", query["id"].as_str().unwrap()));
+    let deprovision = async |State(requests): State<RequestLog>, Query(query): Query<Value>| {
+        requests.lock().unwrap().push(format!("unmake {}", query["id"].as_str().unwrap()));
     };
     use axum::response::IntoResponse as _;
     let router = axum::Router::new()
-        .route("/resources", axum::routing::post(make).delete(unmake))
-        .with_state(Arc::clone(&asked));
+        .route("/resources", axum::routing::post(provision).delete(deprovision))
+        .with_state(Arc::clone(&requests));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/resources", listener.local_addr().unwrap());
     tokio::spawn(async move { axum::serve(listener, router).await });
-    (url, asked)
+    (url, requests)
 }
 
 #[tokio::test]
@@ -53,46 +53,49 @@ async fn providers_are_unique() {
 }
 
 #[tokio::test]
-async fn resources_are_made_shared_and_unmade() {
+async fn resources_are_provisioned_shared_and_deprovisioned() {
     let controller = Controller::start().await;
-    let (url, asked) = provider().await;
-    let asked = || std::mem::take(&mut *asked.lock().unwrap());
+    let (url, requests) = provider().await;
+    let requests = || std::mem::take(&mut *requests.lock().unwrap());
     controller.post("/providers", &json!({ "name": "pg", "url": url })).await;
-    let (one, two) = (controller.app("one").await, controller.app("two").await);
-    let make = async |request: Value| controller.post("/providers/pg/resources", &request).await;
-    make(json!({ "apps": ["nobody"] })).await.error(400, "apps name no app: nobody");
-    assert!(asked().is_empty(), "nothing is made in vain");
-    let refused = make(json!({ "config": { "refuse": true } })).await.error(500, "provider pg failed: no room");
+    let one = controller.app("one").await;
+    let two = controller.app("two").await;
+    let provision = async |request: Value| controller.post("/providers/pg/resources", &request).await;
+    provision(json!({ "apps": ["nobody"] })).await.error(400, "apps name no app: nobody");
+    assert!(requests().is_empty(), "the provider is not called");
+    let refused = provision(json!({ "config": { "refuse": true } })).await.error(500, "provider pg failed: no room");
     assert_eq!(refused.detail, Some(json!({ "status": 409, "message": "no room" })));
-    assert_eq!(asked(), [r#"make {"refuse":true}"#]);
-    let made: Resource = make(json!({ "apps": ["one"], "config": null })).await.json();
+    assert_eq!(requests(), [r#"make {"refuse":true}"#]);
+    let created: Resource = provision(json!({ "apps": ["one"], "config": null })).await.json();
     assert_eq!(
-        (made.external_id.as_str(), made.env["URL"].as_str(), &made.apps),
+        (created.external_id.as_str(), created.env["URL"].as_str(), &created.apps),
         ("/r/1 ü", "x", &vec![one.id.clone()])
     );
-    assert_eq!(asked(), ["make {}"]);
-    // What cannot be recorded is unmade.
-    make(json!({})).await.error(409, "the provider's resource \"/r/1 ü\" is recorded already");
-    assert_eq!(asked(), ["make {}", "unmake /r/1 ü"]);
-    let other: Resource = make(json!({ "apps": ["one"], "config": { "id": "/r/2" } })).await.json();
-    let link = format!("/providers/pg/resources/{}/apps/two", made.id);
+    assert_eq!(requests(), ["make {}"]);
+    // A resource that cannot be recorded is deprovisioned.
+    provision(json!({})).await.error(409, "the provider's resource \"/r/1 ü\" is recorded already");
+    assert_eq!(requests(), ["make {}", "unmake /r/1 ü"]);
+    let other: Resource = provision(json!({ "apps": ["one"], "config": { "id": "/r/2" } })).await.json();
+    let link = format!("/providers/pg/resources/{}/apps/two", created.id);
     let attached: Resource = controller.put(&link, &Value::Null).await.json();
     assert_eq!(attached.apps.len(), 2);
     let of_app =
         async |app: &str| controller.get(&format!("/apps/{app}/resources")).await.json::<Vec<Resource>>().len();
     assert_eq!((of_app("one").await, of_app("two").await), (2, 1));
-    // Only this link goes.
-    let detached: Resource = controller.delete(&format!("/providers/pg/resources/{}/apps/one", made.id)).await.json();
+    // Only this link is removed.
+    let detached: Resource =
+        controller.delete(&format!("/providers/pg/resources/{}/apps/one", created.id)).await.json();
     assert_eq!((detached.apps, of_app("one").await), (vec![two.id.clone()], 1));
-    controller.delete(&format!("/providers/pg/resources/{}/apps/one", made.id)).await.not_found();
-    asked();
-    let gone: Resource = controller.delete(&format!("/providers/pg/resources/{}", made.id)).await.json();
-    assert_eq!((gone.id.as_str(), asked()), (made.id.as_str(), vec!["unmake /r/1 ü".to_owned()]));
-    controller.get(&format!("/providers/pg/resources/{}", made.id)).await.not_found();
+    controller.delete(&format!("/providers/pg/resources/{}/apps/one", created.id)).await.not_found();
+    requests();
+    let deleted: Resource = controller.delete(&format!("/providers/pg/resources/{}", created.id)).await.json();
+    assert_eq!((deleted.id.as_str(), requests()), (created.id.as_str(), vec!["unmake /r/1 ü".to_owned()]));
+    controller.get(&format!("/providers/pg/resources/{}", created.id)).await.not_found();
     assert_eq!(controller.get("/resources").await.json::<Vec<Resource>>(), [other]);
     let events = controller.events("resource,resource_deletion,resource_app_deletion").await;
-    let told: Vec<_> = events.iter().map(|event| (event.object_type.unwrap(), event.app_id.as_str())).collect();
-    let (one, two) = (one.id.as_str(), two.id.as_str());
+    let emitted: Vec<_> = events.iter().map(|event| (event.object_type.unwrap(), event.app_id.as_str())).collect();
+    let one = one.id.as_str();
+    let two = two.id.as_str();
     let expected = [
         (EventType::Resource, one),
         (EventType::Resource, one),
@@ -100,8 +103,8 @@ async fn resources_are_made_shared_and_unmade() {
         (EventType::ResourceAppDeletion, one),
         (EventType::ResourceDeletion, two),
     ];
-    assert_eq!(told, expected);
-    // Recorded once and again.
+    assert_eq!(emitted, expected);
+    // Recording is idempotent.
     let path = "/providers/pg/resources/11111111-0d4b-4b7c-8d0f-3c1b7e0a1d11";
     for _ in 0..2 {
         let recorded: Resource =

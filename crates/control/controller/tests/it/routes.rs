@@ -4,12 +4,12 @@ use flynn_types::error::ErrorCode;
 use flynn_types::router::Route;
 use serde_json::{Value, json};
 
-use crate::fixture::{Answer, Controller, KEY, authorization, data};
+use crate::fixture::{Controller, KEY, Response, authorization, data};
 
 /// A certificate and its key.
 fn pair() -> (String, String) {
-    let made = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
-    (made.cert.pem(), made.signing_key.serialize_pem())
+    let generated = rcgen::generate_simple_self_signed(["shop.example.com".to_owned()]).unwrap();
+    (generated.cert.pem(), generated.signing_key.serialize_pem())
 }
 
 async fn controller() -> (Controller, App) {
@@ -27,7 +27,7 @@ fn http(domain: &str, path: &str) -> Value {
 }
 
 impl Controller {
-    async fn route(&self, route: &Value) -> Answer {
+    async fn route(&self, route: &Value) -> Response {
         self.post("/apps/shop/routes", route).await
     }
 }
@@ -38,7 +38,7 @@ fn path(route: &Route) -> String {
 }
 
 #[tokio::test]
-async fn routes_come_and_go() {
+async fn routes_are_created_and_deleted() {
     let (controller, app) = controller().await;
     controller.app("other").await;
     let tcp: Route = controller.route(&json!({ "type": "tcp", "service": "foo" })).await.json();
@@ -94,7 +94,7 @@ async fn certificates_are_checked_kept_and_removed() {
         let route = json!({ "type": "http", "service": "s", "domain": "c.org", "tls_cert": cert, "tls_key": key });
         controller.route(&route).await.error(400, &format!("Certificate invalid: {reason}"));
     }
-    // Nothing said keeps it, null removes it.
+    // Omitting the certificate keeps it; null removes it.
     let put = async |fields: Value| {
         let mut route = http("a.org", "/");
         route.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -147,7 +147,7 @@ async fn paths_and_ports_are_unique_and_complete() {
 }
 
 #[tokio::test]
-async fn updates_replace_what_may_change() {
+async fn updates_replace_mutable_fields() {
     let (controller, app) = controller().await;
     controller.app("other").await;
     let create = async |drains: Option<bool>, service: &str, domain: &str| {
@@ -172,13 +172,13 @@ async fn updates_replace_what_may_change() {
 }
 
 #[tokio::test]
-async fn ports_of_deleted_routes_are_given_again() {
+async fn ports_of_deleted_routes_are_reused() {
     let (controller, _) = controller().await;
     let tcp = json!({ "type": "tcp", "service": "foo" });
-    let kept: Route = controller.route(&tcp).await.json();
+    let first: Route = controller.route(&tcp).await.json();
     for _ in 0..3 {
         let next: Route = controller.route(&tcp).await.json();
-        assert_eq!((kept.port, next.port), (3000, 3001));
+        assert_eq!((first.port, next.port), (3000, 3001));
         controller.delete(&path(&next)).await.empty();
     }
     let mut sql = controller.database.connect().await;
@@ -213,31 +213,31 @@ async fn changes_of_routes_are_streamed_and_the_default_route_is_the_first() {
             for stream in [&mut live, &mut all] {
                 let event = stream.next().await;
                 assert_eq!((event.object_type, &event.object_id), (Some(kind), &created.id));
-                let told: Route = serde_json::from_value(data(&event)).unwrap();
+                let emitted: Route = serde_json::from_value(data(&event)).unwrap();
                 assert_eq!(
-                    (told.kind, told.id, told.domain),
+                    (emitted.kind, emitted.id, emitted.domain),
                     (created.kind, created.id.clone(), created.domain.clone())
                 );
-                assert_eq!(told.service, created.service);
+                assert_eq!(emitted.service, created.service);
             }
         }
     }
 }
 
 #[tokio::test]
-async fn what_is_no_json_is_refused_and_what_is_no_id_names_nothing() {
+async fn invalid_json_is_refused_and_malformed_ids_are_not_found() {
     let (controller, _) = controller().await;
     let authorization = authorization(KEY);
     let sent = async |kind: &str, body: &str| {
         let headers = [("authorization", &*authorization), ("content-type", kind)];
         controller.raw(Method::POST, "/apps/shop/routes", &headers, body).await
     };
-    let fine = http("a.org", "").to_string();
-    let error = sent("text/plain", &fine).await.error(400, "Content-Type must be application/json");
+    let valid = http("a.org", "").to_string();
+    let error = sent("text/plain", &valid).await.error(400, "Content-Type must be application/json");
     assert_eq!(error.code, ErrorCode::Validation);
     let error = sent("application/json", "{\"type\":").await.error(400, "The provided JSON input is invalid");
     assert_eq!(error.code, ErrorCode::Syntax);
-    sent("application/json; charset=utf-8", &fine).await.json::<Route>();
+    sent("application/json; charset=utf-8", &valid).await.json::<Route>();
     for id in ["x", "2b3b2004-38f1-4e68-b856-7d8af3e4c6e", "2b3b2004-38f1-4e68-b856-7d8af3e4c6ez", "%00"] {
         let path = format!("/apps/shop/routes/http/{id}");
         controller.get(&path).await.not_found();

@@ -8,12 +8,12 @@ use futures_util::StreamExt as _;
 use http::HeaderMap;
 use sha2::{Digest as _, Sha256, Sha512, Sha512_256};
 
-/// Longest wait for the answer, and for more of it.
+/// Timeout for the response, and for each further chunk of it.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest manifest in bytes; those of real images have some thousand.
+/// Maximum size of a manifest in bytes; real ones have a few thousand.
 const MAX_SIZE: usize = 64 << 20;
 
-/// Why a manifest is not taken. The texts begin as those of existing clusters.
+/// Why a manifest is rejected. The messages start like those of existing clusters.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ManifestError {
     #[error("verify: no hashes provided")]
@@ -64,7 +64,7 @@ pub(super) async fn download(artifact: &Artifact) -> Result<ImageManifest, Manif
 /// The hash of some bytes, in hex.
 type Hash = fn(&[u8]) -> String;
 
-/// The hashes that are known.
+/// Supported hash algorithms.
 const HASHES: [(&str, Hash); 3] = [
     ("sha256", |bytes| hex::encode(Sha256::digest(bytes))),
     ("sha512", |bytes| hex::encode(Sha512::digest(bytes))),

@@ -1,4 +1,4 @@
-//! The end of artifacts that nothing runs any more.
+//! Deletes artifacts that are no longer used.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,10 @@ use serde_json::json;
 
 use crate::database::Change;
 use crate::error::Result;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, ArtifactUuid, HasUuid as _};
 
-/// Addresses of what the blobstore need not keep when these artifacts are deleted.
+/// Returns the URLs of the blob store files that are unused once these artifacts are deleted.
 pub(in crate::api) async fn unused_files(change: &mut Change, artifacts: &[Artifact]) -> Result<BTreeSet<String>> {
     let ours = artifacts.iter().filter(|artifact| artifact.meta.get("blobstore").is_some_and(|value| value == "true"));
     let mut files = BTreeSet::new();
@@ -36,24 +36,24 @@ pub(in crate::api) async fn unused_files(change: &mut Change, artifacts: &[Artif
 
 #[derive(Deserialize)]
 pub(super) struct Options {
-    /// The id of one that stays.
+    /// Id of an artifact to keep.
     #[serde(default)]
     except: String,
 }
 
-/// Deletes what only builds of an app needed (`flynn_types::image::artifact_meta::BUILDS_OF`).
-pub(super) async fn delete_of_builds(
-    State(shared): State<Shared>,
+/// Deletes the artifacts that only an app's builds needed (`flynn_types::image::artifact_meta::BUILDS_OF`).
+pub(super) async fn delete_build_artifacts(
+    State(api): State<ApiState>,
     Path(app): Path<String>,
     Query(options): Query<Options>,
 ) -> Result<()> {
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
     let except = if options.except.is_empty() { None } else { Some(ArtifactUuid::parse(&options.except)?) };
-    let deleted = store::artifact::delete_of_builds(change.sql(), app.uuid()?, except).await?;
+    let deleted = store::artifact::delete_build_artifacts(change.sql(), app.uuid()?, except).await?;
     let files = unused_files(&mut change, &deleted).await?;
     if !files.is_empty() {
-        // Without a release, whose end would be told of.
+        // With an empty release id, the worker emits no deletion event.
         change.enqueue("release_cleanup", &json!({ "AppID": app.id, "ReleaseID": "", "FileURIs": files })).await?;
     }
     change.commit().await

@@ -8,15 +8,15 @@ use crate::database::{Change, NewEvent, Op};
 use crate::error::{Error, Result, invalid};
 use crate::store::{self, HasUuid as _};
 
-/// What shall change; `None` stays as it is.
+/// The requested changes; `None` keeps the current value.
 pub(super) struct FormationUpdate {
     pub(super) processes: Option<Processes>,
     pub(super) tags: Option<Tags>,
 }
 
-/// Types must be those of the release, and counts not below zero.
-pub(super) fn check(wanted: &FormationUpdate, release: &Release, field: &str) -> Result<()> {
-    let processes = wanted.processes.iter().flatten();
+/// Fails if a process type is not in the release, a count is out of range, or a tag has no name.
+pub(super) fn check(update: &FormationUpdate, release: &Release, field: &str) -> Result<()> {
+    let processes = update.processes.iter().flatten();
     let unknown =
         processes.clone().map(|(kind, _)| kind.as_str()).filter(|kind| !release.processes.contains_key(*kind));
     let unknown: Vec<_> = unknown.collect();
@@ -25,7 +25,7 @@ pub(super) fn check(wanted: &FormationUpdate, release: &Release, field: &str) ->
         let text = format!("requested scale includes process types that do not exist in the release: {unknown}");
         return Err(invalid("", text));
     }
-    if wanted.tags.iter().flatten().any(|(_, tags)| tags.contains_key("")) {
+    if update.tags.iter().flatten().any(|(_, tags)| tags.contains_key("")) {
         return Err(invalid(&field.replace("processes", "tags"), "must have names: no host has a tag without one"));
     }
     let mut counts = processes;
@@ -40,9 +40,10 @@ pub(super) async fn apply(
     change: &mut Change,
     app: &App,
     release: &Release,
-    wanted: FormationUpdate,
+    update: FormationUpdate,
 ) -> Result<ScaleRequest> {
-    let (app_id, release_id) = (app.uuid()?, release.uuid()?);
+    let app_id = app.uuid()?;
+    let release_id = release.uuid()?;
     let old = store::formation::find(change.sql(), app_id, release_id).await?.map(|stored| stored.formation);
     let old = old.unwrap_or_default();
     let cancelled = store::formation::cancel_pending(change.sql(), app_id, release_id).await?;
@@ -52,20 +53,21 @@ pub(super) async fn apply(
         release_id: release.id.clone(),
         state: ScaleRequestState::Pending,
         old_processes: old.processes.clone(),
-        new_processes: wanted.processes.clone(),
+        new_processes: update.processes.clone(),
         old_tags: old.tags.clone(),
-        new_tags: wanted.tags.clone(),
+        new_tags: update.tags.clone(),
         created_at: None,
         updated_at: None,
     };
     let request = store::formation::insert_request(change.sql(), app_id, release_id, &request).await?;
-    let (mut processes, mut tags) = (old.processes.clone(), old.tags);
-    processes.extend(wanted.processes.unwrap_or_default());
-    tags.extend(wanted.tags.unwrap_or_default());
+    let mut processes = old.processes.clone();
+    let mut tags = old.tags;
+    processes.extend(update.processes.unwrap_or_default());
+    tags.extend(update.tags.unwrap_or_default());
     store::formation::upsert(change.sql(), app_id, release_id, &processes, &tags).await?;
     change.emit(event(EventType::ScaleRequest, &request).op(Op::Create));
     for request in cancelled {
-        // Existing clients wait for the one, newer ones for the other.
+        // Clients differ in which of these two events they wait for.
         change.emit(event(EventType::ScaleRequestCancelation, &request).op(Op::Update));
         change.emit(event(EventType::ScaleRequest, &request).op(Op::Update));
     }
@@ -76,25 +78,27 @@ pub(super) async fn apply(
 }
 
 fn event(kind: EventType, request: &ScaleRequest) -> NewEvent {
-    NewEvent::new(kind, &request.id, request).app_text(&request.app_id)
+    NewEvent::new(kind, &request.id, request).app_str(&request.app_id)
 }
 
 /// Sets the state of a request. One that has ended stays as it is.
-pub(super) async fn end(
+pub(super) async fn finish(
     change: &mut Change,
     app: &App,
     release: &Release,
-    sent: &ScaleRequest,
+    input: &ScaleRequest,
 ) -> Result<ScaleRequest> {
-    let id = store::parse_uuid(&sent.id)?;
-    let known = store::formation::find_request(change.sql(), id, app.uuid()?, release.uuid()?).await?;
-    let known = known.ok_or(Error::NotFound)?;
-    let Some(ended) = store::formation::end_request(change.sql(), id, sent.state).await? else { return Ok(known) };
-    change.emit(event(EventType::ScaleRequest, &ended).op(Op::Update));
-    Ok(ended)
+    let id = store::parse_uuid(&input.id)?;
+    let current = store::formation::find_request(change.sql(), id, app.uuid()?, release.uuid()?).await?;
+    let current = current.ok_or(Error::NotFound)?;
+    let Some(finished) = store::formation::finish_request(change.sql(), id, input.state).await? else {
+        return Ok(current);
+    };
+    change.emit(event(EventType::ScaleRequest, &finished).op(Op::Update));
+    Ok(finished)
 }
 
-/// Tells why a request is still pending. Existing clients see a request that is pending, as before.
+/// Reports why a request is still pending. Existing clients just see a pending request.
 pub(super) async fn explain(
     change: &mut Change,
     app: &App,
@@ -102,19 +106,21 @@ pub(super) async fn explain(
     id: &str,
     error: String,
 ) -> Result<ScaleRequest> {
-    let (app_id, release_id) = (app.uuid()?, release.uuid()?);
-    let known = store::formation::find_request(change.sql(), store::parse_uuid(id)?, app_id, release_id).await?;
-    let request = known.ok_or(Error::NotFound)?;
+    let app_id = app.uuid()?;
+    let release_id = release.uuid()?;
+    let current = store::formation::find_request(change.sql(), store::parse_uuid(id)?, app_id, release_id).await?;
+    let request = current.ok_or(Error::NotFound)?;
     if request.state == ScaleRequestState::Pending {
-        let told = ScaleRequestEvent { request: request.clone(), error };
-        change.emit(NewEvent::new(EventType::ScaleRequest, &request.id, &told).app(app_id).op(Op::Update));
+        let data = ScaleRequestEvent { request: request.clone(), error };
+        change.emit(NewEvent::new(EventType::ScaleRequest, &request.id, &data).app(app_id).op(Op::Update));
     }
     Ok(request)
 }
 
-/// Stops everything that runs of a release and deletes its formation. `false` when there is none.
+/// Stops all jobs of a release and deletes its formation. Returns `false` if it has no formation.
 pub(crate) async fn scale_to_zero(change: &mut Change, app: &App, release: &Release) -> Result<bool> {
-    let (app_id, release_id) = (app.uuid()?, release.uuid()?);
+    let app_id = app.uuid()?;
+    let release_id = release.uuid()?;
     let found = store::formation::find(change.sql(), app_id, release_id).await?;
     let Some(found) = found.filter(|stored| !stored.deleted) else { return Ok(false) };
     let processes = found.formation.processes.into_keys().map(|kind| (kind, 0)).collect();

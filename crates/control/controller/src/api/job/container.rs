@@ -1,4 +1,4 @@
-//! What a one-off job is to its host. Pure.
+//! Builds the host job for a one-off job. Pure.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use flynn_types::controller::{App, NewJob, Release};
 use flynn_types::host::{ContainerConfig, Job, Mountspec, metadata};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
 
-/// The job `id` of an app, yet without volumes. `attached`: somebody will be at its standard input.
+/// Returns the host job, without volumes. If `attached`, a client will write to its standard input.
 pub(super) fn job(id: &str, app: &App, release: &Release, artifacts: &[Artifact], new: &NewJob, attached: bool) -> Job {
     let entrypoint = entrypoint(artifacts);
     let mut resources = new.resources.clone();
@@ -51,7 +51,7 @@ fn mountspecs(artifacts: &[Artifact]) -> Vec<Mountspec> {
 
 fn job_metadata(app: &App, release: &Release, new: &NewJob) -> BTreeMap<String, String> {
     let mut job = new.meta.clone();
-    // Hosts trust the platform's jobs. Which those are is not for who runs one to say.
+    // Hosts trust jobs of system apps, so the caller must not be able to set this flag.
     job.remove(metadata::SYSTEM_APP);
     if app.is_system() {
         job.insert(metadata::SYSTEM_APP.to_owned(), "true".to_owned());
@@ -62,7 +62,7 @@ fn job_metadata(app: &App, release: &Release, new: &NewJob) -> BTreeMap<String, 
     job
 }
 
-/// Later ones win.
+/// Later sources win: platform, image, release, request.
 fn environment(
     id: &str,
     app: &App,

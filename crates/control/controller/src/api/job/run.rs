@@ -1,4 +1,4 @@
-//! One-off jobs, with somebody at their terminal or without.
+//! Runs one-off jobs, attached or detached.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use axum::extract::{FromRequest as _, Path, Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use flynn_host_client::{AttachError, AttachReceiver, Client};
-use flynn_http::Backoff;
+use flynn_tasks::Backoff;
 use flynn_types::controller::{App, Job, NewJob, Release};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{FLAG_STDERR, FLAG_STDIN, FLAG_STDOUT, FLAG_STREAM, Frame, PROTOCOL, STREAM_STDIN};
@@ -18,48 +18,49 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use uuid::Uuid;
 
-use super::{container, of_host};
+use super::{container, host_error};
 use crate::api::attach::{self, Connection};
 use crate::api::release;
 use crate::auth::Identity;
 use crate::error::{Error, Result, forbidden, invalid};
 use crate::hosts::{self, Host};
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, ArtifactUuid, HasUuid as _, ReleaseUuid};
 
-/// How long hosts are asked before it is said that none takes the job.
+/// How long to keep trying hosts before the request fails.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest time from the host's acceptance until the job's process is about to run: layers are fetched in it.
+/// Timeout from the host's acceptance until the job is about to run. Includes fetching layers.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// Provider of volumes on every host.
-const VOLUMES: &str = "default";
+const VOLUME_PROVIDER: &str = "default";
 
-/// Who is at a job's input and output.
+/// How a client is connected to a job's input and output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Audience {
-    Nobody,
-    /// Whoever has the connection, as long as that lasts.
-    Connection,
-    /// A client that comes back when its connection breaks, if the host can do that.
-    Client,
+enum AttachMode {
+    Detached,
+    /// Attached until the connection closes.
+    Plain,
+    /// The client reattaches when its connection breaks, if the host supports that.
+    Resumable,
 }
 
-impl Audience {
+impl AttachMode {
     fn of(request: &Request) -> Self {
-        let wanted = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if wanted.contains(lasting::PROTOCOL) {
-            Self::Client
-        } else if wanted.contains(PROTOCOL) {
-            Self::Connection
+        let protocols =
+            request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        if protocols.contains(lasting::PROTOCOL) {
+            Self::Resumable
+        } else if protocols.contains(PROTOCOL) {
+            Self::Plain
         } else {
-            Self::Nobody
+            Self::Detached
         }
     }
 }
 
-/// What a job is made of.
-struct Plan {
+/// Everything that is needed to start a one-off job.
+struct JobPlan {
     app: App,
     release: Release,
     artifacts: Vec<Artifact>,
@@ -67,41 +68,41 @@ struct Plan {
 }
 
 pub(super) async fn run(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(app): Path<String>,
     mut request: Request,
 ) -> Result<Response> {
-    let audience = Audience::of(&request);
-    let upgrade = (audience != Audience::Nobody).then(|| hyper::upgrade::on(&mut request));
-    let governs = request.extensions().get::<Identity>().is_some_and(Identity::governs);
+    let mode = AttachMode::of(&request);
+    let upgrade = (mode != AttachMode::Detached).then(|| hyper::upgrade::on(&mut request));
+    let is_admin = request.extensions().get::<Identity>().is_some_and(Identity::is_admin);
     let Input(new) = Input::<NewJob>::from_request(request, &()).await?;
-    if !new.profiles.is_empty() && !governs {
-        return Err(forbidden("only a key of the cluster gives a job devices of its host"));
+    if !new.profiles.is_empty() && !is_admin {
+        return Err(forbidden("giving a job host devices requires a cluster key"));
     }
-    let plan = plan(&shared, &app, new).await?;
-    let (job, connection) = plan.start_anywhere(&shared, audience).await?;
+    let plan = plan(&api, &app, new).await?;
+    let (job, connection) = plan.start_anywhere(&api, mode).await?;
     Ok(match connection.zip(upgrade) {
-        Some((connection, upgrade)) => attach::switch(&shared, &job.id, connection, upgrade),
+        Some((connection, upgrade)) => attach::upgrade_and_relay(&api, &job.id, connection, upgrade),
         None => Json(job).into_response(),
     })
 }
 
-/// Runs a job without input for the API itself; returns what it says.
-pub(in crate::api) async fn listen(shared: &Shared, app: &str, new: NewJob) -> Result<AttachReceiver> {
-    let (_, connection) = plan(shared, app, new).await?.start_anywhere(shared, Audience::Connection).await?;
+/// Runs a job without input for the controller itself, and returns its output.
+pub(in crate::api) async fn run_for_output(api: &ApiState, app: &str, new: NewJob) -> Result<AttachReceiver> {
+    let (_, connection) = plan(api, app, new).await?.start_anywhere(api, AttachMode::Plain).await?;
     let (mut sender, receiver) = connection.ok_or_else(|| ApiError::internal("the host has not attached"))?;
     let end = Frame::Data { stream: STREAM_STDIN, payload: Vec::new() };
-    sender.send(end).await.map_err(|err| ApiError::unavailable(format!("the host takes no input: {err}")))?;
+    sender.send(end).await.map_err(|err| ApiError::unavailable(format!("cannot close the job's input: {err}")))?;
     Ok(receiver)
 }
 
-async fn plan(shared: &Shared, app: &str, new: NewJob) -> Result<Plan> {
+async fn plan(api: &ApiState, app: &str, new: NewJob) -> Result<JobPlan> {
     release::check_job(&new)?;
-    let mut sql = shared.sql().await?;
+    let mut sql = api.sql().await?;
     let app = store::app::get(&mut sql, app).await?;
     let release_id = ReleaseUuid::parse(&new.release_id)?;
-    // Shells of databases run the release of the database's app for the app that uses it. What is secret in a release is
-    // only for the app that it belongs to.
+    // A database shell runs the database's release in the app that uses it, so any release may be run. Only the app
+    // that a release belongs to gets its environment, which holds secrets.
     if new.release_env && !store::release::belongs_to(&mut sql, release_id, app.uuid()?).await? {
         return Err(Error::NotFound);
     }
@@ -115,52 +116,52 @@ async fn plan(shared: &Shared, app: &str, new: NewJob) -> Result<Plan> {
     if artifacts.len() < uuids.len() {
         return Err(invalid("artifacts", "name an artifact that does not exist"));
     }
-    Ok(Plan { app, release, artifacts, new })
+    Ok(JobPlan { app, release, artifacts, new })
 }
 
-impl Plan {
-    /// On the first host that takes it: those that end or do not answer are passed over.
-    async fn start_anywhere(&self, shared: &Shared, audience: Audience) -> Result<(Job, Option<Connection>)> {
+impl JobPlan {
+    /// Starts the job on the first host that accepts it. Skips hosts that are shutting down or unreachable.
+    async fn start_anywhere(&self, api: &ApiState, mode: AttachMode) -> Result<(Job, Option<Connection>)> {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
         let deadline = Instant::now() + PLACEMENT_TIMEOUT;
         loop {
-            let mut refused = ApiError::unavailable("there is no host to run the job");
-            for host in hosts::all(shared).await? {
-                match self.start(shared, &host, audience).await {
-                    Err(Error::Api(error)) if error.retry => refused = error,
+            let mut last_error = ApiError::unavailable("there is no host to run the job");
+            for host in hosts::all(api).await? {
+                match self.start(api, &host, mode).await {
+                    Err(Error::Api(error)) if error.retry => last_error = error,
                     started => return started,
                 }
             }
             let pause = backoff.pause();
             if Instant::now() + pause >= deadline {
-                return Err(ApiError::internal(format!("no host takes the job: {refused}")).into());
+                return Err(ApiError::internal(format!("no host accepted the job: {last_error}")).into());
             }
             tokio::time::sleep(pause).await;
         }
     }
 
-    /// Whatever goes wrong, or when the client goes, nothing of the job goes on at the host.
-    async fn start(&self, shared: &Shared, host: &Host, audience: Audience) -> Result<(Job, Option<Connection>)> {
+    /// Starts the job on one host. Stops it again if a step fails or the client disconnects.
+    async fn start(&self, api: &ApiState, host: &Host, mode: AttachMode) -> Result<(Job, Option<Connection>)> {
         let uuid = Uuid::new_v4();
         let id = format!("{}-{uuid}", host.id);
-        let attached = audience != Audience::Nobody;
+        let attached = mode != AttachMode::Detached;
         let mut job = container::job(&id, &self.app, &self.release, &self.artifacts, &self.new, attached);
-        let mut connection = if attached { Some(self.attach(&host.client, &id, audience).await?) } else { None };
+        let mut connection = if attached { Some(self.attach(&host.client, &id, mode).await?) } else { None };
         let has_client = connection.as_ref().is_some_and(|(_, receiver)| receiver.lasts());
         job.config.client_absence = has_client.then_some(lasting::ABSENCE);
         let data = self.new.data.then(|| "/data".to_owned());
         for target in data.into_iter().chain(self.new.volumes.iter().map(|volume| volume.path.clone())) {
             let info = VolumeInfo { kind: VolumeType::Data, ..VolumeInfo::default() };
-            let volume = host.client.create_volume(VOLUMES, Some(&info)).await.map_err(of_host)?.id;
+            let volume = host.client.create_volume(VOLUME_PROVIDER, Some(&info)).await.map_err(host_error)?.id;
             job.config.volumes.push(VolumeBinding { target, volume, writeable: true, delete_on_stop: true });
         }
-        let mut started =
-            Started { client: host.client.clone(), id: id.clone(), tasks: shared.tasks.clone(), kept: false };
-        host.client.add_job(&job).await.map_err(of_host)?;
+        let mut guard =
+            StopGuard { client: host.client.clone(), id: id.clone(), tasks: api.tasks.clone(), disarmed: false };
+        host.client.add_job(&job).await.map_err(host_error)?;
         if let Some((_, receiver)) = &mut connection {
-            running(receiver).await?;
+            wait_until_running(receiver).await?;
         }
-        started.kept = true;
+        guard.disarmed = true;
         let job = Job {
             id,
             uuid: uuid.to_string(),
@@ -172,52 +173,53 @@ impl Plan {
         Ok((job, connection))
     }
 
-    /// Before the job is there, so that nothing of its output is lost.
-    async fn attach(&self, client: &Client, id: &str, audience: Audience) -> Result<Connection> {
+    /// Attaches before the job exists, so that no output is lost.
+    async fn attach(&self, client: &Client, id: &str, mode: AttachMode) -> Result<Connection> {
         let request = AttachRequest {
             job_id: id.to_owned(),
             flags: FLAG_STDOUT | FLAG_STDERR | FLAG_STDIN | FLAG_STREAM,
             height: self.new.lines,
             width: self.new.columns,
         };
-        let attached = match audience {
-            Audience::Client => client.attach_for_client(&request).await,
-            Audience::Nobody | Audience::Connection => client.attach(&request).await,
+        let attached = match mode {
+            AttachMode::Resumable => client.attach_for_client(&request).await,
+            AttachMode::Detached | AttachMode::Plain => client.attach(&request).await,
         };
-        attached.map_err(of_host)
+        attached.map_err(host_error)
     }
 }
 
-/// Waits until the host says that the job is about to run.
-async fn running(receiver: &mut AttachReceiver) -> Result<()> {
+/// Waits until the host reports that the job is about to run.
+async fn wait_until_running(receiver: &mut AttachReceiver) -> Result<()> {
     let limit = START_TIMEOUT.as_secs();
-    let late = |_| Error::from(ApiError::internal(format!("the job did not start within {limit} s")));
-    let attached = tokio::time::timeout(START_TIMEOUT, receiver.attached()).await.map_err(late)?;
+    let timed_out = |_| Error::from(ApiError::internal(format!("the job did not start within {limit} s")));
+    let attached = tokio::time::timeout(START_TIMEOUT, receiver.attached()).await.map_err(timed_out)?;
     Ok(attached.map_err(|err| match err {
         AttachError::Refused(reason) => ApiError::internal(format!("the job does not start: {reason}")),
         err => ApiError::unavailable(err.to_string()),
     })?)
 }
 
-/// A job on its host. Stopped unless it is kept: its answer may be lost, or its client gone.
-struct Started {
+/// Stops a job when dropped, unless disarmed: the host's response may be lost, or the client may disconnect.
+struct StopGuard {
     client: Client,
     id: String,
     tasks: TaskTracker,
-    kept: bool,
+    disarmed: bool,
 }
 
-impl Drop for Started {
+impl Drop for StopGuard {
     fn drop(&mut self) {
-        if self.kept {
+        if self.disarmed {
             return;
         }
-        let (client, id) = (self.client.clone(), std::mem::take(&mut self.id));
+        let client = self.client.clone();
+        let id = std::mem::take(&mut self.id);
         self.tasks.spawn(async move {
             match client.stop_job(&id).await {
-                Ok(()) => debug!(id, "stopped a job that nobody waits for"),
+                Ok(()) => debug!(id, "stopped an abandoned one-off job"),
                 Err(err) if err.is_not_found() => {}
-                Err(err) => warn!(id, %err, "cannot stop a job that nobody waits for"),
+                Err(err) => warn!(id, %err, "cannot stop an abandoned one-off job"),
             }
         });
     }

@@ -1,4 +1,4 @@
-//! The end of a release, and of the files that only it used.
+//! Deletes a release and the files that only it used.
 
 use axum::extract::{Path, State};
 use flynn_types::controller::{EventType, ReleaseDeletion, ReleaseDeletionEvent};
@@ -8,11 +8,11 @@ use crate::api::artifact::unused_files;
 use crate::api::formation::scale_to_zero;
 use crate::database::{Change, NewEvent};
 use crate::error::{Error, Result, invalid};
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store::{self, AppUuid, HasUuid as _, ReleaseUuid};
 
-pub(super) async fn delete(State(shared): State<Shared>, Path((app, release)): Path<(String, String)>) -> Result<()> {
-    let mut change = shared.change().await?;
+pub(super) async fn delete(State(api): State<ApiState>, Path((app, release)): Path<(String, String)>) -> Result<()> {
+    let mut change = api.change().await?;
     let app = store::app::lock(change.sql(), &app).await?;
     let release_id = ReleaseUuid::parse(&release)?;
     let release = store::release::get(change.sql(), release_id).await?;
@@ -22,18 +22,18 @@ pub(super) async fn delete(State(shared): State<Shared>, Path((app, release)): P
     if store::release::is_current(change.sql(), release_id).await? {
         return Err(invalid("", "cannot delete current app release"));
     }
-    // Told to the scheduler at once, and not found by it a minute later.
+    // Notifies the scheduler now; its periodic sync would take up to a minute.
     scale_to_zero(&mut change, &app, &release).await?;
     let others = store::formation::other_apps(change.sql(), release_id, app.uuid()?).await?;
     if !others.is_empty() {
-        finished(&mut change, app.uuid()?, release_id, Some(others));
+        emit_deletion(&mut change, app.uuid()?, release_id, Some(others));
         return change.commit().await;
     }
     let unused = store::release::delete(change.sql(), release_id).await?;
-    let artifacts = store::artifact::even_deleted(change.sql(), &unused).await?;
+    let artifacts = store::artifact::get_all_including_deleted(change.sql(), &unused).await?;
     let files = unused_files(&mut change, &artifacts).await?;
     if files.is_empty() {
-        finished(&mut change, app.uuid()?, release_id, None);
+        emit_deletion(&mut change, app.uuid()?, release_id, None);
     } else {
         let args = json!({ "AppID": app.id, "ReleaseID": release.id, "FileURIs": files });
         change.enqueue("release_cleanup", &args).await?;
@@ -41,8 +41,8 @@ pub(super) async fn delete(State(shared): State<Shared>, Path((app, release)): P
     change.commit().await
 }
 
-/// The event of a deletion that leaves nothing to do. As existing clients know it, without the app's id inside.
-fn finished(change: &mut Change, app_id: AppUuid, release_id: ReleaseUuid, remaining_apps: Option<Vec<String>>) {
+/// Emits the event of a deletion that needs no cleanup. As existing clients expect, its data lacks the app id.
+fn emit_deletion(change: &mut Change, app_id: AppUuid, release_id: ReleaseUuid, remaining_apps: Option<Vec<String>>) {
     let deletion = ReleaseDeletion { release_id: release_id.to_string(), remaining_apps, ..ReleaseDeletion::default() };
     let data = ReleaseDeletionEvent { release_deletion: Some(deletion), error: String::new() };
     change.emit(NewEvent::new(EventType::ReleaseDeletion, release_id, &data).app(app_id));

@@ -1,7 +1,7 @@
-//! What of a release can never run. Pure.
+//! Finds the fields of a release that keep its jobs from running. Pure.
 //!
-//! Hosts, discovery and each container's init refuse these when a job starts, where nobody reads it. Whoever makes the
-//! release is told at once.
+//! Hosts, discoverd and the container's init would refuse them when a job starts, where the error is easy to miss.
+//! Checking here reports them to the client that creates the release.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,17 +14,17 @@ use flynn_types::resource::{ResourceType, Resources, format_value};
 const PROFILES: [&str; 3] = ["zfs", "kvm", "loop"];
 const PROTOCOLS: [&str; 2] = ["tcp", "udp"];
 const CHECKS: [&str; 3] = ["tcp", "http", "https"];
-/// Least memory with which any job starts, in bytes. Who forgets the unit of `memory=512` gets less.
-const LEAST_MEMORY: i64 = 1 << 20;
+/// Minimum memory with which a job starts, in bytes. Catches a missing unit, as in `memory=512`.
+const MIN_MEMORY: i64 = 1 << 20;
 
-/// A field, and why it cannot be as it is.
+/// A field, and why it is invalid.
 pub(super) type Problem = (String, String);
 
-/// Returns the first field of `release` that no job can have. What is the same in `current`, the app's release until now, is
-/// not this request's mistake: who sets a variable must not have to mend a process type that never ran.
+/// Returns the first invalid field of `release`. Problems that the app's `current` release has too are ignored: setting
+/// an environment variable must not require fixing a process type that never ran.
 pub(super) fn first_problem(release: &Release, current: Option<&Release>) -> Option<Problem> {
-    let known = current.map(problems).unwrap_or_default();
-    problems(release).into_iter().find(|problem| !known.contains(problem))
+    let existing = current.map(problems).unwrap_or_default();
+    problems(release).into_iter().find(|problem| !existing.contains(problem))
 }
 
 fn problems(release: &Release) -> Vec<Problem> {
@@ -39,8 +39,8 @@ fn problems(release: &Release) -> Vec<Problem> {
     problems.0
 }
 
-/// Returns the first problem of what a one-off job brings itself.
-pub(super) fn problem_of_job(job: &NewJob) -> Option<Problem> {
+/// Returns the first invalid field of a one-off job.
+pub(super) fn first_job_problem(job: &NewJob) -> Option<Problem> {
     let mut problems = Problems::default();
     problems.environment("env", &job.env);
     problems.volumes("volumes", job.volumes.iter().map(|volume| volume.path.as_str()));
@@ -133,10 +133,11 @@ impl Problems {
 
     fn resources(&mut self, field: &str, resources: &Resources) {
         let kind = ResourceType::Memory;
-        // Zero and less stand for the usual limit.
-        if let Some(limit) = resources.limit(kind).filter(|limit| (1..LEAST_MEMORY).contains(limit)) {
-            let (limit, least) = (format_value(kind, limit), format_value(kind, LEAST_MEMORY));
-            self.add(&format!("{field}.memory"), format!("must be at least {least}, not {limit}"));
+        // Zero or less means the default limit.
+        if let Some(limit) = resources.limit(kind).filter(|limit| (1..MIN_MEMORY).contains(limit)) {
+            let limit = format_value(kind, limit);
+            let min = format_value(kind, MIN_MEMORY);
+            self.add(&format!("{field}.memory"), format!("must be at least {min}, not {limit}"));
         }
     }
 }
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_job_can_have_is_told_with_its_field() {
+    fn invalid_process_types_are_reported_with_their_field() {
         for (process, expected) in [
             (json!({ "service": "shop-web", "env": { "a.b-c": "=" }, "volumes": [{ "path": "/data" }] }), None),
             (json!({ "ports": [{ "port": 80, "proto": "tcp", "service": { "name": "x" } }] }), None),
@@ -189,9 +190,10 @@ mod tests {
     }
 
     #[test]
-    fn an_old_mistake_does_not_stand_in_the_way_of_other_changes() {
+    fn existing_problems_do_not_block_other_changes() {
         let with = |env: Value| release(json!({ "env": env, "processes": { "old": { "service": "Old" } } }));
-        let (old, changed) = (with(json!({})), with(json!({ "A": "1" })));
+        let old = with(json!({}));
+        let changed = with(json!({ "A": "1" }));
         assert_eq!(first_problem(&changed, Some(&old)), None);
         assert_eq!(first_problem(&changed, None).unwrap().0, "processes.old.service");
         assert_eq!(first_problem(&with(json!({ "A=": "1" })), Some(&old)).unwrap().0, "env");

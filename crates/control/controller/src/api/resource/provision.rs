@@ -1,4 +1,4 @@
-//! Making and unmaking resources at their provider.
+//! Provisions and deprovisions resources at their provider.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +17,15 @@ use uuid::Uuid;
 use super::{apps, config, emit, store as store_resource};
 use crate::error::{Error, Result};
 use crate::input::Input;
-use crate::shared::Shared;
+use crate::state::ApiState;
 use crate::store;
 
-/// Longest that a provider may take: databases start in it.
+/// Long enough for a provider to start a database.
 const PROVISION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A provider's answer.
+/// A provider's response.
 #[derive(Deserialize)]
-struct Provisioned {
+struct ProvisionResponse {
     id: String,
     #[serde(default)]
     env: Option<BTreeMap<String, String>>,
@@ -35,8 +35,8 @@ fn client(provider: &Provider) -> Client {
     Client::new(&provider.url).with_timeout(PROVISION_TIMEOUT)
 }
 
-/// Providers' own words are for whoever asked for the resource.
-fn refused(provider: &Provider, error: &ClientError) -> Error {
+/// Passes the provider's own message on to the client.
+fn provider_error(provider: &Provider, error: &ClientError) -> Error {
     let detail = match error {
         ClientError::Status { status, error } => json!({ "status": status, "message": error.message }),
         other => json!({ "message": other.to_string() }),
@@ -45,29 +45,30 @@ fn refused(provider: &Provider, error: &ClientError) -> Error {
 }
 
 pub(super) async fn provision(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path(provider): Path<String>,
     Input(request): Input<ResourceReq>,
 ) -> Result<Json<Resource>> {
-    let mut change = shared.change().await?;
+    let mut change = api.change().await?;
     let provider = store::resource::get_provider(change.sql(), &provider).await?;
-    // Whatever may be wrong is looked at before something is made that would have to be unmade.
+    // Validates first, to avoid provisioning a resource that would have to be removed again.
     apps(&mut change, &request.apps).await?;
     drop(change);
-    let work = shared.clone();
-    // To the end, also when the client does not wait: what was made must be recorded or unmade.
-    shared.finish(async move { make(&work, provider, request).await }).await.map(Json)
+    let task_api = api.clone();
+    // Continues if the client disconnects: a provisioned resource must be recorded or removed.
+    api.run_to_completion(async move { provision_and_record(&task_api, provider, request).await }).await.map(Json)
 }
 
-async fn make(shared: &Shared, provider: Provider, request: ResourceReq) -> Result<Resource> {
-    let made = client(&provider).send_json::<_, Provisioned>(Method::POST, "", &config(&request)).await;
-    let made = made.map_err(|err| refused(&provider, &err))?;
-    let resource = Resource { external_id: made.id, env: made.env.unwrap_or_default(), ..Resource::default() };
-    match record(shared, &provider, &resource, &request.apps).await {
+async fn provision_and_record(api: &ApiState, provider: Provider, request: ResourceReq) -> Result<Resource> {
+    let provisioned = client(&provider).send_json::<_, ProvisionResponse>(Method::POST, "", &config(&request)).await;
+    let provisioned = provisioned.map_err(|err| provider_error(&provider, &err))?;
+    let resource =
+        Resource { external_id: provisioned.id, env: provisioned.env.unwrap_or_default(), ..Resource::default() };
+    match record(api, &provider, &resource, &request.apps).await {
         Ok(stored) => Ok(stored),
         Err(err) => {
-            warn!(%err, provider = provider.name, "a resource was made and cannot be recorded");
-            if let Err(err) = unmake(&provider, &resource.external_id).await {
+            warn!(%err, provider = provider.name, "cannot record a provisioned resource: removing it");
+            if let Err(err) = delete_at_provider(&provider, &resource.external_id).await {
                 error!(%err, external_id = resource.external_id, "cannot record or remove a new resource: delete it at its provider");
             }
             Err(err)
@@ -75,42 +76,42 @@ async fn make(shared: &Shared, provider: Provider, request: ResourceReq) -> Resu
     }
 }
 
-async fn record(shared: &Shared, provider: &Provider, resource: &Resource, references: &[String]) -> Result<Resource> {
-    let mut change = shared.change().await?;
+async fn record(api: &ApiState, provider: &Provider, resource: &Resource, references: &[String]) -> Result<Resource> {
+    let mut change = api.change().await?;
     let apps = apps(&mut change, references).await?;
     let stored = store_resource(&mut change, Uuid::new_v4(), provider, resource, &apps).await?;
     change.commit().await?;
     Ok(stored)
 }
 
-/// One that is gone already is fine.
-async fn unmake(provider: &Provider, external_id: &str) -> Result<(), ClientError> {
+/// Succeeds if the resource no longer exists.
+async fn delete_at_provider(provider: &Provider, external_id: &str) -> Result<(), ClientError> {
     let query: String = url::form_urlencoded::byte_serialize(external_id.as_bytes()).collect();
     match client(provider).send(Method::DELETE, &format!("?id={query}")).await {
         Err(err) if err.is_not_found() => Ok(()),
-        unmade => unmade,
+        result => result,
     }
 }
 
 pub(super) async fn deprovision(
-    State(shared): State<Shared>,
+    State(api): State<ApiState>,
     Path((provider, id)): Path<(String, String)>,
 ) -> Result<Json<Resource>> {
-    let mut sql = shared.sql().await?;
+    let mut sql = api.sql().await?;
     let provider = store::resource::get_provider(&mut sql, &provider).await?;
     let resource = store::resource::get(&mut sql, store::parse_uuid(&id)?).await?;
     drop(sql);
     if resource.provider_id != provider.id {
         return Err(Error::NotFound);
     }
-    let work = shared.clone();
+    let task_api = api.clone();
     let removed = async move {
-        unmake(&provider, &resource.external_id).await.map_err(|err| refused(&provider, &err))?;
-        let mut change = work.change().await?;
+        delete_at_provider(&provider, &resource.external_id).await.map_err(|err| provider_error(&provider, &err))?;
+        let mut change = task_api.change().await?;
         store::resource::delete(change.sql(), store::parse_uuid(&resource.id)?).await?;
         emit(&mut change, EventType::ResourceDeletion, &resource, &resource.apps);
         change.commit().await?;
         Ok(resource)
     };
-    shared.finish(removed).await.map(Json)
+    api.run_to_completion(removed).await.map(Json)
 }

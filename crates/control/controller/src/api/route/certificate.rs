@@ -1,4 +1,4 @@
-//! Certificates that routes bring.
+//! Validates the certificates of routes.
 
 use flynn_types::router::Route;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
@@ -12,12 +12,13 @@ use crate::error::{Result, invalid};
 pub(super) fn pair(route: &Route) -> Result<Option<(String, String)>> {
     let Some((cert, key)) = route.key_pair() else { return Ok(None) };
     let trim = |text: &str| text.trim_matches([' ', '\n', '\r']).to_owned();
-    let (cert, key) = (trim(cert), trim(key));
+    let cert = trim(cert);
+    let key = trim(key);
     check(&cert, &key)?;
     Ok(Some((cert, key)))
 }
 
-/// Whether chain and key are a pair, in the words that existing clients know.
+/// Fails unless chain and key are a pair, with the messages that existing clients know.
 pub(crate) fn check(cert: &str, key: &str) -> Result<()> {
     reason(cert, key).map_or(Ok(()), |reason| Err(invalid("", format!("Certificate invalid: {reason}"))))
 }

@@ -5,20 +5,20 @@ use std::net::IpAddr;
 use url::Host;
 
 /// Longest part between dots, and longest name, in DNS (RFC 1035 section 2.3.4).
-const LONGEST_LABEL: usize = 63;
-const LONGEST_NAME: usize = 253;
+const MAX_LABEL_LEN: usize = 63;
+const MAX_NAME_LEN: usize = 253;
 
 /// Returns the domain as requests name it: `bücher.example` is `xn--bcher-kva.example` there. Others stay as they are.
 ///
 /// # Errors
-/// When no request can ever be for it.
+/// Fails if no request could ever match the domain.
 pub(super) fn canonical(domain: &str) -> Result<String, String> {
     let (wildcard, name) = domain.strip_prefix("*.").map_or(("", domain), |name| ("*.", name));
     if domain == "*" || name.parse::<IpAddr>().is_ok() {
         return Ok(domain.to_owned());
     }
     let examples = "shop.example.com, *.example.com or *";
-    if let Some(wrong) = name.chars().find(|c| is_no_part(*c)) {
+    if let Some(wrong) = name.chars().find(|c| is_forbidden(*c)) {
         let hint = match wrong {
             ':' if name.contains("://") => ", without https:// before it",
             ':' => ". The port of a route has its own field",
@@ -38,17 +38,17 @@ pub(super) fn canonical(domain: &str) -> Result<String, String> {
     if labels.split('.').any(str::is_empty) {
         return Err(format!("must be a name such as {examples}, not {domain:?}: something is missing at a dot"));
     }
-    if labels.len() > LONGEST_NAME || labels.split('.').any(|label| label.len() > LONGEST_LABEL) {
+    if labels.len() > MAX_NAME_LEN || labels.split('.').any(|label| label.len() > MAX_LABEL_LEN) {
         return Err(format!(
-            "must have at most {LONGEST_LABEL} characters between two dots, and {LONGEST_NAME} in all: others cannot be \
+            "must have at most {MAX_LABEL_LEN} characters between two dots, and {MAX_NAME_LEN} in all: others cannot be \
              looked up"
         ));
     }
     Ok(format!("{wildcard}{name}"))
 }
 
-/// What ends a host in a URL, or is none of it (`url.spec.whatwg.org`, "forbidden domain code point").
-fn is_no_part(c: char) -> bool {
+/// Whether `c` cannot occur in the host of a URL (`url.spec.whatwg.org`, "forbidden domain code point").
+fn is_forbidden(c: char) -> bool {
     c.is_control() || c.is_whitespace() || r##"*#%/:<>?@[\]^`{|}""##.contains(c)
 }
 

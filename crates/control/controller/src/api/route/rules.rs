@@ -13,12 +13,12 @@ use crate::database::Change;
 use crate::error::{Error, Result, invalid};
 use crate::store;
 
-/// Ports that TCP routes are given.
+/// Ports that are allocated to TCP routes.
 const TCP_POOL: std::ops::RangeInclusive<u16> = 3000..=3500;
-/// Ports that the host listens on, or a router in any case.
+/// Ports that hosts and routers always listen on.
 const RESERVED: [u16; 8] = [22, 53, 80, 443, 1111, 1113, 5000, 5002];
 
-/// The texts are fixed; what is wrong is told beside them.
+/// The message is fixed for existing clients; the reason goes into the detail.
 fn invalid_route(route: &Route, reason: &str) -> Error {
     let detail = json!({ "route": route.clone().without_key(), "reason": reason });
     ApiError::validation("", "Invalid route").with_detail(detail).into()
@@ -28,7 +28,7 @@ fn conflict(route: &Route, message: &str) -> Error {
     ApiError::new(ErrorCode::Conflict, message).with_detail(json!(route.clone().without_key())).into()
 }
 
-/// Checks names that nobody can ever ask for, or register under. Those of `old`, the route until now, are kept.
+/// Fails if the service or domain name is invalid. Names that are unchanged from `old` are not checked.
 pub(super) fn check_names(route: &mut Route, old: Option<&Route>) -> Result<()> {
     let is_new = |name: fn(&Route) -> &String| old.is_none_or(|old| name(old) != name(route));
     if is_new(|route| &route.service) && !route.service.is_empty() && validate_service_name(&route.service).is_err() {
@@ -41,12 +41,12 @@ pub(super) fn check_names(route: &mut Route, old: Option<&Route>) -> Result<()> 
     Ok(())
 }
 
-/// The domain of an automatic certificate in its one form.
+/// Returns the canonical domain of a managed certificate.
 pub(super) fn managed_domain(domain: &str) -> Result<String> {
     domain::canonical(domain).map_err(|reason| invalid("managed_certificate_domain", reason))
 }
 
-/// Completes paths and checks what a route says about itself.
+/// Adds the trailing slash to the path, and checks the rules that involve no other route.
 pub(super) fn normalize(route: &mut Route) -> Result<()> {
     if route.service.is_empty() {
         return Err(invalid("service", "must not be empty"));
@@ -67,7 +67,7 @@ pub(super) fn normalize(route: &mut Route) -> Result<()> {
     if route.path.starts_with('/') { Ok(()) } else { Err(invalid_route(route, "the path must begin with a slash")) }
 }
 
-/// Discovery names hosts and databases, too, and they obey whoever reaches them: apps have routes to services of apps.
+/// Only system apps may route to platform services: hosts and databases trust any client that reaches them.
 pub(super) fn check_service(route: &Route, app: &App) -> Result<()> {
     if is_platform_service(&route.service) && !app.is_system() {
         return Err(invalid("service", format!("{} is the platform's own, and {} is not", route.service, app.name)));
@@ -75,29 +75,33 @@ pub(super) fn check_service(route: &Route, app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Routes of one service drain alike: a new one that says nothing follows the others (rule 4).
-pub(super) async fn fit_drain(change: &mut Change, route: &mut Route, said: Option<bool>) -> Result<()> {
+/// All routes of a service have the same `drain_backends`. A new route that omits it inherits it.
+pub(super) async fn resolve_drain_backends(
+    change: &mut Change,
+    route: &mut Route,
+    requested: Option<bool>,
+) -> Result<()> {
     let others = store::route::drains(change.sql(), &route.service, None).await?;
-    match (said, others) {
-        (Some(said), Some(others)) if said != others => {
+    match (requested, others) {
+        (Some(requested), Some(others)) if requested != others => {
             Err(invalid_route(route, "drain_backends differs from that of the service's other routes"))
         }
-        (said, others) => {
-            route.drain_backends = said.or(others).unwrap_or(false);
+        (requested, others) => {
+            route.drain_backends = requested.or(others).unwrap_or(false);
             Ok(())
         }
     }
 }
 
-/// A changed route follows the service that it now names.
-pub(super) async fn fit_drain_of(sql: &mut sqlx::PgConnection, route: &mut Route, id: Uuid) -> Result<()> {
+/// An updated route inherits `drain_backends` from the other routes of its service.
+pub(super) async fn inherit_drain_backends(sql: &mut sqlx::PgConnection, route: &mut Route, id: Uuid) -> Result<()> {
     if let Some(others) = store::route::drains(sql, &route.service, Some(id)).await? {
         route.drain_backends = others;
     }
     Ok(())
 }
 
-/// What a new route must find, and the port of a TCP route that names none.
+/// Checks a new route against the existing ones. Allocates a port if a TCP route has none.
 pub(super) async fn check_new(
     change: &mut Change,
     ports: &Ports,
@@ -111,7 +115,7 @@ pub(super) async fn check_new(
     check(change, ports, route, None, has_certificate).await
 }
 
-/// The same for one that was there before.
+/// Checks an updated route against the other routes.
 pub(super) async fn check_changed(
     change: &mut Change,
     ports: &Ports,
@@ -138,16 +142,16 @@ async fn check(
         if RESERVED.contains(&route.port) || taken_by_router {
             return Err(conflict(route, "Port reserved for HTTP/HTTPS traffic"));
         }
-        let taken = store::route::has_tcp(change.sql(), route.port, id).await?;
-        return if taken { Err(conflict(route, "Duplicate route")) } else { Ok(()) };
+        let is_taken = store::route::has_tcp(change.sql(), route.port, id).await?;
+        return if is_taken { Err(conflict(route, "Duplicate route")) } else { Ok(()) };
     }
     if route.port != 0 {
-        let (known, message) = if has_certificate {
+        let (allowed, message) = if has_certificate {
             (&ports.https, "Port not reserved for HTTPS traffic")
         } else {
             (&ports.http, "Port not reserved for HTTP traffic")
         };
-        if !known.contains(&route.port) {
+        if !allowed.contains(&route.port) {
             return Err(invalid("", message));
         }
     }
@@ -155,6 +159,6 @@ async fn check(
     if route.path != "/" && !store::route::has_http(sql, &route.domain, route.port, "/", id).await? {
         return Err(invalid_route(route, "a path needs a route for / of the same domain"));
     }
-    let taken = store::route::has_http(sql, &route.domain, route.port, &route.path, id).await?;
-    if taken { Err(conflict(route, "Duplicate route")) } else { Ok(()) }
+    let is_taken = store::route::has_http(sql, &route.domain, route.port, &route.path, id).await?;
+    if is_taken { Err(conflict(route, "Duplicate route")) } else { Ok(()) }
 }

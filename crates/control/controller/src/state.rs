@@ -1,4 +1,4 @@
-//! What all requests share.
+//! The state that all requests share.
 
 use std::sync::Arc;
 
@@ -16,21 +16,21 @@ use crate::events::Feed;
 
 /// Handed to every handler.
 #[derive(Clone)]
-pub(crate) struct Shared(Arc<Inner>);
+pub(crate) struct ApiState(Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) config: Config,
     pub(crate) pool: PgPool,
     pub(crate) feed: Feed,
-    /// Where hosts are found; without one there are none.
+    /// Finds hosts. Without it, requests that need a host fail.
     pub(crate) discoverd: Option<Discoverd>,
     pub(crate) health_check: HealthCheck,
     pub(crate) shutdown: CancellationToken,
-    /// Work that goes on when its client has gone; the end waits for it.
+    /// Work that continues after its client disconnects. Shutdown waits for it.
     pub(crate) tasks: TaskTracker,
 }
 
-impl std::ops::Deref for Shared {
+impl std::ops::Deref for ApiState {
     type Target = Inner;
 
     fn deref(&self) -> &Inner {
@@ -38,7 +38,7 @@ impl std::ops::Deref for Shared {
     }
 }
 
-impl Shared {
+impl ApiState {
     pub(crate) fn new(
         config: Config,
         feed: Feed,
@@ -46,7 +46,8 @@ impl Shared {
         discoverd: Option<Discoverd>,
         shutdown: CancellationToken,
     ) -> Self {
-        let (health_check, tasks) = (HealthCheck::default(), TaskTracker::new());
+        let health_check = HealthCheck::default();
+        let tasks = TaskTracker::new();
         Self(Arc::new(Inner { config, pool, feed, discoverd, health_check, shutdown, tasks }))
     }
 
@@ -59,14 +60,14 @@ impl Shared {
         Change::begin(&self.pool).await
     }
 
-    /// Finishes `work` also when the client does not wait for it.
-    pub(crate) async fn finish<T: Send + 'static>(
+    /// Runs `work` to completion even if the client disconnects.
+    pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
         let done = self.tasks.spawn(work).await;
         done.unwrap_or_else(|err| {
-            Err(flynn_types::error::ApiError::internal(format!("the request's work ended: {err}")).into())
+            Err(flynn_types::error::ApiError::internal(format!("the request's task failed: {err}")).into())
         })
     }
 }

@@ -9,7 +9,8 @@ use crate::fixture::{Controller, KEY, authorization};
 #[tokio::test]
 async fn credentials_come_before_everything_else() {
     let controller = Controller::start_with(|config| config.ca_cert = "PEM".into()).await;
-    let (right, wrong) = (authorization(KEY), authorization("wrong"));
+    let right = authorization(KEY);
+    let wrong = authorization("wrong");
     let get = async |path: &str, headers: &[(&str, &str)]| controller.raw(Method::GET, path, headers, "").await;
     for (path, authorization, status, body) in [
         ("/apps", None, 401, ""),
@@ -24,11 +25,12 @@ async fn credentials_come_before_everything_else() {
         ("/ca-cert", Some(&"Bearer x".to_owned()), 200, "PEM"),
     ] {
         let headers: Vec<_> = authorization.iter().map(|value| ("authorization", value.as_str())).collect();
-        let answer = get(path, &headers).await;
-        assert_eq!((answer.status.as_u16(), &*answer.text()), (status, body), "{path} {authorization:?}");
+        let response = get(path, &headers).await;
+        assert_eq!((response.status.as_u16(), &*response.text()), (status, body), "{path} {authorization:?}");
         if status == 401 {
             assert!(
-                !answer.headers.contains_key(header::CONTENT_TYPE) && !answer.headers.contains_key("www-authenticate")
+                !response.headers.contains_key(header::CONTENT_TYPE)
+                    && !response.headers.contains_key("www-authenticate")
             );
         }
     }
@@ -44,15 +46,18 @@ async fn load_balancers_ask_for_the_health_without_a_key() {
     let controller = Controller::start().await;
     for headers in [&[][..], &[("authorization", authorization("wrong"))]] {
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let answer = controller.raw(Method::GET, "/status", &headers, "").await;
-        assert_eq!((answer.status.as_u16(), answer.json::<Value>()), (200, json!({ "data": { "status": "healthy" } })));
+        let response = controller.raw(Method::GET, "/status", &headers, "").await;
+        assert_eq!(
+            (response.status.as_u16(), response.json::<Value>()),
+            (200, json!({ "data": { "status": "healthy" } }))
+        );
         assert_eq!(controller.raw(Method::HEAD, "/status", &headers, "").await.status, StatusCode::OK);
         assert_eq!(controller.raw(Method::POST, "/status", &headers, "").await.status, StatusCode::UNAUTHORIZED);
     }
 }
 
 #[tokio::test]
-async fn who_has_one_app_does_not_get_the_cluster() {
+async fn an_app_token_cannot_gain_cluster_access() {
     let authority = Authority::default();
     let key = TokenKey::parse(&authority.public_key(), TokenKey::DEFAULT_MAX_LIFETIME).unwrap();
     let controller = Controller::start_with(|config| config.tokens = Some(key)).await;
@@ -63,18 +68,18 @@ async fn who_has_one_app_does_not_get_the_cluster() {
         let headers = [("authorization", &*bearer), ("content-type", "application/json")];
         controller.raw(Method::POST, &format!("/apps/{}{path}", app.id), &headers, &body.to_string()).await
     };
-    let part = "only a key of the cluster makes an app a part of the platform";
+    let part = "changing the system app flags requires a cluster key";
     post("", json!({ "meta": { "flynn-system-app": "true" } })).await.error(403, part);
     let changed: App = post("", json!({ "meta": { "k": "v" } })).await.json();
     assert_eq!(changed.meta["k"], "v");
-    let devices = "only a key of the cluster gives a job devices of its host";
+    let devices = "giving a job host devices requires a cluster key";
     post("/jobs", json!({ "release": release.id, "profiles": ["loop"] })).await.error(403, devices);
     let hosts = json!({ "type": "http", "domain": "hosts.example.com", "service": "flynn-host" });
     post("/routes", hosts).await.error(400, "service flynn-host is the platform's own, and shop is not");
 }
 
 #[tokio::test]
-async fn requests_that_are_not_understood() {
+async fn malformed_requests_are_refused_or_redirected() {
     let controller = Controller::start().await;
     let authorization = authorization(KEY);
     let post = async |kind: &str, body: &str| {
@@ -86,7 +91,7 @@ async fn requests_that_are_not_understood() {
         let error = post("application/json", malformed).await.error(400, "The provided JSON input is invalid");
         assert_eq!(error.code.as_str(), "syntax_error");
     }
-    // What is unknown, and what follows, does not matter.
+    // Unknown fields and trailing data are ignored.
     post("application/json; charset=utf-8", r#"{"name":"one","unknown":1} more"#).await.json::<Value>();
     let moved = post_to(&controller, "/apps/?x=1").await;
     assert_eq!(
@@ -97,24 +102,24 @@ async fn requests_that_are_not_understood() {
     assert_eq!(controller.delete("/apps").await.text(), "404 page not found\n");
 }
 
-async fn post_to(controller: &Controller, path: &str) -> crate::fixture::Answer {
+async fn post_to(controller: &Controller, path: &str) -> crate::fixture::Response {
     controller.post(path, &json!({})).await
 }
 
 #[tokio::test]
-async fn browsers_are_told_what_they_may_do() {
+async fn allowed_origins_get_cors_headers() {
     let controller =
         Controller::start_with(|config| config.cors_origins = Some(vec!["https://*.example.com".into()])).await;
     let options = async |origin| controller.raw(Method::OPTIONS, "/apps", &[("origin", origin)], "").await;
-    let answer = options("https://dashboard.example.com").await;
-    answer.empty();
-    assert_eq!(answer.headers["access-control-allow-origin"], "https://dashboard.example.com");
-    assert_eq!(answer.headers["access-control-allow-credentials"], "true");
+    let response = options("https://dashboard.example.com").await;
+    response.empty();
+    assert_eq!(response.headers["access-control-allow-origin"], "https://dashboard.example.com");
+    assert_eq!(response.headers["access-control-allow-credentials"], "true");
     assert_eq!(options("https://evil.org").await.status, StatusCode::UNAUTHORIZED);
 }
 
 #[tokio::test]
-async fn everything_is_refused_while_the_process_ends() {
+async fn shutdown_closes_streams() {
     let controller = Controller::start().await;
     // A request that is kept busy holds its connection, over which the next one comes.
     controller.get("/apps").await;

@@ -9,11 +9,11 @@ pub(super) struct Malformed;
 pub(super) enum Value<'a> {
     Number(u64),
     Bytes(&'a [u8]),
-    /// Of a kind that no field of ours has.
+    /// A wire type that tokens do not use.
     Other,
 }
 
-/// Gives each field of a message to `field`.
+/// Calls `field` for each field of a message.
 pub(super) fn fields<'a>(
     mut message: &'a [u8],
     mut field: impl FnMut(u64, Value<'a>) -> Result<(), Malformed>,
@@ -53,7 +53,7 @@ fn varint(message: &mut &[u8]) -> Result<u64, Malformed> {
     Err(Malformed)
 }
 
-/// A text, or nothing where the field has another type.
+/// Returns a string field. Fails if the field has another type.
 pub(super) fn text(value: Value<'_>) -> Result<String, Malformed> {
     match value {
         Value::Bytes(bytes) => String::from_utf8(bytes.to_vec()).map_err(|_| Malformed),
