@@ -95,6 +95,10 @@ fn json_content(schema: &Schema) -> Value {
 
 /// Adds the limits of `kind` to `schema`, and to the named `schemas` that it refers to.
 fn add_limits(schema: &mut Value, kind: Kind, schemas: &mut Value) {
+    // serde's defaults would mislead: an omitted field may be refused, or keep its stored value.
+    if let Some(keywords) = schema.as_object_mut() {
+        keywords.remove("default");
+    }
     // An optional value is "any of" its type and null.
     if let Some(inner) = schema.pointer_mut("/anyOf/0") {
         return add_limits(inner, kind, schemas);
