@@ -1,35 +1,41 @@
-//! The line that tells the `flynn` client of a cluster.
+//! Builds the `flynn cluster add` command for a cluster.
 
 use flynn_controller_client::Client as Controller;
 use flynn_discoverd_client::Client as Discoverd;
 use flynn_types::controller::Release;
 use flynn_types::router::Route;
 
-use crate::action::pin;
-use crate::error::{Doing as _, Error, Result, wrong};
+use crate::error::{Error, Result, ResultExt as _, failure};
+use crate::records::pin;
 
-/// The line for the cluster that discovery shows: any host may ask, for as long as a controller runs.
+/// Returns the `flynn cluster add` command. Works on any host while a controller runs.
 ///
 /// # Errors
-/// No controller is registered, or it does not know certificate and domain.
+/// Fails if no controller is registered, or if its key or certificate cannot be read.
 pub async fn add_command(discoverd: &Discoverd) -> Result<String, Error> {
-    let controllers = discoverd.instances("controller").await.doing(|| "ask discovery for the controller".into())?;
-    let controller = controllers.first().ok_or_else(|| wrong("no controller is registered"))?;
-    let key = controller.meta.get("AUTH_KEY").ok_or_else(|| wrong("the controller does not tell its key"))?;
+    let controllers =
+        discoverd.instances("controller").await.with_context(|| "ask discovery for the controller".into())?;
+    let controller = controllers.first().ok_or_else(|| failure("no controller is registered"))?;
+    let key =
+        controller.meta.get("AUTH_KEY").ok_or_else(|| failure("the controller's registration has no AUTH_KEY"))?;
     let client = Controller::new(&format!("http://{}", controller.addr), key);
     let env = |release: &Release, name: &str| release.env.get(name).cloned().unwrap_or_default();
-    let release = client.current_release("controller").await.doing(|| "read the release of app controller".into())?;
+    let release =
+        client.current_release("controller").await.with_context(|| "read the release of app controller".into())?;
     let domain = env(&release, "DEFAULT_ROUTE_DOMAIN");
-    let routes = client.app_routes("controller").await.doing(|| "list the routes of app controller".into())?;
+    let routes = client.app_routes("controller").await.with_context(|| "list the routes of app controller".into())?;
     let cert = match certificate_of_route(&routes, &format!("controller.{domain}")) {
         Some(cert) => cert.to_owned(),
         None => {
-            let router = client.current_release("router").await.doing(|| "read the release of app router".into())?;
+            let router =
+                client.current_release("router").await.with_context(|| "read the release of app router".into())?;
             env(&router, "TLSCERT")
         }
     };
     if cert.is_empty() {
-        return Err(wrong("neither the controller's route nor the release of app router (TLSCERT) has a certificate"));
+        return Err(failure(
+            "neither the controller's route nor the release of app router (TLSCERT) has a certificate",
+        ));
     }
     Ok(format!("flynn cluster add -p {} default {domain} {key}", pin(&cert)?))
 }

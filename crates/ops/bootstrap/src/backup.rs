@@ -1,7 +1,7 @@
-//! What a cluster was, by its backup.
+//! Reads a cluster backup and prepares the bootstrap to restore it.
 //!
-//! A restore takes the steps of a new cluster. They find the ids, secrets and settings of the old one where they would
-//! make new ones, and one more step loads the databases before a controller starts.
+//! A restore runs the same steps as a new cluster. They reuse the old cluster's ids, secrets and settings, and one
+//! extra step loads the databases before a controller starts.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,20 +12,20 @@ use flynn_types::controller::ExpandedFormation;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::action::{AppState, Certificate, GeneratedSecret, pin};
-use crate::error::{Doing as _, Result, wrong};
-use crate::manifest::{Manifest, Step};
+use crate::error::{Result, ResultExt as _, failure};
+use crate::records::{AppState, Certificate, GeneratedSecret, pin};
 use crate::state::State;
+use crate::step::Step;
 
 /// The step that loads the databases.
-pub(crate) const STEP: &str = "restore-postgres";
-/// The step of the manifest after which there is a place for them.
-const DATABASE: &str = "postgres";
+pub(crate) const RESTORE_STEP: &str = "restore-postgres";
+/// The step that starts PostgreSQL. The databases are loaded right after it.
+const POSTGRES_STEP: &str = "postgres";
 /// The step that makes the cluster's certificate.
-const CERTIFICATE: &str = "controller-cert";
+const CERTIFICATE_STEP: &str = "controller-cert";
 const DUMP: &str = "postgres.sql.gz";
 
-/// Steps that make secrets, and the app and variable that have them.
+/// Each step that generates a secret, with the app and environment variable that hold the secret.
 const SECRETS: [(&str, &str, &str); 7] = [
     ("pg-password", "postgres", "PGPASSWORD"),
     ("controller-key", "controller", "AUTH_KEY"),
@@ -36,7 +36,7 @@ const SECRETS: [(&str, &str, &str); 7] = [
     ("status-key", "status", "AUTH_KEY"),
 ];
 
-/// How far the step came, when it is not done.
+/// The progress of an unfinished restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
     Begun,
@@ -44,48 +44,54 @@ pub(crate) enum Progress {
     Loading,
 }
 
-/// An app of the platform, as it was.
+/// The output of the restore step.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RestoreOutput {
+    pub(crate) apps: OldApps,
+}
+
+/// A system app of the old cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Old {
+pub(crate) struct OldApp {
     pub(crate) id: String,
     pub(crate) env: BTreeMap<String, String>,
 }
 
-pub(crate) type OldApps = BTreeMap<String, Old>;
+pub(crate) type OldApps = BTreeMap<String, OldApp>;
 
-impl Old {
-    /// Gives a new release its place in the old app, with the settings and the databases that this had.
-    pub(crate) fn keep(self, known: &mut AppState) {
-        known.resources.retain(|it| !self.env.contains_key(&format!("FLYNN_{}", it.provider.name.to_uppercase())));
-        known.app.id.clone_from(&self.id);
-        known.release.app_id = self.id;
-        // These are of the hosts and images that there are now.
+impl OldApp {
+    /// Moves a new release into the old app, keeping the old settings and databases.
+    pub(crate) fn apply_to(self, app_state: &mut AppState) {
+        app_state.resources.retain(|it| !self.env.contains_key(&format!("FLYNN_{}", it.provider.name.to_uppercase())));
+        app_state.app.id.clone_from(&self.id);
+        app_state.release.app_id = self.id;
+        // These describe the new cluster's hosts and images.
         let is_new = |name: &str| ["SINGLETON", "TELEMETRY_CLUSTER_ID"].contains(&name) || name.contains("_IMAGE_");
-        known.release.env.extend(self.env.into_iter().filter(|(name, _)| !is_new(name)));
+        app_state.release.env.extend(self.env.into_iter().filter(|(name, _)| !is_new(name)));
     }
 }
 
-/// The file.
+/// An open backup file.
 #[derive(Debug)]
 pub(crate) struct Backup {
     archive: Archive,
-    /// Those that the file names; all others are in the database.
+    /// The apps in `flynn.json`; all others are only in the database dump.
     pub(crate) apps: OldApps,
 }
 
 impl Backup {
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        let of_file = || format!("read the backup {}", path.display());
-        let archive = Archive::open(File::open(path).doing(of_file)?).doing(of_file)?;
-        let missing = |name: &str| wrong(format!("error finding {name} in backup file: {} lacks it", path.display()));
-        let apps: Option<BTreeMap<String, ExpandedFormation>> = archive.json("flynn.json").doing(of_file)?;
+        let operation = || format!("read the backup {}", path.display());
+        let archive = Archive::open(File::open(path).with_context(operation)?).with_context(operation)?;
+        let missing = |name: &str| failure(format!("error finding {name} in backup file: {} lacks it", path.display()));
+        let apps: Option<BTreeMap<String, ExpandedFormation>> = archive.json("flynn.json").with_context(operation)?;
         let apps = apps
             .ok_or_else(|| missing("flynn.json"))?
             .into_iter()
-            .filter_map(|(name, it)| Some((name, Old { id: it.app?.id, env: it.release?.env })));
+            .filter_map(|(name, it)| Some((name, OldApp { id: it.app?.id, env: it.release?.env })));
         let backup = Self { archive, apps: apps.collect() };
-        for name in [DATABASE, "controller"] {
+        for name in [POSTGRES_STEP, "controller"] {
             if !backup.apps.contains_key(name) {
                 return Err(missing(&format!("app {name}")));
             }
@@ -98,62 +104,64 @@ impl Backup {
         self.archive.member(DUMP)
     }
 
-    /// A variable of the old controller.
-    pub(crate) fn of_controller(&self, variable: &str) -> Option<String> {
+    /// Returns an environment variable of the old controller.
+    pub(crate) fn controller_env(&self, variable: &str) -> Option<String> {
         self.apps.get("controller")?.env.get(variable).cloned()
     }
 
-    /// Prepares a state and the steps for a restore.
-    pub(crate) fn begin(&self, state: &mut State, manifest: &mut Manifest) -> Result<()> {
-        if !state.is_new() && state.planned::<Progress>(STEP)?.is_none() {
-            return Err(wrong("these hosts are a cluster already: a backup is restored on new hosts"));
+    /// Saves the old secrets to the state and inserts the step that loads the databases.
+    pub(crate) fn prepare_restore(&self, state: &mut State, steps: &mut Vec<Step>) -> Result<()> {
+        if !state.is_new() && state.planned::<Progress>(RESTORE_STEP)?.is_none() {
+            return Err(failure("these hosts are a cluster already: a backup is restored on new hosts"));
         }
-        state.plan_once(STEP, || Progress::Begun)?;
-        keep_secrets(state, &self.apps)?;
-        let at = manifest.steps.iter().position(|step| step.id == DATABASE);
-        let at =
-            at.ok_or_else(|| wrong(format!("the manifest has no step {DATABASE:?}, so nothing can be restored")))?;
-        let fields = Map::from_iter([("images".to_owned(), Value::Object(images(manifest)))]);
-        let step = Step { id: STEP.into(), action: "restore".into(), fields };
-        manifest.steps.insert(at + 1, step);
+        state.plan_once(RESTORE_STEP, || Progress::Begun)?;
+        restore_secrets(state, &self.apps)?;
+        let at = steps.iter().position(|step| step.id == POSTGRES_STEP);
+        let at = at.ok_or_else(|| {
+            failure(format!("the manifest has no step {POSTGRES_STEP:?}, so nothing can be restored"))
+        })?;
+        let fields = Map::from_iter([("images".to_owned(), Value::Object(images(steps)))]);
+        let step = Step { id: RESTORE_STEP.into(), action: "restore".into(), fields };
+        steps.insert(at + 1, step);
         Ok(())
     }
 }
 
-/// The images in which pushed code is built and run, by the variables that name their artifacts to the receiver of code.
-fn images(manifest: &Manifest) -> Map<String, Value> {
-    let made = manifest.steps.iter().filter(|step| step.action == "create-artifact");
-    let made: Vec<_> = made.filter_map(|step| Some((format!("{:?}", step.id), step.fields.get("artifact")?))).collect();
-    let environments = manifest.steps.iter().filter_map(|step| step.fields.get("release")?.get("env")?.as_object());
+/// Returns the images that build and run pushed code, by the gitreceive environment variable that names each.
+fn images(steps: &[Step]) -> Map<String, Value> {
+    let artifacts = steps.iter().filter(|step| step.action == "create-artifact");
+    let artifacts: Vec<_> =
+        artifacts.filter_map(|step| Some((format!("{:?}", step.id), step.fields.get("artifact")?))).collect();
+    let environments = steps.iter().filter_map(|step| step.fields.get("release")?.get("env")?.as_object());
     let named = environments.flatten().filter_map(|(name, text)| {
-        let (_, image) = made.iter().find(|(step, _)| text.as_str().is_some_and(|text| text.contains(step)))?;
+        let (_, image) = artifacts.iter().find(|(step, _)| text.as_str().is_some_and(|text| text.contains(step)))?;
         Some((name.clone(), (*image).clone()))
     });
     named.collect()
 }
 
 /// A restore that was interrupted must not end as a new cluster.
-pub(crate) fn refuse_half(state: &State) -> Result<()> {
-    match state.planned::<Progress>(STEP)? {
-        Some(_) if !state.is_done(STEP) => Err(wrong("a restore was begun here: go on with --from-backup")),
+pub(crate) fn refuse_unfinished_restore(state: &State) -> Result<()> {
+    match state.planned::<Progress>(RESTORE_STEP)? {
+        Some(_) if !state.is_done(RESTORE_STEP) => Err(failure("a restore was begun here: go on with --from-backup")),
         _ => Ok(()),
     }
 }
 
-/// Steps that would make secrets find those of these apps.
-pub(crate) fn keep_secrets(state: &mut State, apps: &OldApps) -> Result<()> {
+/// Saves these apps' secrets as the plans of the steps that would generate new ones.
+pub(crate) fn restore_secrets(state: &mut State, apps: &OldApps) -> Result<()> {
     let value = |app: &str, name: &str| apps.get(app)?.env.get(name).filter(|value| !value.is_empty()).cloned();
     for (step, app, name) in SECRETS {
         if let Some(value) = value(app, name) {
-            // While keys are changed there are several; the first is the one to use.
-            let data = value.split(',').next().unwrap_or_default().to_owned();
+            // During key rotation there are several keys; the first is current.
+            let data = value.split(',').next().unwrap_or_default().into();
             state.plan_once(step, || GeneratedSecret { data })?;
         }
     }
     if let (Some(cert), Some(key)) = (value("router", "TLSCERT"), value("router", "TLSKEY")) {
         let ca_cert = value("controller", "CA_CERT").unwrap_or_default();
-        let certificate = Certificate { pin: pin(&cert)?, ca_cert, cert, key };
-        state.plan_once(CERTIFICATE, || certificate)?;
+        let certificate = Certificate { pin: pin(&cert)?, ca_cert, cert, key: key.into() };
+        state.plan_once(CERTIFICATE_STEP, || certificate)?;
     }
     Ok(())
 }
@@ -163,36 +171,37 @@ mod tests {
     use flynn_types::controller::Provider;
 
     use super::*;
-    use crate::action::Provisioned;
+    use crate::manifest::Manifest;
+    use crate::records::AppResource;
 
     #[test]
     fn images_are_found_by_the_variables_that_name_them() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("slugrunner.json"), r#"{"type":"flynn","uri":"new"}"#).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("slugrunner.json"), r#"{"type":"flynn","uri":"new"}"#).unwrap();
         let text = r#"[{"id": "runner", "action": "create-artifact", "artifact": "$image_artifact[slugrunner]"},
             {"id": "receiver", "action": "deploy-app", "release": {"env": {"KEY": "runner",
              "SLUGRUNNER_24_IMAGE_ID": "{{ (index .StepData \"runner\").ID }}"}}}]"#;
-        let manifest = Manifest::parse(text, folder.path()).unwrap();
+        let manifest = Manifest::parse(text, dir.path()).unwrap();
         let expected = r#"{"SLUGRUNNER_24_IMAGE_ID":{"type":"flynn","uri":"new"}}"#;
-        assert_eq!(Value::Object(images(&manifest)).to_string(), expected);
+        assert_eq!(Value::Object(images(&manifest.steps)).to_string(), expected);
     }
 
     #[test]
     fn a_new_release_has_the_settings_of_the_old_one() {
         let env = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let mut known = AppState::default();
-        known.release.env = env(&[("SINGLETON", "false"), ("AUTH_KEY", "new"), ("ADDED", "since")]);
-        known.resources = vec![Provisioned::planned(Provider { name: "postgres".into(), ..Provider::default() })];
+        let mut app_state = AppState::default();
+        app_state.release.env = env(&[("SINGLETON", "false"), ("AUTH_KEY", "new"), ("ADDED", "since")]);
+        app_state.resources = vec![AppResource::planned(Provider { name: "postgres".into(), ..Provider::default() })];
         let old = env(&[("SINGLETON", "true"), ("AUTH_KEY", "old"), ("FLYNN_POSTGRES", "postgres"), ("X", "1")]);
-        Old { id: "id".into(), env: old }.keep(&mut known);
-        assert!(known.resources.is_empty(), "it has its database");
-        let kept = [
+        OldApp { id: "id".into(), env: old }.apply_to(&mut app_state);
+        assert!(app_state.resources.is_empty(), "it has its database");
+        let expected = [
             ("SINGLETON", "false"),
             ("AUTH_KEY", "old"),
             ("ADDED", "since"),
             ("FLYNN_POSTGRES", "postgres"),
             ("X", "1"),
         ];
-        assert_eq!((known.app.id.as_str(), known.release.env), ("id", env(&kept)));
+        assert_eq!((app_state.app.id.as_str(), app_state.release.env), ("id", env(&expected)));
     }
 }

@@ -1,22 +1,22 @@
-//! What is told while it goes on.
+//! Progress output.
 
 use std::io::Write;
 
 use chrono::{Local, SecondsFormat, Utc};
 use serde_json::{Value, json};
 
-use crate::manifest::Step;
+use crate::step::Step;
 
-/// How it is told.
+/// The format of the progress output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Lines for people.
+    /// Human-readable lines.
     Text,
     /// An object per line.
     Json,
 }
 
-/// Tells what goes on.
+/// Prints the progress of steps.
 pub struct Report {
     format: Format,
     out: Box<dyn Write + Send>,
@@ -35,42 +35,42 @@ impl Report {
 
     pub(crate) fn start(&mut self, step: &Step) {
         let Step { id, action, .. } = step;
-        self.tell(&format!("{action} {id}"), || json!({"id": id, "action": action, "state": "start"}));
+        self.print(&format!("{action} {id}"), || json!({"id": id, "action": action, "state": "start"}));
     }
 
-    /// `shown`: what people read of it, if anything. `data`: what programs read, if they may.
-    pub(crate) fn done(&mut self, step: &Step, data: Option<&Value>, shown: Option<&str>) {
+    /// The text format prints `summary`; the JSON format prints `data`.
+    pub(crate) fn done(&mut self, step: &Step, data: Option<&Value>, summary: Option<&str>) {
         let Step { id, action, .. } = step;
         let object = || match data {
             Some(data) => json!({"id": id, "action": action, "data": data, "state": "done"}),
             None => json!({"id": id, "action": action, "state": "done"}),
         };
-        match (shown, self.format) {
+        match (summary, self.format) {
             (None, Format::Text) => {}
-            (shown, _) => self.tell(&format!("{action} {id} {}", shown.unwrap_or_default()), object),
+            (summary, _) => self.print(&format!("{action} {id} {}", summary.unwrap_or_default()), object),
         }
     }
 
     pub(crate) fn info(&mut self, step: &Step, text: &str) {
         let Step { id, action, .. } = step;
-        self.tell(&format!("{action} {text}"), || json!({"id": id, "action": action, "data": text, "state": "info"}));
+        self.print(&format!("{action} {text}"), || json!({"id": id, "action": action, "data": text, "state": "info"}));
     }
 
     pub(crate) fn error(&mut self, step: &Step, text: &str) {
         let Step { id, action, .. } = step;
         let object = || json!({"id": id, "action": action, "error": text, "state": "error"});
-        self.tell(&format!("{action} {id} error: {text}"), object);
+        self.print(&format!("{action} {id} error: {text}"), object);
     }
 
-    /// Text without a time, such as the last words.
+    /// Prints text without a timestamp, such as the final instructions.
     pub(crate) fn plain(&mut self, text: &str) {
         if self.format == Format::Text {
-            let _ = writeln!(self.out, "{text}"); // nobody is left to tell
+            let _ = writeln!(self.out, "{text}"); // a closed output does not stop the bootstrap
         }
     }
 
-    fn tell(&mut self, line: &str, object: impl FnOnce() -> Value) {
-        let told = match self.format {
+    fn print(&mut self, line: &str, object: impl FnOnce() -> Value) {
+        let result = match self.format {
             Format::Text => writeln!(self.out, "{} {line}", Local::now().format("%H:%M:%S%.6f")),
             Format::Json => {
                 let mut object = object();
@@ -78,6 +78,6 @@ impl Report {
                 writeln!(self.out, "{object}")
             }
         };
-        let _ = told.and_then(|()| self.out.flush()); // a reader that is gone does not stop the work
+        let _ = result.and_then(|()| self.out.flush()); // a closed output does not stop the bootstrap
     }
 }

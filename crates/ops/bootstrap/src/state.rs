@@ -1,4 +1,4 @@
-//! What was done, on disk.
+//! The state file that lets a bootstrap resume.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -9,12 +9,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::error::{Doing as _, Result, wrong};
+use crate::error::{Result, ResultExt as _, failure};
 
 /// Version of the file's format.
 const VERSION: u32 = 1;
 
-/// What every step made, with the names and secrets that it chose. The file is readable by its owner only.
+/// The plan and output of every step, including ids and secrets. Only the file's owner can read it.
 #[derive(Debug)]
 pub struct State {
     path: PathBuf,
@@ -33,44 +33,45 @@ struct Contents {
 #[serde(default)]
 struct StepState {
     done: bool,
-    /// What the step is about to use: written before anything is done with it.
+    /// The ids and secrets that the step chose, saved before it uses them.
     plan: Value,
-    /// What later steps read.
+    /// The output that later steps read.
     data: Value,
 }
 
 impl State {
-    /// Opens the file, or begins one.
+    /// Opens the file, or starts with an empty state.
     ///
     /// # Errors
-    /// It is not readable, is of another version, or another process has it.
+    /// Fails if the file is unreadable, has another format version, or is locked by another process.
     pub fn open(path: &Path) -> Result<Self> {
         if let Some(dir) = path.parent() {
-            std::fs::create_dir_all(dir).doing(|| format!("create {}", dir.display()))?;
+            std::fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
         }
         let lock_path = path.with_extension("lock");
         let lock = std::fs::OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&lock_path);
-        let lock = lock.doing(|| format!("open {}", lock_path.display()))?;
+        let lock = lock.with_context(|| format!("open {}", lock_path.display()))?;
         lock.try_lock()
-            .map_err(|_| wrong(format!("another bootstrap is running (it holds {})", lock_path.display())))?;
+            .map_err(|_| failure(format!("another bootstrap is running (it holds {})", lock_path.display())))?;
         let contents = match std::fs::read_to_string(path) {
             Ok(text) => {
-                let found: Contents = serde_json::from_str(&text).doing(|| format!("read {}", path.display()))?;
-                if found.version != VERSION {
-                    let version = found.version;
-                    return Err(wrong(format!("{} is of version {version}, not {VERSION}", path.display())));
+                let saved: Contents =
+                    serde_json::from_str(&text).with_context(|| format!("read {}", path.display()))?;
+                if saved.version != VERSION {
+                    let version = saved.version;
+                    return Err(failure(format!("{} is of version {version}, not {VERSION}", path.display())));
                 }
-                found
+                saved
             }
             Err(err) if err.kind() == std::io::ErrorKind::NotFound => {
                 Contents { version: VERSION, steps: BTreeMap::new() }
             }
-            Err(err) => return Err(err).doing(|| format!("read {}", path.display())),
+            Err(err) => return Err(err).with_context(|| format!("read {}", path.display())),
         };
         Ok(Self { path: path.to_owned(), contents, _lock: lock })
     }
 
-    /// Whether nothing was begun.
+    /// Whether no step has saved anything yet.
     pub fn is_new(&self) -> bool {
         self.contents.steps.is_empty()
     }
@@ -79,37 +80,37 @@ impl State {
         self.contents.steps.get(step).is_some_and(|it| it.done)
     }
 
-    /// What a finished step made.
-    pub(crate) fn data<T: DeserializeOwned>(&self, step: &str) -> Result<T> {
-        let found = self.contents.steps.get(step).filter(|it| it.done);
-        let found = found.ok_or_else(|| wrong(format!("step {step} was not taken yet")))?;
-        serde_json::from_value(found.data.clone()).doing(|| format!("read what step {step} made"))
+    /// Returns the output of a finished step.
+    pub(crate) fn output<T: DeserializeOwned>(&self, step: &str) -> Result<T> {
+        let saved = self.contents.steps.get(step).filter(|it| it.done);
+        let saved = saved.ok_or_else(|| failure(format!("step {step} has not run yet")))?;
+        serde_json::from_value(saved.data.clone()).with_context(|| format!("read the output of step {step}"))
     }
 
-    /// What all finished steps made, for templates.
-    pub(crate) fn all_data(&self) -> Value {
+    /// Returns the outputs of all finished steps, for templates.
+    pub(crate) fn all_outputs(&self) -> Value {
         let done = self.contents.steps.iter().filter(|(_, it)| it.done);
         Value::Object(done.map(|(id, it)| (id.clone(), it.data.clone())).collect())
     }
 
-    /// What the step planned in an earlier run.
+    /// Returns the step's saved plan.
     pub(crate) fn planned<T: DeserializeOwned>(&self, step: &str) -> Result<Option<T>> {
         match self.contents.steps.get(step).map(|it| &it.plan) {
             None | Some(Value::Null) => Ok(None),
             Some(plan) => {
-                serde_json::from_value(plan.clone()).doing(|| format!("read what step {step} planned")).map(Some)
+                serde_json::from_value(plan.clone()).with_context(|| format!("read the plan of step {step}")).map(Some)
             }
         }
     }
 
-    /// Writes down what the step is about to use.
-    pub(crate) fn plan<T: Serialize>(&mut self, step: &str, plan: &T) -> Result<()> {
-        let plan = serde_json::to_value(plan).doing(|| format!("write down what step {step} plans"))?;
+    /// Saves the step's plan to disk.
+    pub(crate) fn save_plan<T: Serialize>(&mut self, step: &str, plan: &T) -> Result<()> {
+        let plan = serde_json::to_value(plan).with_context(|| format!("serialize the plan of step {step}"))?;
         self.contents.steps.entry(step.to_owned()).or_default().plan = plan;
         self.save()
     }
 
-    /// What the step planned, now or in an earlier run.
+    /// Returns the step's saved plan, which the first call creates and saves.
     pub(crate) fn plan_once<T: Serialize + DeserializeOwned>(
         &mut self,
         step: &str,
@@ -119,7 +120,7 @@ impl State {
             return Ok(planned);
         }
         let plan = plan();
-        self.plan(step, &plan)?;
+        self.save_plan(step, &plan)?;
         Ok(plan)
     }
 
@@ -132,38 +133,37 @@ impl State {
         self.save()
     }
 
-    /// The file holds the old or the new contents at any moment.
     fn save(&self) -> Result<()> {
-        let text = serde_json::to_vec_pretty(&self.contents).doing(|| "write the state".into())?;
-        AtomicFile::new(&self.path).private().write(text).doing(|| format!("write {}", self.path.display()))
+        let text = serde_json::to_vec_pretty(&self.contents).with_context(|| "write the state".into())?;
+        AtomicFile::new(&self.path).private().write(text).with_context(|| format!("write {}", self.path.display()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::words;
+    use crate::error::error_chain;
 
     fn open(path: &Path) -> Result<State, String> {
-        State::open(path).map_err(|err| words(&err))
+        State::open(path).map_err(|err| error_chain(&err))
     }
 
     #[test]
-    fn what_was_planned_and_done_is_there_again() {
+    fn plans_and_outputs_survive_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("deep/state.json");
         let mut state = open(&path).unwrap();
         assert!(state.is_new());
-        assert_eq!(state.plan_once("a", || 1).map_err(|err| words(&err)), Ok(1));
+        assert_eq!(state.plan_once("a", || 1).map_err(|err| error_chain(&err)), Ok(1));
         drop(state);
         let mut state = open(&path).unwrap();
-        assert_eq!(state.plan_once("a", || 2).map_err(|err| words(&err)), Ok(1), "the first plan counts");
-        assert!(!state.is_done("a") && state.data::<Value>("a").is_err());
-        state.finish("a", serde_json::json!({"data": "x"})).map_err(|err| words(&err)).unwrap();
+        assert_eq!(state.plan_once("a", || 2).map_err(|err| error_chain(&err)), Ok(1), "the first plan counts");
+        assert!(!state.is_done("a") && state.output::<Value>("a").is_err());
+        state.finish("a", serde_json::json!({"data": "x"})).map_err(|err| error_chain(&err)).unwrap();
         drop(state);
         let state = open(&path).unwrap();
         assert!(state.is_done("a"));
-        assert_eq!(state.all_data(), serde_json::json!({"a": {"data": "x"}}));
+        assert_eq!(state.all_outputs(), serde_json::json!({"a": {"data": "x"}}));
         let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&path).unwrap());
         assert_eq!(mode & 0o777, 0o600, "it holds secrets");
     }

@@ -1,17 +1,17 @@
-//! Texts of steps as templates over what earlier steps made.
+//! Renders a step's strings as templates over the outputs of earlier steps.
 
 use flynn_template::{Missing, Scope, Template};
 use md5::{Digest as _, Md5};
 use serde_json::{Map, Value, json};
 
-/// What templates see.
+/// The data and functions that templates can use.
 pub(crate) struct Renderer {
     data: Value,
     scope: Scope,
 }
 
 impl Renderer {
-    /// `steps`: what finished steps made, by id. `var`: variables of the environment.
+    /// `steps` holds the outputs of finished steps by id. `var` looks up environment variables.
     pub(crate) fn new(
         steps: Value,
         host_ips: &[String],
@@ -29,8 +29,8 @@ impl Renderer {
         Self { data: json!({"StepData": steps, "SortedHostIPs": host_ips, "Singleton": singleton}), scope }
     }
 
-    /// Renders every text; what is no template stays as it is, and so do templates that fail. Variables of an `env` that
-    /// become empty are left out.
+    /// Renders every string. Invalid or failing templates stay unchanged. Empty variables are removed from `env`
+    /// objects.
     pub(crate) fn fields(&self, fields: &mut Map<String, Value>) {
         for (name, value) in fields {
             self.value(value);
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_shipped_manifests_use_is_understood() {
+    fn the_templates_of_shipped_manifests_render() {
         let steps = json!({"controller-key": {"data": "k1"}, "controller-cert": {"cert": "PEM", "pin": "p"}});
         let var = |name: &str| (name == "CLUSTER_DOMAIN").then(|| "flynn.example".to_owned());
         let renderer = Renderer::new(steps, &["10.0.0.1".into(), "10.0.0.2".into()], true, var);

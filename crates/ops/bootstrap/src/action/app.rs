@@ -1,96 +1,98 @@
-//! Apps at the controller.
+//! Registers apps and artifacts with the controller.
 
 use flynn_controller_client::Client as Controller;
 use flynn_types::controller::{App, Formation};
 use flynn_types::image::Artifact;
 use serde::Deserialize;
 
-use super::Outcome;
-use super::jobs::AppState;
+use super::outcome::Outcome;
 use super::resource;
-use crate::error::{Doing as _, Result, wrong};
-use crate::manifest::Step;
-use crate::run::Run;
+use crate::context::Context;
+use crate::error::{Result, ResultExt as _, failure};
+use crate::records::AppState;
 
-/// Makes an app that runs already known to the controller.
+/// Registers an app that is already running with the controller.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct AddApp {
-    /// What differs from the app of the step, such as its strategy.
+    /// Overrides for the app of `from_step`, such as its strategy.
     app: App,
     from_step: String,
 }
 
 impl AddApp {
-    pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
-        if run.state.is_done(&step.id) {
-            return Outcome::secret(&run.state.data::<AppState>(&step.id)?);
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        if context.is_done() {
+            return Outcome::secret(&context.own_output::<AppState>()?);
         }
-        let mut known: AppState = run.state.data(&self.from_step)?;
+        let mut app_state: AppState = context.output_of(&self.from_step)?;
         let App { strategy, deploy_timeout, meta, .. } = self.app;
         if !strategy.is_empty() {
-            known.app.strategy = strategy;
+            app_state.app.strategy = strategy;
         }
         if deploy_timeout != 0 {
-            known.app.deploy_timeout = deploy_timeout;
+            app_state.app.deploy_timeout = deploy_timeout;
         }
-        known.app.meta.extend(meta);
-        let controller = run.controller().await?;
-        create(&mut known, &controller).await?;
-        resource::record(&known, &controller).await?;
+        app_state.app.meta.extend(meta);
+        let controller = context.controller().await?;
+        create(&mut app_state, &controller).await?;
+        resource::record(&app_state, &controller).await?;
         let formation = Formation {
-            app_id: known.app.id.clone(),
-            release_id: known.release.id.clone(),
-            processes: known.processes.clone(),
+            app_id: app_state.app.id.clone(),
+            release_id: app_state.release.id.clone(),
+            processes: app_state.processes.clone(),
             ..Formation::default()
         };
-        controller.put_formation(&formation).await.doing(|| format!("set the formation of app {}", known.app.name))?;
-        current(&known, &controller).await?;
-        Outcome::secret(&known)
+        controller
+            .put_formation(&formation)
+            .await
+            .with_context(|| format!("set the formation of app {}", app_state.app.name))?;
+        set_current_release(&app_state, &controller).await?;
+        Outcome::secret(&app_state)
     }
 }
 
 /// Creates app, artifacts and release, or finds those of an earlier run.
-pub(crate) async fn create(known: &mut AppState, controller: &Controller) -> Result<()> {
-    let name = known.app.name.clone();
-    match controller.create_app(&App { release_id: String::new(), ..known.app.clone() }).await {
+pub(crate) async fn create(app_state: &mut AppState, controller: &Controller) -> Result<()> {
+    let name = app_state.app.name.clone();
+    match controller.create_app(&App { release_id: String::new(), ..app_state.app.clone() }).await {
         Ok(_) => {}
         Err(err) if err.status() == Some(409) => {
-            let found = controller.app(&name).await.doing(|| format!("find app {name}"))?;
-            if found.is_none_or(|app| app.id != known.app.id) {
-                return Err(wrong(format!("the controller has another app of the name {name}")));
+            let found = controller.app(&name).await.with_context(|| format!("find app {name}"))?;
+            if found.is_none_or(|app| app.id != app_state.app.id) {
+                return Err(failure(format!("the controller has another app named {name}")));
             }
         }
-        Err(err) => return Err(err).doing(|| format!("create app {name}")),
+        Err(err) => return Err(err).with_context(|| format!("create app {name}")),
     }
-    for artifact in &mut known.artifacts {
+    for artifact in &mut app_state.artifacts {
         // Apps of the same image share one.
         let created = controller.create_artifact(artifact).await;
-        artifact.id = created.doing(|| format!("create an artifact of app {name}"))?.id;
+        artifact.id = created.with_context(|| format!("create an artifact of app {name}"))?.id;
     }
-    known.release.artifact_ids = known.artifacts.iter().map(|artifact| artifact.id.clone()).collect();
-    match controller.create_release(&known.release).await {
+    app_state.release.artifact_ids = app_state.artifacts.iter().map(|artifact| artifact.id.clone()).collect();
+    match controller.create_release(&app_state.release).await {
         Err(err) if err.status() == Some(409) => Ok(()),
-        created => created.map(drop).doing(|| format!("create the release of app {name}")),
+        created => created.map(drop).with_context(|| format!("create the release of app {name}")),
     }
 }
 
-pub(crate) async fn current(known: &AppState, controller: &Controller) -> Result<()> {
-    let set = controller.set_app_release(&known.app.id, &known.release.id).await;
-    set.doing(|| format!("set the release of app {}", known.app.name))
+pub(crate) async fn set_current_release(app_state: &AppState, controller: &Controller) -> Result<()> {
+    let set = controller.set_app_release(&app_state.app.id, &app_state.release.id).await;
+    set.with_context(|| format!("set the release of app {}", app_state.app.name))
 }
 
-/// Makes an image known to the controller.
+/// Registers an image with the controller.
 #[derive(Deserialize)]
 pub(crate) struct CreateArtifact {
     artifact: Artifact,
 }
 
 impl CreateArtifact {
-    pub(super) async fn run(self, _: &Step, run: &mut Run) -> Result<Outcome> {
-        let created = run.controller().await?.create_artifact(&self.artifact).await;
-        let created = created.doing(|| format!("create the artifact {}", self.artifact.uri))?;
-        let data = serde_json::to_value(created).doing(|| "write down the artifact".into())?;
-        Ok(Outcome { data, ..Outcome::nothing() })
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        let created = context.controller().await?.create_artifact(&self.artifact).await;
+        let created = created.with_context(|| format!("create the artifact {}", self.artifact.uri))?;
+        let data = serde_json::to_value(created).with_context(|| "serialize the artifact".into())?;
+        Ok(Outcome { data, ..Outcome::empty() })
     }
 }

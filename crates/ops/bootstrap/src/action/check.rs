@@ -1,4 +1,4 @@
-//! Checks before and after, and last words.
+//! Preflight and health checks, enabling the cluster monitor, and the `log` action.
 
 use std::time::Duration;
 
@@ -9,13 +9,12 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 use tokio::time::Instant;
 
-use super::Outcome;
+use super::outcome::Outcome;
 use crate::cluster::POLL_INTERVAL;
-use crate::error::{Doing as _, Result, words, wrong};
-use crate::manifest::Step;
-use crate::run::Run;
+use crate::context::Context;
+use crate::error::{Result, ResultExt as _, error_chain, failure};
 
-/// Variables that must be set.
+/// Fails if one of these environment variables is unset.
 #[derive(Deserialize)]
 pub(crate) struct RequireEnv {
     #[serde(default)]
@@ -23,16 +22,16 @@ pub(crate) struct RequireEnv {
 }
 
 impl RequireEnv {
-    pub(super) async fn run(self, _: &Step, run: &mut Run) -> Result<Outcome> {
-        let missing: Vec<_> = self.vars.into_iter().filter(|name| run.var(name).is_none()).collect();
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        let missing: Vec<_> = self.vars.into_iter().filter(|name| context.env_var(name).is_none()).collect();
         if missing.is_empty() {
-            return Ok(Outcome::nothing());
+            return Ok(Outcome::empty());
         }
-        Err(wrong(format!("Missing required environment variable(s): {}", missing.join(", "))))
+        Err(failure(format!("Missing required environment variable(s): {}", missing.join(", "))))
     }
 }
 
-/// Ports that must be free on every host.
+/// Fails if one of these ports is in use on any host.
 #[derive(Deserialize)]
 pub(crate) struct ResourceCheck {
     #[serde(default)]
@@ -40,26 +39,26 @@ pub(crate) struct ResourceCheck {
 }
 
 impl ResourceCheck {
-    /// Not again once it was found: the ports are taken then, by what this bootstrap started.
-    pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
-        if run.state.is_done(&step.id) {
-            return Ok(Outcome::nothing());
+    /// Skipped once it has passed, because the jobs of this bootstrap then use the ports.
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        if context.is_done() {
+            return Ok(Outcome::empty());
         }
-        let hosts = &run.cluster.hosts;
-        let answers = join_all(hosts.iter().map(|host| host.client.check_resources(&self.ports))).await;
-        let refused = hosts.iter().zip(answers).filter_map(|(host, answer)| {
-            let err = answer.err()?;
+        let hosts = &context.cluster.hosts;
+        let responses = join_all(hosts.iter().map(|host| host.client.check_resources(&self.ports))).await;
+        let conflicts = hosts.iter().zip(responses).filter_map(|(host, response)| {
+            let err = response.err()?;
             Some(format!("host {}: {}", host.id, flynn_types::error::with_causes(&err)))
         });
-        let refused: Vec<_> = refused.collect();
-        if refused.is_empty() {
-            return Ok(Outcome::nothing());
+        let conflicts: Vec<_> = conflicts.collect();
+        if conflicts.is_empty() {
+            return Ok(Outcome::empty());
         }
-        Err(wrong(format!("conflicts detected:\n{}", refused.join("\n"))))
+        Err(failure(format!("conflicts detected:\n{}", conflicts.join("\n"))))
     }
 }
 
-/// Whether all services are healthy.
+/// Waits until all services are healthy. A timeout is reported but does not fail the step.
 #[derive(Deserialize)]
 pub(crate) struct StatusCheck {
     url: String,
@@ -71,34 +70,34 @@ pub(crate) struct StatusCheck {
 const STATUS_TIMEOUT: u64 = 60;
 
 impl StatusCheck {
-    pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
         let deadline = Instant::now() + Duration::from_secs(self.timeout.unwrap_or(STATUS_TIMEOUT));
         loop {
-            let unhealthy = match self.look(run).await {
+            let unhealthy = match self.unhealthy_services(context).await {
                 Ok(unhealthy) if unhealthy.is_empty() => return Ok(Outcome::text("all services healthy")),
                 Ok(unhealthy) => format!("unhealthy services: {}", unhealthy.join(", ")),
-                Err(err) => words(&err),
+                Err(err) => error_chain(&err),
             };
             if Instant::now() + POLL_INTERVAL >= deadline {
-                run.info(step, &unhealthy);
-                return Ok(Outcome::nothing());
+                context.info(&unhealthy);
+                return Ok(Outcome::empty());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Names of the services that are not healthy.
-    async fn look(&self, run: &Run) -> Result<Vec<String>> {
-        let url = run.cluster.resolved(&self.url, POLL_INTERVAL).await?;
+    async fn unhealthy_services(&self, context: &Context<'_>) -> Result<Vec<String>> {
+        let url = context.cluster.resolve(&self.url, POLL_INTERVAL).await?;
         let client = flynn_http::Client::new(&url);
-        let request = http::Request::get(&url).body(bytes::Bytes::new()).doing(|| format!("ask {url}"))?;
-        let answer = client.send_as_is(request, 1 << 20).await.doing(|| format!("ask {url}"))?;
-        if answer.status() == http::StatusCode::OK {
+        let request = http::Request::get(&url).body(bytes::Bytes::new()).with_context(|| format!("ask {url}"))?;
+        let response = client.send_as_is(request, 1 << 20).await.with_context(|| format!("ask {url}"))?;
+        if response.status() == http::StatusCode::OK {
             return Ok(Vec::new());
         }
-        let body: Value = serde_json::from_slice(answer.body()).doing(|| format!("read the answer of {url}"))?;
+        let body: Value =
+            serde_json::from_slice(response.body()).with_context(|| format!("read the answer of {url}"))?;
         let Some(Value::Object(services)) = body.pointer("/data/detail") else {
-            return Err(wrong(format!("{url} answers {}", answer.status())));
+            return Err(failure(format!("{url} answers {}", response.status())));
         };
         let healthy = |status: &Value| status.get("status").and_then(Value::as_str) == Some("healthy");
         Ok(services.iter().filter(|(_, status)| !healthy(status)).map(|(name, _)| name.clone()).collect())
@@ -112,26 +111,31 @@ pub(crate) struct ClusterMonitor {
     enabled: bool,
 }
 
-const MONITOR: &str = "cluster-monitor";
+const MONITOR_SERVICE: &str = "cluster-monitor";
 
 impl ClusterMonitor {
-    pub(super) async fn run(self, _: &Step, run: &mut Run) -> Result<Outcome> {
-        let discoverd = &run.cluster.discoverd;
-        match discoverd.add_service(MONITOR, &ServiceConfig::default()).await {
-            Err(err) if !err.is_conflict() => return Err(err).doing(|| format!("create the service {MONITOR}")),
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        let discoverd = &context.cluster.discoverd;
+        match discoverd.add_service(MONITOR_SERVICE, &ServiceConfig::default()).await {
+            Err(err) if !err.is_conflict() => {
+                return Err(err).with_context(|| format!("create the service {MONITOR_SERVICE}"));
+            }
             _ => {}
         }
-        let text = json!({"enabled": self.enabled, "hosts": run.cluster.hosts.len()}).to_string();
-        let current = discoverd.meta(MONITOR).await.ok().flatten();
+        let text = json!({"enabled": self.enabled, "hosts": context.cluster.hosts.len()}).to_string();
+        let current = discoverd.meta(MONITOR_SERVICE).await.ok().flatten();
         let mut meta = ServiceMeta::default();
         meta.index = current.map_or(0, |meta| meta.index);
-        meta.data = Some(RawValue::from_string(text).doing(|| "write metadata".into())?);
-        discoverd.set_meta(MONITOR, &meta).await.doing(|| format!("write the metadata of {MONITOR}"))?;
-        Ok(Outcome::nothing())
+        meta.data = Some(RawValue::from_string(text).with_context(|| "write metadata".into())?);
+        discoverd
+            .set_meta(MONITOR_SERVICE, &meta)
+            .await
+            .with_context(|| format!("write the metadata of {MONITOR_SERVICE}"))?;
+        Ok(Outcome::empty())
     }
 }
 
-/// Says something, and after the last step how to use the cluster.
+/// Prints a message, such as the final instructions for using the cluster.
 #[derive(Deserialize)]
 pub(crate) struct Log {
     #[serde(default)]
@@ -139,11 +143,11 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(super) async fn run(self, _: &Step, run: &mut Run) -> Result<Outcome> {
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
         if let Some(rest) = self.output.strip_prefix('\n') {
-            run.report.plain("");
-            run.report.plain(rest);
-            return Ok(Outcome::nothing());
+            context.print("");
+            context.print(rest);
+            return Ok(Outcome::empty());
         }
         Ok(Outcome::text(self.output))
     }

@@ -7,14 +7,14 @@ use flynn_types::controller::{Formation, Job, Processes};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::Outcome;
 use super::app;
-use super::jobs::{AppState, Parts};
+use super::jobs::AppSpec;
+use super::outcome::Outcome;
 use super::resource;
 use crate::cluster::POLL_INTERVAL;
-use crate::error::{Doing as _, Result, wrong};
-use crate::manifest::Step;
-use crate::run::Run;
+use crate::context::Context;
+use crate::error::{Result, ResultExt as _, failure};
+use crate::records::AppState;
 
 /// How long the scheduler may take.
 const SCALE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -23,26 +23,26 @@ const SCALE_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Deserialize)]
 pub(crate) struct DeployApp {
     #[serde(flatten)]
-    parts: Parts,
+    spec: AppSpec,
 }
 
 impl DeployApp {
-    pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
-        if run.state.is_done(&step.id) {
-            return Outcome::secret(&run.state.data::<AppState>(&step.id)?);
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        if context.is_done() {
+            return Outcome::secret(&context.own_output::<AppState>()?);
         }
-        let mut known = match run.state.planned(&step.id)? {
-            Some(known) => known,
-            None => AppState::new(self.parts, run),
+        let mut app_state = match context.planned()? {
+            Some(app_state) => app_state,
+            None => self.spec.into_state(context),
         };
-        run.state.plan(&step.id, &known)?;
-        resource::provision(&mut known, step, run).await?;
-        let controller = run.controller().await?;
-        app::create(&mut known, &controller).await?;
-        resource::record(&known, &controller).await?;
-        app::current(&known, &controller).await?;
-        scale(&known, known.processes.clone(), &controller).await?;
-        Outcome::secret(&known)
+        context.save_plan(&app_state)?;
+        resource::provision(&mut app_state, context).await?;
+        let controller = context.controller().await?;
+        app::create(&mut app_state, &controller).await?;
+        resource::record(&app_state, &controller).await?;
+        app::set_current_release(&app_state, &controller).await?;
+        scale_and_wait(&app_state, app_state.processes.clone(), &controller).await?;
+        Outcome::secret(&app_state)
     }
 }
 
@@ -52,66 +52,67 @@ pub(crate) struct ScaleApp {
     app_step: String,
     #[serde(default)]
     processes: Processes,
-    /// Whether to wait until they do; without a scheduler nobody starts them.
+    /// Whether to wait until the jobs run, which requires a scheduler.
     #[serde(default)]
     wait: bool,
 }
 
 impl ScaleApp {
-    pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
-        if run.state.is_done(&step.id) {
-            return Ok(Outcome::nothing());
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        if context.is_done() {
+            return Ok(Outcome::empty());
         }
-        let known: AppState = run.state.data(&self.app_step)?;
-        let processes: Processes = self.processes.into_iter().map(|(kind, count)| (kind, run.count(count))).collect();
-        let controller = run.controller().await?;
+        let app_state: AppState = context.output_of(&self.app_step)?;
+        let processes: Processes =
+            self.processes.into_iter().map(|(kind, count)| (kind, context.options.job_count(count))).collect();
+        let controller = context.controller().await?;
         if self.wait {
-            scale(&known, processes, &controller).await?;
+            scale_and_wait(&app_state, processes, &controller).await?;
         } else {
-            put(&known, processes, &controller).await?;
+            put_formation(&app_state, processes, &controller).await?;
         }
-        Ok(Outcome::nothing())
+        Ok(Outcome::empty())
     }
 }
 
-async fn put(known: &AppState, processes: Processes, controller: &Controller) -> Result<()> {
+async fn put_formation(app_state: &AppState, processes: Processes, controller: &Controller) -> Result<()> {
     let formation = Formation {
-        app_id: known.app.id.clone(),
-        release_id: known.release.id.clone(),
+        app_id: app_state.app.id.clone(),
+        release_id: app_state.release.id.clone(),
         processes,
         ..Formation::default()
     };
-    controller.put_formation(&formation).await.doing(|| format!("scale app {}", known.app.name))
+    controller.put_formation(&formation).await.with_context(|| format!("scale app {}", app_state.app.name))
 }
 
-/// Scales and waits until the scheduler says that it is done.
-async fn scale(known: &AppState, processes: Processes, controller: &Controller) -> Result<()> {
+/// Scales and waits until the scheduler completes the request.
+async fn scale_and_wait(app_state: &AppState, processes: Processes, controller: &Controller) -> Result<()> {
     if processes.values().all(|count| *count == 0) {
         return Ok(());
     }
-    put(known, processes, controller).await?;
-    let (app, name) = (&known.app.id, &known.app.name);
+    put_formation(app_state, processes, controller).await?;
+    let (app, name) = (&app_state.app.id, &app_state.app.name);
     let deadline = Instant::now() + SCALE_TIMEOUT;
     loop {
-        let formation = controller.formation(app, &known.release.id).await;
-        let formation = formation.doing(|| format!("ask for the formation of app {name}"));
+        let formation = controller.formation(app, &app_state.release.id).await;
+        let formation = formation.with_context(|| format!("ask for the formation of app {name}"));
         match formation {
             Ok(Some(formation)) if formation.pending_scale_request.is_none() => return Ok(()),
-            Ok(None) => return Err(wrong(format!("the formation of app {name} is gone"))),
+            Ok(None) => return Err(failure(format!("the formation of app {name} is gone"))),
             Ok(Some(_)) if Instant::now() + POLL_INTERVAL >= deadline => {
                 let jobs = controller.jobs(app).await.unwrap_or_default();
-                let states: Vec<_> = jobs.iter().map(state).collect();
-                let limit = SCALE_TIMEOUT.as_secs();
-                return Err(wrong(format!("app {name} is not up after {limit} s: {}", states.join("; "))));
+                let states: Vec<_> = jobs.iter().map(describe_job).collect();
+                let timeout = SCALE_TIMEOUT.as_secs();
+                return Err(failure(format!("app {name} is not up after {timeout} s: {}", states.join("; "))));
             }
             Err(err) if Instant::now() + POLL_INTERVAL >= deadline => return Err(err),
-            // A controller that is away comes back.
+            // Errors are retried, because the controller may be restarting.
             Ok(Some(_)) | Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-fn state(job: &Job) -> String {
+fn describe_job(job: &Job) -> String {
     let state = job.state.map_or("unknown", flynn_types::controller::JobState::as_str);
     let error = job.host_error.as_deref().map(|error| format!(" ({error})")).unwrap_or_default();
     format!("{} {} is {state}{error}", job.kind, job.uuid)

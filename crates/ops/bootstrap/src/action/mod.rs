@@ -1,58 +1,27 @@
-//! What steps do.
+//! The actions that a manifest's steps can name.
 
 mod app;
+mod certificate;
 mod check;
 mod deploy;
 mod jobs;
-mod key;
+mod outcome;
 mod resource;
 mod restore;
 mod secret;
 mod wait;
 
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::error::{Doing as _, Result, wrong};
-use crate::manifest::Step;
-use crate::run::Run;
+use crate::context::Context;
+use crate::error::{Result, ResultExt as _, failure};
 
-pub(crate) use jobs::AppState;
-pub(crate) use key::{Certificate, pin};
-#[cfg(test)]
-pub(crate) use resource::Provisioned;
-pub(crate) use restore::Restored;
-pub(crate) use secret::GeneratedSecret;
-
-/// What a step made.
-pub(crate) struct Outcome {
-    /// For later steps.
-    pub(crate) data: Value,
-    /// For people.
-    pub(crate) shown: Option<String>,
-    /// Whether `data` holds what not everybody may see.
-    pub(crate) secret: bool,
-}
-
-impl Outcome {
-    /// Nothing that is of use later.
-    fn nothing() -> Self {
-        Self { data: json!({}), shown: None, secret: false }
-    }
-
-    fn text(shown: impl Into<String>) -> Self {
-        Self { shown: Some(shown.into()), ..Self::nothing() }
-    }
-
-    fn secret(data: &impl serde::Serialize) -> Result<Self> {
-        let data = serde_json::to_value(data).doing(|| "write down what was made".into())?;
-        Ok(Self { data, shown: None, secret: true })
-    }
-}
+pub(crate) use outcome::Outcome;
 
 macro_rules! actions {
     ($($name:literal => $variant:ident($kind:ty),)*) => {
-        /// All actions of manifests.
+        /// The names of all actions.
         pub(crate) const NAMES: &[&str] = &[$($name),*];
 
         pub(crate) enum Action {
@@ -61,17 +30,17 @@ macro_rules! actions {
 
         impl Action {
             /// # Errors
-            /// The fields are not those of the action.
+            /// Fails if the action is unknown or its fields are invalid.
             pub(crate) fn parse(name: &str, fields: Value) -> Result<Self> {
                 match name {
                     $($name => decode(name, fields).map(Self::$variant),)*
-                    _ => Err(wrong(format!("bootstrap: unknown action {name:?}"))),
+                    _ => Err(failure(format!("bootstrap: unknown action {name:?}"))),
                 }
             }
 
-            pub(crate) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
+            pub(crate) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
                 match self {
-                    $(Self::$variant(action) => Box::pin(action.run(step, run)).await,)*
+                    $(Self::$variant(action) => Box::pin(action.run(context)).await,)*
                 }
             }
         }
@@ -86,7 +55,7 @@ actions! {
     "create-artifact" => CreateArtifact(app::CreateArtifact),
     "deploy-app" => DeployApp(deploy::DeployApp),
     "gen-random" => GenRandom(secret::GenRandom),
-    "gen-tls-cert" => GenTlsCert(key::GenTlsCert),
+    "gen-tls-cert" => GenTlsCert(certificate::GenTlsCert),
     "log" => Log(check::Log),
     "require-env" => RequireEnv(check::RequireEnv),
     "resource-check" => ResourceCheck(check::ResourceCheck),
@@ -100,5 +69,5 @@ actions! {
 }
 
 fn decode<T: for<'a> Deserialize<'a>>(name: &str, fields: Value) -> Result<Box<T>> {
-    serde_json::from_value(fields).map(Box::new).doing(|| format!("read the fields of action {name}"))
+    serde_json::from_value(fields).map(Box::new).with_context(|| format!("read the fields of action {name}"))
 }

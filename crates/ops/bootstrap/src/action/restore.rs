@@ -1,4 +1,4 @@
-//! Databases of a backup.
+//! Loads the databases of a backup.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -6,31 +6,30 @@ use std::io::Read;
 use flynn_types::host::attach::{self, Frame};
 use flynn_types::host::{AttachRequest, ContainerConfig, Job};
 use flynn_types::id::JobId;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use super::Outcome;
-use super::jobs::AppState;
+use super::outcome::Outcome;
 use super::wait::SireniaWait;
-use crate::backup::{self, OldApps, Progress};
+use crate::backup::{OldApps, Progress, RestoreOutput};
 use crate::cluster::Host;
-use crate::error::{Doing as _, Result, wrong};
-use crate::manifest::Step;
-use crate::run::Run;
+use crate::context::Context;
+use crate::error::{Result, ResultExt as _, failure};
+use crate::records::AppState;
 
 /// Bytes of a dump that are sent at once.
-const CHUNK: usize = 64 * 1024;
-/// What the database says is kept up to here.
-const MAX_SAID: usize = 1 << 20;
+const CHUNK_SIZE: usize = 64 * 1024;
+/// Bytes captured from each output stream of the job.
+const MAX_OUTPUT: usize = 1 << 20;
 
-/// Takes the old cluster's hosts, jobs and system components out of its database.
-const FORGET: &str = include_str!("restore/forget.sql");
-/// Tells the old system components.
-const APPS: &str = include_str!("restore/apps.sql");
+/// Removes the old cluster's jobs and volumes from its database, and scales its system apps to zero.
+const CLEANUP_SQL: &str = include_str!("restore/forget.sql");
+/// Lists the old cluster's system apps.
+const SYSTEM_APPS_SQL: &str = include_str!("restore/apps.sql");
 
-/// Standbys may fall behind while the dump is loaded; what follows it waits for them, and so for all before.
+/// Standbys may lag while the dump loads. The next transaction waits for them, which also covers all earlier writes.
 const SCRIPT: &str = r#"
 set -eo pipefail
 gzip --decompress | PGOPTIONS="-c synchronous_commit=off" psql --quiet --output=/dev/null --dbname=postgres
@@ -39,8 +38,8 @@ psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --single-transaction --dbn
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --command="$APPS"
 "#;
 
-/// Statements of every dump that find what they are about in a new database.
-const EXPECTED: [&str; 5] = [
+/// Harmless errors that every dump causes in a new database.
+const EXPECTED_ERRORS: [&str; 5] = [
     "current user cannot be dropped",
     "required by the database system",
     "already exists",
@@ -51,60 +50,58 @@ const EXPECTED: [&str; 5] = [
 /// Loads the databases of a backup into the new cluster's.
 #[derive(Deserialize)]
 pub(crate) struct Restore {
-    /// Images in the place of those that the old receiver of code knows under these variables.
+    /// Replacements for the old build and run images, by the gitreceive environment variable that names each.
     images: Value,
 }
 
-/// What the step found.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Restored {
-    pub(crate) apps: OldApps,
-}
-
 impl Restore {
-    pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
-        if run.state.is_done(&step.id) {
-            return Outcome::secret(&run.state.data::<Restored>(&step.id)?);
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        if context.is_done() {
+            return Outcome::secret(&context.own_output::<RestoreOutput>()?);
         }
-        if run.state.planned(&step.id)? == Some(Progress::Loading) {
-            // Whoever loaded may do so still; two at once would mix their data.
+        if context.planned()? == Some(Progress::Loading) {
+            // The earlier load may still be running, and two loads would mix their data.
             let text = "a restore ended while it loaded the databases, and cannot go on: clean the hosts \
-                        (`flynn-host daemon --clean-up`), remove the state file, and begin again";
-            return Err(wrong(text));
+                        (`flynn-host daemon --clean-up`), remove the state file, and start again";
+            return Err(failure(text));
         }
-        SireniaWait::of("postgres").run(step, run).await?;
-        run.state.plan(&step.id, &Progress::Loading)?;
-        let backup = run.backup.as_ref().ok_or_else(|| wrong("there is no backup to restore"))?;
-        let dump = backup.dump().ok_or_else(|| wrong("the backup has no databases"))?;
-        let database = backup.of_controller("PGDATABASE");
-        let database = database.ok_or_else(|| wrong("the backup does not tell the controller's database"))?;
-        let host = run.cluster.hosts.first().ok_or_else(|| wrong("there is no host"))?;
-        let job =
-            job(host, &run.state.data("postgres")?, [("CONTROLLER", database), ("IMAGES", self.images.to_string())]);
-        let ended = work(host, &job, dump).await.doing(|| "load the databases".into())?;
-        let errors = ended.errors();
-        if ended.status != 0 {
+        SireniaWait::new("postgres").run(context).await?;
+        context.save_plan(&Progress::Loading)?;
+        let backup = context.backup.ok_or_else(|| failure("there is no backup to restore"))?;
+        let dump = backup.dump().ok_or_else(|| failure("the backup has no databases"))?;
+        let database = backup.controller_env("PGDATABASE");
+        let database = database.ok_or_else(|| failure("the backup does not name the controller's database"))?;
+        let host = context.cluster.hosts.first().ok_or_else(|| failure("there is no host"))?;
+        let job = load_job(
+            host,
+            &context.output_of("postgres")?,
+            [("CONTROLLER", database), ("IMAGES", self.images.to_string())],
+        );
+        let result = run_with_input(host, &job, dump).await.with_context(|| "load the databases".into())?;
+        let errors = result.errors();
+        if result.status != 0 {
             let last = errors.last().map_or("", String::as_str);
-            return Err(wrong(format!("the databases cannot be loaded (exit status {}): {last}", ended.status)));
+            return Err(failure(format!("the databases cannot be loaded (exit status {}): {last}", result.status)));
         }
-        let apps: OldApps = serde_json::from_slice(&ended.output).doing(|| "read the old system components".into())?;
+        let apps: OldApps =
+            serde_json::from_slice(&result.stdout).with_context(|| "read the old system components".into())?;
         for error in &errors {
-            run.info(step, error);
+            context.info(error);
         }
-        backup::keep_secrets(&mut run.state, &apps)?;
-        Outcome::secret(&Restored { apps })
+        context.restore_secrets(&apps)?;
+        Outcome::secret(&RestoreOutput { apps })
     }
 }
 
-fn job(host: &Host, postgres: &AppState, told: [(&str, String); 2]) -> Job {
+fn load_job(host: &Host, postgres: &AppState, extra_env: [(&str, String); 2]) -> Job {
     let image = postgres.artifacts.first();
     let entrypoint = image.and_then(|it| it.manifest.as_ref()?.entrypoint("")).cloned().unwrap_or_default();
     let mut env: BTreeMap<String, String> = entrypoint.env;
     env.extend(
         postgres.release.env.iter().filter(|(name, _)| name.starts_with("PG")).map(|(k, v)| (k.clone(), v.clone())),
     );
-    let own = [("FORGET", FORGET.to_owned()), ("APPS", APPS.to_owned())];
-    env.extend(own.into_iter().chain(told).map(|(name, value)| (name.to_owned(), value)));
+    let own = [("FORGET", CLEANUP_SQL.to_owned()), ("APPS", SYSTEM_APPS_SQL.to_owned())];
+    env.extend(own.into_iter().chain(extra_env).map(|(name, value)| (name.to_owned(), value)));
     Job {
         id: JobId::new(&host.id, Uuid::new_v4()).to_string(),
         mountspecs: postgres.artifacts.iter().flat_map(|it| it.mountspecs()).collect(),
@@ -120,33 +117,34 @@ fn job(host: &Host, postgres: &AppState, told: [(&str, String); 2]) -> Job {
 }
 
 #[derive(Debug, Default)]
-struct Ended {
+struct JobResult {
     status: i32,
-    output: Vec<u8>,
-    said: Vec<u8>,
+    stdout: Vec<u8>,
+    stderr: Vec<u8>,
 }
 
-impl Ended {
-    /// What went wrong and should not have.
+impl JobResult {
+    /// Returns the unexpected errors.
     fn errors(&self) -> Vec<String> {
-        let said = String::from_utf8_lossy(&self.said);
-        let wrong = said.lines().filter(|line| ["ERROR:", "FATAL:", "error:"].iter().any(|word| line.contains(word)));
-        wrong.filter(|line| !EXPECTED.iter().any(|text| line.contains(text))).map(str::to_owned).collect()
+        let stderr = String::from_utf8_lossy(&self.stderr);
+        let errors =
+            stderr.lines().filter(|line| ["ERROR:", "FATAL:", "error:"].iter().any(|word| line.contains(word)));
+        errors.filter(|line| !EXPECTED_ERRORS.iter().any(|text| line.contains(text))).map(str::to_owned).collect()
     }
 }
 
-/// Runs a job to its end over an input.
-async fn work(host: &Host, job: &Job, mut input: impl Read + Send + 'static) -> Result<Ended> {
+/// Runs a job with `input` on its stdin and waits until it exits.
+async fn run_with_input(host: &Host, job: &Job, mut input: impl Read + Send + 'static) -> Result<JobResult> {
     let flags = attach::FLAG_STDOUT | attach::FLAG_STDERR | attach::FLAG_STDIN | attach::FLAG_STREAM;
     let request = AttachRequest { job_id: job.id.clone(), flags, height: 0, width: 0 };
-    let (mut sender, mut receiver) = host.client.attach(&request).await.doing(|| "attach to a job".into())?;
-    host.client.add_job(job).await.doing(|| format!("start a job on host {}", host.id))?;
+    let (mut sender, mut receiver) = host.client.attach(&request).await.with_context(|| "attach to a job".into())?;
+    host.client.add_job(job).await.with_context(|| format!("start a job on host {}", host.id))?;
     let (chunks, mut read) = mpsc::channel::<Vec<u8>>(4);
     let reading = tokio::task::spawn_blocking(move || {
-        let mut buffer = vec![0; CHUNK];
+        let mut buffer = vec![0; CHUNK_SIZE];
         loop {
             let length = input.read(&mut buffer)?;
-            // An empty one is the end; nobody takes more when the job is over.
+            // An empty chunk signals EOF. The channel closes when the job exits.
             if chunks.blocking_send(buffer[..length].to_vec()).is_err() || length == 0 {
                 return Ok::<_, std::io::Error>(());
             }
@@ -155,30 +153,31 @@ async fn work(host: &Host, job: &Job, mut input: impl Read + Send + 'static) -> 
     let feeding = async move {
         while let Some(payload) = read.recv().await {
             if sender.send(Frame::Data { stream: attach::STREAM_STDIN, payload }).await.is_err() {
-                break; // the job's end says why
+                break; // the exit status reports the reason
             }
         }
         std::future::pending::<()>().await;
     };
     let listening = async {
-        let mut ended = Ended::default();
+        let mut result = JobResult::default();
         loop {
-            match receiver.next().await.doing(|| "listen to the job".into())? {
+            match receiver.next().await.with_context(|| "listen to the job".into())? {
                 Some(Frame::Data { stream, payload }) => {
-                    let kept = if stream == attach::STREAM_STDOUT { &mut ended.output } else { &mut ended.said };
-                    kept.extend(payload.into_iter().take(MAX_SAID.saturating_sub(kept.len())));
+                    let captured =
+                        if stream == attach::STREAM_STDOUT { &mut result.stdout } else { &mut result.stderr };
+                    captured.extend(payload.into_iter().take(MAX_OUTPUT.saturating_sub(captured.len())));
                 }
-                Some(Frame::Exit(status)) => return Ok(Ended { status, ..ended }),
-                Some(Frame::Error(reason)) => return Err(wrong(reason)),
+                Some(Frame::Exit(status)) => return Ok(JobResult { status, ..result }),
+                Some(Frame::Error(reason)) => return Err(failure(reason)),
                 Some(_) => {}
-                None => return Err(wrong("the host ended the connection before the job did")),
+                None => return Err(failure("the host ended the connection before the job did")),
             }
         }
     };
-    let ended = tokio::select! {
-        ended = listening => ended?,
-        () = feeding => return Err(wrong("the job takes no input")),
+    let result = tokio::select! {
+        result = listening => result?,
+        () = feeding => return Err(failure("the job takes no input")),
     };
-    reading.await.doing(|| "read the backup".into())?.doing(|| "read the backup".into())?;
-    Ok(ended)
+    reading.await.with_context(|| "read the backup".into())?.with_context(|| "read the backup".into())?;
+    Ok(result)
 }

@@ -1,32 +1,33 @@
 //! Random secrets.
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine as _};
+use flynn_types::secret::Secret;
 use rand::RngCore as _;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use uuid::Uuid;
 
-use super::Outcome;
+use super::outcome::Outcome;
+use crate::context::Context;
 use crate::error::Result;
-use crate::manifest::Step;
-use crate::run::Run;
+use crate::records::GeneratedSecret;
 
-/// Bytes of a secret that says nothing else.
-const LENGTH: usize = 16;
+/// In bytes.
+const DEFAULT_LENGTH: usize = 16;
 /// More than this would be a mistake.
 const MAX_LENGTH: usize = 4096;
 
-/// Makes a secret, or takes the one that is given.
+/// Generates a secret, unless `data` provides one.
 #[derive(Deserialize)]
 #[serde(default)]
 pub(crate) struct GenRandom {
     length: usize,
     encoding: Encoding,
-    data: String,
+    data: Secret,
 }
 
 impl Default for GenRandom {
     fn default() -> Self {
-        Self { length: LENGTH, encoding: Encoding::Hex, data: String::new() }
+        Self { length: DEFAULT_LENGTH, encoding: Encoding::Hex, data: Secret::default() }
     }
 }
 
@@ -41,24 +42,18 @@ enum Encoding {
     Uuid,
 }
 
-/// What the step makes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct GeneratedSecret {
-    pub(crate) data: String,
-}
-
 impl GenRandom {
-    pub(super) async fn run(self, step: &Step, run: &mut Run) -> Result<Outcome> {
-        let made: GeneratedSecret = run.state.plan_once(&step.id, || GeneratedSecret { data: self.make() })?;
-        let shown = run.options.show_secrets.then(|| made.data.clone());
-        Ok(Outcome { shown, ..Outcome::secret(&made)? })
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        let secret: GeneratedSecret = context.plan_once(|| GeneratedSecret { data: self.generate().into() })?;
+        let summary = context.options.show_secrets.then(|| secret.data.expose().clone());
+        Ok(Outcome { summary, ..Outcome::secret(&secret)? })
     }
 
-    fn make(&self) -> String {
-        if !self.data.is_empty() {
-            return self.data.clone();
+    fn generate(&self) -> String {
+        if !self.data.expose().is_empty() {
+            return self.data.expose().clone();
         }
-        let length = if self.length == 0 { LENGTH } else { self.length.min(MAX_LENGTH) };
+        let length = if self.length == 0 { DEFAULT_LENGTH } else { self.length.min(MAX_LENGTH) };
         let mut bytes = vec![0; length];
         rand::rng().fill_bytes(&mut bytes);
         match self.encoding {
@@ -74,17 +69,17 @@ impl GenRandom {
 mod tests {
     use super::*;
 
-    fn made(fields: &str) -> String {
-        serde_json::from_str::<GenRandom>(fields).unwrap().make()
+    fn generate(fields: &str) -> String {
+        serde_json::from_str::<GenRandom>(fields).unwrap().generate()
     }
 
     #[test]
-    fn secrets_have_the_length_and_letters_that_are_asked_for() {
-        assert_eq!((made("{}").len(), hex::decode(made("{}")).is_ok()), (32, true));
-        assert_eq!(BASE64_STANDARD.decode(made(r#"{"length":32,"encoding":"base64"}"#)).unwrap().len(), 32);
-        assert!(made(r#"{"encoding":"uuid"}"#).parse::<Uuid>().is_ok());
-        assert_eq!(made(r#"{"data":"mine"}"#), "mine");
-        assert_eq!(made(r#"{"data":""}"#).len(), 32, "an empty one is none");
-        assert_ne!(made("{}"), made("{}"));
+    fn secrets_have_the_requested_length_and_encoding() {
+        assert_eq!((generate("{}").len(), hex::decode(generate("{}")).is_ok()), (32, true));
+        assert_eq!(BASE64_STANDARD.decode(generate(r#"{"length":32,"encoding":"base64"}"#)).unwrap().len(), 32);
+        assert!(generate(r#"{"encoding":"uuid"}"#).parse::<Uuid>().is_ok());
+        assert_eq!(generate(r#"{"data":"mine"}"#), "mine");
+        assert_eq!(generate(r#"{"data":""}"#).len(), 32, "empty data counts as unset");
+        assert_ne!(generate("{}"), generate("{}"));
     }
 }

@@ -1,5 +1,5 @@
--- A restored database knows hosts and jobs that are gone. Its system components get new releases; those of before must
--- not start.
+-- The restored database refers to hosts and jobs that no longer exist. System apps get new releases, so their old
+-- releases must not start.
 DELETE FROM job_volumes;
 DELETE FROM job_cache;
 DELETE FROM volumes;
@@ -14,7 +14,7 @@ DELETE FROM que_jobs WHERE args->>'ID' IN (
 UPDATE deployments SET finished_at = now() WHERE finished_at IS NULL AND app_id IN (TABLE components);
 DROP TABLE components;
 
--- Pushed code goes on in the images that there are now.
+-- Move pushed apps to the new cluster's build and run images.
 UPDATE artifacts SET type = 'flynn', uri = image->>'uri', manifest = image->'manifest', hashes = image->'hashes',
   size = (image->>'size')::int, layer_url_template = image->>'layer_url_template', meta = image->'meta'
 FROM apps a
