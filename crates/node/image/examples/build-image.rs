@@ -1,5 +1,6 @@
-//! `build-image <recipe name or path> [--output DIR] [--cache DIR] [--programs DIR]`: builds an image and prints the path of its
-//! artifact. With `--output`, layers, manifest and artifact are put there too, the artifact pointing to that folder.
+//! `build-image <recipe name or path> [--output DIR] [--cache DIR] [--programs DIR]`: builds an image and prints the
+//! path of its artifact. With `--output`, layers, manifest and artifact are put there too, the artifact pointing to
+//! that directory.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -19,9 +20,9 @@ struct Stderr {
 
 impl Progress for Stderr {
     fn event(&self, event: Event<'_>) {
-        let (line, passing) = match event {
+        let (line, is_transient) = match event {
             Event::Image { name, layers } => (format!("{name} ({layers} layers)"), false),
-            Event::Step { layer, what, .. } => (format!("  layer {layer}: {what}"), true),
+            Event::Step { layer, operation, .. } => (format!("  layer {layer}: {operation}"), true),
             Event::Cached { layer, id, .. } => (format!("  layer {layer}: {:.12} is in the cache", id), false),
             Event::Built { layer, id, size_bytes, .. } => {
                 (format!("  layer {layer}: {:.12}, {} KiB", id, size_bytes.div_ceil(1024)), false)
@@ -29,7 +30,7 @@ impl Progress for Stderr {
         };
         let seconds = self.start.elapsed().as_secs_f32();
         let mut out = std::io::stderr().lock();
-        let _ = match (self.terminal, passing) {
+        let _ = match (self.terminal, is_transient) {
             (true, true) => write!(out, "\r\x1b[K{line} [{seconds:.1} s]"),
             (true, false) => writeln!(out, "\r\x1b[K{line} [{seconds:.1} s]"),
             (false, _) => writeln!(out, "{line} [{seconds:.1} s]"),
@@ -47,7 +48,11 @@ struct Args {
 
 fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut args = args;
-    let (mut recipe, mut output, mut cache, mut programs, mut refresh) = (None, None, None, None, false);
+    let mut recipe = None;
+    let mut output = None;
+    let mut cache = None;
+    let mut programs = None;
+    let mut refresh = false;
     while let Some(arg) = args.next() {
         let mut value = || args.next().map(PathBuf::from).ok_or_else(|| format!("{arg} needs a folder"));
         match arg.as_str() {
@@ -71,12 +76,12 @@ fn default_cache() -> Option<PathBuf> {
     Some(caches.join("flynn"))
 }
 
-/// Folder of the recipes, and name: of a path the folder and stem, of a plain name the project's own recipes.
-fn recipe(given: &str) -> Option<(PathBuf, String)> {
-    if !given.contains('/') && !given.ends_with(".toml") {
-        return Some((PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../images")), given.to_owned()));
+/// Returns the recipe's directory and name. A plain name refers to the project's own recipes.
+fn recipe(argument: &str) -> Option<(PathBuf, String)> {
+    if !argument.contains('/') && !argument.ends_with(".toml") {
+        return Some((PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../images")), argument.to_owned()));
     }
-    let path = Path::new(given);
+    let path = Path::new(argument);
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     Some((dir.to_owned(), path.file_stem()?.to_str()?.to_owned()))
 }

@@ -10,26 +10,26 @@ use crate::command::{CommandError, Tool};
 use crate::recipe::Bootstrap;
 use crate::squashfs::Packer;
 
-/// Times in the layer and in what maintainer scripts write: 2000-01-01. Not 0, which `/etc/shadow` takes for "must
-/// change the password".
+/// The timestamp in the layer and for maintainer scripts: 2000-01-01. In `/etc/shadow`, 0 would force a password
+/// change.
 const EPOCH: &str = "946684800";
 
 /// Settings of the machine's apt without which its sources may not be reachable or readable.
 const APT_SETTINGS: [&str; 4] =
     ["Acquire::http::Proxy", "Acquire::https::Proxy", "Acquire::Check-Valid-Until", "Acquire::Check-Date"];
 
-/// Why a Debian cannot be put together.
+/// Why a Debian layer cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     #[error(transparent)]
     Command(#[from] CommandError),
-    #[error("the machine's release cannot be told from /etc/os-release: name a suite in the recipe")]
+    #[error("the machine's release cannot be determined from /etc/os-release: name a suite in the recipe")]
     NoSuite,
     #[error("the machine's apt configuration has no source for `{suite}`")]
     NoSources { suite: String },
-    #[error("{what} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Io {
-        what: &'static str,
+        operation: &'static str,
         path: PathBuf,
         #[source]
         err: io::Error,
@@ -63,23 +63,24 @@ impl<'a> Debian<'a> {
         Ok(Self { recipe, suite, sources, settings: settings(&dump) })
     }
 
-    /// What would be installed now. Needs the network.
+    /// Returns the versions that would be installed now. Needs the network.
     pub(crate) fn resolve(&self) -> Result<Versions, BootstrapError> {
         let tool = self.mmdebstrap(&["--simulate", "--verbose"]);
         Ok(installs(&tool.args([self.suite.as_str(), "/dev/null"]).args(&self.sources).stderr_text()?))
     }
 
-    /// Installs into a squashfs file. `versions` is what [`Self::resolve`] gave; `work_dir` must exist.
+    /// Installs into a squashfs file. `versions` comes from [`Self::resolve`]; `work_dir` must exist.
     pub(crate) fn build(&self, versions: &Versions, work_dir: &Path, out: &Path) -> Result<(), BootstrapError> {
-        let io = |what, path: &Path| {
+        let io = |operation, path: &Path| {
             let path = path.to_owned();
-            move |err| BootstrapError::Io { what, path, err }
+            move |err| BootstrapError::Io { operation, path, err }
         };
         let dir = tempfile::Builder::new()
             .prefix("bootstrap-")
             .tempdir_in(work_dir)
-            .map_err(io("make a folder in", work_dir))?;
-        let (script, listing) = (dir.path().join("clean"), dir.path().join("packages"));
+            .map_err(io("create a directory in", work_dir))?;
+        let script = dir.path().join("clean");
+        let listing = dir.path().join("packages");
         std::fs::write(&script, clean_script(&self.recipe.remove, &self.recipe.empty)).map_err(io("write", &script))?;
         let quoted = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
         let list = format!(
@@ -97,17 +98,17 @@ impl<'a> Debian<'a> {
                 c.stdout(Stdio::piped()).stderr(Stdio::piped());
             })
             .spawn()?;
-        let mut tar = child.stdout.take().expect("stdout was asked for as a pipe");
-        let mut stderr = child.stderr.take().expect("stderr was asked for as a pipe");
+        let mut tar = child.stdout.take().expect("stdout is piped");
+        let mut stderr = child.stderr.take().expect("stderr is piped");
         let messages = std::thread::spawn(move || {
             let mut text = Vec::new();
             let _ = stderr.read_to_end(&mut text);
             text
         });
-        let mut ended = None;
+        let mut failure = None;
         let packed = packer.pack(|stdin| {
             io::copy(&mut tar, stdin)?;
-            // A tar that ends early is packed without complaint: only a clean end of mmdebstrap makes it complete.
+            // The packer accepts a truncated tar, so only mmdebstrap's exit status proves that it is complete.
             drop(tar);
             let output = child.wait_with_output().map(|mut output| {
                 output.stderr = messages.join().unwrap_or_default();
@@ -116,12 +117,12 @@ impl<'a> Debian<'a> {
             match checker.check(output) {
                 Ok(_) => Ok(()),
                 Err(err) => {
-                    ended = Some(err);
+                    failure = Some(err);
                     Err(io::Error::other("mmdebstrap failed"))
                 }
             }
         });
-        if let Some(err) = ended {
+        if let Some(err) = failure {
             return Err(err.into());
         }
         packed?.map_err(io("write the tar stream for", out))?;
@@ -144,7 +145,7 @@ impl<'a> Debian<'a> {
     }
 }
 
-/// Files of the machine's apt configuration that speak of `suite`.
+/// Returns the machine's apt source files that mention `suite`.
 fn machine_sources(suite: &str) -> Result<Vec<PathBuf>, BootstrapError> {
     let main = PathBuf::from("/etc/apt/sources.list");
     let mut files: Vec<_> = std::fs::read_dir("/etc/apt/sources.list.d")
@@ -196,8 +197,7 @@ fn parse_listing(text: &str) -> Versions {
     text.lines().filter_map(|line| line.split_once(' ')).map(|(n, v)| (n.to_owned(), v.to_owned())).collect()
 }
 
-/// A shell script that removes what is not wanted below `$1`. The recipe was checked: no character means anything to
-/// a shell but `*`.
+/// Returns a script that removes and empties paths below `$1`. Recipe validation allows no shell syntax except globs.
 pub(crate) fn clean_script(remove: &[String], empty: &[String]) -> String {
     let mut script = String::from("set -eu\ncd \"$1\"\n");
     for path in remove {

@@ -1,4 +1,4 @@
-//! Carries a recipe out.
+//! Builds an image from its recipe.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,28 +21,27 @@ use crate::registry::{self, RegistryError};
 use crate::squashfs::{self, Packer};
 use crate::tree::{Node, Tree};
 
-/// Bases of bases of bases: more is a circle.
+/// A longer chain of bases counts as a cycle.
 const MAX_DEPTH: usize = 16;
 
-/// Version of the way in which layers are built: a change makes all of them be built again.
+/// Part of every cache key. Increase it to rebuild all layers.
 const FORMAT: u32 = 2;
 
-/// Where a [`Builder`] works.
+/// The settings of a [`Builder`].
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Folder of `<name>.toml` recipes and the files that they name.
+    /// Directory of `<name>.toml` recipes and the files that they name.
     pub recipes_dir: PathBuf,
-    /// Folder of everything built; may be shared by processes.
+    /// Directory of everything built; may be shared by processes.
     pub cache_dir: PathBuf,
-    /// Folder of our own programs, as they are put into images; none without it.
+    /// The directory of Flynn's own binaries, required by recipes that include them.
     pub programs_dir: Option<PathBuf>,
-    /// Ask the archive for newer packages of images built by bootstrap, instead of staying with the versions of the
-    /// last build.
+    /// Resolves the newest Debian package versions instead of reusing those of the last build.
     pub refresh: bool,
 }
 
 impl Config {
-    /// A builder that stays with package versions once they are resolved.
+    /// Returns settings that reuse resolved package versions.
     pub fn new(recipes_dir: impl Into<PathBuf>, cache_dir: impl Into<PathBuf>) -> Self {
         Self { recipes_dir: recipes_dir.into(), cache_dir: cache_dir.into(), programs_dir: None, refresh: false }
     }
@@ -54,7 +53,7 @@ pub enum BuildError {
     #[error(transparent)]
     Recipe(#[from] RecipeError),
     #[error("image `{name}` is its own base")]
-    Circle { name: String },
+    Cycle { name: String },
     #[error(transparent)]
     Cache(#[from] CacheError),
     #[error("build layer {layer} of image `{image}`")]
@@ -118,7 +117,7 @@ impl Builder {
         Self { config }
     }
 
-    /// Where [`Self::build`] leaves the artifact's JSON.
+    /// Returns the path to which [`Self::build`] writes the artifact's JSON.
     pub fn artifact_path(&self, name: &str) -> Result<PathBuf, BuildError> {
         Ok(Cache::open(&self.config.cache_dir)?.artifact_path(name))
     }
@@ -133,14 +132,15 @@ impl Builder {
         for (image, recipe) in &chain {
             progress.event(Event::Image { name: image, layers: recipe.layers.len() });
             for (index, layer) in recipe.layers.iter().enumerate() {
-                let place = LayerContext { image, layer: index + 1, progress };
-                let built = self.layer(&cache, layer, &place);
+                let context = LayerContext { image, layer: index + 1, progress };
+                let built = self.layer(&cache, layer, &context);
                 layers.push(built.map_err(|err| BuildError::Layer { image: image.clone(), layer: index + 1, err })?);
             }
             entrypoint = recipe.entrypoint.as_ref().or(entrypoint);
         }
         let manifest = manifest(layers, entrypoint);
-        let (id, bytes) = (manifest.id(), manifest.canonical_json());
+        let id = manifest.id();
+        let bytes = manifest.canonical_json();
         let uri = format!("{}?name={name}", cache.install_manifest(&id, &bytes)?);
         let artifact = Artifact {
             kind: "flynn".into(),
@@ -168,7 +168,7 @@ impl Builder {
         let mut next = Some(name.to_owned());
         while let Some(image) = next {
             if chain.len() == MAX_DEPTH {
-                return Err(BuildError::Circle { name: name.to_owned() });
+                return Err(BuildError::Cycle { name: name.to_owned() });
             }
             let recipe = Recipe::load(&self.config.recipes_dir, &image)?;
             next = recipe.base.clone();
@@ -178,32 +178,32 @@ impl Builder {
         Ok(chain)
     }
 
-    fn layer(&self, cache: &Cache, recipe: &LayerRecipe, place: &LayerContext<'_>) -> Result<ImageLayer, LayerError> {
+    fn layer(&self, cache: &Cache, recipe: &LayerRecipe, context: &LayerContext<'_>) -> Result<ImageLayer, LayerError> {
         let tool = squashfs::tool_version()?;
         if let Some(bootstrap) = &recipe.bootstrap {
-            return self.bootstrapped(cache, recipe, bootstrap, &tool, place);
+            return self.bootstrap_layer(cache, recipe, bootstrap, &tool, context);
         }
         if let Some(packages) = &recipe.registry {
-            // Registries never give another content under the same version.
+            // A published version's content never changes.
             let inputs =
                 Inputs { format: FORMAT, recipe, tool: &tool, packages: &Versions::new(), files: BTreeMap::new() };
-            return cached_or_built(cache, &inputs.hash(), place, |out| {
-                place.step("fetching packages");
+            return cached_or_built(cache, &inputs.hash(), context, |out| {
+                context.step("fetching packages");
                 Ok(registry::build(packages, &cache.work_dir(), out)?)
             });
         }
-        self.assembled(cache, recipe, &tool, place)
+        self.assemble_layer(cache, recipe, &tool, context)
     }
 
-    /// A layer put together from files.
-    fn assembled(
+    /// Builds a layer from individual files.
+    fn assemble_layer(
         &self,
         cache: &Cache,
         recipe: &LayerRecipe,
         tool: &str,
-        place: &LayerContext<'_>,
+        context: &LayerContext<'_>,
     ) -> Result<ImageLayer, LayerError> {
-        place.step("collecting files");
+        context.step("collecting files");
         let mut packages = Packages::new(&cache.work_dir());
         let mut versions = Versions::new();
         let mut contents = BTreeMap::new();
@@ -212,25 +212,25 @@ impl Builder {
         }
         let mut copied = Vec::new();
         for folder in &recipe.folders {
-            // A recipe's folder is beside its source, whose name is a plain path: `..` is refused.
+            // Sources are relative to the parent of the recipe directory. Validation rejects `..` in them.
             let source = self.config.recipes_dir.join("..").join(&folder.source);
             copied.extend(copied_files(&source, &folder.path)?);
         }
         let hashes = copied.iter().map(|(path, mode, content)| (path.as_str(), format!("{mode:o} {}", hash(content))));
         let files = contents.iter().map(|(path, content)| (*path, hash(content))).chain(hashes).collect();
         let key = Inputs { format: FORMAT, recipe, tool, packages: &versions, files }.hash();
-        cached_or_built(cache, &key, place, |out| {
+        cached_or_built(cache, &key, context, |out| {
             let mut tree = tree(recipe, contents, &cache.work_dir())?;
             for (path, mode, content) in copied {
                 tree.add(&path, Node::File { mode, content }).map_err(LayerError::Tree)?;
             }
-            place.step("packing");
+            context.step("packing");
             let packed = Packer::start(out)?.pack(|stdin| tree.write_tar(stdin))?;
             packed.map_err(|err| LayerError::Write { path: out.to_owned(), err })
         })
     }
 
-    /// What is in a file, from wherever it comes.
+    /// Reads a file's content from its origin.
     fn content(
         &self,
         file: &FileRecipe,
@@ -246,7 +246,9 @@ impl Builder {
         }
         if let Some(program) = &file.program {
             let dir = self.config.programs_dir.as_ref();
-            let dir = dir.ok_or_else(|| LayerError::Tree(format!("nobody said where the program {program} is")))?;
+            let dir = dir.ok_or_else(|| {
+                LayerError::Tree(format!("cannot find the program {program}: no programs directory is configured"))
+            })?;
             return read(dir.join(program));
         }
         let (Some(package), Some(from)) = (&file.package, &file.from) else {
@@ -257,40 +259,40 @@ impl Builder {
         Ok(content)
     }
 
-    /// A layer that is a whole Debian.
-    fn bootstrapped(
+    /// Builds a layer with a Debian root file system.
+    fn bootstrap_layer(
         &self,
         cache: &Cache,
         recipe: &LayerRecipe,
         bootstrap: &Bootstrap,
         tool: &str,
-        place: &LayerContext<'_>,
+        context: &LayerContext<'_>,
     ) -> Result<ImageLayer, LayerError> {
         let debian = Debian::new(bootstrap)?;
         let resolve_key = hash(&canonical_json(&(FORMAT, recipe)));
-        let remembered = if self.config.refresh { None } else { cache.resolved(&resolve_key) };
-        let versions = match remembered {
+        let cached = if self.config.refresh { None } else { cache.resolved(&resolve_key) };
+        let versions = match cached {
             Some(versions) => versions,
             None => {
-                place.step("asking the archive for package versions");
+                context.step("asking the archive for package versions");
                 let versions = debian.resolve()?;
-                cache.remember_resolved(&resolve_key, &versions)?;
+                cache.save_resolved(&resolve_key, &versions)?;
                 versions
             }
         };
         let install = |versions: &Versions| {
             let inputs = Inputs { format: FORMAT, recipe, tool, packages: versions, files: BTreeMap::new() };
-            cached_or_built(cache, &inputs.hash(), place, |out| {
-                place.step(&format!("installing {} packages", versions.len()));
+            cached_or_built(cache, &inputs.hash(), context, |out| {
+                context.step(&format!("installing {} packages", versions.len()));
                 Ok(debian.build(versions, &cache.work_dir(), out)?)
             })
         };
         match install(&versions) {
             // The archive has moved on since the versions were resolved, and no longer has them.
             Err(LayerError::Bootstrap(BootstrapError::Changed)) => {
-                place.step("the archive has newer packages, starting again");
+                context.step("the archive has newer packages, starting again");
                 let versions = debian.resolve()?;
-                cache.remember_resolved(&resolve_key, &versions)?;
+                cache.save_resolved(&resolve_key, &versions)?;
                 install(&versions)
             }
             result => result,
@@ -304,7 +306,7 @@ impl Inputs<'_> {
     }
 }
 
-/// Which layer is being built, and who watches.
+/// The layer being built, for progress events.
 struct LayerContext<'a> {
     image: &'a str,
     layer: usize,
@@ -312,19 +314,19 @@ struct LayerContext<'a> {
 }
 
 impl LayerContext<'_> {
-    fn step(&self, what: &str) {
-        self.progress.event(Event::Step { image: self.image, layer: self.layer, what });
+    fn step(&self, operation: &str) {
+        self.progress.event(Event::Step { image: self.image, layer: self.layer, operation });
     }
 }
 
-/// The layer of these inputs: from the cache, else written by `build` to the path it is given.
+/// Returns the cached layer for `key`, or has `build` write it to a temporary path and caches it.
 fn cached_or_built(
     cache: &Cache,
     key: &str,
-    place: &LayerContext<'_>,
+    context: &LayerContext<'_>,
     build: impl FnOnce(&Path) -> Result<(), LayerError>,
 ) -> Result<ImageLayer, LayerError> {
-    let LayerContext { image, layer, progress } = *place;
+    let LayerContext { image, layer, progress } = *context;
     let _lock = cache.lock(key)?;
     if let Some(found) = cache.layer(key) {
         progress.event(Event::Cached { image, layer, id: &found.id });
@@ -367,7 +369,7 @@ fn tree(recipe: &LayerRecipe, mut contents: BTreeMap<&str, Vec<u8>>, work_dir: &
     Ok(tree)
 }
 
-/// All files below a folder: their paths in the image, modes and contents. Editors' files and links are left out.
+/// All files below a directory: their paths in the image, modes and contents. Editors' files and links are left out.
 fn copied_files(folder: &Path, path: &str) -> Result<Vec<(String, u32, Vec<u8>)>, LayerError> {
     use std::os::unix::fs::PermissionsExt;
     let read = |path: &Path| {
@@ -378,19 +380,20 @@ fn copied_files(folder: &Path, path: &str) -> Result<Vec<(String, u32, Vec<u8>)>
     for entry in std::fs::read_dir(folder).map_err(read(folder))? {
         let entry = entry.map_err(read(folder))?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let (from, to) = (entry.path(), format!("{path}/{name}"));
-        let about = entry.metadata().map_err(read(&from))?;
-        if about.is_dir() {
+        let from = entry.path();
+        let to = format!("{path}/{name}");
+        let metadata = entry.metadata().map_err(read(&from))?;
+        if metadata.is_dir() {
             files.extend(copied_files(&from, &to)?);
-        } else if about.is_file() && !name.ends_with('~') {
-            let mode = if about.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 };
+        } else if metadata.is_file() && !name.ends_with('~') {
+            let mode = if metadata.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 };
             files.push((to, mode, std::fs::read(&from).map_err(read(&from))?));
         }
     }
     Ok(files)
 }
 
-/// Absolute paths of a busybox' applets, as it tells them itself.
+/// Asks a busybox binary for the absolute paths of its applets.
 fn applets(busybox: &[u8], work_dir: &Path) -> Result<Vec<String>, LayerError> {
     use std::os::unix::fs::PermissionsExt;
     let write = |err| LayerError::Write { path: work_dir.to_owned(), err };

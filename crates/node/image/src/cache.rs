@@ -1,4 +1,4 @@
-//! The cache folder: layers by content, and which inputs gave which layer.
+//! The cache directory: content-addressed layers, indexed by the hashes of their inputs.
 //!
 //! | path | |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | `resolved/<hash>.json` | package versions that a bootstrap last gave |
 //! | `manifests/<id>.json` | manifests by their id, canonical JSON |
 //! | `images/<name>.json` | the artifact last built under this name |
-//! | `work/` | half-made things |
+//! | `work/` | temporary files and locks |
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -19,20 +19,20 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha512_256};
 
-/// Version of the files that only we read.
+/// The format version of [`Entry`].
 const FORMAT: u32 = 1;
 
 /// Why the cache cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} {}", path.display())]
+#[error("{operation} {}", path.display())]
 pub struct CacheError {
-    what: &'static str,
+    operation: &'static str,
     path: PathBuf,
     #[source]
     err: io::Error,
 }
 
-/// What was built from certain inputs.
+/// The layer that was built from one set of inputs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) format: u32,
@@ -50,13 +50,13 @@ pub(crate) struct Lock {
 }
 
 impl Cache {
-    /// Opens or makes the folder; its path becomes absolute.
+    /// Opens or makes the directory; its path becomes absolute.
     pub(crate) fn open(dir: &Path) -> Result<Self, CacheError> {
         for sub in ["layers", "inputs", "resolved", "manifests", "images", "work"] {
             let path = dir.join(sub);
-            fs::create_dir_all(&path).map_err(fail("make folder", &path))?;
+            fs::create_dir_all(&path).map_err(fail("create directory", &path))?;
         }
-        let dir = dir.canonicalize().map_err(fail("find folder", dir))?;
+        let dir = dir.canonicalize().map_err(fail("find directory", dir))?;
         Ok(Self { dir })
     }
 
@@ -84,15 +84,15 @@ impl Cache {
         Ok(Lock { _file: file })
     }
 
-    /// The layer built from these inputs, if it is still there with its full length.
+    /// Returns the layer for these inputs if its file exists and has the full length.
     pub(crate) fn layer(&self, inputs: &str) -> Option<ImageLayer> {
         let entry: Entry = read_json(&self.dir.join("inputs").join(format!("{inputs}.json")))?;
         let length = fs::metadata(self.layer_path(&entry.layer.id)).ok()?.len();
-        let whole = entry.format == FORMAT && i64::try_from(length).is_ok_and(|l| l == entry.layer.length);
-        whole.then_some(entry.layer)
+        let is_complete = entry.format == FORMAT && i64::try_from(length).is_ok_and(|l| l == entry.layer.length);
+        is_complete.then_some(entry.layer)
     }
 
-    /// Takes a finished file in, under the hash of its content.
+    /// Moves a finished file into the cache, named after its hash.
     pub(crate) fn install_layer(&self, inputs: &str, file: &Path) -> Result<ImageLayer, CacheError> {
         let (id, length) = digest(file).map_err(fail("read layer", file))?;
         let layer = ImageLayer {
@@ -116,11 +116,11 @@ impl Cache {
         read_json(&self.dir.join("resolved").join(format!("{key}.json")))
     }
 
-    pub(crate) fn remember_resolved<T: Serialize>(&self, key: &str, value: &T) -> Result<(), CacheError> {
+    pub(crate) fn save_resolved<T: Serialize>(&self, key: &str, value: &T) -> Result<(), CacheError> {
         write_json(&self.dir.join("resolved").join(format!("{key}.json")), value)
     }
 
-    /// Stores a manifest's bytes and gives their address.
+    /// Stores a manifest and returns its URL.
     pub(crate) fn install_manifest(&self, id: &str, bytes: &[u8]) -> Result<String, CacheError> {
         let path = self.dir.join("manifests").join(format!("{id}.json"));
         write(&path, bytes)?;
@@ -129,8 +129,8 @@ impl Cache {
 
     /// Copies an image out of the cache. Files appear by rename, the artifact last.
     pub(crate) fn export(&self, name: &str, artifact: &Artifact, dir: &Path) -> Result<PathBuf, CacheError> {
-        fs::create_dir_all(dir).map_err(fail("make folder", dir))?;
-        let dir = dir.canonicalize().map_err(fail("find folder", dir))?;
+        fs::create_dir_all(dir).map_err(fail("create directory", dir))?;
+        let dir = dir.canonicalize().map_err(fail("find directory", dir))?;
         let manifest = artifact.manifest.as_ref();
         for layer in manifest.iter().flat_map(|m| &m.rootfs).flat_map(|rootfs| &rootfs.layers) {
             let path = dir.join(format!("{}.squashfs", layer.id));
@@ -157,12 +157,12 @@ impl Cache {
     }
 }
 
-fn fail(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CacheError {
+fn fail(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CacheError {
     let path = path.to_owned();
-    move |err| CacheError { what, path, err }
+    move |err| CacheError { operation, path, err }
 }
 
-/// `None` when the file is missing or not what we wrote: what it says can be made again.
+/// Returns `None` for a missing or invalid file, whose content can be rebuilt.
 fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
@@ -183,7 +183,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     publish(to, File::open(from)?)
 }
 
-/// Replaces a file by one that everybody may read, whatever the umask.
+/// Atomically writes a world-readable file, regardless of the umask.
 fn publish(path: &Path, mut content: impl Read) -> io::Result<()> {
     AtomicFile::new(path).concurrent().write_with(|file| {
         io::copy(&mut content, file)?;

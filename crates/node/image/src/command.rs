@@ -1,10 +1,10 @@
-//! Runs other programs and says what went wrong in their own words.
+//! Runs external programs and quotes their stderr in errors.
 
 use std::ffi::OsStr;
 use std::io;
 use std::process::{Command, ExitStatus, Output, Stdio};
 
-/// Why a program did not do its work.
+/// Why a program failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     #[error("`{program}` is not installed: install the Debian package `{package}`")]
@@ -19,7 +19,7 @@ pub enum CommandError {
     Failed { program: String, status: ExitStatus, stderr: String },
 }
 
-/// Most of a program's error output that is quoted, in bytes from its end.
+/// How many bytes from the end of stderr are quoted.
 const QUOTED_LEN: usize = 2000;
 
 /// A command with a fixed locale and no input. `package` is the Debian package that has the program.
@@ -46,7 +46,7 @@ impl Tool {
         self
     }
 
-    /// Runs to the end; standard output on success.
+    /// Runs the program and returns its stdout.
     pub(crate) fn output(mut self) -> Result<Vec<u8>, CommandError> {
         let output = self.command.output();
         self.check(output).map(|o| o.stdout)
@@ -57,7 +57,7 @@ impl Tool {
         self.output().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// As [`Self::text`], of what it writes to standard error.
+    /// Like [`Self::text`], but returns stderr.
     pub(crate) fn stderr_text(mut self) -> Result<String, CommandError> {
         let output = self.command.output();
         self.check(output).map(|o| String::from_utf8_lossy(&o.stderr).into_owned())
@@ -76,7 +76,7 @@ impl Tool {
     }
 }
 
-/// Turns the end of a program into its result.
+/// Converts a program's exit status to a result.
 pub(crate) struct Checker {
     program: String,
     package: &'static str,

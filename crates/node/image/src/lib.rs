@@ -1,12 +1,12 @@
 //! Builds images: declarative recipes in, content-addressed squashfs layers and manifests out.
 //!
-//! Entry point: [`Builder::build`]. A recipe (`images/<name>.toml`, see [`recipe`]) stacks layers on a base image; a layer
-//! is put together from files, of Debian packages or of the recipe itself, or is a whole Debian made by `mmdebstrap`, or
-//! has packages of npm and PyPI. All come through the machine's own clients, as these are configured.
+//! Entry point: [`Builder::build`]. A recipe (`images/<name>.toml`, see [`recipe`]) stacks layers on a base image. A
+//! layer holds individual files, a Debian system from `mmdebstrap`, or npm and PyPI packages. Downloads use the
+//! machine's own package clients and their configuration.
 //!
 //! **Invariant:** equal inputs give equal bytes: nothing of a layer depends on time, machine, user or order of work.
-//! **Invariant:** what is in the cache is complete: layers and entries appear by rename, after they were synced.
-//! **Invariant:** nothing outside the cache folder is written.
+//! **Invariant:** cached files are complete: layers and entries are synced, then renamed into place.
+//! **Invariant:** nothing outside the cache directory is written.
 
 #![forbid(unsafe_code)]
 

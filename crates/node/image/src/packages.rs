@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::command::{CommandError, Tool};
 
-/// Why a file of a package cannot be had.
+/// Why a package's file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum PackageError {
     #[error(transparent)]
@@ -28,7 +28,7 @@ pub enum PackageError {
     },
 }
 
-/// Where a package's files are.
+/// An installed or unpacked package.
 #[derive(Debug)]
 struct Source {
     version: String,
@@ -91,7 +91,7 @@ fn parse_status(text: &str) -> Option<String> {
 }
 
 /// Fetches and unpacks a package. The machine's package lists are tried first; when they are missing or too old, lists
-/// are fetched into the build's own folder, so that neither root nor a change of the machine is needed.
+/// are fetched into the build's own directory, so that neither root nor a change of the machine is needed.
 fn download(package: &str, work_dir: &Path) -> Result<Source, PackageError> {
     let dir = tempfile::Builder::new()
         .prefix("package-")
@@ -131,7 +131,8 @@ fn download(package: &str, work_dir: &Path) -> Result<Source, PackageError> {
 
 /// apt options that keep all its state below `dir`, with the machine's sources and settings.
 fn apt_state(dir: &Path) -> io::Result<Vec<String>> {
-    let (lists, cache) = (dir.join("lists"), dir.join("cache"));
+    let lists = dir.join("lists");
+    let cache = dir.join("cache");
     std::fs::create_dir_all(lists.join("partial"))?;
     std::fs::create_dir_all(cache.join("archives/partial"))?;
     let set = |name: &str, path: &Path| ["-o".to_owned(), format!("{name}={}", path.display())];

@@ -1,6 +1,6 @@
-//! What a build tells whoever watches it.
+//! Progress events of image builds.
 
-/// Told about each step, on the thread that builds.
+/// Receives each event on the building thread.
 pub trait Progress: Send + Sync {
     fn event(&self, event: Event<'_>);
 }
@@ -8,17 +8,17 @@ pub trait Progress: Send + Sync {
 /// A step of a build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event<'a> {
-    /// Work on an image begins (bases come first).
+    /// An image's build starts. Bases come first.
     Image { name: &'a str, layers: usize },
     /// A layer was built before from the same inputs. `layer` counts from 1.
     Cached { image: &'a str, layer: usize, id: &'a str },
-    /// What is being done now: one line.
-    Step { image: &'a str, layer: usize, what: &'a str },
+    /// A one-line description of the current step.
+    Step { image: &'a str, layer: usize, operation: &'a str },
     /// A layer is done.
     Built { image: &'a str, layer: usize, id: &'a str, size_bytes: u64 },
 }
 
-/// Tells nobody.
+/// Ignores all events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Silent;
 

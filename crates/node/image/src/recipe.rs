@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Recipe {
-    /// For people; not part of the image.
+    /// Documentation; not part of the image.
     #[serde(default)]
     pub description: String,
     /// Name of the image whose layers lie below this one's.
     #[serde(default)]
     pub base: Option<String>,
-    /// What runs when a job names no command. Without it the base's entry point applies.
+    /// The default command of jobs. If unset, the base's entry point applies.
     #[serde(default)]
     pub entrypoint: Option<EntrypointRecipe>,
     /// Bottom layer first.
@@ -44,7 +44,7 @@ pub struct LayerRecipe {
     pub links: BTreeMap<String, String>,
     /// Path of a busybox among `files`, for which a link per applet is made.
     pub applets: Option<String>,
-    /// Folders with all that is in them.
+    /// Directories that are copied recursively.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<FolderRecipe>,
     pub bootstrap: Option<Bootstrap>,
@@ -52,13 +52,13 @@ pub struct LayerRecipe {
     pub registry: Option<Registry>,
 }
 
-/// A folder that is copied. Its files are executable in the image when they are here.
+/// A directory that is copied. Its files are executable in the image when they are here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FolderRecipe {
-    /// Where it is in the image.
+    /// The path in the image.
     pub path: String,
-    /// Relative to the parent of the folder that has the recipes.
+    /// Relative to the parent of the directory that has the recipes.
     pub source: String,
 }
 
@@ -75,18 +75,18 @@ pub struct DirRecipe {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FileRecipe {
-    /// Where it is in the image.
+    /// The path in the image.
     pub path: String,
-    /// 0644 unless said otherwise.
+    /// Defaults to 0644.
     #[serde(default)]
     pub mode: Option<Mode>,
     /// The text itself; one newline at its beginning is dropped, so that it may start on its own line.
     #[serde(default)]
     pub content: Option<String>,
-    /// A file beside the recipes: a path relative to their folder.
+    /// A file beside the recipes: a path relative to their directory.
     #[serde(default)]
     pub source: Option<String>,
-    /// One of our own programs, by name, from the folder where they were built.
+    /// One of our own programs, by name, from the directory where they were built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
     /// A Debian package, of which [`Self::from`] is taken.
@@ -103,7 +103,7 @@ pub struct FileRecipe {
 pub struct Bootstrap {
     /// `minbase`, `required`, `apt`, `essential`.
     pub variant: String,
-    /// A release's code name; the machine's own without one.
+    /// A release's code name. Defaults to the machine's.
     #[serde(default)]
     pub suite: Option<String>,
     /// Packages besides those of the variant (without what they only recommend).
@@ -117,13 +117,13 @@ pub struct Bootstrap {
     pub empty: Vec<String>,
 }
 
-/// Packages of programmers' registries, fetched by the clients `npm` and `pip`: tools that Debian has only in old versions.
+/// Packages that `npm` and `pip` fetch, for tools whose Debian versions are too old.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Registry {
     /// Path in the image to package and version (`npm@11.21.3`), whose files are put there.
     pub npm: BTreeMap<String, String>,
-    /// The same of PyPI (`uv==0.13.8`).
+    /// Like `npm`, for PyPI (`uv==0.13.8`).
     pub pypi: BTreeMap<String, String>,
     /// Absolute paths to remove; `*` and `[a-z]` as in a shell.
     pub remove: Vec<String>,
@@ -140,7 +140,7 @@ impl TryFrom<String> for Mode {
     fn try_from(text: String) -> Result<Self, String> {
         match u32::from_str_radix(&text, 8) {
             Ok(bits) if bits <= 0o7777 => Ok(Self(bits)),
-            _ => Err(format!("mode {text:?} is no octal number up to 7777")),
+            _ => Err(format!("mode {text:?} is not an octal number up to 7777")),
         }
     }
 }
@@ -162,7 +162,7 @@ pub enum RecipeError {
         #[source]
         err: std::io::Error,
     },
-    #[error("recipe {} cannot be understood", path.display())]
+    #[error("recipe {} is invalid", path.display())]
     Parse {
         path: PathBuf,
         #[source]
@@ -210,7 +210,7 @@ impl LayerRecipe {
             && self.applets.is_none()
             && self.folders.is_empty());
         let origins = [from_files, self.bootstrap.is_some(), self.registry.is_some()];
-        match origins.into_iter().filter(|is_there| *is_there).count() {
+        match origins.into_iter().filter(|is_set| *is_set).count() {
             0 => return Err("a layer is empty".into()),
             1 => {}
             _ => return Err("a layer has one origin: files, a bootstrap or registries".into()),
@@ -226,7 +226,7 @@ impl LayerRecipe {
         if let Some(applets) = &self.applets
             && !self.files.iter().any(|f| f.path == *applets)
         {
-            return Err(format!("applets of {applets} are wanted, but it is not among the files"));
+            return Err(format!("applets of {applets} are requested, but it is not among the files"));
         }
         Ok(())
     }
@@ -260,7 +260,7 @@ impl Bootstrap {
             && !(suite.starts_with(|c: char| c.is_ascii_lowercase())
                 && suite.chars().all(|c| c.is_ascii_alphanumeric()))
         {
-            return Err(format!("suite {suite:?} is no code name"));
+            return Err(format!("suite {suite:?} is not a code name"));
         }
         self.packages.iter().try_for_each(|package| check_package(package))?;
         self.remove.iter().chain(&self.empty).try_for_each(|path| check_pattern(path))
@@ -271,11 +271,11 @@ impl Registry {
     fn check(&self) -> Result<(), String> {
         for (path, package) in self.npm.iter().chain(&self.pypi) {
             check_path(path)?;
-            // It is an argument, and without a version the layer would not be the same tomorrow.
+            // The name becomes a command argument, and the layer is reproducible only with a version.
             let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '@' | '/' | '.' | '-' | '_' | '=');
             let has_version = package.get(1..).is_some_and(|rest| rest.contains(['@', '=']));
             if package.starts_with('-') || !package.chars().all(plain) || !has_version {
-                return Err(format!("{package:?} is no package with its version"));
+                return Err(format!("{package:?} is not a package with a version"));
             }
         }
         self.remove.iter().try_for_each(|path| check_pattern(path))
@@ -289,7 +289,7 @@ fn check_pattern(path: &str) -> Result<(), String> {
     if path.chars().all(plain) { Ok(()) } else { Err(format!("path {path:?} has unusual characters")) }
 }
 
-/// Absolute, without `.`, `..` and empty parts: what follows is confined to the layer.
+/// Requires an absolute path without `.`, `..` or empty components, so that it stays inside the layer.
 fn check_path(path: &str) -> Result<(), String> {
     let parts = path.strip_prefix('/').ok_or_else(|| format!("path {path:?} is not absolute"))?;
     if parts.split('/').any(|part| part.is_empty() || part == "." || part == ".." || part.contains('\0')) {
@@ -303,7 +303,7 @@ fn check_package(name: &str) -> Result<(), String> {
     let valid = name.len() > 1
         && name.starts_with(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit())
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '+' | '-' | '.'));
-    if valid { Ok(()) } else { Err(format!("{name:?} is no name of a Debian package")) }
+    if valid { Ok(()) } else { Err(format!("{name:?} is not a Debian package name")) }
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@ use crate::command::{CommandError, Tool};
 use crate::recipe::Registry;
 use crate::squashfs::Packer;
 
-/// Why packages did not become a layer.
+/// Why a layer of packages cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
     #[error(transparent)]
     Command(#[from] CommandError),
-    #[error("{what} {}", path.display())]
+    #[error("{operation} {}", path.display())]
     Io {
-        what: &'static str,
+        operation: &'static str,
         path: PathBuf,
         #[source]
         err: io::Error,
@@ -25,12 +25,14 @@ pub enum RegistryError {
 
 /// Puts the packages into a squashfs file; `work_dir` must exist.
 pub(crate) fn build(recipe: &Registry, work_dir: &Path, out: &Path) -> Result<(), RegistryError> {
-    let io = |what, path: &Path| {
+    let io = |operation, path: &Path| {
         let path = path.to_owned();
-        move |err| RegistryError::Io { what, path, err }
+        move |err| RegistryError::Io { operation, path, err }
     };
-    let dir =
-        tempfile::Builder::new().prefix("registry-").tempdir_in(work_dir).map_err(io("make a folder in", work_dir))?;
+    let dir = tempfile::Builder::new()
+        .prefix("registry-")
+        .tempdir_in(work_dir)
+        .map_err(io("create a directory in", work_dir))?;
     let root = dir.path().join("root");
     let folder = |path: &str| {
         let folder = root.join(path.trim_start_matches('/'));
@@ -40,7 +42,7 @@ pub(crate) fn build(recipe: &Registry, work_dir: &Path, out: &Path) -> Result<()
     for (path, package) in &recipe.npm {
         let pack = Tool::new("npm", "npm").args(["pack", "--silent", "--pack-destination"]).args([dir.path()]);
         let archive = dir.path().join(pack.args([package]).text()?.trim());
-        // Everything of a package is in one folder, whatever that is called.
+        // A package has one top-level directory, whose name varies.
         let tar = Tool::new("tar", "tar").args(["--strip-components=1", "--no-same-owner", "-xzf"]).args([&archive]);
         tar.args(["-C".as_ref(), folder(path)?.as_os_str()]).output()?;
     }
@@ -62,7 +64,7 @@ pub(crate) fn build(recipe: &Registry, work_dir: &Path, out: &Path) -> Result<()
             tar.stdout(Stdio::piped()).stderr(Stdio::piped());
         })
         .spawn()?;
-    let mut tar = child.stdout.take().expect("stdout was asked for as a pipe");
+    let mut tar = child.stdout.take().expect("stdout is piped");
     packer.pack(|stdin| io::copy(&mut tar, stdin).map(drop))?.map_err(io("write", out))?;
     drop(tar);
     checker.check(child.wait_with_output())?;

@@ -6,28 +6,29 @@ use std::process::{ChildStdin, Command, Stdio};
 
 use crate::command::{Checker, CommandError, Tool};
 
-/// Options that make the result independent of time, machine and number of processors. An entry for the root folder is
-/// not looked at, and without a mode everybody could write there.
+/// Options that make the result independent of time, machine and CPU count. mksquashfs ignores the tar's root entry and
+/// would make the root world-writable.
 #[rustfmt::skip]
 const OPTIONS: [&str; 8] = [
     "-comp", "zstd", "-root-mode", "755",
     "-exit-on-error", "-no-progress", "-quiet", "-reproducible",
 ];
 
-/// Threads for compression: the machine has other things to do.
+/// Limits the compression threads, to leave CPUs for other work.
 const PROCESSORS: &str = "2";
 
-/// What becomes of the times of files.
+/// How file timestamps are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Times {
-    /// They are those of the stream, of which this is the last one, in seconds since 1970. (The root folder gets it, too:
-    /// told nothing, the program takes the time at which it runs.)
+    /// Keeps the tar's timestamps. The value is the newest one, in seconds since 1970; the root directory gets it
+    /// instead of the current time.
     KeptUntil(u32),
-    /// All are 1970.
+    /// Sets all timestamps to zero.
     Dropped,
 }
 
-/// A running `mksquashfs`, which reads a tar stream. (`sqfstar` is the same program, but refuses levels of compression.)
+/// A running `mksquashfs`, which reads a tar stream. (`sqfstar` is the same program, but refuses levels of
+/// compression.)
 pub struct Packer {
     child: std::process::Child,
     checker: Checker,
@@ -36,16 +37,16 @@ pub struct Packer {
 impl Packer {
     /// Starts writing `out`, which must not exist.
     pub(crate) fn start(out: &Path) -> Result<Self, CommandError> {
-        // Whoever changes a program waits for its layer. The usual level takes twenty times as long for a sixth less.
+        // Developers wait for this after every change. The default level takes twenty times as long to save a sixth.
         Self::start_with(out, Times::Dropped, &[("-Xcompression-level", "3".to_owned())])
     }
 
-    /// Starts writing `out`, which must not exist; `options` are further ones of `mksquashfs`, with their values.
+    /// Starts writing `out`, which must not exist, with additional `mksquashfs` options.
     ///
     /// # Errors
-    /// It is not installed.
+    /// Fails if `mksquashfs` cannot be started.
     pub fn start_with(out: &Path, times: Times, options: &[(&str, String)]) -> Result<Self, CommandError> {
-        // It refuses its time options beside this variable.
+        // mksquashfs rejects its time options if this variable is set.
         const UNTIL: &str = "SOURCE_DATE_EPOCH";
         let (dropped, until): (&[&str], _) = match times {
             Times::Dropped => (&["-mkfs-time", "0", "-all-time", "0"], None),
@@ -71,13 +72,13 @@ impl Packer {
     /// Writes the stream and waits for the result.
     ///
     /// # Errors
-    /// The program fails, and says why.
+    /// Fails if `mksquashfs` fails. The inner error is that of `write`.
     ///
     /// # Panics
-    /// Never: the stream's pipe was asked for.
+    /// Never, because stdin is always piped.
     pub fn pack(mut self, write: impl FnOnce(&mut Input) -> io::Result<()>) -> Result<io::Result<()>, CommandError> {
-        let mut stdin = Input(self.child.stdin.take().expect("stdin was asked for as a pipe"));
-        // Drained beside the writing: a full pipe of messages must not stop sqfstar from reading.
+        let mut stdin = Input(self.child.stdin.take().expect("stdin is piped"));
+        // Drain stderr concurrently, so that a full pipe does not block mksquashfs.
         let stderr = self.child.stderr.take();
         let messages = std::thread::spawn(move || {
             let mut text = Vec::new();
@@ -89,7 +90,7 @@ impl Packer {
         let written = write(&mut stdin).and_then(|()| stdin.flush());
         drop(stdin);
         if written.is_err() {
-            // The stream is incomplete: what becomes of it is of no use.
+            // The stream is incomplete, so the output is useless.
             let _ = self.child.kill();
         }
         let output = self.child.wait_with_output().map(|mut output| {
@@ -103,8 +104,8 @@ impl Packer {
     }
 }
 
-/// The pipe to the packer, which stops reading at the end of the archive, before the zeros that fill its last block. They are
-/// dropped, as is all that follows a failure: what went wrong is told by how the packer ends.
+/// The packer's stdin. Ignores broken pipes, because the packer stops reading before the tar's final padding. Its exit
+/// status reports real failures.
 #[derive(Debug)]
 pub struct Input(ChildStdin);
 

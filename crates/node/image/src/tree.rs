@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-/// What is at a path.
+/// An entry of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Node {
     Dir { mode: u32 },
@@ -25,7 +25,7 @@ impl Tree {
             let parent = &path[..end];
             match self.nodes.entry(parent.to_owned()).or_insert(Node::Dir { mode: 0o755 }) {
                 Node::Dir { .. } => {}
-                _ => return Err(format!("{path} lies in {parent}, which is no directory")),
+                _ => return Err(format!("{path} lies in {parent}, which is not a directory")),
             }
         }
         match (self.nodes.get(path), &node) {

@@ -17,18 +17,18 @@ fn mistakes_in_a_recipe_are_named() {
         (file("path = \"/a\"\n"), "file /a needs exactly one of content, source, program and package"),
         (file("path = \"/a\"\ncontent = \"\"\nsource = \"x\"\n"), "needs exactly one of"),
         (file("path = \"/a\"\npackage = \"busybox\"\n"), "needs package and from together"),
-        (file("path = \"/a\"\npackage = \"-rf\"\nfrom = \"/a\"\n"), "\"-rf\" is no name of a Debian package"),
+        (file("path = \"/a\"\npackage = \"-rf\"\nfrom = \"/a\"\n"), "\"-rf\" is not a Debian package name"),
         (file("path = \"/a/../b\"\ncontent = \"\"\n"), "path \"/a/../b\" is not clean"),
         (file("path = \"a\"\ncontent = \"\"\n"), "path \"a\" is not absolute"),
         (file("path = \"/a\"\nsource = \"../secret\"\n"), "path \"/../secret\" is not clean"),
-        (file("path = \"/a\"\ncontent = \"\"\nmode = \"9\"\n"), "mode \"9\" is no octal number"),
+        (file("path = \"/a\"\ncontent = \"\"\nmode = \"9\"\n"), "mode \"9\" is not an octal number"),
         ("[[layer]]\napplets = \"/bin/b\"\n".into(), "it is not among the files"),
         ("[[layer]]\n[layer.bootstrap]\nvariant = \"all\"\n".into(), "variant \"all\" is not one of"),
         (
             "[[layer]]\n[layer.bootstrap]\nvariant = \"apt\"\nremove = [\"/a;reboot\"]\n".into(),
             "path \"/a;reboot\" has unusual characters",
         ),
-        ("[[layer]]\nregistry = { npm = { \"/a\" = \"@b/c\" } }\n".into(), "\"@b/c\" is no package with its version"),
+        ("[[layer]]\nregistry = { npm = { \"/a\" = \"@b/c\" } }\n".into(), "\"@b/c\" is not a package with a version"),
         ("[[layer]]\napplets = \"/b\"\n[layer.bootstrap]\nvariant = \"apt\"\n".into(), "a layer has one origin"),
     ] {
         let got = problem(&text);

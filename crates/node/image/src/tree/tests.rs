@@ -17,13 +17,14 @@ fn parents_are_made_and_never_replaced() {
     tree.add("/a/b/c", file(b"x")).unwrap();
     assert_eq!(tree.nodes.get("/a"), Some(&Node::Dir { mode: 0o700 }));
     assert_eq!(tree.nodes.get("/a/b"), Some(&Node::Dir { mode: 0o755 }));
-    assert_eq!(tree.add("/a/b/c/d", file(b"")).unwrap_err(), "/a/b/c/d lies in /a/b/c, which is no directory");
+    assert_eq!(tree.add("/a/b/c/d", file(b"")).unwrap_err(), "/a/b/c/d lies in /a/b/c, which is not a directory");
     assert_eq!(tree.add("/a/b/c", file(b"")).unwrap_err(), "/a/b/c is there twice");
 }
 
 #[test]
 fn the_order_of_adding_does_not_matter() {
-    let (mut one, mut two) = (Tree::default(), Tree::default());
+    let mut one = Tree::default();
+    let mut two = Tree::default();
     let nodes = [("/b", file(b"1")), ("/a/x", file(b"2")), ("/a", Node::Dir { mode: 0o1777 })];
     for (path, node) in nodes.clone() {
         one.add(path, node).unwrap();

@@ -5,10 +5,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 
 use flynn_image::{BuildError, Builder, Config, Event, Progress, Silent};
 use flynn_types::image::Artifact;
+use parking_lot::Mutex;
 
 fn recipes() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../images")
@@ -22,7 +22,7 @@ fn layer_file(artifact: &Artifact, index: usize) -> PathBuf {
     PathBuf::from(artifact.mountspecs()[index].url.strip_prefix("file://").unwrap())
 }
 
-/// Unpacks a layer and gives its root.
+/// Unpacks a layer and returns its root.
 fn unpack(layer: &Path, dir: &Path) -> PathBuf {
     let root = dir.join("root");
     fs::create_dir_all(dir).unwrap();
@@ -42,7 +42,7 @@ impl Progress for Recorder {
             Event::Step { .. } => return,
             Event::Built { layer, .. } => format!("built {layer}"),
         };
-        self.0.lock().unwrap().push(line);
+        self.0.lock().push(line);
     }
 }
 
@@ -65,15 +65,17 @@ fn busybox_has_its_applets_and_is_a_system_image() {
     let passwd = fs::metadata(root.join("etc/passwd")).unwrap();
     assert_eq!((passwd.uid(), passwd.gid(), passwd.mtime()), (0, 0, 0));
     assert!(fs::read_to_string(root.join("etc/passwd")).unwrap().starts_with("root:"));
-    let said = Command::new(root.join("bin/busybox")).args(["echo", "works"]).output().unwrap();
-    assert_eq!(said.stdout, b"works\n");
+    let output = Command::new(root.join("bin/busybox")).args(["echo", "works"]).output().unwrap();
+    assert_eq!(output.stdout, b"works\n");
 }
 
 #[test]
 fn two_builds_in_two_caches_give_the_same_bytes() {
     let dir = tempfile::tempdir().unwrap();
-    let (one, two) = (dir.path().join("one"), dir.path().join("deeper/two"));
-    let (one, two) = (build(&recipes(), &one, "busybox"), build(&recipes(), &two, "busybox"));
+    let one = dir.path().join("one");
+    let two = dir.path().join("deeper/two");
+    let one = build(&recipes(), &one, "busybox");
+    let two = build(&recipes(), &two, "busybox");
     assert_eq!(one.manifest, two.manifest);
     assert_eq!(one.hashes, two.hashes);
     assert!(fs::read(layer_file(&one, 0)).unwrap() == fs::read(layer_file(&two, 0)).unwrap());
@@ -86,7 +88,7 @@ fn unchanged_layers_come_from_the_cache_and_only_while_they_are_whole() {
     let events = || {
         let recorder = Recorder::default();
         let artifact = builder.build("busybox", &recorder).unwrap();
-        (recorder.0.into_inner().unwrap(), artifact)
+        (recorder.0.into_inner(), artifact)
     };
     let (first, artifact) = events();
     assert_eq!(first, ["image busybox 1", "built 1"]);
@@ -112,7 +114,8 @@ fn layers_of_the_base_lie_below_and_a_change_above_leaves_them() {
         );
         build(&images, &dir.path().join("cache"), "top")
     };
-    let (one, two) = (top("1"), top("2"));
+    let one = top("1");
+    let two = top("2");
     let ids = |artifact: &Artifact| artifact.mountspecs().into_iter().map(|m| m.id).collect::<Vec<_>>();
     assert_eq!(ids(&one)[0], ids(&two)[0]);
     assert_ne!(ids(&one)[1], ids(&two)[1]);
@@ -125,7 +128,8 @@ fn layers_of_the_base_lie_below_and_a_change_above_leaves_them() {
 #[test]
 fn folders_are_copied_and_registries_give_packages() {
     let dir = tempfile::tempdir().unwrap();
-    let (images, tool) = (dir.path().join("images"), dir.path().join("tools/deep/run"));
+    let images = dir.path().join("images");
+    let tool = dir.path().join("tools/deep/run");
     fs::create_dir_all(tool.parent().unwrap()).unwrap();
     fs::create_dir(&images).unwrap();
     fs::write(&tool, "#!/bin/sh\n").unwrap();
@@ -155,12 +159,12 @@ fn builds_at_the_same_time_share_the_cache() {
     assert!(artifacts.iter().all(|a| *a == artifacts[0]));
     let layers = fs::read_dir(dir.path().join("layers")).unwrap().count();
     assert_eq!(layers, 2, "one layer and its description");
-    let left: Vec<_> = fs::read_dir(dir.path().join("work"))
+    let leftovers: Vec<_> = fs::read_dir(dir.path().join("work"))
         .unwrap()
         .map(|e| e.unwrap().file_name().into_string().unwrap())
         .filter(|name| !name.ends_with(".lock"))
         .collect();
-    assert!(left.is_empty(), "{left:?}");
+    assert!(leftovers.is_empty(), "{leftovers:?}");
 }
 
 #[test]
@@ -179,7 +183,7 @@ fn an_exported_image_stands_on_its_own() {
 }
 
 #[test]
-fn what_cannot_be_built_is_named_and_leaves_nothing() {
+fn a_failed_build_names_the_cause_and_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let images = dir.path().join("images");
     fs::create_dir(&images).unwrap();
