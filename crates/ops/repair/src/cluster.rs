@@ -1,4 +1,4 @@
-//! The cluster as repair sees it, and the starting of jobs.
+//! Reads the cluster's state and starts jobs.
 
 use std::collections::BTreeMap;
 
@@ -6,46 +6,47 @@ use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
 use flynn_host_client::Client as HostClient;
 use flynn_types::host::ActiveJob;
 use flynn_types::id::{HostId, JobId};
+use flynn_types::secret::Secret;
 use flynn_types::sirenia::ClusterState;
 use futures_util::future::join_all;
 use tracing::warn;
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
-use crate::plan::Start;
+use crate::plan::Restart;
 
 const HOSTS: &str = "flynn-host";
 pub(crate) const CONTROLLER: &str = "controller";
 pub(crate) const SCHEDULER: &str = "controller-scheduler";
-/// Databases on whose peers the platform may stand. Their services are called like their apps and process types.
+/// The databases that system apps may use. Each has the same name for its service, app and process type.
 const DATABASES: [&str; 3] = ["postgres", "mariadb", "mongodb"];
 
-/// What was seen of a cluster at one time.
+/// A snapshot of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// Hosts that answered, each with all the jobs that it remembers, those that ended included.
+    /// The reachable hosts with all their jobs, including those that exited.
     pub hosts: BTreeMap<HostId, Vec<ActiveJob>>,
-    /// Hosts that did not, and why.
-    pub silent: Vec<String>,
+    /// The error of each unreachable host.
+    pub unreachable: Vec<String>,
     /// A controller is registered.
     pub controller: bool,
     /// A scheduler leads.
     pub scheduler: bool,
-    /// What the databases' peers keep in discovery.
+    /// Each database's state from discoverd.
     pub databases: BTreeMap<String, ClusterState>,
 }
 
-/// The way to the cluster: discovery, and the hosts that it knows.
+/// A client of discoverd and of the hosts registered there.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     discoverd: Discoverd,
-    host_key: Option<String>,
+    host_key: Option<Secret>,
 }
 
 impl Cluster {
-    /// `host_key`: what hosts ask of their clients, if they do.
+    /// `host_key` is the key of the host API, if the hosts require one.
     pub fn new(discoverd: Discoverd, host_key: Option<String>) -> Self {
-        Self { discoverd, host_key }
+        Self { discoverd, host_key: host_key.map(Secret::new) }
     }
 
     pub fn discoverd(&self) -> &Discoverd {
@@ -58,36 +59,36 @@ impl Cluster {
 
     async fn scheduler(&self) -> Result<bool> {
         let leader = self.discoverd.leader(SCHEDULER).await;
-        Ok(known(leader).map_err(|err| asked(SCHEDULER, err))?.flatten().is_some())
+        Ok(optional(leader).map_err(|err| discovery_error(SCHEDULER, err))?.flatten().is_some())
     }
 
     async fn instances(&self, service: &str) -> Result<Vec<flynn_types::discoverd::Instance>> {
-        let instances = known(self.discoverd.instances(service).await);
-        Ok(instances.map_err(|err| asked(service, err))?.unwrap_or_default())
+        let instances = optional(self.discoverd.instances(service).await);
+        Ok(instances.map_err(|err| discovery_error(service, err))?.unwrap_or_default())
     }
 
-    /// Looks at everything that repair goes by.
+    /// Reads the state that repair decisions need.
     ///
     /// # Errors
-    /// When discovery does not answer, or has a state of a database that is none. Hosts that do not answer are told
-    /// in the view.
-    pub async fn look(&self) -> Result<View> {
+    /// Fails if discoverd is unreachable or a database's state is invalid. Unreachable hosts are listed in the view.
+    pub async fn snapshot(&self) -> Result<View> {
         let mut view =
             View { controller: self.controller().await?, scheduler: self.scheduler().await?, ..View::default() };
         for service in DATABASES {
-            let meta = known(self.discoverd.meta(service).await).map_err(|err| asked(service, err))?.flatten();
+            let meta =
+                optional(self.discoverd.meta(service).await).map_err(|err| discovery_error(service, err))?.flatten();
             let state = meta.as_ref().map(ClusterState::from_meta).transpose();
             let state = state.map_err(|err| Error::State { service: service.to_owned(), err })?.flatten();
             view.databases.extend(state.map(|state| (service.to_owned(), state)));
         }
         let clients = self.clients().await?;
-        let answers = join_all(clients.iter().map(|(_, client)| client.jobs(false))).await;
-        for ((id, _), answer) in clients.into_iter().zip(answers) {
-            match answer {
+        let responses = join_all(clients.iter().map(|(_, client)| client.jobs(false))).await;
+        for ((id, _), response) in clients.into_iter().zip(responses) {
+            match response {
                 Ok(jobs) => {
                     view.hosts.insert(id, jobs.into_values().collect());
                 }
-                Err(err) => view.silent.push(format!("host {id}: {}", flynn_types::error::with_causes(&err))),
+                Err(err) => view.unreachable.push(format!("host {id}: {}", flynn_types::error::with_causes(&err))),
             }
         }
         Ok(view)
@@ -96,12 +97,12 @@ impl Cluster {
     /// Starts a copy of a job on its host; returns its id.
     ///
     /// # Errors
-    /// When the host is not known any more, or refuses.
-    pub async fn start(&self, start: &Start) -> Result<JobId> {
+    /// Fails if the host is no longer registered or rejects the job.
+    pub async fn start(&self, start: &Restart) -> Result<JobId> {
         let id = JobId::new(&start.host, Uuid::new_v4());
         let clients = self.clients().await?;
         let client = clients.into_iter().find(|(host, _)| *host == start.host).map(|(_, client)| client);
-        let client = client.ok_or_else(|| Error::Wrong(format!("host {} is not registered any more", start.host)))?;
+        let client = client.ok_or_else(|| Error::Message(format!("host {} is not registered any more", start.host)))?;
         let started = client.add_job_even_draining(&start.job.again(&id)).await;
         started.map_err(|err| Error::Host { host: start.host.to_string(), err })?;
         Ok(id)
@@ -111,10 +112,13 @@ impl Cluster {
         let instances = self.instances(HOSTS).await?;
         let clients = instances.into_iter().filter_map(|instance| {
             let id: HostId = instance.meta.get("id")?.parse().ok()?;
-            match HostClient::new(&format!("http://{}", instance.addr), self.host_key.as_deref()) {
+            match HostClient::new(
+                &format!("http://{}", instance.addr),
+                self.host_key.as_ref().map(|key| key.expose().as_str()),
+            ) {
                 Ok(client) => Some((id, client)),
                 Err(err) => {
-                    warn!(host_id = %id, addr = instance.addr, %err, "a host is registered with an address that is none");
+                    warn!(host_id = %id, addr = instance.addr, %err, "a host is registered with an invalid address");
                     None
                 }
             }
@@ -123,15 +127,15 @@ impl Cluster {
     }
 }
 
-/// A service that does not exist has nothing.
-fn known<T>(answer: Result<T, DiscoverdError>) -> Result<Option<T>, DiscoverdError> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
+/// Maps an unknown service to `None`.
+fn optional<T>(response: Result<T, DiscoverdError>) -> Result<Option<T>, DiscoverdError> {
+    match response {
+        Ok(response) => Ok(Some(response)),
         Err(err) if err.is_not_found() => Ok(None),
         Err(err) => Err(err),
     }
 }
 
-fn asked(what: &str, err: DiscoverdError) -> Error {
-    Error::Discovery { what: what.to_owned(), err }
+fn discovery_error(service: &str, err: DiscoverdError) -> Error {
+    Error::Discovery { service: service.to_owned(), err }
 }

@@ -1,14 +1,14 @@
-//! Why a cluster is not repaired.
+//! Repair errors.
 
 use flynn_discoverd_client::DiscoverdError;
 use flynn_http::ClientError;
 
-/// Why the cluster could not be looked at, or a job not be started.
+/// Why reading the cluster's state or starting a job failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("ask discovery for {what}")]
+    #[error("ask discovery for {service}")]
     Discovery {
-        what: String,
+        service: String,
         #[source]
         err: DiscoverdError,
     },
@@ -18,16 +18,16 @@ pub enum Error {
         #[source]
         err: ClientError,
     },
-    /// The state document of a database peers' cluster is not one.
+    /// A database's state document is invalid.
     #[error("the state of {service} in discovery cannot be read")]
     State {
         service: String,
         #[source]
         err: serde_json::Error,
     },
-    /// A sentence for the operator.
+    /// A message for the operator.
     #[error("{0}")]
-    Wrong(String),
+    Message(String),
 }
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;

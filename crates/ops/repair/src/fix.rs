@@ -1,78 +1,86 @@
-//! `flynn-host fix`: the same at once, by an operator's command.
+//! `flynn-host fix`: repairs the cluster without the monitor's delays.
 
 use std::time::Duration;
 
 use flynn_types::error::with_causes;
 use tokio::time::Instant;
 
-use crate::backoff::{Circumstances, RestartBackoff};
+use crate::backoff::{Conditions, RestartBackoff};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::plan::missing;
 
-/// Longest until everything runs: what the databases need, and the controller after them.
+/// Covers starting the databases and then the controller.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How to fix a cluster.
+/// The options of [`fix`].
 #[derive(Clone, Copy, Debug)]
 pub struct Fix {
-    /// Hosts that must be there: with fewer, what is missing may be on one that is to come.
+    /// The number of hosts that must be reachable. With fewer, a component may be on a host that has yet to return.
     pub min_hosts: usize,
-    /// Only say what would be started.
+    /// Only reports the jobs that would be started.
     pub dry_run: bool,
 }
 
-/// Starts what is missing, until a controller is registered and a scheduler leads. Says what it does by `tell`.
+/// Restarts components until a controller is registered and a scheduler leads. Passes progress messages to `report`.
 ///
 /// # Errors
-/// Too few hosts, parts that no host remembers, or not well within five minutes; says what is missing.
-pub async fn fix(cluster: &Cluster, options: Fix, mut tell: impl FnMut(&str)) -> Result<()> {
+/// Fails if too few hosts are reachable, no host has a job of a component, or the repair takes over five minutes.
+pub async fn fix(cluster: &Cluster, options: Fix, mut report: impl FnMut(&str)) -> Result<()> {
     let deadline = Instant::now() + REPAIR_TIMEOUT;
     let mut backoff = RestartBackoff::default();
-    let mut said = String::new();
+    let mut last_status = String::new();
     loop {
-        let view = cluster.look().await?;
-        let (found, min_hosts) = (view.hosts.len(), options.min_hosts);
+        let view = cluster.snapshot().await?;
+        let found = view.hosts.len();
+        let min_hosts = options.min_hosts;
         if found < min_hosts {
             let mut text = format!("expected at least {min_hosts} hosts, but {found} found");
-            view.silent.iter().for_each(|line| text += &format!("\n{line}"));
-            return Err(Error::Wrong(text));
+            view.unreachable.iter().for_each(|line| text += &format!("\n{line}"));
+            return Err(Error::Message(text));
         }
         let missing = missing(&view);
         if let Some(lost) = missing.iter().find(|missing| missing.candidates.is_empty()) {
-            return Err(Error::Wrong(format!("{} does not run, and no host remembers a job of it", lost.part)));
+            return Err(Error::Message(format!(
+                "{} is down, and no host has a job to restart it from",
+                lost.component
+            )));
         }
         if view.controller && view.scheduler && missing.is_empty() {
             return Ok(());
         }
         let waits = missing.is_empty();
-        for (part, start) in
-            backoff.due(missing, Instant::now(), Circumstances { now: true, ..Circumstances::default() })
+        for (component, start) in
+            backoff.due(missing, Instant::now(), Conditions { immediate: true, ..Conditions::default() })
         {
             let Some(start) = start else { continue };
-            let (host, lost) = (&start.host, &start.job.job.id);
+            let host = &start.host;
+            let lost = &start.job.job.id;
             if options.dry_run {
-                tell(&format!("would start {part} on {host}, as {lost} was"));
+                report(&format!("would start {component} on {host}, as {lost} was"));
                 continue;
             }
-            tell(&format!("starting {part} on {host}, as {lost} was"));
+            report(&format!("starting {component} on {host}, as {lost} was"));
             if let Err(err) = cluster.start(&start).await {
-                tell(&format!("{part} cannot be started: {}", with_causes(&err)));
+                report(&format!("{component} cannot be started: {}", with_causes(&err)));
             }
         }
         if options.dry_run {
             return Ok(());
         }
-        let wanted = [(view.controller, "a controller"), (view.scheduler, "a scheduler that leads")];
-        let wanted: Vec<_> = wanted.into_iter().filter(|(there, _)| !there).map(|(_, what)| what).collect();
-        let now = format!("waiting for {}", wanted.join(" and "));
-        if waits && said != now {
-            tell(&now);
-            said.clone_from(&now);
+        let pending = [(view.controller, "a controller"), (view.scheduler, "a scheduler that leads")];
+        let pending: Vec<_> = pending.into_iter().filter(|(is_up, _)| !is_up).map(|(_, name)| name).collect();
+        let status = format!("waiting for {}", pending.join(" and "));
+        if waits && last_status != status {
+            report(&status);
+            last_status.clone_from(&status);
         }
         if Instant::now() + POLL_INTERVAL >= deadline {
-            return Err(Error::Wrong(format!("not well after {} s: still {now}", REPAIR_TIMEOUT.as_secs())));
+            return Err(Error::Message(format!(
+                "the cluster is unhealthy after {} s: still {status}",
+                REPAIR_TIMEOUT.as_secs()
+            )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -1,12 +1,12 @@
-//! Starts the platform's own jobs again when nobody is left who would: the cluster monitor of every daemon, and
+//! Restarts the system jobs that the scheduler cannot restart. Used by every daemon's cluster monitor and by
 //! `flynn-host fix`.
 //!
-//! The scheduler keeps jobs running, on what the controller says, which is in a database: three parts of the platform
-//! that are jobs themselves. [`missing`] tells which of them do not run although they must, and what would start each
-//! again: a copy of a job that a host remembers. Everything else is the scheduler's work.
+//! The scheduler needs the controller, which needs its database, and all three are jobs themselves. [`missing`] finds
+//! those that are down, with the earlier jobs that can be copied to restart them. The scheduler handles everything
+//! else.
 //!
-//! **Invariant:** nothing is ever stopped, a part that runs is not started, and the copy of a job with data is started
-//! where the data is, on the same volumes.
+//! **Invariant:** repair never stops a job or starts a component that is running, and it restarts a job with data on
+//! the same host and volumes.
 
 #![forbid(unsafe_code)]
 
@@ -17,9 +17,9 @@ mod fix;
 mod monitor;
 mod plan;
 
-pub use backoff::{Circumstances, RestartBackoff};
+pub use backoff::{Conditions, RestartBackoff};
 pub use cluster::{Cluster, View};
 pub use error::Error;
 pub use fix::{Fix, fix};
 pub use monitor::{SERVICE, monitor};
-pub use plan::{Missing, Part, Start, missing};
+pub use plan::{Component, Missing, Restart, missing};

@@ -1,6 +1,6 @@
-//! The monitor that every daemon runs. One acts: the one that leads its service.
+//! The cluster monitor. Every daemon runs one, but only the leader of their service acts.
 //!
-//! Discovery tells what there is; hosts and databases are only asked while something is missing.
+//! It watches discoverd, and polls hosts and database states only while the controller or scheduler is down.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use serde::Deserialize;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, info, warn};
 
-use crate::backoff::{Circumstances, RestartBackoff};
+use crate::backoff::{Conditions, RestartBackoff};
 use crate::cluster::{CONTROLLER, Cluster, SCHEDULER};
 use crate::error::Result;
 use crate::plan::missing;
 
-/// Service of the monitors; its metadata, which bootstrap writes, says whether they repair.
+/// The monitors' service. Bootstrap enables repairs through its metadata.
 pub const SERVICE: &str = "cluster-monitor";
-/// From one look at a cluster that is not well to the next.
+/// How often an unhealthy cluster is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Metadata of [`SERVICE`].
@@ -26,43 +26,45 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[serde(default)]
 struct Settings {
     enabled: bool,
-    /// How many the cluster has.
+    /// The cluster's expected number of hosts.
     hosts: usize,
 }
 
-/// Repairs the cluster whenever this host, registered as `own`, is the one to do it. Does not end.
+/// Registers as `own` and repairs the cluster while this instance leads. Never returns.
 pub async fn monitor(cluster: Cluster, own: Instance) {
-    let mut heard = DiscoveryState::new(&cluster);
-    while !heard.settings().enabled {
-        heard.more().await;
+    let mut discovery = DiscoveryState::new(&cluster);
+    while !discovery.settings().enabled {
+        discovery.wait_for_change().await;
     }
     let _registration = cluster.discoverd().register(SERVICE, own.clone());
-    let (mut led, mut backoff) = (false, RestartBackoff::default());
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut was_leader = false;
+    let mut backoff = RestartBackoff::default();
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
+    poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let (settings, leads) = (heard.settings(), heard.leader() == Some(&own.id));
-        if leads != std::mem::replace(&mut led, leads) {
+        let settings = discovery.settings();
+        let is_leader = discovery.leader() == Some(&own.id);
+        if is_leader != std::mem::replace(&mut was_leader, is_leader) {
             backoff = RestartBackoff::default();
         }
-        let acts = leads && settings.enabled;
-        if heard.is_well() {
-            // What was missing is no more.
-            backoff.due(Vec::new(), Instant::now(), Circumstances::default());
+        let acts = is_leader && settings.enabled;
+        if discovery.is_healthy() {
+            // Record that all components have recovered.
+            backoff.due(Vec::new(), Instant::now(), Conditions::default());
         }
         tokio::select! {
-            () = heard.more() => {}
-            _ = looks.tick(), if acts && !heard.is_well() => {
-                if let Err(err) = look(&cluster, settings, &mut backoff).await {
-                    // Discovery without a leader is told by discovery itself.
-                    debug!(err = with_causes(&err), "the cluster cannot be looked at");
+            () = discovery.wait_for_change() => {}
+            _ = poll.tick(), if acts && !discovery.is_healthy() => {
+                if let Err(err) = repair_once(&cluster, settings, &mut backoff).await {
+                    // discoverd already logs when it has no leader.
+                    debug!(err = with_causes(&err), "cannot read the cluster's state");
                 }
             }
         }
     }
 }
 
-/// What discovery has told so far.
+/// The watched services.
 struct DiscoveryState {
     monitors: Watch,
     controllers: Watch,
@@ -75,8 +77,8 @@ impl DiscoveryState {
         Self { monitors: watch(SERVICE), controllers: watch(CONTROLLER), schedulers: watch(SCHEDULER) }
     }
 
-    /// Waits for news. Cancel safe.
-    async fn more(&mut self) {
+    /// Cancel safe.
+    async fn wait_for_change(&mut self) {
         tokio::select! {
             _ = self.monitors.next() => {}
             _ = self.controllers.next() => {}
@@ -95,24 +97,28 @@ impl DiscoveryState {
     }
 
     /// Whether there are a controller and a scheduler, which do the rest.
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         !self.controllers.view().instances.is_empty() && self.schedulers.view().leader.is_some()
     }
 }
 
-async fn look(cluster: &Cluster, settings: Settings, backoff: &mut RestartBackoff) -> Result<()> {
-    let view = cluster.look().await?;
-    let seen = Circumstances { scheduler: view.scheduler, incomplete: view.hosts.len() < settings.hosts, now: false };
-    for (part, start) in backoff.due(missing(&view), Instant::now(), seen) {
+async fn repair_once(cluster: &Cluster, settings: Settings, backoff: &mut RestartBackoff) -> Result<()> {
+    let view = cluster.snapshot().await?;
+    let conditions =
+        Conditions { scheduler: view.scheduler, hosts_missing: view.hosts.len() < settings.hosts, immediate: false };
+    for (component, start) in backoff.due(missing(&view), Instant::now(), conditions) {
         let Some(start) = start else {
-            let silent = view.silent.join("; ");
-            error!(%part, silent, "platform component is down, and no reachable host has a job to restart it from");
+            let unreachable = view.unreachable.join("; ");
+            error!(%component, unreachable, "platform component is down, and no reachable host has a job to restart it from");
             continue;
         };
-        let (host, lost) = (&start.host, &start.job.job.id);
+        let host = &start.host;
+        let lost = &start.job.job.id;
         match cluster.start(&start).await {
-            Ok(job_id) => info!(%part, host_id = %host, %lost, %job_id, "nobody runs it: started again"),
-            Err(err) => warn!(%part, host_id = %host, %lost, err = with_causes(&err), "cannot be started again"),
+            Ok(job_id) => info!(%component, host_id = %host, %lost, %job_id, "restarted a platform component"),
+            Err(err) => {
+                warn!(%component, host_id = %host, %lost, err = with_causes(&err), "cannot restart a platform component")
+            }
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What does not run although it must, and what would start it again. Pure: a function of what was seen.
+//! Finds the components that are down and the jobs to restart them from. Pure.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,21 +13,21 @@ use crate::cluster::View;
 const CONTROLLER_APP: &str = "controller";
 const CONTROLLER: &str = "web";
 const SCHEDULER: &str = "scheduler";
-/// What an instance says of its job.
+/// The instance metadata that holds its job's id.
 const JOB_ID: &str = "FLYNN_JOB_ID";
 
-/// What must run so that the scheduler can do the rest. In the order of who needs whom.
+/// A component that must run before the scheduler can do the rest, in dependency order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Part {
-    /// The peer of this database that writes.
+pub enum Component {
+    /// This database's primary.
     Primary(String),
-    /// The peer of this database without which the primary does not write.
+    /// This database's synchronous standby, without which the primary cannot commit.
     Sync(String),
     Controller,
     Scheduler,
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for Component {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Primary(service) => write!(f, "the primary of {service}"),
@@ -38,35 +38,35 @@ impl fmt::Display for Part {
     }
 }
 
-/// A job to start again as a copy.
+/// A job to restart by copying it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Start {
+pub struct Restart {
     pub host: HostId,
-    /// The one that ended.
+    /// The job that exited.
     pub job: ActiveJob,
 }
 
-/// A part that does not run.
+/// A component that is down.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Missing {
-    pub part: Part,
-    /// What would start it, best first. Empty when no host that answers remembers a job of it.
-    pub candidates: Vec<Start>,
+    pub component: Component,
+    /// The jobs to restart it from, best first. Empty if no reachable host has one.
+    pub candidates: Vec<Restart>,
 }
 
-/// The parts that do not run, in the order of who needs whom.
+/// Returns the components that are down, in dependency order.
 pub fn missing(view: &View) -> Vec<Missing> {
     let databases = view.databases.iter().flat_map(|(service, state)| {
-        let primary = state.primary.as_ref().map(|peer| (Part::Primary(service.clone()), peer));
-        let sync = state.sync.as_ref().map(|peer| (Part::Sync(service.clone()), peer));
-        // Also of a state that is frozen, as that of a single peer always is: who starts again has the role it had.
+        let primary = state.primary.as_ref().map(|peer| (Component::Primary(service.clone()), peer));
+        let sync = state.sync.as_ref().map(|peer| (Component::Sync(service.clone()), peer));
+        // This includes frozen states, such as a singleton's: a restarted peer keeps its role.
         let peers = primary.into_iter().chain(sync);
-        peers.filter_map(|(part, peer)| Some(Missing { part, candidates: peer_jobs(view, service, peer)? }))
+        peers.filter_map(|(component, peer)| Some(Missing { component, candidates: peer_jobs(view, service, peer)? }))
     });
     let controller = (!view.controller).then(|| stateless(view, CONTROLLER)).flatten();
     let scheduler = (!view.scheduler).then(|| stateless(view, SCHEDULER)).flatten();
-    let controller = controller.map(|candidates| Missing { part: Part::Controller, candidates });
-    let scheduler = scheduler.map(|candidates| Missing { part: Part::Scheduler, candidates });
+    let controller = controller.map(|candidates| Missing { component: Component::Controller, candidates });
+    let scheduler = scheduler.map(|candidates| Missing { component: Component::Scheduler, candidates });
     databases.chain(controller).chain(scheduler).collect()
 }
 
@@ -76,42 +76,42 @@ fn jobs<'a>(view: &'a View, app: &'a str, kind: &'a str) -> impl Iterator<Item =
 }
 
 /// Newest first.
-fn starts<'a>(jobs: impl Iterator<Item = (&'a HostId, &'a ActiveJob)>) -> Vec<Start> {
+fn starts<'a>(jobs: impl Iterator<Item = (&'a HostId, &'a ActiveJob)>) -> Vec<Restart> {
     let mut jobs: Vec<_> = jobs.collect();
     jobs.sort_by_key(|(_, job)| std::cmp::Reverse((job.created_at, &job.job.id)));
-    jobs.into_iter().map(|(host, job)| Start { host: host.clone(), job: job.clone() }).collect()
+    jobs.into_iter().map(|(host, job)| Restart { host: host.clone(), job: job.clone() }).collect()
 }
 
-/// Candidates for a process without data: the newest job of each release. A release that does not come up any more is
-/// followed by the one before it.
-fn stateless(view: &View, kind: &str) -> Option<Vec<Start>> {
+/// Returns the newest job of each release, so that a broken release falls back to an older one. Returns `None` if a job
+/// is active.
+fn stateless(view: &View, kind: &str) -> Option<Vec<Restart>> {
     if jobs(view, CONTROLLER_APP, kind).any(|(_, job)| job.status.is_active()) {
         return None;
     }
-    let mut seen = BTreeSet::new();
+    let mut releases = BTreeSet::new();
     let mut found = starts(jobs(view, CONTROLLER_APP, kind));
-    found.retain(|start| seen.insert(start.job.job.meta(metadata::RELEASE).to_owned()));
+    found.retain(|start| releases.insert(start.job.job.meta(metadata::RELEASE).to_owned()));
     Some(found)
 }
 
 /// The volume that outlives the job.
-fn data(job: &Job) -> Option<&str> {
+fn data_volume(job: &Job) -> Option<&str> {
     let volume = job.config.volumes.iter().find(|volume| !volume.delete_on_stop)?;
     Some(&volume.volume)
 }
 
-/// The last job on the data of a peer; `None` when one runs.
-fn peer_jobs(view: &View, service: &str, peer: &Instance) -> Option<Vec<Start>> {
+/// Returns the last job on a peer's volume, or `None` if one is active.
+fn peer_jobs(view: &View, service: &str, peer: &Instance) -> Option<Vec<Restart>> {
     let name = peer.meta.get(JOB_ID).map_or("", String::as_str);
     let named = jobs(view, service, service).find(|(_, job)| job.job.id == name);
-    // The peer may have been started again since, under another id, which the state tells only after it was in charge.
-    let of_peer: Vec<_> = match named.map(|(host, job)| (host, data(&job.job))) {
+    // The peer may have restarted under a new job id that the state does not have yet.
+    let of_peer: Vec<_> = match named.map(|(host, job)| (host, data_volume(&job.job))) {
         Some((at, Some(volume))) => {
-            let same = |host: &HostId, job: &ActiveJob| host == at && data(&job.job) == Some(volume);
+            let same = |host: &HostId, job: &ActiveJob| host == at && data_volume(&job.job) == Some(volume);
             jobs(view, service, service).filter(|(host, job)| same(host, job)).collect()
         }
         Some((_, None)) => named.into_iter().collect(),
-        // Forgotten: any job of the database on that host may be the peer.
+        // The host has no record of that job, so any of its jobs of this database may be the peer.
         None => {
             let at = name.split_once('-').map_or("", |(host, _)| host);
             jobs(view, service, service).filter(|(host, _)| host.as_str() == at).collect()
@@ -136,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    /// A job by its id, with how long ago it was made.
+    /// Returns a job that was created `age` seconds ago.
     fn job(id: &str, app: &str, kind: &str, release: &str, status: JobStatus, age: i64) -> ActiveJob {
         let meta = [(metadata::APP_NAME, app), (metadata::TYPE, kind), (metadata::RELEASE, release)];
         let metadata = meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -146,10 +146,10 @@ mod tests {
     }
 
     fn peer(id: &str, volume: &str, status: JobStatus, age: i64) -> ActiveJob {
-        let mut made = job(id, "postgres", "postgres", "r1", status, age);
-        made.job.config.volumes =
+        let mut peer = job(id, "postgres", "postgres", "r1", status, age);
+        peer.job.config.volumes =
             vec![VolumeBinding { target: "/data".into(), volume: volume.into(), ..VolumeBinding::default() }];
-        made
+        peer
     }
 
     fn view(jobs: Vec<ActiveJob>) -> View {
@@ -171,20 +171,20 @@ mod tests {
         }
     }
 
-    /// The parts that are missing, each with the ids of what would start it.
+    /// Returns the missing components with their candidates' ids.
     fn found(view: &View) -> Vec<(String, Vec<String>)> {
-        let ids = |candidates: Vec<Start>| candidates.into_iter().map(|start| start.job.job.id).collect();
-        missing(view).into_iter().map(|missing| (missing.part.to_string(), ids(missing.candidates))).collect()
+        let ids = |candidates: Vec<Restart>| candidates.into_iter().map(|start| start.job.job.id).collect();
+        missing(view).into_iter().map(|missing| (missing.component.to_string(), ids(missing.candidates))).collect()
     }
 
-    fn is(part: &str, ids: &[&str]) -> (String, Vec<String>) {
-        (part.to_owned(), ids.iter().map(|id| (*id).to_owned()).collect())
+    fn is(component: &str, ids: &[&str]) -> (String, Vec<String>) {
+        (component.to_owned(), ids.iter().map(|id| (*id).to_owned()).collect())
     }
 
     use JobStatus::{Crashed, Done, Failed, Running, Starting};
 
     #[test]
-    fn nothing_is_missing_from_a_cluster_that_is_well() {
+    fn nothing_is_missing_from_a_healthy_cluster() {
         assert_eq!(found(&view(Vec::new())), []);
         let mut view = view(vec![peer("a-1", "v1", Running, 9), job("a-2", "controller", "web", "r1", Failed, 9)]);
         view.databases.insert("postgres".into(), state("a-1", None));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_to_register_is_not_started_again() {
+    fn an_active_unregistered_job_is_not_restarted() {
         let mut view = view(vec![
             job("a-1", "controller", "web", "r1", Starting, 9),
             job("a-2", "controller", "scheduler", "r1", Running, 9),
@@ -215,12 +215,12 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_no_host_remembers_are_told() {
+    fn components_without_jobs_are_reported() {
         let mut view = view(Vec::new());
         (view.controller, view.scheduler) = (false, false);
         view.databases.insert("postgres".into(), state("a-1", None));
-        let parts = ["the primary of postgres", "the controller", "the scheduler"];
-        assert_eq!(found(&view), parts.map(|part| is(part, &[])));
+        let components = ["the primary of postgres", "the controller", "the scheduler"];
+        assert_eq!(found(&view), components.map(|component| is(component, &[])));
     }
 
     #[test]
@@ -240,11 +240,11 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_was_started_again_is_there() {
+    fn a_restarted_peer_is_not_missing() {
         let mut view = view(vec![peer("a-1", "v1", Failed, 90), peer("a-2", "v1", Running, 50)]);
         view.databases.insert("postgres".into(), state("a-1", None));
         assert_eq!(found(&view), []);
-        // Its record is gone, but something runs there which may be it.
+        // The job's record is missing, but an active job on that host may be the peer.
         view.databases.insert("postgres".into(), state("a-0", None));
         assert_eq!(found(&view), []);
         view.databases.insert("postgres".into(), state("b-0", None));

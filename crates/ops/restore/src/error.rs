@@ -1,14 +1,14 @@
-//! Why something is not restored.
+//! Restore errors.
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A sentence for the operator.
+    /// A message for the operator.
     #[error("{0}")]
-    Wrong(String),
-    #[error("{what}")]
+    Message(String),
+    #[error("{operation}")]
     Failed {
-        /// What was being done.
-        what: String,
+        /// The operation that failed.
+        operation: String,
         #[source]
         err: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -16,17 +16,17 @@ pub enum Error {
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Says what was being done when something failed.
-pub(crate) trait Doing<T> {
-    fn doing(self, what: impl FnOnce() -> String) -> Result<T>;
+/// Adds the failed operation to an error.
+pub(crate) trait ResultExt<T> {
+    fn with_context(self, operation: impl FnOnce() -> String) -> Result<T>;
 }
 
-impl<T, E: Into<Box<dyn std::error::Error + Send + Sync>>> Doing<T> for Result<T, E> {
-    fn doing(self, what: impl FnOnce() -> String) -> Result<T> {
-        self.map_err(|err| Error::Failed { what: what(), err: err.into() })
+impl<T, E: Into<Box<dyn std::error::Error + Send + Sync>>> ResultExt<T> for Result<T, E> {
+    fn with_context(self, operation: impl FnOnce() -> String) -> Result<T> {
+        self.map_err(|err| Error::Failed { operation: operation(), err: err.into() })
     }
 }
 
-pub(crate) fn wrong(text: impl Into<String>) -> Error {
-    Error::Wrong(text.into())
+pub(crate) fn failure(text: impl Into<String>) -> Error {
+    Error::Message(text.into())
 }

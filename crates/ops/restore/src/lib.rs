@@ -1,25 +1,24 @@
-//! Brings the apps of a cluster's backup into a cluster that runs: what the job of `flynn cluster restore` does.
+//! Restores the apps of a backup into a running cluster. This is the job of `flynn cluster restore`.
 //!
-//! A backup is a dump of all databases of a cluster, those of the controller and the blob store included. It is loaded into
-//! a PostgreSQL server that lives as long as the job ([`scratch`]), and a controller and a blob store of this release are
-//! started over it, which nobody else speaks to. So each app is copied from one controller to another by their API, and
-//! each file from one blob store to another:
+//! A backup is a dump of all databases, including the controller's and the blob store's. The job loads it into a
+//! temporary PostgreSQL server ([`scratch`]) and starts a private controller and blob store of this release on it. It
+//! then copies apps and files through the APIs, for three reasons:
 //!
-//! * The system databases of the running cluster are never written behind the back of their owners.
-//! * Whatever release wrote the backup, its schema is brought up to date by the migrations that have been tested for that.
-//! * SQL of a backup may hold anything that somebody in the old cluster could make. It runs with the rights of a superuser in
-//!   the job only; in the cluster an app's data is loaded by the app's own role.
+//! * Only their owners write to the running cluster's system databases.
+//! * The regular, tested migrations upgrade the schema of a backup from any release.
+//! * A backup's SQL is untrusted. It runs as a superuser only inside the job; in the cluster, each app's own role loads
+//!   its data.
 //!
 //! ```text
 //!  dump ─► scratch server ─► old controller, old blob store ─► saved apps ─► plan ─► agreed? ─► app by app
 //! ```
 //!
-//! An app is prepared while the old one goes on: releases, contents of the blob store, and its database under another name.
-//! Then it stops, and everything takes its place, which takes seconds. From before that until the end, the app's metadata
-//! has [`UNFINISHED`]: a restore that ends in between is told of by the next one, which does all of it again.
+//! An app keeps running while its releases, files and database are prepared. It is then stopped and switched over,
+//! which takes seconds. During the switch its metadata has [`UNFINISHED`], so the next restore reports an interrupted
+//! one and repeats it.
 //!
-//! **Invariant:** before the answer nothing of the cluster is changed. **Invariant:** of the old cluster only its backup is
-//! written: contents in a bucket are read, never removed.
+//! **Invariant:** the cluster is unchanged until the client confirms the plan.
+//! **Invariant:** only the local copy of the old cluster is modified; its bucket is only read.
 
 #![forbid(unsafe_code)]
 
@@ -42,87 +41,87 @@ use flynn_controller_client::Client;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 pub use error::Error;
-use error::{Doing as _, Result, wrong};
+use error::{Result, ResultExt as _, failure};
 
-/// Key of an app's metadata while it is replaced.
+/// The metadata key that marks an app during its restore.
 pub const UNFINISHED: &str = "flynn-restore-unfinished";
 
-/// Where a cluster's controller is, as seen from its jobs.
+/// The controller's URL inside the cluster.
 pub const CONTROLLER: &str = "http://controller.discoverd";
 
-/// Longest line with an order.
+/// The maximum length of an input line.
 const MAX_ORDER: u64 = 1 << 20;
 
-/// What the job has.
+/// The job's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The program whose subcommands `controller` and `blobstore` serve the old cluster's databases.
     pub program: PathBuf,
-    /// An empty folder with room for all databases of the backup, and a copy of the largest.
+    /// An empty directory with room for all databases of the backup, and a copy of the largest.
     pub folder: PathBuf,
     /// URL of the cluster's controller.
     pub controller: String,
 }
 
-/// Restores what comes on standard input, as [`flynn_archive::restore`] describes. `false`: some apps could not be restored,
-/// and it is said which.
+/// Restores the backup on stdin, as [`flynn_archive::restore`] describes. Returns `false` if some apps failed; stderr
+/// names them.
 ///
 /// # Errors
-/// When nothing can be restored.
+/// Fails if nothing can be restored.
 pub async fn run(config: &Config) -> Result<bool> {
     let mut input = BufReader::new(tokio::io::stdin());
-    let order = line(&mut input).await?.ok_or_else(|| wrong("there is no order on standard input"))?;
-    let order: Order = serde_json::from_str(&order).doing(|| "read the order".into())?;
+    let order = read_line(&mut input).await?.ok_or_else(|| failure("there is no order on standard input"))?;
+    let order: Order = serde_json::from_str(&order).with_context(|| "read the order".into())?;
     let server = scratch::Server::start(&config.folder).await?;
     server.load((&mut input).take(order.dump)).await?;
-    let saved = saved::Saved::open(config, &server, &order).await?;
+    let saved = saved::Backup::open(config, &server, &order).await?;
     let cluster = Cluster::find(config, &order).await?;
-    let plan = plan::plan(&saved.apps, &cluster.client.apps().await.doing(|| "list the cluster's apps".into())?);
-    tell(&serde_json::to_string(&plan).doing(|| "write the plan".into())?)?;
-    if line(&mut input).await?.is_none_or(|answer| answer.trim() != AGREED) {
-        tell(FINISHED)?;
+    let plan = plan::plan(&saved.apps, &cluster.client.apps().await.with_context(|| "list the cluster's apps".into())?);
+    send_line(&serde_json::to_string(&plan).with_context(|| "write the plan".into())?)?;
+    if read_line(&mut input).await?.is_none_or(|reply| reply.trim() != AGREED) {
+        send_line(FINISHED)?;
         return Ok(true);
     }
     let restore = app::Restore::new(&saved, &server, &cluster)?;
-    restore.shared_files().await;
+    restore.copy_shared_files().await;
     let mut complete = true;
     for planned in plan.apps.iter().filter(|app| app.fate != Fate::LeftOut) {
         let Some(app) = saved.apps.iter().find(|app| app.app.name == planned.name) else { continue };
         match restore.app(app).await {
-            Ok(done) => say(&format!("{}: {done}", planned.name)),
+            Ok(done) => report(&format!("{}: {done}", planned.name)),
             Err(err) => {
                 complete = false;
-                say(&format!("{}: {}", planned.name, flynn_types::error::with_causes(&err)));
+                report(&format!("{}: {}", planned.name, flynn_types::error::with_causes(&err)));
             }
         }
     }
-    tell(FINISHED)?;
+    send_line(FINISHED)?;
     Ok(complete)
 }
 
-/// The next line, or nothing at the end.
-async fn line(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Option<String>> {
+/// Returns `None` at EOF.
+async fn read_line(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Option<String>> {
     let mut line = String::new();
-    let read = input.take(MAX_ORDER).read_line(&mut line).await.doing(|| "read standard input".into())?;
+    let read = input.take(MAX_ORDER).read_line(&mut line).await.with_context(|| "read standard input".into())?;
     Ok((read > 0).then_some(line))
 }
 
 /// Writes a line for the client.
-fn tell(line: &str) -> Result<()> {
+fn send_line(line: &str) -> Result<()> {
     let mut output = std::io::stdout();
-    writeln!(output, "{line}").and_then(|()| output.flush()).doing(|| "write to standard output".into())
+    writeln!(output, "{line}").and_then(|()| output.flush()).with_context(|| "write to standard output".into())
 }
 
-/// Tells whoever has asked for the restore how it goes; they may have left.
-fn say(line: &str) {
+/// Prints progress for the user, who may have disconnected.
+fn report(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// The cluster that runs.
+/// The running cluster.
 struct Cluster {
     client: Client,
     domain: String,
-    /// Of the releases of the platform's apps, by name.
+    /// The environment of each system app, by name.
     env: BTreeMap<String, BTreeMap<String, String>>,
 }
 
@@ -130,10 +129,10 @@ impl Cluster {
     async fn find(config: &Config, order: &Order) -> Result<Self> {
         let client = Client::new(&config.controller, &order.key);
         let mut env = BTreeMap::new();
-        for app in client.apps().await.doing(|| "list the cluster's apps".into())? {
+        for app in client.apps().await.with_context(|| "list the cluster's apps".into())? {
             if app.is_system() && !app.release_id.is_empty() {
                 let release =
-                    client.app_release(&app.id).await.doing(|| format!("read the release of {}", app.name))?;
+                    client.app_release(&app.id).await.with_context(|| format!("read the release of {}", app.name))?;
                 env.insert(app.name, release.unwrap_or_default().env);
             }
         }

@@ -1,4 +1,4 @@
-//! What becomes of each app of a backup.
+//! Decides whether each app of a backup is created, replaced or skipped.
 
 use flynn_archive::restore::{Fate, Plan, Planned};
 use flynn_types::controller::App;
@@ -7,8 +7,8 @@ use crate::UNFINISHED;
 use crate::saved::SavedApp;
 
 /// Compares the saved apps with those of the cluster. Apps that are not in the backup stay as they are.
-pub(crate) fn plan(saved: &[SavedApp], here: &[App]) -> Plan {
-    let fate = |name: &str| match here.iter().find(|app| app.name == name) {
+pub(crate) fn plan(saved: &[SavedApp], current: &[App]) -> Plan {
+    let fate = |name: &str| match current.iter().find(|app| app.name == name) {
         None => Fate::Created,
         Some(app) if app.is_system() => Fate::LeftOut,
         Some(app) if app.meta.contains_key(UNFINISHED) => Fate::Finished,
@@ -29,17 +29,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_app_has_a_fate() {
+    fn each_app_gets_a_planned_action() {
         let app = |name: &str, meta: &[&str]| App {
             name: name.into(),
             meta: meta.iter().map(|key| ((*key).to_owned(), "true".to_owned())).collect(),
             ..App::default()
         };
-        let here =
+        let current =
             [app("shop", &[]), app("half", &[UNFINISHED]), app("status", &[app_meta::SYSTEM]), app("other", &[])];
         let saved =
             ["half", "new", "shop", "status"].map(|name| SavedApp { app: app(name, &[]), ..SavedApp::default() });
-        let fates: Vec<_> = plan(&saved, &here).apps.into_iter().map(|app| app.fate).collect();
+        let fates: Vec<_> = plan(&saved, &current).apps.into_iter().map(|app| app.fate).collect();
         assert_eq!(fates, [Fate::Finished, Fate::Created, Fate::Replaced, Fate::LeftOut]);
     }
 }

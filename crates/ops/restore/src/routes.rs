@@ -1,11 +1,11 @@
-//! Routes of an app in another cluster.
+//! Adapts an app's routes to the new cluster.
 
 use flynn_types::router::{Certificate, Route, RouteKind};
 
-/// The routes that a restored app shall have: its own, and for each below the old cluster's domain one below the new one, which
-/// the cluster's own certificate is for. Routes of a whole domain come before those of its paths, which need them.
-pub(crate) fn wanted(saved: &[Route], old_domain: &str, domain: &str) -> Vec<Route> {
-    let mut routes: Vec<Route> = saved.iter().map(bare).collect();
+/// Returns the saved routes, plus a copy under the new cluster's domain for each route under the old one. The copies
+/// use the cluster's certificate. Domain routes precede the path routes that depend on them.
+pub(crate) fn desired(saved: &[Route], old_domain: &str, domain: &str) -> Vec<Route> {
+    let mut routes: Vec<Route> = saved.iter().map(for_creation).collect();
     if !old_domain.is_empty() && !domain.is_empty() && old_domain != domain {
         let moved = routes.iter().filter(|route| route.kind == RouteKind::Http).filter_map(|route| {
             let name = route.domain.strip_suffix(old_domain).filter(|name| name.is_empty() || name.ends_with('.'))?;
@@ -19,19 +19,19 @@ pub(crate) fn wanted(saved: &[Route], old_domain: &str, domain: &str) -> Vec<Rou
     routes
 }
 
-/// Whether requests cannot tell them apart.
-pub(crate) fn same_place(one: &Route, other: &Route) -> bool {
+/// Whether two routes match the same requests.
+pub(crate) fn matches_same_requests(one: &Route, other: &Route) -> bool {
     let path = |route: &Route| route.path.trim_end_matches('/').to_owned();
     one.kind == other.kind && one.port == other.port && one.domain == other.domain && path(one) == path(other)
 }
 
-/// A route as it is sent to create one.
-fn bare(route: &Route) -> Route {
+/// Clears the fields that the controller assigns.
+fn for_creation(route: &Route) -> Route {
     let own = |it: &Certificate| Certificate { cert: it.cert.clone(), key: it.key.clone(), ..Certificate::default() };
     Route {
         id: String::new(),
         parent_ref: String::new(),
-        // That of an automatic certificate is ordered again.
+        // A managed certificate is ordered again.
         certificate: route.certificate.as_ref().filter(|_| route.managed_certificate_domain.is_empty()).map(own),
         created_at: Default::default(),
         updated_at: Default::default(),
@@ -71,7 +71,7 @@ mod tests {
                 .collect()
         };
         assert_eq!(
-            names(wanted(&saved, "old.test", "new.test")),
+            names(desired(&saved, "old.test", "new.test")),
             [
                 "",
                 "shop.old.test/+",
@@ -84,12 +84,18 @@ mod tests {
                 "www.new.test/api/",
             ]
         );
-        assert_eq!(wanted(&saved, "old.test", "old.test").len(), saved.len());
+        assert_eq!(desired(&saved, "old.test", "old.test").len(), saved.len());
     }
 
     #[test]
     fn a_path_is_the_same_with_and_without_its_last_slash() {
-        assert!(same_place(&http("a", ""), &http("a", "/")) && same_place(&http("a", "/b"), &http("a", "/b/")));
-        assert!(!same_place(&http("a", "/b"), &http("a", "/")) && !same_place(&http("a", "/"), &http("b", "/")));
+        assert!(
+            matches_same_requests(&http("a", ""), &http("a", "/"))
+                && matches_same_requests(&http("a", "/b"), &http("a", "/b/"))
+        );
+        assert!(
+            !matches_same_requests(&http("a", "/b"), &http("a", "/"))
+                && !matches_same_requests(&http("a", "/"), &http("b", "/"))
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What a backup has, as the old cluster's own components tell it.
+//! Reads a backup through a temporary controller and blob store.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ use flynn_types::controller::{App, Formation, Release, Resource};
 use flynn_types::image::Artifact;
 use flynn_types::router::Route;
 
-use crate::error::{Doing as _, Result};
+use crate::error::{Result, ResultExt as _};
 use crate::scratch::Server;
 use crate::service::Service;
-use crate::{Config, say};
+use crate::{Config, report};
 
 /// The provider whose databases are in the backup.
 const POSTGRES: &str = "postgres";
 const BLOBSTORE: &str = "blobstore";
 
-/// An app with all that the controller knows of it.
+/// An app and its controller records.
 #[derive(Debug, Default)]
 pub(crate) struct SavedApp {
     pub(crate) app: App,
     /// Oldest first.
     pub(crate) releases: Vec<Release>,
-    /// Those of the releases, by id.
+    /// The releases' artifacts, by id.
     pub(crate) artifacts: BTreeMap<String, Artifact>,
     pub(crate) formations: Vec<Formation>,
     pub(crate) routes: Vec<Route>,
@@ -39,38 +39,40 @@ impl SavedApp {
 }
 
 /// The old cluster.
-pub(crate) struct Saved {
+pub(crate) struct Backup {
     pub(crate) domain: String,
-    /// By name. The platform's own are left out: each cluster has its own.
+    /// Sorted by name. Excludes system apps, because each cluster has its own.
     pub(crate) apps: Vec<SavedApp>,
     pub(crate) files: Option<SavedFiles>,
     _controller: Service,
 }
 
-/// Its blob store.
+/// The old cluster's blob store.
 pub(crate) struct SavedFiles {
     pub(crate) store: Blobstore,
     pub(crate) names: Vec<String>,
     _service: Service,
 }
 
-impl Saved {
+impl Backup {
     pub(crate) async fn open(config: &Config, server: &Server, order: &Order) -> Result<Self> {
         let environment = server.environment(&order.database);
-        let controller =
-            Service::start(&config.program, "controller", "AUTH_KEY", server.folder(), environment).await?;
-        let client = Client::new(&controller.url, &controller.key);
+        let controller = Service::start(&config.program, "controller", "AUTH_KEY", server.dir(), environment).await?;
+        let client = Client::new(&controller.url, controller.key.expose());
         let reading = || "read the apps of the backup".to_owned();
-        let (mut apps, mut files) = (Vec::new(), None);
-        let providers = client.providers().await.doing(reading)?;
+        let mut apps = Vec::new();
+        let mut files = None;
+        let providers = client.providers().await.with_context(reading)?;
         let providers: BTreeMap<_, _> = providers.into_iter().map(|provider| (provider.id, provider.name)).collect();
-        for app in client.apps().await.doing(reading)? {
+        for app in client.apps().await.with_context(reading)? {
             if app.name == BLOBSTORE && app.is_system() {
                 files = open_files(config, server, &client, &app).await?;
             }
             if !app.is_system() {
                 let name = app.name.clone();
-                apps.push(read(&client, &providers, app).await.doing(|| format!("read app {name} of the backup"))?);
+                apps.push(
+                    read(&client, &providers, app).await.with_context(|| format!("read app {name} of the backup"))?,
+                );
             }
         }
         apps.sort_by(|one, other| one.app.name.cmp(&other.app.name));
@@ -102,35 +104,36 @@ async fn read(
     Ok(saved)
 }
 
-/// Variables of a blob store that are about the process and not about where contents are.
-fn is_own(name: &str) -> bool {
+/// Whether an environment variable configures the blob store's process instead of its backends.
+fn is_process_setting(name: &str) -> bool {
     name.starts_with("PG") || ["FLYNN_POSTGRES", "DISCOVERD", "PORT", "EXTERNAL_IP", "LISTEN_IP"].contains(&name)
 }
 
 async fn open_files(config: &Config, server: &Server, client: &Client, app: &App) -> Result<Option<SavedFiles>> {
     let reading = || "read the blob store of the backup".to_owned();
-    let release = client.app_release(&app.id).await.doing(reading)?.unwrap_or_default();
+    let release = client.app_release(&app.id).await.with_context(reading)?.unwrap_or_default();
     let Some(database) = release.env.get("PGDATABASE") else { return Ok(None) };
     let mut sql = server.connect(database).await?;
-    // A blob store removes contents that have lost their names. Those in a bucket are the old cluster's: it may have given
-    // them names since. Earlier schemas have no such rows.
+    // The blob store would delete these unnamed contents, but those in a bucket belong to the old cluster, which may
+    // have named them since. Older schemas have no such rows.
     let _ = sqlx::query("DELETE FROM files WHERE deleted_at IS NOT NULL").execute(&mut sql).await;
-    let backends = release.env.iter().filter(|(name, _)| !is_own(name)).map(|(k, v)| (k.clone(), v.clone()));
+    let backends =
+        release.env.iter().filter(|(name, _)| !is_process_setting(name)).map(|(k, v)| (k.clone(), v.clone()));
     let start = async |backends: Vec<(String, String)>| {
         // It would also move contents to the backend that the old cluster uses now.
-        let still = [("AUTO_MIGRATE".to_owned(), "false".to_owned())];
-        let environment = backends.into_iter().chain(server.environment(database)).chain(still);
-        Service::start(&config.program, BLOBSTORE, "BLOBSTORE_KEY", server.folder(), environment).await
+        let no_migration = [("AUTO_MIGRATE".to_owned(), "false".to_owned())];
+        let environment = backends.into_iter().chain(server.environment(database)).chain(no_migration);
+        Service::start(&config.program, BLOBSTORE, "BLOBSTORE_KEY", server.dir(), environment).await
     };
     let service = match start(backends.collect()).await {
         Ok(service) => service,
         Err(err) => {
-            say(&format!("Files outside of the backup cannot be read: {}", flynn_types::error::with_causes(&err)));
+            report(&format!("Files outside of the backup cannot be read: {}", flynn_types::error::with_causes(&err)));
             start(Vec::new()).await?
         }
     };
     // The schema is up to date by now.
     let names = sqlx::query_scalar("SELECT name FROM files WHERE deleted_at IS NULL ORDER BY name");
-    let names = names.fetch_all(&mut sql).await.doing(reading)?;
-    Ok(Some(SavedFiles { store: Blobstore::new(&service.url, Some(&service.key)), names, _service: service }))
+    let names = names.fetch_all(&mut sql).await.with_context(reading)?;
+    Ok(Some(SavedFiles { store: Blobstore::new(&service.url, Some(service.key.expose())), names, _service: service }))
 }

@@ -1,8 +1,9 @@
-//! Who may know how the cluster is.
+//! Decides which clients may read the cluster's status.
 
 use std::net::IpAddr;
 
 use base64::Engine as _;
+use flynn_types::secret::Secret;
 use http::{HeaderMap, header};
 use ipnet::IpNet;
 
@@ -22,28 +23,28 @@ const PRIVATE: [&str; 10] = [
 
 #[derive(Clone, Debug)]
 pub(crate) struct Access {
-    /// Without one, everybody may.
-    key: Option<String>,
+    /// Without a key, all clients are allowed.
+    key: Option<Secret>,
     private: Vec<IpNet>,
 }
 
 impl Access {
-    pub(crate) fn new(key: Option<String>) -> Self {
+    pub(crate) fn new(key: Option<Secret>) -> Self {
         Self { key, private: PRIVATE.iter().filter_map(|network| network.parse().ok()).collect() }
     }
 
-    /// Whether a request may be answered. Routers append the client's address to `X-Forwarded-For`.
+    /// Whether a request is allowed. Routers append the client's address to `X-Forwarded-For`.
     pub(crate) fn allows(&self, peer: IpAddr, headers: &HeaderMap, query: Option<&str>) -> bool {
         let Some(key) = &self.key else { return true };
         let Some(address) = client(peer, headers) else {
-            return key_of(headers, query).is_some_and(|got| same(&got, key));
+            return key_of(headers, query).is_some_and(|provided| constant_time_eq(&provided, key.expose()));
         };
         self.private.iter().any(|network| network.contains(&address))
-            || key_of(headers, query).is_some_and(|got| same(&got, key))
+            || key_of(headers, query).is_some_and(|provided| constant_time_eq(&provided, key.expose()))
     }
 }
 
-/// `None` when the header does not tell an address.
+/// Returns the client's address, or `None` if `X-Forwarded-For` is invalid.
 fn client(peer: IpAddr, headers: &HeaderMap) -> Option<IpAddr> {
     let forwarded = headers.get_all("x-forwarded-for").iter().next_back();
     let Some(forwarded) = forwarded else { return Some(peer.to_canonical()) };
@@ -65,7 +66,7 @@ fn password(headers: &HeaderMap) -> Option<String> {
     String::from_utf8(decoded).ok()?.split_once(':').map(|(_, password)| password.to_owned())
 }
 
-fn same(one: &str, other: &str) -> bool {
+fn constant_time_eq(one: &str, other: &str) -> bool {
     aws_lc_rs::constant_time::verify_slices_are_equal(one.as_bytes(), other.as_bytes()).is_ok()
 }
 
@@ -82,7 +83,7 @@ mod tests {
 
     #[test]
     fn private_addresses_need_no_key_and_others_do() {
-        let access = Access::new(Some("secret".to_owned()));
+        let access = Access::new(Some("secret".into()));
         let basic = |key: &str| format!("Basic {}", base64::prelude::BASE64_STANDARD.encode(key));
         for (peer, forwarded, authorization, query, allowed) in [
             ("10.1.2.3", None, None, None, true),

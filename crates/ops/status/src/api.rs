@@ -1,4 +1,4 @@
-//! Answering.
+//! The HTTP API.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::response::{IntoResponse as _, Response};
 use flynn_discoverd_client::Client;
 use flynn_http::ServerOptions;
+use flynn_types::secret::Secret;
 use flynn_types::status::Status;
 use http::{HeaderValue, Method, StatusCode, header};
 use tokio::net::TcpListener;
@@ -19,33 +20,39 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::access::Access;
-use crate::ask;
 use crate::components::{COMPONENTS, Component};
+use crate::probe;
 
-/// What the status service is told.
+/// The service's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub discoverd: Client,
-    /// What requests from public addresses need; without it, all are answered.
-    pub key: Option<String>,
-    /// Shown as the cluster's.
+    /// The key that requests from public addresses need, if any.
+    pub key: Option<Secret>,
+    /// Reported as the cluster's version.
     pub version: String,
     pub components: &'static [Component],
-    /// So long, an answer is given again.
-    pub kept: Duration,
+    /// How long a status is cached.
+    pub cache_ttl: Duration,
 }
 
 impl Config {
     pub fn new(discoverd: Client, key: Option<String>) -> Self {
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Self { discoverd, key, version, components: COMPONENTS, kept: Duration::from_secs(1) }
+        Self {
+            discoverd,
+            key: key.map(Secret::new),
+            version,
+            components: COMPONENTS,
+            cache_ttl: Duration::from_secs(1),
+        }
     }
 }
 
 struct Shared {
     config: Config,
     access: Access,
-    /// Held while components are asked: who comes meanwhile waits for that answer and asks nobody.
+    /// Locked during a probe, so that concurrent requests share its result.
     last: Mutex<Option<(Instant, Status)>>,
 }
 
@@ -54,11 +61,11 @@ pub async fn serve(config: Config, listener: TcpListener, shutdown: Cancellation
     info!(address = %listener.local_addr()?, "listening");
     let access = Access::new(config.key.clone());
     let shared = Arc::new(Shared { config, access, last: Mutex::default() });
-    let router = Router::new().fallback(answer).with_state(shared);
+    let router = Router::new().fallback(handle).with_state(shared);
     flynn_http::serve(listener, router, shutdown, ServerOptions::default()).await
 }
 
-async fn answer(
+async fn handle(
     State(shared): State<Arc<Shared>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     request: Request,
@@ -78,7 +85,7 @@ async fn answer(
     response
 }
 
-/// Browsers ask first whether they may send a key (the dashboard does).
+/// Responds to the CORS preflight that browsers send before a request with a key, as the dashboard makes.
 fn preflight() -> Response {
     let headers = [
         (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD"),
@@ -92,11 +99,11 @@ impl Shared {
     async fn status(&self) -> Status {
         let mut last = self.last.lock().await;
         if let Some((at, status)) = &*last
-            && at.elapsed() < self.config.kept
+            && at.elapsed() < self.config.cache_ttl
         {
             return status.clone();
         }
-        let status = ask::cluster(self.config.components, &self.config.discoverd, &self.config.version).await;
+        let status = probe::cluster(self.config.components, &self.config.discoverd, &self.config.version).await;
         *last = Some((Instant::now(), status.clone()));
         status
     }

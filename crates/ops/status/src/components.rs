@@ -1,39 +1,39 @@
-//! What a cluster consists of.
+//! The list of components to probe.
 
-/// A component, and where it is asked.
+/// A component and how to reach it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Component {
-    /// As it is shown.
+    /// The name in the response.
     pub name: &'static str,
     pub service: &'static str,
-    pub who: Who,
-    /// Where another port than the registered one answers.
+    pub target: ProbeTarget,
+    /// Overrides the registered port.
     pub port: Option<u16>,
     /// Shown, but not needed for a healthy cluster.
     pub optional: bool,
 }
 
-/// Which instances speak for a component.
+/// Which instances determine a component's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Who {
-    /// One that is healthy is enough.
+pub enum ProbeTarget {
+    /// One healthy instance is enough.
     Any,
     Leader,
 }
 
 const fn any(name: &'static str) -> Component {
-    Component { name, service: name, who: Who::Any, port: None, optional: false }
+    Component { name, service: name, target: ProbeTarget::Any, port: None, optional: false }
 }
 
 const fn leader(name: &'static str) -> Component {
-    Component { who: Who::Leader, ..any(name) }
+    Component { target: ProbeTarget::Leader, ..any(name) }
 }
 
 const fn database(name: &'static str, port: u16) -> Component {
     Component { port: Some(port), ..leader(name) }
 }
 
-/// All of them.
+/// The components of a standard cluster.
 pub const COMPONENTS: &[Component] = &[
     any("blobstore"),
     any("controller"),
@@ -42,7 +42,7 @@ pub const COMPONENTS: &[Component] = &[
     any("discoverd"),
     any("flannel"),
     any("gitreceive"),
-    // Optional until clusters are made with it.
+    // Optional until every cluster runs it.
     Component { optional: true, ..any("tarreceive") },
     Component { port: Some(80), ..leader("logaggregator") },
     database("postgres", 5433),

@@ -1,17 +1,16 @@
-//! The status of a cluster: all components are asked how they are, over HTTP, at the
-//! addresses that discovery has of them.
+//! Reports a cluster's health by probing its components over HTTP, at their addresses in discoverd.
 //!
-//! [`serve`] runs it. `components` is the list, `ask` does the asking, `access` decides who may know.
+//! [`serve`] runs the service. `components` lists them, `probe` checks them, and `access` authorizes clients.
 //!
-//! **Invariant:** an answer comes in a few seconds, whatever components do. **Invariant:** however many ask, components
-//! are asked once a second at most.
+//! **Invariant:** a response takes a few seconds at most, even if components hang.
+//! **Invariant:** components are probed at most once a second, regardless of the request rate.
 
 #![forbid(unsafe_code)]
 
 mod access;
 mod api;
-mod ask;
 mod components;
+mod probe;
 
 pub use api::{Config, serve};
-pub use components::{COMPONENTS, Component, Who};
+pub use components::{COMPONENTS, Component, ProbeTarget};

@@ -1,4 +1,4 @@
-//! Asking components.
+//! Probes the health of components.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,43 +14,43 @@ use futures_util::future::join_all;
 use http::{Request, header};
 use tracing::debug;
 
-use crate::components::{Component, Who};
+use crate::components::{Component, ProbeTarget};
 
-/// How long a component may take, and discovery in front of it.
+/// Applies separately to the discoverd lookup and to each instance's response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most instances of a component that are asked.
-const INSTANCES: usize = 5;
-/// Longest answer in bytes.
-const ANSWER: usize = 1 << 20;
-/// Metadata of instances that want a key.
+/// Per component.
+const MAX_INSTANCES: usize = 5;
+const MAX_RESPONSE_SIZE: usize = 1 << 20;
+/// The instance metadata that holds a component's key.
 const KEY: &str = "AUTH_KEY";
 
-/// The condition of all components and of the cluster.
+/// Probes all components and returns the cluster's status.
 pub(crate) async fn cluster(components: &'static [Component], discoverd: &Discoverd, version: &str) -> Status {
-    let asked = components.iter().map(|component| async move { (component, ask(*component, discoverd.clone()).await) });
-    let told = join_all(asked).await;
-    let healthy = told.iter().all(|(component, status)| component.optional || status.is_healthy());
-    let detail: BTreeMap<_, _> = told.into_iter().map(|(component, status)| (component.name, status)).collect();
+    let probes =
+        components.iter().map(|component| async move { (component, probe(*component, discoverd.clone()).await) });
+    let reported = join_all(probes).await;
+    let healthy = reported.iter().all(|(component, status)| component.optional || status.is_healthy());
+    let detail: BTreeMap<_, _> = reported.into_iter().map(|(component, status)| (component.name, status)).collect();
     let status = Status::new(if healthy { Health::Healthy } else { Health::Unhealthy }, version);
     Status { detail: serde_json::to_value(detail).ok(), ..status }
 }
 
-/// A healthy answer, or else any, or else that there is none.
-async fn ask(component: Component, discoverd: Discoverd) -> Status {
+/// Returns the first healthy response, or else any response, or else an unreachable status.
+async fn probe(component: Component, discoverd: Discoverd) -> Status {
     let found = tokio::time::timeout(STATUS_TIMEOUT, instances(component, &discoverd)).await;
     let instances = match found {
         Ok(Ok(instances)) => instances,
         Ok(Err(err)) => {
-            debug!(component = component.name, %err, "discovery does not tell where a component is");
+            debug!(component = component.name, %err, "cannot look up the component in discoverd");
             return Status::unreachable();
         }
         Err(_) => return Status::unreachable(),
     };
-    let asked = instances.into_iter().take(INSTANCES).map(move |instance| ask_instance(component, instance));
-    let mut answers = std::pin::pin!(futures_util::stream::iter(asked).buffer_unordered(INSTANCES));
+    let probes = instances.into_iter().take(MAX_INSTANCES).map(move |instance| probe_instance(component, instance));
+    let mut responses = std::pin::pin!(futures_util::stream::iter(probes).buffer_unordered(MAX_INSTANCES));
     let mut unhealthy = None;
-    while let Some(answer) = answers.next().await {
-        match answer {
+    while let Some(response) = responses.next().await {
+        match response {
             Some(status) if status.is_healthy() => return status,
             other => unhealthy = other.or(unhealthy),
         }
@@ -59,13 +59,13 @@ async fn ask(component: Component, discoverd: Discoverd) -> Status {
 }
 
 async fn instances(component: Component, discoverd: &Discoverd) -> Result<Vec<Instance>, DiscoverdError> {
-    match component.who {
-        Who::Any => discoverd.instances(component.service).await,
-        Who::Leader => Ok(discoverd.leader(component.service).await?.into_iter().collect()),
+    match component.target {
+        ProbeTarget::Any => discoverd.instances(component.service).await,
+        ProbeTarget::Leader => Ok(discoverd.leader(component.service).await?.into_iter().collect()),
     }
 }
 
-async fn ask_instance(component: Component, instance: Instance) -> Option<Status> {
+async fn probe_instance(component: Component, instance: Instance) -> Option<Status> {
     let (host, registered) = instance.addr.rsplit_once(':')?;
     let port = component.port.map_or_else(|| registered.to_owned(), |port| port.to_string());
     let base = format!("http://{host}:{port}");
@@ -75,13 +75,13 @@ async fn ask_instance(component: Component, instance: Instance) -> Option<Status
         request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
     }
     let client = Client::new(&base).with_timeout(STATUS_TIMEOUT).with_connect_patience(Duration::ZERO);
-    let answer = client.send_as_is(request.body(Bytes::new()).ok()?, ANSWER).await;
-    let answer =
-        answer.inspect_err(|err| debug!(component = component.name, %err, "a component does not answer")).ok()?;
-    let told = serde_json::from_slice::<StatusBody>(answer.body()).ok().map(|body| body.data);
-    // The code counts: what says that it is well and answers 500 is not.
-    let health = if answer.status() == 200 { Health::Healthy } else { Health::Unhealthy };
-    match told {
+    let response = client.send_as_is(request.body(Bytes::new()).ok()?, MAX_RESPONSE_SIZE).await;
+    let response =
+        response.inspect_err(|err| debug!(component = component.name, %err, "component is unreachable")).ok()?;
+    let reported = serde_json::from_slice::<StatusBody>(response.body()).ok().map(|body| body.data);
+    // The HTTP status overrides a body that claims to be healthy.
+    let health = if response.status() == 200 { Health::Healthy } else { Health::Unhealthy };
+    match reported {
         Some(status) if !status.is_healthy() => Some(status),
         Some(status) => Some(Status { status: health, ..status }),
         None => Some(Status { status: health, version: None, detail: None }),
