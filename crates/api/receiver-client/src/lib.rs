@@ -1,9 +1,9 @@
-//! The client of a build's receiver (`flynn_types::build`), for the job that builds.
+//! The client that a build job uses to call gitreceive (`flynn_types::build`).
 //!
-//! [`Receiver::while_wanted`] does the work of a build as long as somebody waits for it; the other functions are its
-//! requests. Each takes what it is for, which errors say.
+//! [`Receiver::run_until_cancelled`] runs a build for as long as the receiver waits for it. The other methods send
+//! requests; their `operation` names the request in errors.
 //!
-//! **Invariant:** files pass in pieces, never whole in memory.
+//! **Invariant:** files are streamed, never held in memory.
 
 #![forbid(unsafe_code)]
 
@@ -24,39 +24,38 @@ use tokio::io::AsyncWriteExt as _;
 use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
-/// A build that nobody waits for is noticed by the end of a silent answer: silence means that all is well.
+/// The response to `/alive` is idle until the build is cancelled, so it must not time out.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Of the receiver, while a layer is packed and stored.
+/// How long the receiver may be silent while it converts and stores a layer.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1800);
-/// How long a layer is sent again that cannot be stored: longer than a failover of the database takes.
+/// Longer than a database failover.
 const UPLOAD_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes that are read from a file at once.
-const PIECE: usize = 1 << 18;
+const CHUNK_SIZE: usize = 1 << 18;
 
-/// What a build could not do with a file.
+/// A failed file operation.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} {}", path.display())]
+#[error("{operation} {}", path.display())]
 pub struct FileError {
-    what: &'static str,
+    operation: &'static str,
     path: PathBuf,
     #[source]
     err: io::Error,
 }
 
 impl FileError {
-    /// For `map_err`: `what` was to be done, such as `read`.
-    pub fn at(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+    /// For `map_err`. `operation` is a verb such as `read`.
+    pub fn at(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
         let path = path.to_owned();
-        move |err| Self { what, path, err }
+        move |err| Self { operation, path, err }
     }
 }
 
-/// Why the receiver does not have, or does not give, what it should.
+/// A failed transfer to or from the receiver.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiverError {
-    #[error("{what}")]
+    #[error("{operation}")]
     Request {
-        what: &'static str,
+        operation: &'static str,
         #[source]
         err: ClientError,
     },
@@ -65,101 +64,107 @@ pub enum ReceiverError {
 }
 
 impl ReceiverError {
-    fn request(what: &'static str) -> impl FnOnce(ClientError) -> Self {
-        move |err| Self::Request { what, err }
+    fn request(operation: &'static str) -> impl FnOnce(ClientError) -> Self {
+        move |err| Self::Request { operation, err }
     }
 }
 
-/// Who ordered a build.
+/// A client of the receiver that started this build.
 #[derive(Clone, Debug)]
 pub struct Receiver(Client);
 
 impl Receiver {
-    /// At the address in [`BUILD_URL`](flynn_types::build::BUILD_URL).
+    /// `url` is the value of [`BUILD_URL`](flynn_types::build::BUILD_URL).
     pub fn new(url: &str) -> Self {
         Self(Client::new(url).with_connect_patience(Duration::from_secs(10)).with_stall_limit(STALL_TIMEOUT))
     }
 
-    /// Does the work of a build; `None` when nobody waits for it any more.
-    pub async fn while_wanted<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    /// Runs `work`. Returns `None` if the receiver cancels the build or becomes unreachable first.
+    pub async fn run_until_cancelled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             done = work => Some(done),
-            () = self.left() => None,
+            () = self.wait_until_cancelled() => None,
         }
     }
 
-    async fn left(&self) {
-        let patient = self.0.clone().with_stall_limit(IDLE_TIMEOUT);
-        if let Ok(mut answer) = patient.open("/alive", &HeaderMap::new()).await {
-            while let Some(Ok(_)) = answer.bytes.next().await {}
+    async fn wait_until_cancelled(&self) {
+        let client = self.0.clone().with_stall_limit(IDLE_TIMEOUT);
+        if let Ok(mut response) = client.open("/alive", &HeaderMap::new()).await {
+            while let Some(Ok(_)) = response.bytes.next().await {}
         }
     }
 
-    /// GET, the answer as JSON.
+    /// Sends a GET and decodes the JSON response.
     ///
     /// # Errors
-    /// The request's, as of all the others.
-    pub async fn ask<T: DeserializeOwned>(&self, path: &str, what: &'static str) -> Result<T, ReceiverError> {
-        self.0.get_json(path).await.map_err(ReceiverError::request(what))
+    /// Fails if the request fails, like all other methods.
+    pub async fn get_json<T: DeserializeOwned>(&self, path: &str, operation: &'static str) -> Result<T, ReceiverError> {
+        self.0.get_json(path).await.map_err(ReceiverError::request(operation))
     }
 
-    /// POST of JSON.
-    pub async fn tell<T: Serialize>(&self, path: &str, value: &T, what: &'static str) -> Result<(), ReceiverError> {
-        self.0.put_json(Method::POST, path, value).await.map_err(ReceiverError::request(what))
+    /// Sends `value` as JSON in a POST.
+    pub async fn post_json<T: Serialize>(
+        &self,
+        path: &str,
+        value: &T,
+        operation: &'static str,
+    ) -> Result<(), ReceiverError> {
+        self.0.put_json(Method::POST, path, value).await.map_err(ReceiverError::request(operation))
     }
 
-    /// GET of files; `None` when the receiver has none there.
-    pub async fn open(&self, path: &str, what: &'static str) -> Result<Option<Download>, ReceiverError> {
+    /// Starts a download. Returns `None` for a 404.
+    pub async fn open(&self, path: &str, operation: &'static str) -> Result<Option<Download>, ReceiverError> {
         match self.0.open(path, &HeaderMap::new()).await {
             Ok(download) => Ok(Some(download)),
             Err(err) if err.is_not_found() => Ok(None),
-            Err(err) => Err(ReceiverError::request(what)(err)),
+            Err(err) => Err(ReceiverError::request(operation)(err)),
         }
     }
 
-    /// Like [`Receiver::open`], into a file; returns whether there was anything.
-    pub async fn fetch(&self, path: &str, to: &Path, what: &'static str) -> Result<bool, ReceiverError> {
-        let Some(mut source) = self.open(path, what).await? else { return Ok(false) };
-        let written = || FileError::at("write", to);
-        let mut file = File::create(to).await.map_err(written())?;
-        while let Some(piece) = source.bytes.next().await.transpose().map_err(ReceiverError::request(what))? {
-            file.write_all(&piece).await.map_err(written())?;
+    /// Downloads into a file. Returns `false` for a 404.
+    pub async fn fetch(&self, path: &str, to: &Path, operation: &'static str) -> Result<bool, ReceiverError> {
+        let Some(mut source) = self.open(path, operation).await? else { return Ok(false) };
+        let write_error = || FileError::at("write", to);
+        let mut file = File::create(to).await.map_err(write_error())?;
+        while let Some(chunk) = source.bytes.next().await.transpose().map_err(ReceiverError::request(operation))? {
+            file.write_all(&chunk).await.map_err(write_error())?;
         }
-        file.flush().await.map_err(written())?;
+        file.flush().await.map_err(write_error())?;
         Ok(true)
     }
 
-    /// PUT of bytes as they come.
+    /// Uploads a stream.
     pub async fn put(
         &self,
         path: &str,
         bytes: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
-        what: &'static str,
+        operation: &'static str,
     ) -> Result<(), ReceiverError> {
         let sent = self.0.upload(Method::PUT, path, &HeaderMap::new(), bytes).await;
-        sent.map(drop).map_err(ReceiverError::request(what))
+        sent.map(drop).map_err(ReceiverError::request(operation))
     }
 
-    /// PUT of a file.
-    pub async fn put_file(&self, path: &str, file: &Path, what: &'static str) -> Result<(), ReceiverError> {
-        self.put(path, pieces(file).await?, what).await
+    /// Uploads a file.
+    pub async fn put_file(&self, path: &str, file: &Path, operation: &'static str) -> Result<(), ReceiverError> {
+        self.put(path, file_stream(file).await?, operation).await
     }
 
-    /// PUT of a squashfs that becomes a layer of the slug; `id` is its SHA-512/256. Sent again while that may help: where layers
-    /// are stored, somebody else may just be taking over.
-    pub async fn put_layer(&self, id: &str, about: &NewLayer, file: &Path) -> Result<ImageLayer, ReceiverError> {
-        let path = format!("/layer/{id}?{}", about.query());
-        let may_pass = |err: &ReceiverError| matches!(err, ReceiverError::Request { err, .. } if err.is_retryable());
+    /// Uploads a squashfs as a layer of the slug; `id` is its SHA-512/256. Retries transient errors, because the blob
+    /// store may be failing over.
+    pub async fn put_layer(&self, id: &str, layer: &NewLayer, file: &Path) -> Result<ImageLayer, ReceiverError> {
+        let path = format!("/layer/{id}?{}", layer.query());
+        let is_transient =
+            |err: &ReceiverError| matches!(err, ReceiverError::Request { err, .. } if err.is_retryable());
         let send = || async {
-            let sent = self.0.upload_for_json(Method::PUT, &path, pieces(file).await?).await;
+            let sent = self.0.upload_for_json(Method::PUT, &path, file_stream(file).await?).await;
             sent.map_err(ReceiverError::request("upload the slug"))
         };
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-        retry(backoff, UPLOAD_RETRY_TIMEOUT, &CancellationToken::new(), may_pass, send).await
+        retry(backoff, UPLOAD_RETRY_TIMEOUT, &CancellationToken::new(), is_transient, send).await
     }
 }
 
-async fn pieces(file: &Path) -> Result<ReaderStream<File>, ReceiverError> {
+async fn file_stream(file: &Path) -> Result<ReaderStream<File>, ReceiverError> {
     let open = File::open(file).await.map_err(FileError::at("open", file))?;
-    Ok(ReaderStream::with_capacity(open, PIECE))
+    Ok(ReaderStream::with_capacity(open, CHUNK_SIZE))
 }

@@ -14,6 +14,7 @@ use axum::routing::{get, post};
 use flynn_blobstore_client::Blobstore;
 use flynn_http::{Client, Json, MAX_BODY, ServerOptions, not_found, with_text_fallbacks};
 use flynn_oci::Login;
+use flynn_types::id::AppId;
 use flynn_types::image::{Artifact, ImageLayer, ImageManifest};
 use flynn_types::status::Status;
 use futures_util::TryStreamExt as _;
@@ -27,18 +28,18 @@ use crate::error::Error;
 use crate::layers::Layers;
 use crate::{fetch, image};
 
-/// For uploads that are under way when the service is replaced.
+/// Lets uploads in progress finish when the service is replaced.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(300);
-/// No artifact has it: whoever may ask for it gets "not found".
+/// A nonexistent artifact: authorized clients get a 404 for it.
 const NO_ARTIFACT: &str = "/artifacts/00000000-0000-0000-0000-000000000000";
 
-/// What the service is told.
+/// The service's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub blobstore: Blobstore,
     /// Address of the controller.
     pub controller: String,
-    /// For layers on their way: needs twice the space of the longest.
+    /// For temporary files. Needs twice the size of the largest layer.
     pub folder: PathBuf,
     /// Shown in the status.
     pub version: String,
@@ -53,7 +54,7 @@ struct Shared {
 /// Serves until `shutdown` is cancelled.
 ///
 /// # Errors
-/// Nobody can connect.
+/// Fails if the listener fails.
 pub async fn serve(config: Config, listener: TcpListener, shutdown: CancellationToken) -> io::Result<()> {
     info!(address = %listener.local_addr()?, "listening");
     let layers = Layers::new(config.blobstore.clone(), config.folder.clone());
@@ -75,24 +76,24 @@ async fn status(State(shared): State<Arc<Shared>>) -> Response {
 }
 
 impl Shared {
-    /// The controller, with what a client showed us.
+    /// Returns a controller client with the request's credentials.
     fn controller(&self, request: &http::HeaderMap) -> Result<Client, Error> {
-        let shown = request.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        Ok(self.controller.clone().with_authorization(shown.ok_or(Error::Unauthorized)?))
+        let credentials = request.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        Ok(self.controller.clone().with_authorization(credentials.ok_or(Error::Unauthorized)?))
     }
 }
 
-/// Whoever may use the controller may send images.
+/// Admits every client whose credentials the controller accepts.
 async fn authorize(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Result<Response, Error> {
     match shared.controller(request.headers())?.get_text(NO_ARTIFACT).await {
         Err(err) if matches!(err.status(), Some(401 | 403)) => Err(Error::Unauthorized),
-        Err(err) if !err.is_not_found() => Err(Error::request("ask the controller who this is")(err)),
+        Err(err) if !err.is_not_found() => Err(Error::request("check the credentials with the controller")(err)),
         _ => Ok(next.run(request).await),
     }
 }
 
 async fn find(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Result<Response, Error> {
-    // Go's client takes only a 404 without JSON for "not there".
+    // The Go client recognizes a missing layer only by a 404 without JSON.
     match shared.layers.find(&id).await? {
         Some(stored) => Ok(axum::Json(stored.layer).into_response()),
         None => Ok(not_found().await.into_response()),
@@ -105,40 +106,40 @@ async fn receive(
     body: Body,
 ) -> Result<axum::Json<ImageLayer>, Error> {
     let body = body.into_data_stream().map_err(io::Error::other);
-    // In a task of its own: a client that leaves must not leave half a layer behind, and the next one finds it whole.
+    // A separate task finishes the layer even if the client disconnects, so that the next client finds it complete.
     let receiving = tokio::spawn(async move { shared.layers.receive(&id, body).await });
-    let stored = receiving.await.map_err(|_| Error::Ending)??;
+    let stored = receiving.await.map_err(|_| Error::ShuttingDown)??;
     Ok(axum::Json(stored.layer))
 }
 
 #[derive(Deserialize)]
 struct FetchParams {
-    /// Its name, as `FROM` of a Dockerfile has it.
+    /// An image reference, as in a Dockerfile's `FROM`.
     image: String,
 }
 
-/// Takes an image of a registry in, for builds on top of it. The body is the login for it, or null.
+/// Pulls a base image from a registry. The body is the registry login, or null.
 async fn fetch_image(
     State(shared): State<Arc<Shared>>,
-    Query(wanted): Query<FetchParams>,
+    Query(params): Query<FetchParams>,
     axum::Json(login): axum::Json<Option<Login>>,
 ) -> Result<axum::Json<flynn_dockerfile::Image>, Error> {
-    // In a task of its own, as above.
-    let fetching = tokio::spawn(async move { fetch::fetch(&wanted.image, login, &shared.layers).await });
-    Ok(axum::Json(fetching.await.map_err(|_| Error::Ending)??))
+    // A separate task, for the same reason as in `receive`.
+    let fetching = tokio::spawn(async move { fetch::fetch(&params.image, login, &shared.layers).await });
+    Ok(axum::Json(fetching.await.map_err(|_| Error::ShuttingDown)??))
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Options {
-    /// What the image's `USER` says. Older clients do not, and their images run as root.
+pub(crate) struct ArtifactParams {
+    /// The image's `USER`. Older clients omit it, and their images run as root.
     pub(crate) user: Option<String>,
-    /// The id of an app whose builds alone need the image.
-    pub(crate) builds_of: Option<String>,
+    /// Marks the image as used only by this app's builds.
+    pub(crate) builds_of: Option<AppId>,
 }
 
 async fn create(
     State(shared): State<Arc<Shared>>,
-    Query(options): Query<Options>,
+    Query(options): Query<ArtifactParams>,
     request: Request,
 ) -> Result<Response, Error> {
     let controller = shared.controller(request.headers())?;

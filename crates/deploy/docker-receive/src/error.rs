@@ -1,4 +1,4 @@
-//! What goes wrong, for clients.
+//! Errors and their HTTP responses.
 
 use axum::response::{IntoResponse, Response};
 use flynn_blobstore_client::PutError;
@@ -15,8 +15,8 @@ pub(crate) enum Error {
     Unauthorized,
     #[error(transparent)]
     Layer(#[from] LayerError),
-    #[error("SHA256 mismatch: the layer is {found}, not {wanted}")]
-    Mismatch { wanted: String, found: Digest },
+    #[error("SHA256 mismatch: the layer is {found}, not {expected}")]
+    Mismatch { expected: String, found: Digest },
     #[error("the image has layer {0}, which was not sent")]
     Missing(String),
     #[error(transparent)]
@@ -33,16 +33,16 @@ pub(crate) enum Error {
         #[source]
         err: ClientError,
     },
-    #[error("{what} in the blob store cannot be understood")]
-    Stored {
+    #[error("{what} in the blob store is invalid")]
+    Corrupt {
         what: String,
         #[source]
         err: serde_json::Error,
     },
-    #[error("keep the layer in a temporary file")]
+    #[error("write the layer to a temporary file")]
     Disk(#[source] std::io::Error),
-    #[error("the server is about to end")]
-    Ending,
+    #[error("the server is shutting down")]
+    ShuttingDown,
 }
 
 impl Error {
@@ -53,9 +53,9 @@ impl Error {
     fn failure(&self) -> ApiError {
         let text = with_causes(self);
         match self {
-            Self::Layer(err) if err.is_of_layer() => ApiError::validation("", &text),
+            Self::Layer(err) if err.is_invalid_input() => ApiError::validation("", &text),
             Self::Image(flynn_oci::Error::Registry { .. }) => ApiError::unavailable(text),
-            // Only builds have images fetched.
+            // Only builds pull images.
             Self::Image(flynn_oci::Error::Refused { registry, .. }) => {
                 let hint = format!("{text}: `flynn docker set-login {registry} USER` gives one to the app's builds");
                 ApiError::validation("", &hint)
@@ -66,12 +66,12 @@ impl Error {
             Self::Put(PutError::Request(err)) | Self::Request { err, .. } if err.is_retryable() => {
                 ApiError::unavailable(text)
             }
-            Self::Ending => ApiError::unavailable(text),
+            Self::ShuttingDown => ApiError::unavailable(text),
             Self::Unauthorized
             | Self::Layer(_)
             | Self::Put(_)
             | Self::Request { .. }
-            | Self::Stored { .. }
+            | Self::Corrupt { .. }
             | Self::Disk(_) => ApiError::internal(text),
         }
     }

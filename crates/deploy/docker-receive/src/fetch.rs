@@ -1,4 +1,4 @@
-//! Images that registries have, as bases of others.
+//! Pulls base images from registries.
 
 use flynn_dockerfile::Image;
 use flynn_oci::{Login, Reference};
@@ -6,21 +6,21 @@ use flynn_oci::{Login, Reference};
 use crate::error::Error;
 use crate::layers::Layers;
 
-/// What hosts run.
+/// The architecture of all hosts.
 const ARCHITECTURE: &str = "amd64";
 
-/// Takes all layers in that are not there yet.
+/// Pulls the layers that are not stored yet.
 pub(crate) async fn fetch(name: &str, login: Option<Login>, layers: &Layers) -> Result<Image, Error> {
     let reference: Reference = name.parse()?;
     let found = flynn_oci::Image::from_registry(&reference, login, ARCHITECTURE).await?;
     let mut stored = Vec::with_capacity(found.layers.len());
     for layer in &found.layers {
         let id = layer.id.hex();
-        let known = match layers.find(&id).await? {
-            Some(known) => known,
+        let record = match layers.find(&id).await? {
+            Some(record) => record,
             None => layers.receive(&id, found.open(layer).await?).await?,
         };
-        stored.push(known.layer);
+        stored.push(record.layer);
     }
     let settings = &found.config.config;
     Ok(Image {

@@ -1,4 +1,4 @@
-//! Artifacts of images whose layers are there.
+//! Creates artifacts for images whose layers are stored.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -7,22 +7,22 @@ use flynn_layer::Accounts;
 use flynn_types::image::artifact_meta::BUILDS_OF;
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageLayer, ImageManifest};
 
-use crate::api::Options;
+use crate::api::ArtifactParams;
 use crate::error::Error;
-use crate::layers::{FOLDER, Layers};
+use crate::layers::{LAYERS_DIR, Layers};
 
-/// Where manifests are.
-const IMAGES: &str = "/tarreceive/images";
+/// The manifests' directory in the blob store.
+const MANIFESTS_DIR: &str = "/tarreceive/images";
 
-/// Keeps a manifest, and gives the artifact that stands for it.
+/// Stores a manifest and returns its artifact.
 pub(crate) async fn store(
     mut manifest: ImageManifest,
-    options: &Options,
+    options: &ArtifactParams,
     layers: &Layers,
     blobstore: &Blobstore,
 ) -> Result<Artifact, Error> {
     for rootfs in &mut manifest.rootfs {
-        rootfs.layers = once(std::mem::take(&mut rootfs.layers));
+        rootfs.layers = deduplicate(std::mem::take(&mut rootfs.layers));
     }
     if let Some(user) = options.user.as_deref().filter(|user| !user.is_empty()) {
         let mut accounts = Vec::new();
@@ -36,13 +36,14 @@ pub(crate) async fn store(
     }
     let mut meta = BTreeMap::from([("blobstore".to_owned(), "true".to_owned())]);
     if let Some(app) = &options.builds_of {
-        // In the manifest, too: the same layers for another app, or to be run, are another image.
+        // Also in the manifest, so that the same layers get another image id for another app or for running.
         for meta in [&mut meta, &mut manifest.meta] {
-            meta.insert(BUILDS_OF.to_owned(), app.clone());
+            meta.insert(BUILDS_OF.to_owned(), app.to_string());
         }
     }
-    let (id, text) = (manifest.id(), manifest.canonical_json());
-    let name = format!("{IMAGES}/{id}.json");
+    let id = manifest.id();
+    let text = manifest.canonical_json();
+    let name = format!("{MANIFESTS_DIR}/{id}.json");
     let size = i64::try_from(text.len()).unwrap_or(i64::MAX);
     blobstore.put(&name, text.into()).await.map_err(Error::request("store the image's manifest"))?;
     Ok(Artifact {
@@ -52,18 +53,18 @@ pub(crate) async fn store(
         manifest: Some(manifest),
         hashes: [("sha512_256".to_owned(), id)].into(),
         size,
-        // The braces stay as they are.
-        layer_url_template: format!("{}/{{id}}.squashfs", blobstore.url(FOLDER)),
+        // Appended afterwards, so that the braces are not escaped.
+        layer_url_template: format!("{}/{{id}}.squashfs", blobstore.url(LAYERS_DIR)),
         ..Artifact::default()
     })
 }
 
-/// Each layer only where it counts: at the top of what it is on. An overlay has no file system twice.
-fn once(layers: Vec<ImageLayer>) -> Vec<ImageLayer> {
+/// Keeps only the topmost copy of each layer, because overlayfs refuses duplicates.
+fn deduplicate(layers: Vec<ImageLayer>) -> Vec<ImageLayer> {
     let mut seen = HashSet::new();
-    let mut kept: Vec<_> = layers.into_iter().rev().filter(|layer| seen.insert(layer.id.clone())).collect();
-    kept.reverse();
-    kept
+    let mut unique: Vec<_> = layers.into_iter().rev().filter(|layer| seen.insert(layer.id.clone())).collect();
+    unique.reverse();
+    unique
 }
 
 #[cfg(test)]
@@ -71,9 +72,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_layer_that_is_there_twice_is_mounted_once() {
+    fn a_repeated_layer_is_mounted_once() {
         let layers = ["a", "b", "a", "c"].map(|id| ImageLayer { id: id.into(), ..ImageLayer::default() });
-        let ids: Vec<_> = once(layers.to_vec()).into_iter().map(|layer| layer.id).collect();
+        let ids: Vec<_> = deduplicate(layers.to_vec()).into_iter().map(|layer| layer.id).collect();
         assert_eq!(ids, ["b", "a", "c"]);
     }
 }

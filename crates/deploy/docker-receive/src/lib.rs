@@ -1,11 +1,11 @@
-//! Takes container images in for `flynn docker push`.
+//! Receives container images from `flynn docker push`.
 //!
-//! [`serve`] runs the API. `layers` converts what is sent and keeps it in the blob store, `image` makes an artifact of
-//! layers that are there.
+//! [`serve`] runs the API. `layers` converts uploads and stores them in the blob store; `image` creates an artifact
+//! from stored layers.
 //!
-//! **Invariant:** a layer is stored under the digest of its own bytes, whoever sent it. **Invariant:** a layer's
-//! description is stored last and so stands for all of it. **Invariant:** who may do something here is decided by the
-//! controller: this service has no key to it.
+//! **Invariant:** a layer is stored under the digest of its own bytes, regardless of the sender.
+//! **Invariant:** a layer's description is stored last, so it implies a complete layer.
+//! **Invariant:** the controller authorizes all access; this service has no controller key.
 
 #![forbid(unsafe_code)]
 

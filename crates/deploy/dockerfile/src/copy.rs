@@ -1,40 +1,40 @@
-//! Files of the code, on their way into the image.
+//! Finds files by glob and copies them into the image.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use crate::Ignored;
+use crate::IgnoreRules;
 use crate::mode::Mode;
 
-/// How files are in the image.
+/// The owner and mode of copied files.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attributes {
-    /// User and group, instead of the ones that the file has.
+    /// Overrides the file's user and group.
     pub(crate) owner: Option<(u32, u32)>,
-    /// What becomes of the one that the file has.
+    /// Changes the file's mode.
     pub(crate) mode: Option<Mode>,
-    /// Whether files come from git, which knows only of one bit.
-    pub(crate) of_git: bool,
+    /// Whether the files come from git, which records only the executable bit.
+    pub(crate) from_git: bool,
 }
 
-/// The files that a name with `*` and `?` in it means, sorted. Nothing outside of `root` has a name. `**` is any folders,
-/// or none, if the copies keep theirs.
-pub(crate) fn find(root: &Path, name: &str, keeps_folders: bool) -> io::Result<Vec<PathBuf>> {
+/// Returns the sorted paths in `root` that match a glob with `*` and `?`. A glob with `..` matches nothing. With
+/// `keeps_parents`, `**` matches any number of directories.
+pub(crate) fn find(root: &Path, name: &str, keeps_parents: bool) -> io::Result<Vec<PathBuf>> {
     let mut found = vec![root.to_owned()];
     for part in name.split('/').filter(|part| !matches!(*part, "" | ".")) {
         if part == ".." {
             return Ok(Vec::new());
         }
         let mut next = Vec::new();
-        for place in found {
-            if keeps_folders && part == "**" && place.is_dir() {
-                next.extend(folders(place)?);
+        for location in found {
+            if keeps_parents && part == "**" && location.is_dir() {
+                next.extend(all_dirs(location)?);
             } else if !part.contains(['*', '?']) {
-                next.extend(Some(place.join(part)).filter(|path| path.symlink_metadata().is_ok()));
-            } else if place.is_dir() {
-                for entry in fs::read_dir(place)? {
+                next.extend(Some(location.join(part)).filter(|path| path.symlink_metadata().is_ok()));
+            } else if location.is_dir() {
+                for entry in fs::read_dir(location)? {
                     let entry = entry?;
                     if matches(part.as_bytes(), entry.file_name().as_encoded_bytes()) {
                         next.push(entry.path());
@@ -49,13 +49,13 @@ pub(crate) fn find(root: &Path, name: &str, keeps_folders: bool) -> io::Result<V
     Ok(found)
 }
 
-/// A folder and all that are in it.
-fn folders(top: PathBuf) -> io::Result<Vec<PathBuf>> {
+/// Returns a directory and all directories below it.
+fn all_dirs(top: PathBuf) -> io::Result<Vec<PathBuf>> {
     let mut found = vec![top];
-    let mut seen = 0;
-    while let Some(folder) = found.get(seen).cloned() {
-        seen += 1;
-        for entry in fs::read_dir(folder)? {
+    let mut visited = 0;
+    while let Some(dir) = found.get(visited).cloned() {
+        visited += 1;
+        for entry in fs::read_dir(dir)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
                 found.push(entry.path());
@@ -65,7 +65,7 @@ fn folders(top: PathBuf) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Whether a name is what a pattern with `*` and `?` means.
+/// Whether a name matches a glob with `*` and `?`.
 pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     match (pattern, name) {
         ([], []) => true,
@@ -76,50 +76,56 @@ pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     }
 }
 
-/// Copies a file to a path, or what is in a folder into one, but for what is left out of that.
-pub(crate) fn copy(from: &Path, to: &Path, attributes: Attributes, left_out: &Ignored) -> io::Result<()> {
-    copy_below(from, "", to, attributes, left_out)
+/// Copies a file or a directory's contents, skipping the `excluded` paths.
+pub(crate) fn copy(from: &Path, to: &Path, attributes: Attributes, excluded: &IgnoreRules) -> io::Result<()> {
+    copy_below(from, "", to, attributes, excluded)
 }
 
-/// `place` is where it is in the folder that is copied.
-fn copy_below(from: &Path, place: &str, to: &Path, attributes: Attributes, left_out: &Ignored) -> io::Result<()> {
-    let about = from.symlink_metadata()?;
-    if about.is_dir() {
+/// `location` is the path of `from` relative to the copied directory.
+fn copy_below(
+    from: &Path,
+    location: &str,
+    to: &Path,
+    attributes: Attributes,
+    excluded: &IgnoreRules,
+) -> io::Result<()> {
+    let metadata = from.symlink_metadata()?;
+    if metadata.is_dir() {
         if !to.is_dir() {
             fs::create_dir(to)?;
-            attributes.set(to, Some(&about), 0o755)?;
+            attributes.set(to, Some(&metadata), 0o755)?;
         }
         let mut names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
         names.sort();
         return names.iter().try_for_each(|name| {
-            let place = format!("{place}/{}", name.to_string_lossy());
-            let place = place.trim_start_matches('/');
-            if left_out.has(place) {
+            let location = format!("{location}/{}", name.to_string_lossy());
+            let location = location.trim_start_matches('/');
+            if excluded.excludes(location) {
                 return Ok(());
             }
-            copy_below(&from.join(name), place, &to.join(name), attributes, left_out)
+            copy_below(&from.join(name), location, &to.join(name), attributes, excluded)
         });
     }
-    make_room(to)?;
-    if about.is_symlink() {
+    remove_existing(to)?;
+    if metadata.is_symlink() {
         symlink(fs::read_link(from)?, to)?;
-        let (uid, gid) = attributes.owner.unwrap_or((about.uid(), about.gid()));
+        let (uid, gid) = attributes.owner.unwrap_or((metadata.uid(), metadata.gid()));
         return lchown(to, Some(uid), Some(gid));
     }
     fs::copy(from, to)?;
-    attributes.set(to, Some(&about), if about.mode() & 0o100 == 0 { 0o644 } else { 0o755 })?;
-    fs::File::open(to)?.set_modified(about.modified()?)
+    attributes.set(to, Some(&metadata), if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 })?;
+    fs::File::open(to)?.set_modified(metadata.modified()?)
 }
 
 /// Writes a file whose text is in the Dockerfile.
 pub(crate) fn write(text: &str, to: &Path, attributes: Attributes) -> io::Result<()> {
-    make_room(to)?;
+    remove_existing(to)?;
     fs::write(to, text)?;
     attributes.set(to, None, 0o644)
 }
 
-/// A new file takes an old one's place: it must not be written through a link, or into a program that runs.
-fn make_room(at: &Path) -> io::Result<()> {
+/// Removes the old file, so that the new one is not written through a symlink or into a running binary.
+fn remove_existing(at: &Path) -> io::Result<()> {
     match fs::remove_file(at) {
         Err(err) if err.kind() != io::ErrorKind::NotFound => Err(err),
         _ => Ok(()),
@@ -127,13 +133,13 @@ fn make_room(at: &Path) -> io::Result<()> {
 }
 
 impl Attributes {
-    /// `usual` is the mode of what has none that counts.
-    fn set(self, path: &Path, like: Option<&Metadata>, usual: u32) -> io::Result<()> {
-        let (uid, gid) = self.owner.or(like.map(|like| (like.uid(), like.gid()))).unwrap_or_default();
+    /// `default` is the mode for heredocs and files from git.
+    fn set(self, path: &Path, original: Option<&Metadata>, default: u32) -> io::Result<()> {
+        let (uid, gid) = self.owner.or(original.map(|original| (original.uid(), original.gid()))).unwrap_or_default();
         lchown(path, Some(uid), Some(gid))?;
-        let mode = like.filter(|_| !self.of_git).map_or(usual, |like| like.mode() & 0o7777);
-        let is_folder = like.is_some_and(Metadata::is_dir);
-        fs::set_permissions(path, Permissions::from_mode(self.mode.map_or(mode, |change| change.of(mode, is_folder))))
+        let mode = original.filter(|_| !self.from_git).map_or(default, |original| original.mode() & 0o7777);
+        let is_dir = original.is_some_and(Metadata::is_dir);
+        fs::set_permissions(path, Permissions::from_mode(self.mode.map_or(mode, |change| change.apply(mode, is_dir))))
     }
 }
 
@@ -142,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_may_stand_for_several_files() {
+    fn globs_match_several_files() {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir_all(root.path().join("a/src")).unwrap();
         for file in ["package.json", "package-lock.json", "a/b.c", "a/src/d.c"] {
@@ -156,8 +162,8 @@ mod tests {
             ("none", &[]),
             ("../etc", &[]),
         ] {
-            let wanted: Vec<_> = files.iter().map(|file| root.path().join(file)).collect();
-            assert_eq!(find(root.path(), name, false).unwrap(), wanted, "{name}");
+            let expected: Vec<_> = files.iter().map(|file| root.path().join(file)).collect();
+            assert_eq!(find(root.path(), name, false).unwrap(), expected, "{name}");
         }
         let everywhere = find(root.path(), "**/*.c", true).unwrap();
         assert_eq!(everywhere, ["a/b.c", "a/src/d.c"].map(|file| root.path().join(file)));

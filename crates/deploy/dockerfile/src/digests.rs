@@ -1,14 +1,14 @@
-//! What files of a tar are, so that steps which copy them are known again.
+//! Hashes the files of a tar for the cache keys of the steps that copy them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use sha2::{Digest as _, Sha256};
 
-use crate::Ignored;
+use crate::IgnoreRules;
 use crate::copy::matches;
 
-/// Files of a tar by their paths. Equal ones have equal digests, whenever they were written.
+/// File digests by path. They do not depend on modification times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Digests(BTreeMap<String, File>);
 
@@ -18,7 +18,7 @@ struct File {
     is_link: bool,
 }
 
-/// The names in a path.
+/// Returns a path's components.
 fn names(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|name| !matches!(*name, "" | "."))
 }
@@ -27,8 +27,8 @@ impl Digests {
     /// Reads an uncompressed tar to its end. Blocks.
     ///
     /// # Errors
-    /// It breaks off, or is none.
-    pub fn read(tar: impl Read, ignored: &Ignored) -> io::Result<Self> {
+    /// Fails if the tar is truncated or invalid.
+    pub fn read(tar: impl Read, ignored: &IgnoreRules) -> io::Result<Self> {
         let mut files = BTreeMap::new();
         for entry in tar::Archive::new(tar).entries()? {
             let mut entry = entry?;
@@ -38,13 +38,16 @@ impl Digests {
             }
             let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
             let path = names(&path).collect::<Vec<_>>().join("/");
-            if ignored.has(&path) {
+            if ignored.excludes(&path) {
                 continue;
             }
-            let (header, mut hash) = (entry.header(), Sha256::new());
+            let header = entry.header();
+            let mut hash = Sha256::new();
             let kind = header.entry_type();
             let number = |field: io::Result<u64>| field.unwrap_or_default();
-            let (mode, uid, gid) = (header.mode().unwrap_or_default(), number(header.uid()), number(header.gid()));
+            let mode = header.mode().unwrap_or_default();
+            let uid = number(header.uid());
+            let gid = number(header.gid());
             hash.update(format!("{} {mode} {uid} {gid} ", kind.as_byte()));
             hash.update(entry.link_name_bytes().unwrap_or_default());
             io::copy(&mut entry, &mut hash)?;
@@ -53,25 +56,25 @@ impl Digests {
         Ok(Self(files))
     }
 
-    /// The digest of all files that a source of `COPY` means: hex SHA-256.
+    /// Returns the hex SHA-256 of all files that a `COPY` source matches.
     pub fn digest(&self, source: &str) -> String {
-        // Below `**`, all counts.
-        let wanted: Vec<_> = names(source).take_while(|name| *name != "**").collect();
-        let fits = |path: &str| {
+        // Include everything below `**`.
+        let pattern: Vec<_> = names(source).take_while(|name| *name != "**").collect();
+        let is_match = |path: &str| {
             let mut path = names(path);
-            wanted.iter().all(|wanted| path.next().is_some_and(|name| matches(wanted.as_bytes(), name.as_bytes())))
+            pattern.iter().all(|pattern| path.next().is_some_and(|name| matches(pattern.as_bytes(), name.as_bytes())))
         };
-        let leads_on = |(path, file): (&String, &File)| {
+        let is_parent_symlink = |(path, file): (&String, &File)| {
             let path: Vec<_> = names(path).collect();
-            let mut both = path.iter().zip(&wanted);
+            let mut both = path.iter().zip(&pattern);
             file.is_link
-                && path.len() < wanted.len()
-                && both.all(|(name, wanted)| matches(wanted.as_bytes(), name.as_bytes()))
+                && path.len() < pattern.len()
+                && both.all(|(name, pattern)| matches(pattern.as_bytes(), name.as_bytes()))
         };
-        // By a link, files with any other names may be meant.
-        let all = self.0.iter().any(leads_on);
+        // A path through a symlink may refer to any file.
+        let all = self.0.iter().any(is_parent_symlink);
         let mut hash = Sha256::new();
-        for (path, file) in self.0.iter().filter(|(path, _)| all || fits(path)) {
+        for (path, file) in self.0.iter().filter(|(path, _)| all || is_match(path)) {
             hash.update(path);
             hash.update([0]);
             hash.update(file.digest);
@@ -98,11 +101,11 @@ mod tests {
                 tar.append_data(&mut header, path, text.as_bytes()).unwrap();
             }
         }
-        Digests::read(&tar.into_inner().unwrap()[..], &Ignored::parse("*.md").unwrap()).unwrap()
+        Digests::read(&tar.into_inner().unwrap()[..], &IgnoreRules::parse("*.md").unwrap()).unwrap()
     }
 
     #[test]
-    fn a_digest_changes_with_the_files_that_are_meant() {
+    fn a_digest_changes_only_with_matching_files() {
         let one = [("./package.json", "1"), ("src/a.js", "1"), ("lib", "-> src"), ("README.md", "1")];
         let old = digests(&one);
         for (file, text, changed) in [

@@ -1,4 +1,4 @@
-//! Why there is no image.
+//! Errors of builds and their steps.
 
 use std::io;
 use std::process::ExitStatus;
@@ -6,19 +6,21 @@ use std::process::ExitStatus;
 use flynn_http::ClientError;
 use flynn_receiver_client::{FileError, ReceiverError};
 
-use crate::Mistake;
+use crate::SyntaxError;
 
-/// Why a build ends without an image.
+/// Why a build failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     #[error(transparent)]
     Receiver(#[from] ReceiverError),
-    #[error("nobody waits for this build any more")]
-    Abandoned,
+    #[error("the build was cancelled")]
+    Cancelled,
+    #[error("the build thread failed")]
+    Thread(#[source] io::Error),
     #[error(transparent)]
-    Mistake(#[from] Mistake),
+    SyntaxError(#[from] SyntaxError),
     #[error("{0}")]
-    Ignored(String),
+    IgnoreRules(String),
     #[error("line {line} of the Dockerfile")]
     Step {
         line: usize,
@@ -29,11 +31,11 @@ pub enum BuildError {
     File(#[from] FileError),
 }
 
-/// Why an instruction is not carried out.
+/// Why an instruction failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
     #[error("{0}")]
-    Wrong(String),
+    Invalid(String),
     #[error("the command ended with {0}")]
     Failed(ExitStatus),
     #[error("fetch {url}")]
@@ -56,12 +58,12 @@ pub enum StepError {
 
 impl From<String> for StepError {
     fn from(reason: String) -> Self {
-        Self::Wrong(reason)
+        Self::Invalid(reason)
     }
 }
 
 impl BuildError {
-    /// What the job ends with: the status of the command that failed, as people's scripts may tell by it what happened.
+    /// Returns the job's exit status. It is the failed command's, which users' scripts may check.
     pub fn exit_status(&self) -> u8 {
         match self {
             Self::Step { err: StepError::Failed(status), .. } => {

@@ -1,26 +1,26 @@
-//! What an image says about itself, and where the platform has it.
+//! An image's configuration and layers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use flynn_types::image::{ImageEntrypoint, ImageLayer};
 use serde::{Deserialize, Serialize};
 
-/// Of several ports, these are the ones for people.
+/// The preferred ports if an image exposes several.
 const WEB_PORTS: [u16; 2] = [80, 8080];
 
-/// An image: the base at first, and then what each step makes of it.
+/// A base image, or the result of the steps so far.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Image {
     pub env: BTreeMap<String, String>,
-    /// Name or number, with `:` and a group's after it.
+    /// `user` or `user:group`, as names or numbers.
     pub user: String,
     pub working_dir: String,
     pub entrypoint: Vec<String>,
     pub cmd: Vec<String>,
-    /// Those of TCP.
+    /// The exposed TCP ports.
     pub ports: BTreeSet<u16>,
-    /// What is done at first by those who build on the image, as it stands after `ONBUILD`.
+    /// The `ONBUILD` triggers, which run first in stages that are based on this image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
     /// Bottom first.
@@ -28,9 +28,9 @@ pub struct Image {
 }
 
 impl Image {
-    /// How jobs of the image are started. Whose `user` the name is, only the image's files say.
-    pub fn start(&self) -> ImageEntrypoint {
-        // In canonical JSON control characters are raw, which not every reader takes.
+    /// Returns how to start the image's jobs. Omits `user`, which only the image's files can resolve.
+    pub fn to_entrypoint(&self) -> ImageEntrypoint {
+        // Canonical JSON leaves control characters unescaped, which some parsers reject.
         let escaped = |value: &str| value.replace('\t', "\\t").replace('\n', "\\n").replace('\r', "\\r");
         ImageEntrypoint {
             env: self.env.iter().map(|(name, value)| (name.clone(), escaped(value))).collect(),
@@ -40,7 +40,7 @@ impl Image {
         }
     }
 
-    /// Where requests go, first.
+    /// Returns the exposed ports, with the one for web requests first.
     pub fn ports(&self) -> Vec<u16> {
         let mut ports: Vec<_> = self.ports.iter().copied().collect();
         ports.sort_by_key(|port| WEB_PORTS.iter().position(|web| web == port).unwrap_or(WEB_PORTS.len()));
@@ -48,7 +48,7 @@ impl Image {
     }
 }
 
-/// Ports as `EXPOSE` has them: `80`, `80/tcp`, `8000-8010`. Those of UDP are of no use to the platform.
+/// Parses an `EXPOSE` argument: `80`, `80/tcp`, `8000-8010`. Ignores UDP ports, which Flynn does not route.
 pub(crate) fn tcp_ports(text: &str) -> Result<Vec<u16>, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
@@ -56,7 +56,7 @@ pub(crate) fn tcp_ports(text: &str) -> Result<Vec<u16>, String> {
         (Ok(first), Ok(last)) if first > 0 && first <= last => {
             Ok(if protocol.eq_ignore_ascii_case("tcp") { (first..=last).collect() } else { Vec::new() })
         }
-        _ => Err(format!("{text} is no port")),
+        _ => Err(format!("{text} is not a valid port")),
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_port_for_people_comes_first() {
+    fn the_web_port_comes_first() {
         let ports = ["443", "8080/TCP", "53/udp", "81-82"].into_iter().flat_map(|text| tcp_ports(text).unwrap());
         assert_eq!(Image { ports: ports.collect(), ..Image::default() }.ports(), [8080, 81, 82, 443]);
         assert!(["0", "x", "9-8", "70000"].into_iter().all(|text| tcp_ports(text).is_err()));

@@ -1,14 +1,14 @@
-//! What instructions say.
+//! Parses instructions. Their serialized form is part of the cache keys, so changing it invalidates build caches.
 
 use serde::Serialize;
 
 use crate::Mount;
 use crate::lines::{Heredoc, Line};
-use crate::plan::taken;
+use crate::plan::copy_sources;
 use crate::repository::names_commit;
 use crate::words::split;
 
-/// What a step does. Words are as they are written: see [`crate::expand`].
+/// A step's instruction, before its variables are expanded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Instruction {
     Run(Run),
@@ -21,11 +21,11 @@ pub enum Instruction {
     Cmd(Command),
     Entrypoint(Command),
     Expose(Vec<String>),
-    /// What commands without brackets run in.
+    /// The shell for commands in shell form.
     Shell(Vec<String>),
-    /// For those who build on the image.
+    /// A trigger for stages that are based on this image.
     OnBuild(String),
-    /// About the image, and of no use to the platform: `LABEL`, `VOLUME` and others. With what people may not expect.
+    /// An instruction without effect, such as `LABEL` or `VOLUME`, with an optional warning.
     Note(Option<&'static str>),
 }
 
@@ -36,7 +36,7 @@ const HEALTHCHECK: &str = "HEALTHCHECK has no effect: an app is up when it takes
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Command {
-    /// For the shell, as it is.
+    /// Passed to the shell unchanged.
     Shell(String),
     Exec(Vec<String>),
 }
@@ -56,24 +56,25 @@ pub struct Copy {
     pub from: Option<String>,
     pub owner: Option<String>,
     pub mode: Option<String>,
-    /// Of what is fetched: `sha256:…`, or the commit of a repository.
+    /// The expected `sha256:…` of a download, or the commit of a repository.
     pub checksum: Option<String>,
-    /// Patterns of files that stay away.
+    /// The `--exclude` patterns.
     pub excluded: Vec<String>,
-    /// Whether files keep the folders that they are in.
-    pub keeps_folders: bool,
+    /// `--parents`: files keep their parent directories.
+    #[serde(rename = "keeps_folders")]
+    pub keeps_parents: bool,
     pub sources: Vec<String>,
     pub documents: Vec<Document>,
     pub target: String,
 }
 
-/// Whether a source of `ADD` is somewhere else.
+/// Whether an `ADD` source is a URL or a git repository.
 pub(crate) fn is_remote(source: &str) -> bool {
     source.contains("://") || source.starts_with("git@")
 }
 
 impl Copy {
-    /// Whether it takes files from somewhere else, which may have others there every time. A variable may say so.
+    /// Whether a source is remote and can change between builds. A variable may expand to such a source.
     pub(crate) fn fetches(&self) -> bool {
         let may_change = |source: &String| (is_remote(source) && !names_commit(source)) || source.starts_with('$');
         self.adds && self.sources.iter().any(may_change)
@@ -85,7 +86,7 @@ impl Copy {
 pub struct Document {
     pub name: String,
     pub text: String,
-    /// Whether variables in it count.
+    /// Whether variables in it are expanded.
     pub expands: bool,
 }
 
@@ -95,7 +96,7 @@ pub(crate) enum Parsed {
 }
 
 impl Parsed {
-    pub(crate) fn of(line: &Line) -> Result<Self, String> {
+    pub(crate) fn parse(line: &Line) -> Result<Self, String> {
         let (word, rest) = line.text.split_once(char::is_whitespace).unwrap_or((&line.text, ""));
         let word = word.to_ascii_uppercase();
         let (flags, rest) = flags(rest.trim());
@@ -103,7 +104,7 @@ impl Parsed {
             return Err(format!("{word} has no --{}", flags[0].0));
         }
         if rest.is_empty() {
-            return Err(format!("{word} needs something after it"));
+            return Err(format!("{word} needs an argument"));
         }
         let one = || Ok::<_, String>(rest.to_owned());
         let instruction = match word.as_str() {
@@ -128,7 +129,7 @@ impl Parsed {
                 _ => return Err("SHELL needs a list in brackets".into()),
             },
             "ONBUILD" => {
-                triggered(rest)?;
+                parse_trigger(rest)?;
                 Instruction::OnBuild(one()?)
             }
             "LABEL" | "MAINTAINER" => Instruction::Note(None),
@@ -142,16 +143,16 @@ impl Parsed {
     }
 }
 
-/// What an image has for those who build on it: the text after `ONBUILD`.
-pub(crate) fn triggered(text: &str) -> Result<Instruction, String> {
+/// Parses the text after `ONBUILD`.
+pub(crate) fn parse_trigger(text: &str) -> Result<Instruction, String> {
     let word = text.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
     let parsed = match word.as_str() {
         "FROM" | "ONBUILD" | "MAINTAINER" => return Err(format!("ONBUILD {word} is not possible")),
-        _ => Parsed::of(&Line { text: text.to_owned(), ..Line::default() })?,
+        _ => Parsed::parse(&Line { text: text.to_owned(), ..Line::default() })?,
     };
     match parsed {
-        // They would be others there.
-        Parsed::Step(step) if taken(&step).iter().any(|taken| taken.from.is_some()) => {
+        // The name would refer to a different stage in the Dockerfile that runs the trigger.
+        Parsed::Step(step) if copy_sources(&step).iter().any(|copied| copied.from.is_some()) => {
             Err("ONBUILD is not supported with files of another stage or image".into())
         }
         Parsed::Step(step) => Ok(step),
@@ -159,7 +160,7 @@ pub(crate) fn triggered(text: &str) -> Result<Instruction, String> {
     }
 }
 
-/// `--name=value` before anything else.
+/// Splits off the leading `--name=value` flags.
 fn flags(mut text: &str) -> (Vec<(&str, &str)>, &str) {
     let mut flags = Vec::new();
     while let Some(flag) = text.strip_prefix("--") {
@@ -171,7 +172,7 @@ fn flags(mut text: &str) -> (Vec<(&str, &str)>, &str) {
 }
 
 fn from(flags: &[(&str, &str)], rest: &str) -> Result<Parsed, String> {
-    // The platform has one kind of machine: others fail when the image is looked for.
+    // `--platform` is ignored: there is only one, and pulling an image that lacks it fails.
     if let Some((flag, _)) = flags.iter().find(|(flag, _)| *flag != "platform") {
         return Err(format!("FROM has no --{flag}"));
     }
@@ -185,7 +186,7 @@ fn from(flags: &[(&str, &str)], rest: &str) -> Result<Parsed, String> {
     }
 }
 
-/// A list in brackets is one of words; all else is for the shell, also what only looks like a list.
+/// A valid JSON array is the exec form; anything else is the shell form.
 fn command(text: &str) -> Command {
     match serde_json::from_str(text) {
         Ok(words) if text.starts_with('[') => Command::Exec(words),
@@ -199,16 +200,20 @@ fn run(flags: &[(&str, &str)], rest: &str, documents: &[Heredoc]) -> Result<Run,
         match (*flag, *value) {
             ("mount", value) => mounts.push(Mount::parse(value)?),
             ("network", "default") => {}
-            _ => return Err(format!("RUN --{flag}={value} is not supported: commands may do what jobs of apps may")),
+            _ => {
+                return Err(format!(
+                    "RUN --{flag}={value} is not supported: commands have the same privileges as app jobs"
+                ));
+            }
         }
     }
     let command = match documents {
         [] => command(rest),
-        // Alone, a document is the script.
+        // A heredoc without a command is the script.
         [only] if rest.trim_start_matches(['<', '-', '"', '\'']).trim_end_matches(['"', '\'']) == only.name => {
             Command::Shell(only.text.clone())
         }
-        // The shell knows them, too.
+        // The shell handles heredocs itself.
         documents => {
             let texts = documents.iter().map(|document| format!("\n{}{}", document.text, document.name));
             Command::Shell(rest.to_owned() + &texts.collect::<String>() + "\n")
@@ -227,9 +232,9 @@ fn copy(adds: bool, flags: &[(&str, &str)], rest: &str, documents: &[Heredoc]) -
             "chmod" => copy.mode = value,
             "checksum" if adds => copy.checksum = value,
             "exclude" => copy.excluded.extend(value),
-            "parents" if !adds => copy.keeps_folders = value.as_deref() != Some("false"),
+            "parents" if !adds => copy.keeps_parents = value.as_deref() != Some("false"),
             "keep-git-dir" if adds && value.as_deref() == Some("false") => {}
-            // How layers are made, and not what is in them.
+            // Affects only how layers are built, not their contents.
             "link" => {}
             _ => return Err(format!("{} --{flag} is not supported", if adds { "ADD" } else { "COPY" })),
         }
@@ -247,7 +252,7 @@ fn copy(adds: bool, flags: &[(&str, &str)], rest: &str, documents: &[Heredoc]) -
     let document = |it: &Heredoc| Document { name: it.name.clone(), text: it.text.clone(), expands: it.expands };
     copy.documents = documents.iter().map(document).collect();
     if copy.sources.is_empty() && copy.documents.is_empty() {
-        return Err("it needs something to copy, and a place to copy it to".into());
+        return Err("a source and a destination are required".into());
     }
     Ok(copy)
 }

@@ -1,36 +1,36 @@
-//! Builds images by Dockerfiles (`docs.docker.com/reference/dockerfile`).
+//! Builds images from Dockerfiles (`docs.docker.com/reference/dockerfile`).
 //!
-//! [`Dockerfile::parse`] gives the stages with their [`Step`]s; what is in them may name variables, which are put in where
-//! the step is carried out. [`Dockerfile::plan`] says what is built in which order, [`Dockerfile::plan_stage`] what comes of a
-//! [`BuildStage`] and by which keys its steps are known again. [`build()`] does one part, in a job whose file system is the image
-//! so far, above which [`tools`] has put this program: what the steps change becomes layers.
+//! [`Dockerfile::parse`] returns the stages and their [`Step`]s; variables are expanded when a step runs.
+//! [`Dockerfile::plan`] selects and orders the stages. [`Dockerfile::plan_stage`] computes a [`BuildStage`]'s image
+//! configuration and cache keys. [`build()`] builds one stage in a job whose file system is the image so far plus the
+//! [`builder_layer`], and uploads the changes as layers.
 //!
-//! **Invariant:** what a Dockerfile asks for and nobody does is an error with its line, never left out in silence.
+//! **Invariant:** an unsupported feature is an error with a line number, and is never skipped silently.
 //! **Invariant:** the job gets no key of the cluster: it talks only to its [receiver](Order).
 
 #![forbid(unsafe_code)]
 
 mod add;
 mod build;
-mod caches;
+pub mod builder_layer;
+mod cache_mount;
 mod copy;
-mod difference;
 mod digests;
+mod dockerignore;
 mod error;
-mod ignored;
+mod executor;
 mod image;
 mod instruction;
 mod lines;
 mod mode;
 mod mount;
-mod mounts;
+mod mount_emulation;
 mod order;
 mod plan;
 mod repository;
 mod settings;
+mod snapshot;
 mod stage_plan;
-mod steps;
-pub mod tools;
 mod users;
 mod variables;
 mod words;
@@ -38,32 +38,33 @@ mod words;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
-pub use build::{WORK, build};
+pub use build::{WORK_DIR, build};
 pub use digests::Digests;
+pub use dockerignore::{IGNORE_FILES, IgnoreRules};
 pub use error::{BuildError, StepError};
-pub use ignored::{IGNORE_FILES, Ignored};
 pub use image::Image;
 pub use instruction::{Command, Copy, Document, Instruction, Run};
-pub use mount::{Mount, Mounted, Secret};
+pub use mount::{Mount, MountKind, SecretMount};
 pub use order::Order;
 pub use plan::{Base, BuildStage};
 pub use repository::Repository;
 pub use stage_plan::{Sources, StagePlan};
 
-use instruction::{Parsed, triggered};
+use instruction::{Parsed, parse_trigger};
 
-/// Of the one platform there is, for `ARG`s that ask for it.
-const TARGET: [(&str, &str); 3] = [("TARGETPLATFORM", "linux/amd64"), ("TARGETOS", "linux"), ("TARGETARCH", "amd64")];
+/// The predefined `ARG`s of the only supported platform.
+const PLATFORM_ARGS: [(&str, &str); 3] =
+    [("TARGETPLATFORM", "linux/amd64"), ("TARGETOS", "linux"), ("TARGETARCH", "amd64")];
 
-/// What is wrong with a Dockerfile.
+/// An error in a Dockerfile.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the Dockerfile: {reason}")]
-pub struct Mistake {
+pub struct SyntaxError {
     pub line: usize,
     pub reason: String,
 }
 
-/// A Dockerfile, taken apart.
+/// A parsed Dockerfile.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Dockerfile {
     /// `ARG`s before the first stage, with their defaults: for names of base images.
@@ -82,7 +83,7 @@ pub struct Stage {
     pub steps: Vec<Step>,
 }
 
-/// An instruction, and how it was written.
+/// An instruction and its source text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     pub line: usize,
@@ -94,12 +95,12 @@ impl Dockerfile {
     /// Reads the text of a Dockerfile.
     ///
     /// # Errors
-    /// The first mistake.
-    pub fn parse(text: &str) -> Result<Self, Mistake> {
+    /// Fails at the first invalid line.
+    pub fn parse(text: &str) -> Result<Self, SyntaxError> {
         let mut file = Self::default();
         for line in lines::read(text)? {
-            let wrong = |reason| Mistake { line: line.number, reason };
-            let parsed = Parsed::of(&line).map_err(wrong)?;
+            let invalid = |reason| SyntaxError { line: line.number, reason };
+            let parsed = Parsed::parse(&line).map_err(invalid)?;
             let (instruction, stage) = match (parsed, file.stages.last_mut()) {
                 (Parsed::From { base, name }, _) => {
                     file.stages.push(Stage { line: line.number, base, name, steps: Vec::new() });
@@ -109,44 +110,47 @@ impl Dockerfile {
                     file.arguments.extend(arguments);
                     continue;
                 }
-                (Parsed::Step(_), None) => return Err(wrong("FROM must come first".into())),
+                (Parsed::Step(_), None) => return Err(invalid("FROM must come first".into())),
                 (Parsed::Step(instruction), Some(stage)) => (instruction, stage),
             };
             stage.steps.push(Step { line: line.number, text: line.text, instruction });
         }
         if file.stages.is_empty() {
-            return Err(Mistake { line: 1, reason: "it has no FROM".into() });
+            return Err(SyntaxError { line: 1, reason: "it has no FROM".into() });
         }
         Ok(file)
     }
 
-    /// Puts what a base image has for those who build on it (`ONBUILD`) before the steps of a part.
+    /// Inserts the base image's `ONBUILD` triggers before a stage's steps.
     ///
     /// # Errors
-    /// One that is not supported.
-    pub fn begin(&mut self, part: &BuildStage, base: &Image) -> Result<(), Mistake> {
-        let Some(stage) = part.stage.and_then(|stage| self.stages.get_mut(stage)) else { return Ok(()) };
+    /// Fails if a trigger is unsupported.
+    pub fn insert_triggers(&mut self, build_stage: &BuildStage, base: &Image) -> Result<(), SyntaxError> {
+        let Some(stage) = build_stage.stage.and_then(|stage| self.stages.get_mut(stage)) else { return Ok(()) };
         let line = stage.line;
         let step = |text: &String| {
-            let wrong = |reason| Mistake { line, reason: format!("its image has ONBUILD {text}: {reason}") };
-            Ok(Step { line, text: text.clone(), instruction: triggered(text).map_err(wrong)? })
+            let invalid = |reason| SyntaxError { line, reason: format!("its image has ONBUILD {text}: {reason}") };
+            Ok(Step { line, text: text.clone(), instruction: parse_trigger(text).map_err(invalid)? })
         };
-        let steps = base.on_build.iter().map(step).collect::<Result<Vec<_>, Mistake>>()?;
+        let steps = base.on_build.iter().map(step).collect::<Result<Vec<_>, SyntaxError>>()?;
         stage.steps.splice(..0, steps);
         Ok(())
     }
 
-    /// Values of the `ARG`s before the first stage; those that people have given count more than defaults.
+    /// Returns the values of the `ARG`s before the first stage. `build_args` override the defaults.
     ///
     /// # Errors
-    /// A default that is none.
-    pub(crate) fn globals(&self, given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Mistake> {
-        let mut globals: BTreeMap<_, _> = TARGET.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    /// Fails if a default cannot be expanded.
+    pub(crate) fn globals(
+        &self,
+        build_args: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, SyntaxError> {
+        let mut globals: BTreeMap<_, _> = PLATFORM_ARGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         for (name, default) in &self.arguments {
-            let value = match (given.get(name), default) {
+            let value = match (build_args.get(name), default) {
                 (Some(value), _) => value.clone(),
                 (None, Some(default)) => variables::expand(default, &|name| globals.get(name).cloned())
-                    .map_err(|reason| Mistake { line: 1, reason })?,
+                    .map_err(|reason| SyntaxError { line: 1, reason })?,
                 (None, None) => continue,
             };
             globals.insert(name.clone(), value);
@@ -155,9 +159,9 @@ impl Dockerfile {
     }
 }
 
-/// Tells whoever reads the output of the job.
-fn say(text: &str) {
-    // They may have left; the build is told by other means.
+/// Prints a line of the job's output.
+fn print_line(text: &str) {
+    // The reader may have disconnected; the receiver cancels the build in that case.
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 

@@ -1,14 +1,14 @@
-//! What `--chmod` makes of a file's mode.
+//! Parses and applies `--chmod`.
 
 use std::str::FromStr;
 
-/// All of an octal number, or a change as `chmod` takes it: `u=rwX,go-w`.
+/// An octal mode, or a symbolic change such as `u=rwX,go-w`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mode {
     /// Bits that stay as they are.
     keeps: u32,
     sets: u32,
-    /// `X`: for folders, and for files that somebody may execute.
+    /// `X`: applies to directories and to files with any execute bit.
     sets_if_executable: u32,
 }
 
@@ -32,11 +32,11 @@ impl FromStr for Mode {
 }
 
 impl Mode {
-    /// With one more change, such as `go-w`.
+    /// Adds one change, such as `go-w`.
     fn with(self, change: &str) -> Option<Self> {
-        let (who, what) = change.split_at(change.find(['+', '-', '='])?);
-        let mut who = who.chars().try_fold(0, |all, who| {
-            let bits = match who {
+        let (classes, operation) = change.split_at(change.find(['+', '-', '='])?);
+        let mut classes = classes.chars().try_fold(0, |all, classes| {
+            let bits = match classes {
                 'u' => 0o700,
                 'g' => 0o070,
                 'o' => 0o007,
@@ -45,35 +45,36 @@ impl Mode {
             };
             Some(all | bits)
         })?;
-        if who == 0 {
-            who = 0o777;
+        if classes == 0 {
+            classes = 0o777;
         }
-        let (operator, permissions) = what.split_at(1);
-        let (mut bits, mut if_executable) = (0, 0);
+        let (operator, permissions) = operation.split_at(1);
+        let mut bits = 0;
+        let mut if_executable = 0;
         for permission in permissions.chars() {
             match permission {
-                'r' => bits |= who & 0o444,
-                'w' => bits |= who & 0o222,
-                'x' => bits |= who & 0o111,
-                'X' => if_executable |= who & 0o111,
+                'r' => bits |= classes & 0o444,
+                'w' => bits |= classes & 0o222,
+                'x' => bits |= classes & 0o111,
+                'X' => if_executable |= classes & 0o111,
                 _ => return None,
             }
         }
-        let gone = match operator {
+        let cleared = match operator {
             "+" => 0,
-            "=" => who,
+            "=" => classes,
             _ => std::mem::take(&mut bits) | std::mem::take(&mut if_executable),
         };
         Some(Self {
-            keeps: self.keeps & !gone,
-            sets: self.sets & !gone | bits,
-            sets_if_executable: self.sets_if_executable & !gone | if_executable,
+            keeps: self.keeps & !cleared,
+            sets: self.sets & !cleared | bits,
+            sets_if_executable: self.sets_if_executable & !cleared | if_executable,
         })
     }
 
-    /// Of what was `mode` before.
-    pub(crate) fn of(self, mode: u32, is_folder: bool) -> u32 {
-        let more = if is_folder || mode & 0o111 != 0 { self.sets_if_executable } else { 0 };
+    /// Returns the new mode of a file.
+    pub(crate) fn apply(self, mode: u32, is_dir: bool) -> u32 {
+        let more = if is_dir || mode & 0o111 != 0 { self.sets_if_executable } else { 0 };
         mode & self.keeps | self.sets | more
     }
 }
@@ -84,8 +85,8 @@ mod tests {
 
     #[test]
     fn modes_are_numbers_or_changes() {
-        // Of a file with 644, of a program with 755, and of a folder with 700.
-        for (text, file, program, folder) in [
+        // The results for a file with 644, a program with 755, and a directory with 700.
+        for (text, file, program, dir) in [
             ("600", 0o600, 0o600, 0o600),
             ("+x", 0o755, 0o755, 0o711),
             ("u=rwX,go=rX", 0o644, 0o755, 0o755),
@@ -93,9 +94,9 @@ mod tests {
             ("a=r,u+w,o=", 0o640, 0o640, 0o640),
         ] {
             let mode: Mode = text.parse().unwrap();
-            let seen = [mode.of(0o644, false), mode.of(0o755, false), mode.of(0o700, true)];
+            let actual = [mode.apply(0o644, false), mode.apply(0o755, false), mode.apply(0o700, true)];
             let octal = |modes: [u32; 3]| modes.map(|mode| format!("{mode:o}"));
-            assert_eq!(octal(seen), octal([file, program, folder]), "{text}");
+            assert_eq!(octal(actual), octal([file, program, dir]), "{text}");
         }
         assert!(["", "9", "77777", "u", "x+r", "u+s", "u=g"].into_iter().all(|text| text.parse::<Mode>().is_err()));
     }

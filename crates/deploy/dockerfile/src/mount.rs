@@ -1,40 +1,43 @@
-//! What `RUN --mount` asks for.
+//! Parses `RUN --mount`. The serialized form is part of the cache keys.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// Where secrets are that name no other place.
+/// The default directory of secrets.
 const SECRETS: &str = "/run/secrets/";
 
-/// Files that are there while a command runs, and do not belong to the image.
+/// Files that exist only while a command runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Mount {
-    /// Where the command finds them; empty where it does not.
+    /// The mount point. Empty for a secret that is only an environment variable.
     pub target: String,
-    pub what: Mounted,
+    #[serde(rename = "what")]
+    pub kind: MountKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub enum Mounted {
-    /// A folder that has in the next build what is in it after this one, by its name.
+pub enum MountKind {
+    /// A directory that persists between builds, with its id.
     Cache(String),
-    /// An empty folder.
-    Scratch,
+    /// An empty directory.
+    #[serde(rename = "Scratch")]
+    Tmpfs,
     /// Files of the code, or of another stage or an image.
-    Files { from: Option<String>, source: String },
-    /// What people keep from the image.
-    Secret(Secret),
+    #[serde(rename = "Files")]
+    Bind { from: Option<String>, source: String },
+    /// A value that must stay out of the image.
+    Secret(SecretMount),
 }
 
-/// One of the app's variables.
+/// Exposes one of the app's environment variables to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Secret {
+pub struct SecretMount {
     pub name: String,
-    /// What the command's own variable with it is called.
+    /// The command's environment variable that receives the value.
     pub variable: Option<String>,
     pub is_required: bool,
-    /// User and group whose file it is.
+    /// The file's user and group.
     pub owner: (u32, u32),
     pub mode: u32,
 }
@@ -44,35 +47,36 @@ impl Mount {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let options = text.split(',').map(|option| option.split_once('=').unwrap_or((option, "")));
         let mut options = Options(options.collect());
-        let kind = options.take(&["type"]).unwrap_or_else(|| "bind".to_owned());
+        let mount_type = options.take(&["type"]).unwrap_or_else(|| "bind".to_owned());
         let target = options.take(&["target", "dst", "destination"]);
         let needed = target.clone().ok_or_else(|| format!("--mount={text} has no target"));
-        let mount = match kind.as_str() {
+        let mount = match mount_type.as_str() {
             "cache" => {
-                // Whoever the command runs as may use it, and no other build does so at the same time.
-                options.pass_over(&["mode", "uid", "gid", "sharing"]);
+                // Every user can write to the cache, and no other build shares it concurrently.
+                options.ignore(&["mode", "uid", "gid", "sharing"]);
                 let target = needed?;
-                Self { what: Mounted::Cache(options.take(&["id"]).unwrap_or_else(|| target.clone())), target }
+                Self { kind: MountKind::Cache(options.take(&["id"]).unwrap_or_else(|| target.clone())), target }
             }
             "tmpfs" => {
-                options.pass_over(&["size"]);
-                Self { target: needed?, what: Mounted::Scratch }
+                options.ignore(&["size"]);
+                Self { target: needed?, kind: MountKind::Tmpfs }
             }
             "bind" => {
-                // What is written there is gone with the command in any case.
-                options.pass_over(&["rw", "readwrite", "ro", "readonly"]);
-                let (from, source) = (options.take(&["from"]), options.take(&["source", "src"]).unwrap_or_default());
-                Self { target: needed?, what: Mounted::Files { from, source } }
+                // Writes are always discarded after the command.
+                options.ignore(&["rw", "readwrite", "ro", "readonly"]);
+                let from = options.take(&["from"]);
+                let source = options.take(&["source", "src"]).unwrap_or_default();
+                Self { target: needed?, kind: MountKind::Bind { from, source } }
             }
             "secret" => secret(target, &mut options)?,
             "ssh" => {
-                return Err(format!("RUN --mount={text} is not supported: give the key to it by --mount=type=secret"));
+                return Err(format!("RUN --mount={text} is not supported: pass the key with --mount=type=secret"));
             }
             _ => return Err(format!("RUN --mount={text} is not supported")),
         };
         match options.0.keys().next() {
             None => Ok(mount),
-            Some(other) => Err(format!("RUN --mount=type={kind} with {other:?} is not supported")),
+            Some(other) => Err(format!("RUN --mount=type={mount_type} with {other:?} is not supported")),
         }
     }
 }
@@ -81,28 +85,29 @@ fn secret(target: Option<String>, options: &mut Options<'_>) -> Result<Mount, St
     let of_target = || target.as_deref().and_then(|target| target.rsplit('/').next()).map(str::to_owned);
     let name = options.take(&["id"]).or_else(of_target).ok_or("a secret needs an id")?;
     let variable = options.take(&["env"]);
-    let mut number = |name, radix, usual| match options.take(&[name]) {
-        None => Ok(usual),
-        Some(text) => u32::from_str_radix(&text, radix).map_err(|_| format!("{name}={text} is no number")),
+    let mut number = |name, radix, default| match options.take(&[name]) {
+        None => Ok(default),
+        Some(text) => u32::from_str_radix(&text, radix).map_err(|_| format!("{name}={text} is not a number")),
     };
-    let (owner, mode) = ((number("uid", 10, 0)?, number("gid", 10, 0)?), number("mode", 8, 0o400)?);
+    let owner = (number("uid", 10, 0)?, number("gid", 10, 0)?);
+    let mode = number("mode", 8, 0o400)?;
     let is_required = options.take(&["required"]).is_some_and(|value| value != "false");
-    // As a variable alone, unless both are asked for.
-    let usual = || if variable.is_some() { String::new() } else { format!("{SECRETS}{name}") };
-    let target = target.unwrap_or_else(usual);
-    Ok(Mount { target, what: Mounted::Secret(Secret { name, variable, is_required, owner, mode }) })
+    // With `env`, there is a file only if `target` is set too.
+    let default = || if variable.is_some() { String::new() } else { format!("{SECRETS}{name}") };
+    let target = target.unwrap_or_else(default);
+    Ok(Mount { target, kind: MountKind::Secret(SecretMount { name, variable, is_required, owner, mode }) })
 }
 
 struct Options<'a>(BTreeMap<&'a str, &'a str>);
 
 impl Options<'_> {
-    /// The value of an option with several names.
+    /// Removes and returns an option that has several aliases.
     fn take(&mut self, names: &[&str]) -> Option<String> {
         names.iter().find_map(|name| self.0.remove::<str>(name)).map(str::to_owned)
     }
 
-    /// Takes options that change nothing here.
-    fn pass_over(&mut self, names: &[&str]) {
+    /// Removes options that have no effect here.
+    fn ignore(&mut self, names: &[&str]) {
         self.0.retain(|name, _| !names.contains(name));
     }
 }
@@ -112,38 +117,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_say_what_is_there_and_where() {
-        let mount = |target: &str, what| Ok(Mount { target: target.into(), what });
-        let secret = |name: &str, variable: Option<&str>| Secret {
+    fn mount_flags_are_parsed() {
+        let mount = |target: &str, kind| Ok(Mount { target: target.into(), kind });
+        let secret = |name: &str, variable: Option<&str>| SecretMount {
             name: name.into(),
             variable: variable.map(str::to_owned),
             is_required: false,
             owner: (0, 0),
             mode: 0o400,
         };
-        for (text, wanted) in [
-            ("type=cache,target=/c,sharing=locked,uid=7", mount("/c", Mounted::Cache("/c".into()))),
-            ("type=cache,id=apt,dst=/c", mount("/c", Mounted::Cache("apt".into()))),
-            ("type=tmpfs,target=/t", mount("/t", Mounted::Scratch)),
-            ("target=.,rw", mount(".", Mounted::Files { from: None, source: String::new() })),
+        for (text, expected) in [
+            ("type=cache,target=/c,sharing=locked,uid=7", mount("/c", MountKind::Cache("/c".into()))),
+            ("type=cache,id=apt,dst=/c", mount("/c", MountKind::Cache("apt".into()))),
+            ("type=tmpfs,target=/t", mount("/t", MountKind::Tmpfs)),
+            ("target=.,rw", mount(".", MountKind::Bind { from: None, source: String::new() })),
             (
                 "type=bind,from=a,source=/b,target=/c",
-                mount("/c", Mounted::Files { from: Some("a".into()), source: "/b".into() }),
+                mount("/c", MountKind::Bind { from: Some("a".into()), source: "/b".into() }),
             ),
-            ("type=secret,id=KEY", mount("/run/secrets/KEY", Mounted::Secret(secret("KEY", None)))),
-            ("type=secret,id=KEY,env=TOKEN", mount("", Mounted::Secret(secret("KEY", Some("TOKEN"))))),
+            ("type=secret,id=KEY", mount("/run/secrets/KEY", MountKind::Secret(secret("KEY", None)))),
+            ("type=secret,id=KEY,env=TOKEN", mount("", MountKind::Secret(secret("KEY", Some("TOKEN"))))),
             (
                 "type=secret,target=/etc/key,required,mode=0440,gid=5",
                 mount(
                     "/etc/key",
-                    Mounted::Secret(Secret { is_required: true, owner: (0, 5), mode: 0o440, ..secret("key", None) }),
+                    MountKind::Secret(SecretMount {
+                        is_required: true,
+                        owner: (0, 5),
+                        mode: 0o440,
+                        ..secret("key", None)
+                    }),
                 ),
             ),
             ("type=cache", Err("--mount=type=cache has no target".into())),
             ("type=x", Err("RUN --mount=type=x is not supported".into())),
             ("type=cache,target=/c,from=a", Err("RUN --mount=type=cache with \"from\" is not supported".into())),
         ] {
-            assert_eq!(Mount::parse(text), wanted, "{text}");
+            assert_eq!(Mount::parse(text), expected, "{text}");
         }
     }
 }

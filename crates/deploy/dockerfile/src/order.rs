@@ -1,12 +1,12 @@
-//! What passes between a receiver of code and the job that builds a part of its image: `flynn_types::build`, and
+//! The API between the receiver and the job that builds a stage. It extends `flynn_types::build`:
 //!
-//! | Request | Answer |
+//! | Request | Response |
 //! |---|---|
 //! | `GET /dockerfile` | 200, [`Order`] |
 //! | `PUT /image-layer/ID`, a tar with this SHA-256 | 200 |
-//! | `POST /steps`, a number | 200; the layers so far have what this many steps of the stage have made |
-//! | `PUT /files`, a tar | 200; what later parts copy |
-//! | `GET /files/PART` | 200, what this one gave, as a tar |
+//! | `POST /steps`, a number | 200; the layers so far are the result of this many steps |
+//! | `PUT /files`, a tar | 200; the outputs that later stages copy |
+//! | `GET /files/STAGE` | 200, that stage's outputs as a tar |
 //! | `GET /repository`, a [`Repository`](crate::Repository) as query | 200, the files of its commit, as a tar |
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BuildStage, Image};
 
-/// What the job starts from.
+/// The inputs of a stage's job.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Order {
@@ -23,19 +23,20 @@ pub struct Order {
     pub dockerfile: String,
     /// The text of the `.dockerignore`.
     pub ignored: String,
-    /// What of the Dockerfile is to be done.
-    pub part: BuildStage,
-    /// What the part builds on.
+    /// The stage to build.
+    #[serde(rename = "part")]
+    pub stage: BuildStage,
+    /// The stage's base image.
     pub base: Image,
-    /// This many steps are done: the job's file system is what they have left.
+    /// The number of cached steps, whose result is the job's file system.
     pub done: usize,
-    /// What people have set, for the `ARG`s that the Dockerfile names, and for its secrets.
+    /// The app's environment variables, for `ARG`s and secret mounts.
     pub variables: BTreeMap<String, String>,
 }
 
-/// Without what may be secret.
+/// Omits fields that may hold secrets.
 impl std::fmt::Debug for Order {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Order").field("part", &self.part).field("done", &self.done).finish_non_exhaustive()
+        f.debug_struct("Order").field("stage", &self.stage).field("done", &self.done).finish_non_exhaustive()
     }
 }

@@ -1,11 +1,11 @@
-//! Git repositories that `ADD` names, as Docker writes them: `https://example.com/code.git#v2:src`.
+//! Parses the git sources of `ADD`: `https://example.com/code.git#v2:src`.
 
 use serde::{Deserialize, Serialize};
 
-/// Lengths of whole commits, in digits.
-const COMMITS: [usize; 2] = [40, 64];
+/// The lengths of full SHA-1 and SHA-256 commit ids.
+const COMMIT_ID_LENGTHS: [usize; 2] = [40, 64];
 
-/// What is fetched. The job asks for it with all of this as query.
+/// A repository to fetch. The job sends these fields as a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Repository {
@@ -13,38 +13,40 @@ pub struct Repository {
     pub url: String,
     /// A branch, a tag or a whole commit; empty for the default branch.
     pub reference: String,
-    /// The commit that it must be; empty for any.
+    /// The expected commit; empty accepts any.
     pub commit: String,
 }
 
-/// Whether a source of `ADD` is a repository, with a reference or a folder after `#` or not.
+/// Whether an `ADD` source is a git repository.
 pub(crate) fn is_repository(source: &str) -> bool {
-    let place = source.split(['#', '?']).next().unwrap_or_default();
-    source.starts_with("git@") || (source.contains("://") && place.ends_with(".git"))
+    let location = source.split(['#', '?']).next().unwrap_or_default();
+    source.starts_with("git@") || (source.contains("://") && location.ends_with(".git"))
 }
 
-/// Whether a source is a repository in a state that does not change any more.
+/// Whether a source is a repository pinned to a commit.
 pub(crate) fn names_commit(source: &str) -> bool {
     is_repository(source) && Repository::parse(source, None).is_ok_and(|(it, _)| is_commit(&it.reference))
 }
 
 fn is_commit(text: &str) -> bool {
-    COMMITS.contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+    COMMIT_ID_LENGTHS.contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 impl Repository {
-    /// Takes a source apart; returns the folder that is copied, too.
+    /// Parses a source, and also returns the subdirectory to copy.
     pub(crate) fn parse<'a>(source: &'a str, checksum: Option<&str>) -> Result<(Self, &'a str), String> {
-        let (url, place) = source.split_once('#').unwrap_or((source, ""));
-        let (reference, folder) = place.split_once(':').unwrap_or((place, ""));
+        let (url, location) = source.split_once('#').unwrap_or((source, ""));
+        let (reference, dir) = location.split_once(':').unwrap_or((location, ""));
         if url.contains('?') {
             return Err(format!("ADD {source} is not supported: a repository is written URL.git#REFERENCE:FOLDER"));
         }
         let commit = checksum.unwrap_or_default();
         if !commit.is_empty() && !is_commit(commit) {
-            return Err(format!("--checksum={commit} is not supported: that of a repository is a whole commit"));
+            return Err(format!(
+                "--checksum={commit} is not supported: a repository's checksum must be a full commit id"
+            ));
         }
-        Ok((Self { url: url.to_owned(), reference: reference.to_owned(), commit: commit.to_ascii_lowercase() }, folder))
+        Ok((Self { url: url.to_owned(), reference: reference.to_owned(), commit: commit.to_ascii_lowercase() }, dir))
     }
 
     pub(crate) fn query(&self) -> String {
@@ -58,17 +60,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_says_what_of_which_repository() {
+    fn a_source_names_url_reference_and_subdirectory() {
         let commit = "4be5a1c0ad3b8e21f5c9d7460e1b2a9f8c7d6e50";
-        for (source, url, reference, folder) in [
+        for (source, url, reference, dir) in [
             ("https://a.b/c.git", "https://a.b/c.git", "", ""),
             ("https://a.b/c.git#v1", "https://a.b/c.git", "v1", ""),
             ("git@a.b:c/d#main:src/e", "git@a.b:c/d", "main", "src/e"),
             ("ssh://git@a.b:22/c.git#:src", "ssh://git@a.b:22/c.git", "", "src"),
         ] {
             assert!(is_repository(source), "{source}");
-            let wanted = Repository { url: url.into(), reference: reference.into(), commit: commit.into() };
-            assert_eq!(Repository::parse(source, Some(commit)), Ok((wanted, folder)), "{source}");
+            let expected = Repository { url: url.into(), reference: reference.into(), commit: commit.into() };
+            assert_eq!(Repository::parse(source, Some(commit)), Ok((expected, dir)), "{source}");
         }
         assert!(names_commit(&format!("https://a.b/c.git#{commit}:src")) && !names_commit("https://a.b/c.git#v1"));
         assert!(!is_repository("https://a.b/c.tgz#x.git") && !is_repository("src/c.git"));

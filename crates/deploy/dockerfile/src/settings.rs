@@ -1,4 +1,4 @@
-//! What the steps so far say about the image, and what variables hold. Pure.
+//! Tracks the image configuration and the variables across a stage's steps. Pure.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -7,42 +7,43 @@ use crate::image::tcp_ports;
 use crate::variables::{expand, expand_text};
 use crate::{Command, Document, Image, Instruction};
 
-/// Known to commands without an `ARG`, if somebody gives them.
+/// Commands receive these build arguments without an `ARG`.
 const PREDEFINED: [&str; 8] =
     ["HTTP_PROXY", "http_proxy", "HTTPS_PROXY", "https_proxy", "FTP_PROXY", "ftp_proxy", "NO_PROXY", "no_proxy"];
 
-/// The state of a stage beside its files.
+/// The state of a stage, except for its files.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) image: Image,
-    /// `ARG`s that hold.
+    /// The `ARG`s in scope.
     pub(crate) arguments: BTreeMap<String, String>,
-    /// What people have given.
-    pub(crate) given: BTreeMap<String, String>,
+    /// The app's environment variables.
+    pub(crate) build_args: BTreeMap<String, String>,
     globals: BTreeMap<String, String>,
     shell: Vec<String>,
-    /// Whether `CMD` is of this Dockerfile: another one's does not outlive a new `ENTRYPOINT`.
+    /// Whether this stage set `CMD`. A new `ENTRYPOINT` clears an inherited one.
     has_command: bool,
 }
 
 impl Settings {
-    /// Before the first step.
-    pub(crate) fn new(base: Image, given: BTreeMap<String, String>, globals: BTreeMap<String, String>) -> Self {
-        let known = |(name, value): (&String, &String)| (name.clone(), value.clone());
-        let arguments = given.iter().filter(|(name, _)| PREDEFINED.contains(&name.as_str())).map(known).collect();
+    /// Returns the state before the first step.
+    pub(crate) fn new(base: Image, build_args: BTreeMap<String, String>, globals: BTreeMap<String, String>) -> Self {
+        let to_owned = |(name, value): (&String, &String)| (name.clone(), value.clone());
+        let arguments =
+            build_args.iter().filter(|(name, _)| PREDEFINED.contains(&name.as_str())).map(to_owned).collect();
         let shell = ["/bin/sh", "-c"].map(str::to_owned).into();
-        // It was for this stage, and is part of it.
+        // The base's triggers became steps of this stage and are not inherited.
         let image = Image { on_build: Vec::new(), ..base };
-        Self { image, arguments, given, globals, shell, has_command: false }
+        Self { image, arguments, build_args, globals, shell, has_command: false }
     }
 
-    /// After one more step.
-    pub(crate) fn take(&mut self, instruction: &Instruction) -> Result<(), String> {
+    /// Applies a step's effect on the configuration.
+    pub(crate) fn apply(&mut self, instruction: &Instruction) -> Result<(), String> {
         match instruction {
             Instruction::Run(_) | Instruction::Copy(_) | Instruction::Note(_) => {}
             Instruction::OnBuild(text) => self.image.on_build.push(text.clone()),
             Instruction::Env(pairs) => {
-                // None of them sees another one of the same line.
+                // Variables on the same line cannot refer to each other.
                 let pairs = pairs.iter().map(|(name, value)| Ok((self.expand(name)?, self.expand(value)?)));
                 let pairs = pairs.collect::<Result<Vec<_>, String>>()?;
                 self.image.env.extend(pairs);
@@ -50,12 +51,13 @@ impl Settings {
             Instruction::Arg(arguments) => {
                 for (name, default) in arguments {
                     let default = default.as_ref().map(|text| self.expand(text)).transpose()?;
-                    let value = self.given.get(name).cloned().or(default).or_else(|| self.globals.get(name).cloned());
+                    let value =
+                        self.build_args.get(name).cloned().or(default).or_else(|| self.globals.get(name).cloned());
                     self.arguments.extend(value.map(|value| (name.clone(), value)));
                 }
             }
             Instruction::Workdir(path) => {
-                self.image.working_dir = self.place(&self.expand(path)?).display().to_string();
+                self.image.working_dir = self.resolve_path(&self.expand(path)?).display().to_string();
             }
             Instruction::User(user) => self.image.user = self.expand(user)?,
             Instruction::Cmd(command) => {
@@ -82,7 +84,7 @@ impl Settings {
         self.image.env.get(name).or_else(|| self.arguments.get(name)).cloned()
     }
 
-    /// A word with its variables in their places.
+    /// Expands the variables in a word.
     pub(crate) fn expand(&self, word: &str) -> Result<String, String> {
         expand(word, &|name| self.value(name))
     }
@@ -98,10 +100,10 @@ impl Settings {
         }
     }
 
-    /// A path as seen from the working directory.
-    pub(crate) fn place(&self, path: &str) -> PathBuf {
+    /// Resolves a path against the working directory.
+    pub(crate) fn resolve_path(&self, path: &str) -> PathBuf {
         let path = Path::new("/").join(&self.image.working_dir).join(path);
-        // Without dots: the same for everybody who reads it.
+        // Drop `.` components, so that equal paths have equal text.
         path.components().filter(|part| *part != Component::CurDir).collect()
     }
 }

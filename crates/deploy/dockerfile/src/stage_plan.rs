@@ -1,4 +1,4 @@
-//! What comes of a part's steps, before any of them is done. Pure.
+//! Computes a stage's cache keys and image configuration without running it. Pure.
 
 use std::collections::BTreeMap;
 
@@ -6,62 +6,61 @@ use flynn_types::image::canonical_json;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
-use crate::plan::taken;
+use crate::plan::copy_sources;
 use crate::settings::Settings;
-use crate::{BuildStage, Digests, Dockerfile, Image, Instruction, Mistake, Step};
+use crate::{BuildStage, Digests, Dockerfile, Image, Instruction, Step, SyntaxError};
 
-/// Begins all keys: another one when steps leave other files than before.
+/// Part of every cache key. Increase it when the same steps start to produce different files.
 const VERSION: u32 = 1;
 
-/// The way from a part's base to its image.
+/// The plan of one stage.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StagePlan {
-    /// How many steps there are.
+    /// The number of steps.
     pub steps: usize,
-    /// Cache keys: `keys[n]` identifies the file system after step `n`, so a known key means that the step can be skipped. The
-    /// list ends before the first step whose input is only known when it runs.
+    /// Cache keys: `keys[n]` identifies the file system after step `n`, so a known key means that the step can be
+    /// skipped. The list ends before the first step whose input is only known when it runs.
     pub keys: Vec<String>,
-    /// What the image says in the end. Its layers are still those of the base.
+    /// The final image configuration, still with the base's layers.
     pub image: Image,
 }
 
-/// What steps can copy.
+/// The digests of the files that steps can copy.
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
     pub code: &'a Digests,
-    /// Digests of what each earlier part gives, by the paths in [`BuildStage::gives`].
-    pub given: &'a [BTreeMap<String, String>],
+    /// The digests of each earlier stage's outputs, by the paths in [`BuildStage::outputs`].
+    pub outputs: &'a [BTreeMap<String, String>],
 }
 
 impl Dockerfile {
-    /// Follows the steps of a part on this base. `variables` are values for `ARG`s.
+    /// Plans a stage on this base. `variables` are values for `ARG`s.
     ///
     /// # Errors
-    /// A variable or a port that is none.
+    /// Fails if a variable reference or a port is invalid.
     pub fn plan_stage(
         &self,
-        part: &BuildStage,
+        stage: &BuildStage,
         base: &Image,
         variables: &BTreeMap<String, String>,
         sources: Sources<'_>,
-    ) -> Result<StagePlan, Mistake> {
-        let steps = self.steps(part);
+    ) -> Result<StagePlan, SyntaxError> {
+        let steps = self.steps(stage);
         let mut settings = Settings::new(base.clone(), variables.clone(), self.globals(variables)?);
         let mut keys = vec![key(&(VERSION, base))];
         for (number, step) in steps.iter().enumerate() {
-            let wrong = |reason| Mistake { line: step.line, reason };
-            settings.take(&step.instruction).map_err(wrong)?;
+            let invalid = |reason| SyntaxError { line: step.line, reason };
+            settings.apply(&step.instruction).map_err(invalid)?;
             let Some(before) = keys.get(number) else { continue };
-            let next = made_of(step, part, &settings, sources).map_err(wrong)?;
-            let next = next.map(|made_of| key(&(before, &step.instruction, made_of)));
+            let next = inputs(step, stage, &settings, sources).map_err(invalid)?;
+            let next = next.map(|inputs| key(&(before, &step.instruction, inputs)));
             keys.extend(next);
         }
         Ok(StagePlan { steps: steps.len(), keys, image: settings.image })
     }
 
-    /// The steps of a part.
-    pub(crate) fn steps(&self, part: &BuildStage) -> &[Step] {
-        part.stage.and_then(|stage| self.stages.get(stage)).map_or(&[], |stage| &stage.steps)
+    pub(crate) fn steps(&self, stage: &BuildStage) -> &[Step] {
+        stage.stage.and_then(|number| self.stages.get(number)).map_or(&[], |stage| &stage.steps)
     }
 }
 
@@ -69,10 +68,10 @@ fn key(value: &impl Serialize) -> String {
     hex::encode(Sha256::digest(canonical_json(value)))
 }
 
-/// What a step depends on besides its words and the step before; `None` if that is known only when it is done.
-fn made_of(
+/// Returns a step's inputs besides its text and the previous step, or `None` if they are unknown until it runs.
+fn inputs(
     step: &Step,
-    part: &BuildStage,
+    stage: &BuildStage,
     settings: &Settings,
     sources: Sources<'_>,
 ) -> Result<Option<Vec<String>>, String> {
@@ -85,13 +84,16 @@ fn made_of(
         _ => {}
     }
     let mut digests = Vec::new();
-    for taken in taken(&step.instruction) {
-        for path in taken.paths {
-            digests.push(match taken.from.map(|from| &part.sources[from]) {
+    for copied in copy_sources(&step.instruction) {
+        for path in copied.paths {
+            digests.push(match copied.from.map(|from| &stage.sources[from]) {
                 None => sources.code.digest(&settings.expand(path)?),
                 Some(earlier) => {
-                    let given = sources.given.get(*earlier).and_then(|given| given.get(&crate::plan::fixed(path)));
-                    let Some(digest) = given else { return Ok(None) };
+                    let outputs = sources
+                        .outputs
+                        .get(*earlier)
+                        .and_then(|outputs| outputs.get(&crate::plan::literal_prefix(path)));
+                    let Some(digest) = outputs else { return Ok(None) };
                     digest.clone()
                 }
             });
@@ -103,7 +105,7 @@ fn made_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Ignored;
+    use crate::IgnoreRules;
 
     const TEXT: &str = "ARG V=1\nFROM a AS build\nRUN make\nFROM b\nARG V\nRUN install $V\nCOPY --from=build /out /out\n\
                         COPY src /src\nRUN --mount=type=secret,id=KEY check\nENV PORT=80\nEXPOSE $PORT\nADD https://a.b/c /c\nRUN end";
@@ -116,27 +118,28 @@ mod tests {
             header.set_size(text.len() as u64);
             tar.append_data(&mut header, path, text.as_bytes()).unwrap();
         }
-        Digests::read(&tar.into_inner().unwrap()[..], &Ignored::default()).unwrap()
+        Digests::read(&tar.into_inner().unwrap()[..], &IgnoreRules::default()).unwrap()
     }
 
-    /// How many steps need not be done again when something has changed.
-    fn same(text: &str, variables: &[(&str, &str)], given: &str, src: &str) -> usize {
-        let plan_stage = |text: &str, variables: &[(&str, &str)], given: &str, src: &str| {
+    /// Returns how many steps stay cached after a change.
+    fn same(text: &str, variables: &[(&str, &str)], outputs: &str, src: &str) -> usize {
+        let plan_stage = |text: &str, variables: &[(&str, &str)], outputs: &str, src: &str| {
             let file = Dockerfile::parse(text).unwrap();
             let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
             let plan = file.plan(&variables).unwrap();
-            let given = [[("/out".to_owned(), given.to_owned())].into()];
-            let sources = Sources { code: &code(src), given: &given };
+            let outputs = [[("/out".to_owned(), outputs.to_owned())].into()];
+            let sources = Sources { code: &code(src), outputs: &outputs };
             let stage_plan = file.plan_stage(&plan[1], &Image::default(), &variables, sources).unwrap();
             assert_eq!((stage_plan.steps, stage_plan.image.ports()), (9, vec![80]));
             stage_plan.keys
         };
-        let (old, new) = (plan_stage(TEXT, &[("KEY", "1")], "1", "1"), plan_stage(text, variables, given, src));
+        let old = plan_stage(TEXT, &[("KEY", "1")], "1", "1");
+        let new = plan_stage(text, variables, outputs, src);
         old.iter().zip(&new).take_while(|(old, new)| old == new).count() - 1
     }
 
     #[test]
-    fn steps_are_known_again_until_something_they_depend_on_changes() {
+    fn steps_stay_cached_until_an_input_changes() {
         assert_eq!(same(TEXT, &[("KEY", "1"), ("OTHER", "1")], "1", "1"), 7, "what is fetched may be new");
         assert_eq!(same(TEXT, &[("KEY", "2")], "1", "1"), 7, "secrets");
         assert_eq!(same(TEXT, &[], "1", "2"), 3, "files");

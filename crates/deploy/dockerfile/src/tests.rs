@@ -51,7 +51,7 @@ fn commands_are_lists_or_for_the_shell() {
 }
 
 #[test]
-fn documents_are_scripts_and_files() {
+fn heredocs_are_scripts_and_files() {
     let run = |text: &str| match &steps(text)[..] {
         [Instruction::Run(Run { command: Command::Shell(script), .. })] => script.clone(),
         other => panic!("{other:?}"),
@@ -65,7 +65,7 @@ fn documents_are_scripts_and_files() {
 }
 
 #[test]
-fn variables_are_put_in_as_docker_does_it() {
+fn variables_expand_as_in_docker() {
     let value = |name: &str| match name {
         "A" => Some("a b".to_owned()),
         "E" => Some(String::new()),
@@ -84,14 +84,14 @@ fn variables_are_put_in_as_docker_does_it() {
 }
 
 #[test]
-fn mistakes_have_their_line() {
+fn errors_name_their_line() {
     for (text, reason) in [
         ("", "line 1 of the Dockerfile: it has no FROM"),
         ("RUN a", "line 1 of the Dockerfile: FROM must come first"),
         ("FROM a\n\nRUM b", "line 3 of the Dockerfile: unknown instruction RUM"),
         (
             "FROM a\nRUN --mount=type=ssh b",
-            "line 2 of the Dockerfile: RUN --mount=type=ssh is not supported: give the key to it by --mount=type=secret",
+            "line 2 of the Dockerfile: RUN --mount=type=ssh is not supported: pass the key with --mount=type=secret",
         ),
         (
             "FROM a\nADD --keep-git-dir https://b.c/d.git#v1 /d",
@@ -102,7 +102,7 @@ fn mistakes_have_their_line() {
             "line 2 of the Dockerfile: ONBUILD is not supported with files of another stage or image",
         ),
         ("FROM a\nONBUILD ONBUILD RUN b", "line 2 of the Dockerfile: ONBUILD ONBUILD is not possible"),
-        ("FROM a\nCOPY b", "line 2 of the Dockerfile: it needs something to copy, and a place to copy it to"),
+        ("FROM a\nCOPY b", "line 2 of the Dockerfile: a source and a destination are required"),
         ("FROM a\nRUN <<EOF\nb", "line 2 of the Dockerfile: <<EOF is not ended by a line \"EOF\""),
         ("FROM a\nENV A='1", "line 2 of the Dockerfile: a quote ' is not closed"),
     ] {
@@ -111,11 +111,11 @@ fn mistakes_have_their_line() {
 }
 
 #[test]
-fn people_may_choose_the_base() {
+fn build_arguments_can_select_the_base() {
     let file = Dockerfile::parse("ARG V=12\nARG BASE=debian:$V\nFROM ${BASE}-slim").unwrap();
     let base = |pairs: &[(&str, &str)]| {
-        let given = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        file.plan(&given).unwrap()[0].base.clone()
+        let build_args = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        file.plan(&build_args).unwrap()[0].base.clone()
     };
     assert_eq!(base(&[]), Base::Image("debian:12-slim".into()));
     assert_eq!(base(&[("V", "13"), ("X", "1")]), Base::Image("debian:13-slim".into()));

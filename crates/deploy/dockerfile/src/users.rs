@@ -1,8 +1,8 @@
-//! Users and groups of the image, as its files have them.
+//! Looks up users and groups in the image's `/etc`.
 
 use std::path::Path;
 
-/// Whom a command runs as, or a file belongs to.
+/// The user of a command, or the owner of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
     pub(crate) uid: u32,
@@ -10,28 +10,28 @@ pub(crate) struct User {
     pub(crate) home: String,
 }
 
-/// Whom a text means: names or numbers, `user` or `user:group`. Without a group, it is the user's own.
+/// Resolves `user` or `user:group`, as names or numbers. The group defaults to the user's primary group.
 pub(crate) fn find(text: &str, etc: &Path) -> Result<User, String> {
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
     let user = if user.is_empty() { "0" } else { user };
-    let known = lines(&etc.join("passwd")).into_iter().find_map(|line| {
+    let defined = lines(&etc.join("passwd")).into_iter().find_map(|line| {
         let [name, _, uid, gid, _, home, ..] = &line[..] else { return None };
         let found = User { uid: uid.parse().ok()?, gid: gid.parse().ok()?, home: home.clone() };
         (name == user || uid == user).then_some(found)
     });
-    // Everybody knows this one, also images without a list of users.
+    // `root` also works in images without `/etc/passwd`.
     let number = if user == "root" { "0" } else { user };
     let unnamed = || number.parse().ok().map(|uid| User { uid, gid: 0, home: "/".into() });
-    let mut found = known.or_else(unnamed).ok_or_else(|| format!("the image has no user {user}"))?;
+    let mut found = defined.or_else(unnamed).ok_or_else(|| format!("the image has no user {user}"))?;
     if !group.is_empty() {
         let mut groups = lines(&etc.join("group")).into_iter();
-        let known = groups.find(|line| line.len() > 2 && line[0] == group).and_then(|line| line[2].parse().ok());
-        found.gid = known.or_else(|| group.parse().ok()).ok_or_else(|| format!("the image has no group {group}"))?;
+        let defined = groups.find(|line| line.len() > 2 && line[0] == group).and_then(|line| line[2].parse().ok());
+        found.gid = defined.or_else(|| group.parse().ok()).ok_or_else(|| format!("the image has no group {group}"))?;
     }
     Ok(found)
 }
 
-/// An image may do without these files.
+/// A missing file counts as empty.
 fn lines(path: &Path) -> Vec<Vec<String>> {
     let text = std::fs::read(path).unwrap_or_default();
     String::from_utf8_lossy(&text).lines().map(|line| line.split(':').map(str::to_owned).collect()).collect()

@@ -1,9 +1,9 @@
-//! Variables and quotes in words.
+//! Expands variables and removes quotes.
 
-/// A word with its variables in their places and without its quotes; `value` knows the variables.
+/// Expands a word's variables, which `value` looks up, and removes its quotes.
 ///
 /// # Errors
-/// Braces that are not closed, and forms of `${…}` that Dockerfiles do not have.
+/// Fails on an unclosed brace or an unsupported form of `${…}`.
 pub(crate) fn expand(word: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
     let mut out = String::new();
     let mut quote = None;
@@ -16,7 +16,7 @@ pub(crate) fn expand(word: &str, value: &dyn Fn(&str) -> Option<String>) -> Resu
             (Some('\''), c) => out.push(c),
             (_, '\\') => {
                 let next = rest.chars().next();
-                // Within quotes only these have a meaning that could be taken from them.
+                // Inside double quotes, a backslash escapes only these characters.
                 if quote.is_some() && !matches!(next, Some('"' | '$' | '\\')) {
                     out.push('\\');
                 }
@@ -34,11 +34,13 @@ pub(crate) fn expand(word: &str, value: &dyn Fn(&str) -> Option<String>) -> Resu
     Ok(out)
 }
 
-/// A text with its variables in their places, and all else as it is.
+/// Expands variables but keeps quotes.
 pub(crate) fn expand_text(text: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    let (mut out, mut rest) = (String::new(), text);
+    let mut out = String::new();
+    let mut rest = text;
     while let Some(at) = rest.find('$') {
-        let (before, after) = (&rest[..at], &rest[at + 1..]);
+        let before = &rest[..at];
+        let after = &rest[at + 1..];
         if let Some(before) = before.strip_suffix('\\') {
             out.extend([before, "$"]);
             rest = after;
@@ -57,23 +59,24 @@ fn name(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-/// What follows a `$`: its value, and what comes after it.
+/// Expands the variable after a `$`. Returns its value and the remaining text.
 fn variable<'a>(text: &'a str, value: &dyn Fn(&str) -> Option<String>) -> Result<(String, &'a str), String> {
     let Some(braced) = text.strip_prefix('{') else {
         let (name, rest) = name(text);
         return Ok(if name.is_empty() { ("$".to_owned(), rest) } else { (value(name).unwrap_or_default(), rest) });
     };
     let unknown =
-        || format!("${{{} is no variable as Dockerfiles have them", braced.split('}').next().unwrap_or_default());
+        || format!("${{{} is not a supported variable reference", braced.split('}').next().unwrap_or_default());
     let (name, rest) = name(braced);
     if let Some(rest) = rest.strip_prefix('}') {
         return Ok((value(name).unwrap_or_default(), rest));
     }
     let (operator, rest) = rest.split_at_checked(2).ok_or_else(unknown)?;
     let end = closing(rest).ok_or_else(unknown)?;
-    let (other, rest) = (&rest[..end], &rest[end + 1..]);
-    let known = value(name).filter(|value| !value.is_empty());
-    let text = match (operator, known) {
+    let other = &rest[..end];
+    let rest = &rest[end + 1..];
+    let defined = value(name).filter(|value| !value.is_empty());
+    let text = match (operator, defined) {
         (":-", Some(value)) => value,
         (":-", None) | (":+", Some(_)) => expand(other, value)?,
         (":+", None) => String::new(),
@@ -82,7 +85,7 @@ fn variable<'a>(text: &'a str, value: &dyn Fn(&str) -> Option<String>) -> Result
     Ok((text, rest))
 }
 
-/// Where the brace ends that is open.
+/// Returns the position of the matching closing brace.
 fn closing(text: &str) -> Option<usize> {
     let mut depth = 0;
     for (at, c) in text.char_indices() {

@@ -1,6 +1,6 @@
-//! Words of an instruction: separated by white space, but not within quotes. Quotes and variables stay in them.
+//! Splits an instruction at unquoted white space. The words keep their quotes and variables.
 
-/// Takes a text apart.
+/// Fails if a quote is not closed.
 pub(crate) fn split(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = String::new();

@@ -1,4 +1,4 @@
-//! Builds for who asks over HTTP (`flynn_types::build::PastBuild`): what earlier ones said, and what runs once more.
+//! HTTP endpoints that list past builds (`flynn_types::build::PastBuild`), return their logs, and rebuild an app.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -7,91 +7,98 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use flynn_types::controller::{App, release_meta};
+use flynn_types::id::AppId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::build::log_store;
 use crate::config::Config;
-use crate::deploy::release;
+use crate::deploy::next_release;
+use crate::deploy_request::Delivery;
 use crate::git;
-use crate::git::archive::{GitLocation, Origin};
+use crate::git::export_commit::{GitLocation, Origin};
 use crate::git::push_lock::PushLock;
-use crate::git::repositories::Copy;
-use crate::output::Output;
+use crate::git::repository_store::LocalCopy;
 use crate::pipeline::receive;
-use crate::source::Delivery;
+use crate::progress_output::Output;
 
-/// Pieces of output on their way to the client.
-const PIECES: usize = 64;
+/// Output chunks that may wait for a slow client.
+const MAX_QUEUED_CHUNKS: usize = 64;
 
 /// The last builds of an app, newest first.
 pub(crate) async fn list(config: &Config, app: &App) -> Result<Response, flynn_controller_client::ClientError> {
-    Ok(axum::Json(log_store::list(&config.blobstore, &app.id).await?).into_response())
+    Ok(axum::Json(log_store::list(&config.blobstore, &AppId::new(&app.id)).await?).into_response())
 }
 
-/// What a build said; `None` if there was none of this id.
-pub(crate) async fn text(
+/// Returns a build's log, or `None` for an unknown id.
+pub(crate) async fn log(
     config: &Config,
     app: &App,
     id: &str,
 ) -> Result<Option<Response>, flynn_controller_client::ClientError> {
-    let found = log_store::text(&config.blobstore, &app.id, id).await?;
+    let found = log_store::open(&config.blobstore, &AppId::new(&app.id), id).await?;
     Ok(found.map(|file| Body::from_stream(file.bytes).into_response()))
 }
 
-/// Builds and deploys the commit that runs, or else the newest one. The answer is its output, as events.
-pub(crate) fn rebuild(config: Config, app: App, copy: Arc<Copy>, push_lock: PushLock) -> Response {
-    let (pieces, events) = mpsc::channel(PIECES);
+/// Builds and deploys the current release's commit, or else `HEAD`. The response streams the output as events.
+pub(crate) fn rebuild(config: Config, app: App, copy: Arc<LocalCopy>, push_lock: PushLock) -> Response {
+    let (chunks, events) = mpsc::channel(MAX_QUEUED_CHUNKS);
     tokio::spawn(async move {
-        let left = CancellationToken::new();
-        let out = Output::plain(Pieces(pieces.clone()));
-        let building = deliver(&config, app, &copy, &out, &left);
+        let cancelled = CancellationToken::new();
+        let out = Output::plain(ChannelWriter(chunks.clone()));
+        let building = rebuild_and_deploy(&config, app, &copy, &out, &cancelled);
         let mut building = std::pin::pin!(building);
         let built = tokio::select! {
             built = &mut building => built,
-            () = pieces.closed() => {
-                left.cancel();
+            () = chunks.closed() => {
+                cancelled.cancel();
                 building.await
             }
         };
-        push_lock.end().await;
+        push_lock.release().await;
         if let Err(reason) = built {
-            let _ = pieces.send(Err(reason)).await; // or nobody reads any more
+            let _ = chunks.send(Err(reason)).await; // the client may have disconnected
         }
     });
     flynn_http::sse(ReceiverStream::new(events))
 }
 
-async fn deliver(config: &Config, app: App, copy: &Copy, out: &Output, left: &CancellationToken) -> Result<(), String> {
-    let words = |err: &(dyn std::error::Error + 'static)| flynn_types::error::with_causes(err);
-    let release = config.controller.app_release(&app.id).await.map_err(|err| words(&err))?;
+async fn rebuild_and_deploy(
+    config: &Config,
+    app: App,
+    copy: &LocalCopy,
+    out: &Output,
+    cancelled: &CancellationToken,
+) -> Result<(), String> {
+    let describe = |err: &(dyn std::error::Error + 'static)| flynn_types::error::with_causes(err);
+    let release = config.controller.app_release(&app.id).await.map_err(|err| describe(&err))?;
     let meta = release.map(|release| release.meta).unwrap_or_default();
-    let folder = tempfile::tempdir().map_err(|err| words(&err))?;
-    let delivery = match origin(&meta) {
-        Some(origin) => Delivery::of_origin(config, &app.id, &origin, "", folder.path()).await,
+    let dir = tempfile::tempdir().map_err(|err| describe(&err))?;
+    let request = match origin(&meta) {
+        Some(origin) => Delivery::of_origin(config, &app.id, &origin, "", dir.path()).await,
         None => {
-            let known = meta.get(release_meta::COMMIT).map_or("HEAD", String::as_str);
-            let commit = ["rev-parse", "--verify", "--quiet", &format!("{known}^{{commit}}")];
-            let commit = git::output(copy.folder(), &commit).await;
+            let revision = meta.get(release_meta::COMMIT).map_or("HEAD", String::as_str);
+            let commit = ["rev-parse", "--verify", "--quiet", &format!("{revision}^{{commit}}")];
+            let commit = git::output(copy.dir(), &commit).await;
             let commit = commit.map_err(|_| format!("nothing was pushed to {} yet", app.name))?;
-            Delivery::of_commit(config, &app.id, &commit, &GitLocation::below(copy.folder()), folder.path()).await
+            Delivery::from_commit(config, &app.id, &commit, &GitLocation::in_dir(copy.dir()), dir.path()).await
         }
     };
-    receive(config, &delivery.map_err(|err| words(&err))?, out, left).await.map_err(|err| words(&err))
+    receive(config, &request.map_err(|err| describe(&err))?, out, cancelled).await.map_err(|err| describe(&err))
 }
 
-/// Where the code was fetched that runs, if it was.
+/// Returns the remote repository that a release was fetched from, if any.
 fn origin(meta: &BTreeMap<String, String>) -> Option<Origin> {
     let value = |key: &str| meta.get(key).cloned();
-    let (url, branch) = value(release::CLONE_URL).zip(value(release::BRANCH))?;
-    Some(Origin { url, branch, revision: value(release::REVISION)? })
+    let (url, branch) = value(next_release::CLONE_URL).zip(value(next_release::BRANCH))?;
+    Some(Origin { url, branch, revision: value(next_release::REVISION)? })
 }
 
-/// Passes text on. Where a client is slow, what it cannot take is left out: it is kept with the build.
-struct Pieces(mpsc::Sender<Result<String, String>>);
+/// Sends output to the client. A slow client misses chunks, but the stored log has them.
+struct ChannelWriter(mpsc::Sender<Result<String, String>>);
 
-impl Write for Pieces {
+impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         let _ = self.0.try_send(Ok(String::from_utf8_lossy(bytes).into_owned()));
         Ok(bytes.len())

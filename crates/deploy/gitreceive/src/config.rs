@@ -5,22 +5,22 @@ use std::net::IpAddr;
 use flynn_blobstore_client::Blobstore;
 use flynn_controller_client::Client;
 
-use crate::build::stack::Stacks;
-use crate::git::archive::Ssh;
+use crate::build::stack_images::Stacks;
+use crate::git::export_commit::Ssh;
 
-/// What builds and deployments need.
+/// The clients and settings of builds and deployments.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub controller: Client,
     pub blobstore: Blobstore,
-    /// Takes layers and images in (`flynn_docker_receive`).
+    /// A client of docker-receive, which stores layers and images.
     pub images: flynn_http::Client,
     pub stacks: Stacks,
-    /// Where jobs reach this process.
+    /// The address at which build jobs reach this process.
     pub ip: IpAddr,
-    /// Of the job that this process is: builds of apps that have no release yet are its jobs, too.
+    /// This process's own release, which build jobs use while their app has none.
     pub release_id: String,
-    /// Bytes that builds get where the app says nothing else.
+    /// The default memory limit of builds, in bytes.
     pub build_memory: Option<i64>,
     /// For code that is fetched by SSH.
     pub ssh_client_key: String,

@@ -2,9 +2,9 @@
 
 use flynn_controller_client::ClientError;
 
-use crate::build::choose_builder::ContainerError;
-use crate::build::stack::UnknownStack;
-use crate::deploy::formation::SiteRemoved;
+use crate::build::choose_builder::DockerfileError;
+use crate::build::stack_images::UnknownStack;
+use crate::deploy::process_type_checks::WebTypeRemoved;
 use crate::deploy::rollout::DeployError;
 use crate::one_off_job::JobError;
 
@@ -15,15 +15,15 @@ pub enum ReceiveError {
     UnknownApp(String),
     #[error(transparent)]
     Stack(#[from] UnknownStack),
-    #[error("cannot {what}")]
-    Controller { what: &'static str, source: ClientError },
+    #[error("cannot {operation}")]
+    Controller { operation: &'static str, source: ClientError },
     #[error(transparent)]
-    Container(#[from] ContainerError),
+    Container(#[from] DockerfileError),
     #[error("cannot store the image")]
     Store(#[source] ClientError),
     #[error("cannot listen for the build")]
     Listen(#[source] std::io::Error),
-    #[error("the build did not come to an end")]
+    #[error("the build did not finish")]
     Job(#[source] JobError),
     #[error("the build failed with exit status {0}")]
     Build(i32),
@@ -31,14 +31,14 @@ pub enum ReceiveError {
     NoResult,
     #[error("the build was stopped: nobody waits for it any more")]
     Cancelled,
-    #[error("the release command failed with exit status {0}: the app goes on as it was")]
+    #[error("the release command failed with exit status {0}: the app is unchanged")]
     ReleasePhase(i32),
     #[error(transparent)]
-    SiteRemoved(#[from] SiteRemoved),
+    WebTypeRemoved(#[from] WebTypeRemoved),
     #[error(transparent)]
     Deploy(#[from] DeployError),
 }
 
-pub(crate) fn controller_error(what: &'static str) -> impl FnOnce(ClientError) -> ReceiveError {
-    move |source| ReceiveError::Controller { what, source }
+pub(crate) fn controller_error(operation: &'static str) -> impl FnOnce(ClientError) -> ReceiveError {
+    move |source| ReceiveError::Controller { operation, source }
 }

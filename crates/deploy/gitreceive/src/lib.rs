@@ -1,43 +1,43 @@
 //! Receives code and deploys it.
 //!
-//! [`serve`] speaks git's protocol over HTTP, with the system's git behind it. Git runs [`pre_receive`] before anything
-//! of a push changes; that calls [`receive`], which builds the code in a job of its own and deploys the release.
+//! [`serve`] serves git over HTTP through the git binary. Git runs [`pre_receive`] before a push changes any ref. That
+//! calls [`receive`], which builds the code in a separate job and deploys the release.
 //!
-//! The folders follow a push: `git` receives it, `build` makes an image of it, and `deploy` releases that. `pipeline` calls
+//! The modules follow a push: `git` receives it, `build` creates an image, and `deploy` releases it. `pipeline` calls
 //! the last two.
 //!
-//! **Invariant:** a branch moves only when its code was deployed. **Invariant:** the code that is built gets no key of the
-//! cluster. **Invariant:** a build ends when nobody waits for it, a deployment that has begun does not.
+//! **Invariant:** a branch moves only after its code was deployed.
+//! **Invariant:** the code being built gets no cluster key.
+//! **Invariant:** a client's disconnect cancels a build, but not a deployment that has started.
 
 #![forbid(unsafe_code)]
 
-mod blocking;
 mod build;
 mod builds_api;
 mod config;
 mod deploy;
+mod deploy_request;
 mod error;
 mod git;
+mod http_server;
 mod one_off_job;
-mod output;
 mod pipeline;
-mod server;
-mod source;
+mod progress_output;
 
-pub use build::choose_builder::ContainerError;
-pub use build::stack::{DEFAULT as DEFAULT_STACK, Stack, Stacks, UnknownStack};
+pub use build::choose_builder::DockerfileError;
+pub use build::stack_images::{DEFAULT as DEFAULT_STACK, Stack, Stacks, UnknownStack};
 pub use config::Config;
-pub use deploy::formation::SiteRemoved;
-pub use deploy::release::Changes;
+pub use deploy::next_release::Changes;
+pub use deploy::process_type_checks::WebTypeRemoved;
 pub use deploy::rollout::DeployError;
+pub use deploy_request::Delivery;
 pub use error::ReceiveError;
 pub use git::GitError;
-pub use git::archive::{Origin, SourceError};
-pub use git::hook::{HookError, pre_receive};
+pub use git::export_commit::{Origin, SourceError};
+pub use git::pre_receive_hook::{HookError, pre_receive};
 pub use git::push_lock::Peers;
-pub use git::repositories::{Overtaken, RepositoryError};
+pub use git::repository_store::{PushConflict, RepositoryError};
+pub use http_server::{ServeError, ServerConfig, serve};
 pub use one_off_job::JobError;
-pub use output::Output;
 pub use pipeline::receive;
-pub use server::{ServeError, ServerConfig, serve};
-pub use source::Delivery;
+pub use progress_output::Output;

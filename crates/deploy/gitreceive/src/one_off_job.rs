@@ -1,4 +1,4 @@
-//! One-off jobs whose output somebody reads.
+//! Runs a one-off job and streams its output to the user.
 
 use std::time::Duration;
 
@@ -8,44 +8,44 @@ use flynn_types::controller::NewJob;
 use flynn_types::host::attach::Frame;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::output::Output;
+use crate::progress_output::Output;
 
-/// Why nobody knows how a job ended.
+/// Why a job has no exit status.
 #[derive(Debug, thiserror::Error)]
 pub enum JobError {
     #[error("start the job")]
     Start(#[source] ClientError),
     #[error("the connection to it is lost, as when its host fails: push again")]
     Lost(#[from] Detached),
-    #[error("it said nothing for {} minutes", .0.as_secs() / 60)]
-    Silent(Duration),
-    /// Its host's words.
+    #[error("it printed nothing for {} minutes", .0.as_secs() / 60)]
+    Idle(Duration),
+    /// An error that the job's host reported.
     #[error("{0}")]
     Host(String),
 }
 
-/// Runs a job to its end and prints what it says; returns its exit status. It goes on over lost connections. One that says
-/// nothing for longer than `patience` is given up.
+/// Runs a job, prints its output and returns its exit status. Reconnects after a lost connection. Fails if the job is
+/// silent for `idle_timeout`.
 pub(crate) async fn run(
     controller: &Client,
     app: &str,
     job: &NewJob,
-    patience: Duration,
+    idle_timeout: Duration,
     out: &Output,
 ) -> Result<i32, JobError> {
     let mut job = controller.join_job(app, job).await.map_err(JobError::Start)?;
-    let ended = follow(&mut job, patience, out).await;
+    let result = follow(&mut job, idle_timeout, out).await;
     job.leave().await;
-    ended
+    result
 }
 
-async fn follow<S>(job: &mut Attachment<S>, patience: Duration, out: &Output) -> Result<i32, JobError>
+async fn follow<S>(job: &mut Attachment<S>, idle_timeout: Duration, out: &Output) -> Result<i32, JobError>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     loop {
-        let happened = tokio::time::timeout(patience, job.next()).await;
-        match happened.map_err(|_| JobError::Silent(patience))?? {
+        let event = tokio::time::timeout(idle_timeout, job.next()).await;
+        match event.map_err(|_| JobError::Idle(idle_timeout))?? {
             Attached::Frame(Frame::Data { payload, .. }) => out.copy(&payload),
             Attached::Frame(Frame::Exit(status)) => return Ok(status),
             Attached::Frame(Frame::Error(reason)) => return Err(JobError::Host(reason)),
@@ -66,19 +66,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_job_that_hangs_is_given_up_and_one_that_talks_is_not() {
-        let (patience, (mut job, connection)) = (Duration::from_millis(500), tokio::io::duplex(1 << 16));
+    async fn only_a_silent_job_times_out() {
+        let idle_timeout = Duration::from_millis(500);
+        let (mut job, connection) = tokio::io::duplex(1 << 16);
         let out = Output::plain(std::io::sink());
         let followed = tokio::spawn({
             let out = out.clone();
-            async move { follow(&mut Attachment::plain(connection), patience, &out).await }
+            async move { follow(&mut Attachment::plain(connection), idle_timeout, &out).await }
         });
         for _ in 0..3 {
-            tokio::time::sleep(patience / 2).await;
+            tokio::time::sleep(idle_timeout / 2).await;
             let frame = Frame::Data { stream: STREAM_STDOUT, payload: b"x".to_vec() };
             job.write_all(&frame.encode()).await.unwrap();
         }
         let err = followed.await.unwrap().unwrap_err();
-        assert_eq!((err.to_string().as_str(), out.kept()), ("it said nothing for 0 minutes", b"xxx".to_vec()));
+        assert_eq!((err.to_string().as_str(), out.transcript()), ("it printed nothing for 0 minutes", b"xxx".to_vec()));
     }
 }

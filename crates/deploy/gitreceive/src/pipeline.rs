@@ -6,90 +6,90 @@ use std::time::Duration;
 use flynn_controller_client::Client;
 use flynn_types::controller::{App, NewJob, Processes, Release};
 use flynn_types::host::metadata;
+use flynn_types::id::AppId;
 use flynn_types::router::RouteKind;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::build::choose_builder::{self, ContainerError};
-use crate::build::job::BuildContext;
-use crate::build::source_scan::Contents;
+use crate::build::choose_builder::{self, DockerfileError};
+use crate::build::run_job::BuildContext;
+use crate::build::source_scan::SourceScan;
 use crate::build::{dockerfile, log_store, slug};
 use crate::config::Config;
-use crate::deploy::release::{self, RELEASE_PHASE, WEB};
-use crate::deploy::{formation, rollout};
+use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
+use crate::deploy::{process_type_checks, rollout};
+use crate::deploy_request::Delivery;
 use crate::error::{ReceiveError, controller_error};
 use crate::one_off_job;
-use crate::output::Output;
-use crate::source::Delivery;
+use crate::progress_output::Output;
 
 /// Migrations of a database may take as long as they need.
 const RELEASE_COMMAND_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Builds and deploys. A build ends when `cancelled` is; what comes after it does not. What it says is kept.
+/// Builds, deploys and stores the log. `cancelled` stops the build, but not the deployment.
 pub async fn receive(
     config: &Config,
-    delivery: &Delivery,
+    request: &Delivery,
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), ReceiveError> {
-    let app = config.controller.app(&delivery.app).await.map_err(controller_error("find the app"))?;
-    let app = app.ok_or_else(|| ReceiveError::UnknownApp(delivery.app.clone()))?;
-    let received = build_and_deploy(config, &app, delivery, out, cancelled).await;
-    let mut text = out.kept();
+    let app = config.controller.app(&request.app).await.map_err(controller_error("find the app"))?;
+    let app = app.ok_or_else(|| ReceiveError::UnknownApp(request.app.clone()))?;
+    let received = build_and_deploy(config, &app, request, out, cancelled).await;
+    let mut text = out.transcript();
     if let Err(err) = &received {
         text.extend_from_slice(format!("ERROR: {}\n", flynn_types::error::with_causes(err)).as_bytes());
     }
-    log_store::keep(&config.blobstore, &app.id, &delivery.revision, received.is_ok(), text).await;
+    log_store::save(&config.blobstore, &AppId::new(&app.id), &request.revision, received.is_ok(), text).await;
     received
 }
 
 async fn build_and_deploy(
     config: &Config,
     app: &App,
-    delivery: &Delivery,
+    request: &Delivery,
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), ReceiveError> {
     let controller = &config.controller;
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
-    let stack = config.stacks.of(previous.as_ref())?;
-    let env = release::env(previous.as_ref(), &delivery.changes);
-    let contents = Contents::of(&delivery.source).await.map_err(ContainerError::Read)?;
-    let begin = Instant::now();
+    let stack = config.stacks.for_release(previous.as_ref())?;
+    let env = next_release::env(previous.as_ref(), &request.changes);
+    let contents = SourceScan::of(&request.source).await.map_err(DockerfileError::Read)?;
+    let start = Instant::now();
     out.say(&format!("-----> Building {}...", app.name));
     if let Some(warning) = contents.warning() {
         out.say(&warning);
     }
     let dockerfile = choose_builder::dockerfile(contents, previous.as_ref(), &env)?;
-    let context = BuildContext { config, app, previous: previous.as_ref(), delivery, out };
+    let context = BuildContext { config, app, previous: previous.as_ref(), request, out };
     let (result, artifacts) = match &dockerfile {
         Some(text) => dockerfile::build(&context, text, env, cancelled).await?,
         None => cancelled.run_until_cancelled(slug::build(&context, &stack)).await.ok_or(ReceiveError::Cancelled)??,
     };
-    let built = begin.elapsed();
+    let built = start.elapsed();
 
     out.say("-----> Creating release...");
-    // Somebody may have changed the app's environment or limits during the build.
-    rollout::wait_for_others(controller, app, out).await?;
+    // The app's environment or limits may have changed during the build.
+    rollout::wait_for_other_deployments(controller, app, out).await?;
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
-    let next =
-        release::next((&app.id, &app.name), previous.as_ref(), &delivery.changes, &stack.name, &result, artifacts);
+    let next = next_release::next(app, previous.as_ref(), &request.changes, &stack.name, &result, artifacts);
     let running = rollout::counts(controller, app, previous.as_ref()).await?;
-    for warning in formation::check_removed(running.as_ref().unwrap_or(&Processes::new()), &next)? {
+    for warning in process_type_checks::check_removed(running.as_ref().unwrap_or(&Processes::new()), &next)? {
         out.say(&warning);
     }
     let next = controller.create_release(&next).await.map_err(controller_error("create the release"))?;
     run_release_command(config, app, &next, out).await?;
     rollout::deploy(controller, app, running.is_none(), &next, out, cancelled).await?;
     out.say("=====> Application deployed");
-    let times = format!("build {}, deployment {}", seconds(built), seconds(begin.elapsed() - built));
+    let times = format!("build {}, deployment {}", seconds(built), seconds(start.elapsed() - built));
     let running = running.unwrap_or_else(|| [(WEB.to_owned(), 1)].into());
-    let is_site = next.processes.contains_key(WEB) && running.get(WEB).is_some_and(|count| *count > 0);
-    match if is_site { address(controller, app).await } else { None } {
+    let serves_web = next.processes.contains_key(WEB) && running.get(WEB).is_some_and(|count| *count > 0);
+    match if serves_web { app_url(controller, app).await } else { None } {
         Some(url) => out.say(&format!("       {url} ({times})")),
         None => out.say(&format!("       {times}")),
     }
-    if let Some(hint) = formation::idle(&running, &next) {
+    if let Some(hint) = process_type_checks::idle_hint(&running, &next) {
         out.say(&hint);
     }
     Ok(())
@@ -99,7 +99,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.1} s", time.as_secs_f64())
 }
 
-/// Runs what must be done before the release gets jobs, such as migrations of a database.
+/// Runs the release phase, such as database migrations, before the deployment.
 async fn run_release_command(config: &Config, app: &App, release: &Release, out: &Output) -> Result<(), ReceiveError> {
     let Some(process) = release.processes.get(RELEASE_PHASE) else { return Ok(()) };
     out.say("-----> Running the release command...");
@@ -121,8 +121,8 @@ async fn run_release_command(config: &Config, app: &App, release: &Release, out:
     }
 }
 
-/// Where browsers find the app.
-async fn address(controller: &Client, app: &App) -> Option<String> {
+/// Returns the app's public URL.
+async fn app_url(controller: &Client, app: &App) -> Option<String> {
     let routes = controller.app_routes(&app.id).await.ok()?;
     let route = routes.iter().find(|route| route.kind == RouteKind::Http && !route.domain.starts_with('*'))?;
     let encrypted = route.certificate.is_some() || !route.tls_cert.is_empty();

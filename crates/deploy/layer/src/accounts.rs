@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Longest file of users or groups that is read, in bytes.
-const LONGEST: u64 = 1 << 20;
+/// Larger `passwd` and `group` files are ignored.
+const MAX_FILE_SIZE: u64 = 1 << 20;
 
-/// The users and groups that a layer has; `None` where it leaves those of the layers below.
+/// A layer's users and groups. `None` inherits those of the lower layers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Accounts {
@@ -17,55 +17,59 @@ pub struct Accounts {
     groups: Option<BTreeMap<String, u32>>,
 }
 
-/// Whom a job runs as.
+/// The user and group of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct User {
     pub uid: u32,
     pub gid: u32,
 }
 
-/// A name that the image does not explain.
+/// A user or group name that the image does not define.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the image runs as {what} {name:?}, but its {file} does not have it")]
+#[error("the image runs as {kind} {name:?}, but its {file} does not have it")]
 pub struct UnknownUser {
-    what: &'static str,
+    kind: &'static str,
     name: String,
     file: &'static str,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Of {
+pub(crate) enum AccountFile {
     Users,
     Groups,
 }
 
-fn file(path: &[u8]) -> Option<Of> {
+fn file(path: &[u8]) -> Option<AccountFile> {
     match path {
-        b"etc/passwd" => Some(Of::Users),
-        b"etc/group" => Some(Of::Groups),
+        b"etc/passwd" => Some(AccountFile::Users),
+        b"etc/group" => Some(AccountFile::Groups),
         _ => None,
     }
 }
 
 impl Accounts {
-    /// Whether a file with these names is to be read.
-    pub(crate) fn wanted<'a>(&self, mut names: impl Iterator<Item = &'a &'a [u8]>, length: u64) -> Option<Of> {
-        if length > LONGEST { None } else { names.find_map(|name| file(name)) }
+    /// Returns which account file an entry with these names is, if any.
+    pub(crate) fn classify<'a>(
+        &self,
+        mut names: impl Iterator<Item = &'a &'a [u8]>,
+        length: u64,
+    ) -> Option<AccountFile> {
+        if length > MAX_FILE_SIZE { None } else { names.find_map(|name| file(name)) }
     }
 
-    /// Lines of `passwd(5)` or `group(5)`.
-    pub(crate) fn take(&mut self, of: Of, text: &[u8]) {
+    /// Parses `passwd(5)` or `group(5)`.
+    pub(crate) fn load(&mut self, file_kind: AccountFile, text: &[u8]) {
         let text = String::from_utf8_lossy(text);
         let lines = text.lines().map(|line| line.split(':').collect::<Vec<_>>());
-        match of {
-            Of::Users => {
+        match file_kind {
+            AccountFile::Users => {
                 let user = |line: Vec<&str>| {
                     let [name, _, uid, gid, ..] = line[..] else { return None };
                     Some((name.to_owned(), (uid.parse().ok()?, gid.parse().ok()?)))
                 };
                 self.users = Some(lines.filter_map(user).collect());
             }
-            Of::Groups => {
+            AccountFile::Groups => {
                 let group = |line: Vec<&str>| {
                     let [name, _, gid, ..] = line[..] else { return None };
                     Some((name.to_owned(), gid.parse().ok()?))
@@ -76,12 +80,12 @@ impl Accounts {
     }
 
     pub(crate) fn hide(&mut self, path: &[u8]) {
-        if let Some(of) = file(path) {
-            self.take(of, b"");
+        if let Some(file_kind) = file(path) {
+            self.load(file_kind, b"");
         }
     }
 
-    /// The accounts of an image whose layers have these, bottom first.
+    /// Merges the accounts of an image's layers, bottom first.
     pub fn of_image(layers: impl IntoIterator<Item = Self>) -> Self {
         layers.into_iter().fold(Self::default(), |below, layer| Self {
             users: layer.users.or(below.users),
@@ -89,27 +93,29 @@ impl Accounts {
         })
     }
 
-    /// Whom `USER` means: names or numbers, `user` or `user:group`. Without a group, it is the user's own.
+    /// Resolves `user` or `user:group`, as names or numbers. The group defaults to the user's primary group.
     ///
     /// # Errors
-    /// A name is not known.
+    /// Fails if a name is unknown.
     pub fn find(&self, user: &str) -> Result<User, UnknownUser> {
         let (user, group) = user.split_once(':').map_or((user, None), |(user, group)| (user, Some(group)));
         let users = self.users.iter().flatten();
-        let (uid, own) = match user.parse() {
-            Ok(uid) => (uid, users.map(|(_, own)| own).find(|own| own.0 == uid).map_or(0, |own| own.1)),
+        let (uid, primary) = match user.parse() {
+            Ok(uid) => {
+                (uid, users.map(|(_, primary)| primary).find(|primary| primary.0 == uid).map_or(0, |primary| primary.1))
+            }
             Err(_) if user.is_empty() => (0, 0),
             Err(_) => {
-                let known = self.users.as_ref().and_then(|users| users.get(user)).copied();
-                known.ok_or_else(|| UnknownUser { what: "user", name: user.to_owned(), file: "/etc/passwd" })?
+                let entry = self.users.as_ref().and_then(|users| users.get(user)).copied();
+                entry.ok_or_else(|| UnknownUser { kind: "user", name: user.to_owned(), file: "/etc/passwd" })?
             }
         };
         let gid = match group.filter(|group| !group.is_empty()).map(|group| (group, group.parse())) {
-            None => own,
+            None => primary,
             Some((_, Ok(gid))) => gid,
             Some((group, Err(_))) => {
-                let known = self.groups.as_ref().and_then(|groups| groups.get(group)).copied();
-                known.ok_or_else(|| UnknownUser { what: "group", name: group.to_owned(), file: "/etc/group" })?
+                let entry = self.groups.as_ref().and_then(|groups| groups.get(group)).copied();
+                entry.ok_or_else(|| UnknownUser { kind: "group", name: group.to_owned(), file: "/etc/group" })?
             }
         };
         Ok(User { uid, gid })
@@ -122,10 +128,11 @@ mod tests {
 
     #[test]
     fn users_are_found_as_docker_finds_them() {
-        let (mut below, mut above) = (Accounts::default(), Accounts::default());
-        below.take(Of::Users, b"root:x:0:0::/root:/bin/sh\nold:x:7:7::/:\n");
-        below.take(Of::Groups, b"root:x:0:\nstaff:x:50:node\n");
-        above.take(Of::Users, b"root:x:0:0::/root:/bin/sh\nbroken\nnode:x:1000:1001::/home/node:/bin/sh\n");
+        let mut below = Accounts::default();
+        let mut above = Accounts::default();
+        below.load(AccountFile::Users, b"root:x:0:0::/root:/bin/sh\nold:x:7:7::/:\n");
+        below.load(AccountFile::Groups, b"root:x:0:\nstaff:x:50:node\n");
+        above.load(AccountFile::Users, b"root:x:0:0::/root:/bin/sh\nbroken\nnode:x:1000:1001::/home/node:/bin/sh\n");
         let image = Accounts::of_image([below, above]);
         for (text, uid, gid) in [
             ("", 0, 0),

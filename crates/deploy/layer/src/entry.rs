@@ -1,4 +1,4 @@
-//! Entries of tars: what is read of them, and how they are written for `mksquashfs`.
+//! Reads the attributes of tar entries and writes entries for `mksquashfs`.
 
 use std::io::{self, Read, Write};
 
@@ -6,12 +6,12 @@ use tar::{Builder, Entry, EntryType, Header};
 
 /// Records of extended attributes, as Docker and GNU tar write them.
 const XATTR: &str = "SCHILY.xattr.";
-/// Those that apps use. `trusted` ones mean something to the overlay, `system` ones nothing in a squashfs.
-const KEPT: [&str; 2] = ["user.", "security."];
-/// Longest name in a header; longer ones are in records before it.
+/// The namespaces that apps use. overlayfs would interpret `trusted`, and squashfs does not support `system`.
+const XATTR_NAMESPACES: [&str; 2] = ["user.", "security."];
+/// Longer names go into a PAX record.
 const NAME_LENGTH: usize = 100;
 
-/// What an entry says beside its name and contents.
+/// An entry's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attributes {
     pub(crate) mode: u32,
@@ -24,8 +24,8 @@ pub(crate) struct Attributes {
 }
 
 impl Attributes {
-    /// Of a folder that no entry describes.
-    pub(crate) fn of_folder(path: &[u8]) -> Self {
+    /// Returns the defaults for a directory without its own entry.
+    pub(crate) fn implicit_dir(path: &[u8]) -> Self {
         let mode = if matches!(path, b"tmp" | b"var/tmp") { 0o1777 } else { 0o755 };
         Self { mode, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() }
     }
@@ -35,7 +35,7 @@ impl Attributes {
         for record in entry.pax_extensions()?.into_iter().flatten() {
             let record = record?;
             let name = record.key().ok().and_then(|key| key.strip_prefix(XATTR));
-            if let Some(name) = name.filter(|name| KEPT.iter().any(|kept| name.starts_with(kept))) {
+            if let Some(name) = name.filter(|name| XATTR_NAMESPACES.iter().any(|prefix| name.starts_with(prefix))) {
                 xattrs.push((name.to_owned(), record.value_bytes().to_owned()));
             }
         }
@@ -47,18 +47,18 @@ impl Attributes {
 }
 
 /// An entry to be written.
-pub(crate) struct New<'a> {
+pub(crate) struct NewEntry<'a> {
     pub(crate) path: &'a [u8],
     pub(crate) kind: EntryType,
     pub(crate) attributes: &'a Attributes,
-    /// Of links.
+    /// The target of a link.
     pub(crate) target: &'a [u8],
     /// Major and minor number.
     pub(crate) device: (u32, u32),
     pub(crate) size: u64,
 }
 
-impl<'a> New<'a> {
+impl<'a> NewEntry<'a> {
     pub(crate) fn at(path: &'a [u8], kind: EntryType, attributes: &'a Attributes) -> Self {
         Self { path, kind, attributes, target: b"", device: (0, 0), size: 0 }
     }

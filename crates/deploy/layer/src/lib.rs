@@ -1,12 +1,11 @@
-//! Turns the layers of container images into those that hosts mount: a tar, as registries and engines have it, into a
-//! squashfs for an overlay.
+//! Converts the tar layers of container images to the squashfs layers that hosts mount with overlayfs.
 //!
-//! [`Tar::receive`] takes a layer's bytes in, compressed or not, and knows its id; [`Tar::convert`] makes the squashfs.
-//! [`Accounts`] are the users that a layer knows, for images that name theirs.
+//! [`Tar::receive`] decompresses a layer and computes its id; [`Tar::convert`] creates the squashfs. [`Accounts`]
+//! resolves the names in an image's `USER`.
 //!
 //! **Invariant:** equal tars give equal squashfs files.
-//! **Invariant:** nothing of a tar is unpacked: names with `..`, links that lead anywhere, devices and setuid files are
-//! only ever names, links, devices and files of the image.
+//! **Invariant:** a tar is never unpacked, so its `..` paths, links, devices and setuid files cannot affect this
+//! machine.
 
 #![forbid(unsafe_code)]
 
@@ -25,17 +24,17 @@ pub use compression::decompressed;
 pub use convert::Converted;
 pub use tar_file::Tar;
 
-/// Why a layer cannot be taken.
+/// Why a layer cannot be converted.
 #[derive(Debug, thiserror::Error)]
 pub enum LayerError {
     #[error("the layer cannot be read: {0}")]
     Read(#[source] io::Error),
-    /// The tar is not what one of an image is.
-    #[error("the layer is no sound tar: {0}")]
+    /// The tar is not a valid image layer.
+    #[error("the layer is not a valid tar: {0}")]
     Tar(String),
     #[error("the layer is longer than {0} bytes")]
     TooLong(u64),
-    #[error("keep the layer in a temporary file")]
+    #[error("write the layer to a temporary file")]
     Disk(#[source] io::Error),
     #[error("make a squashfs of the layer")]
     Pack(#[from] flynn_image::CommandError),
@@ -43,7 +42,7 @@ pub enum LayerError {
 
 impl LayerError {
     /// Whether it is the layer's fault, and not ours.
-    pub fn is_of_layer(&self) -> bool {
+    pub fn is_invalid_input(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Tar(_) | Self::TooLong(_))
     }
 }

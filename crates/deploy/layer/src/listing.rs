@@ -1,4 +1,4 @@
-//! What a layer has, whatever the order and the repetitions of its tar.
+//! Computes a layer's final file tree from a tar with unordered or repeated entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -8,54 +8,54 @@ use tar::{Archive, Entry, EntryType};
 use crate::LayerError;
 use crate::entry::Attributes;
 
-/// Of names that hide what lower layers have (OCI image specification, "Whiteouts").
+/// The name prefix that hides a file of lower layers (OCI image specification, "Whiteouts").
 const WHITEOUT: &[u8] = b".wh.";
-/// In a folder: hides all that lower layers have in it.
+/// This file hides the lower layers' contents of its directory.
 const OPAQUE: &[u8] = b".wh..wh..opq";
-/// Notes of AUFS for itself.
+/// The prefix of AUFS metadata.
 const INTERNAL: &[u8] = b".wh..wh.";
-/// Most names of one layer.
-const MOST_NAMES: usize = 5_000_000;
+/// Per layer.
+const MAX_PATHS: usize = 5_000_000;
 
-/// What a name stands for.
+/// The kind of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Node {
-    Folder {
+    Directory {
         attributes: Attributes,
         /// Hides what lower layers have in it.
         opaque: bool,
     },
-    /// What the entry with this number in the tar is. Names with the same number are links to one file.
+    /// The index of a tar entry. Paths with the same index are hard links.
     Entry(usize),
     /// Hides a file of lower layers.
     Whiteout,
 }
 
-/// Paths without a leading slash, parents before what is in them.
+/// Paths without a leading slash, parents first.
 ///
-/// **Invariant:** every parent of a path is a folder of the listing.
+/// **Invariant:** every parent of a path is a directory of the listing.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     pub(crate) nodes: BTreeMap<Vec<u8>, Node>,
-    /// Of the root folder itself, which belongs to root.
+    /// The mode of the root directory, which always belongs to root.
     pub(crate) root_mode: Option<u32>,
-    /// When the youngest entry was changed, in seconds since 1970.
-    pub(crate) last_time: u32,
+    /// The newest modification time, in seconds since 1970.
+    pub(crate) max_mtime: u32,
     hidden: BTreeSet<Vec<u8>>,
 }
 
 impl Listing {
     pub(crate) fn read(tar: &mut Archive<impl Read>) -> Result<Self, LayerError> {
         let mut listing = Self::default();
-        for (number, entry) in tar.entries().map_err(unsound)?.enumerate() {
-            listing.take(number, &mut entry.map_err(unsound)?)?;
-            if listing.nodes.len() > MOST_NAMES {
-                return Err(LayerError::Tar(format!("it has more than {MOST_NAMES} names")));
+        for (number, entry) in tar.entries().map_err(invalid_tar)?.enumerate() {
+            listing.add_entry(number, &mut entry.map_err(invalid_tar)?)?;
+            if listing.nodes.len() > MAX_PATHS {
+                return Err(LayerError::Tar(format!("it has more than {MAX_PATHS} names")));
             }
         }
         for path in std::mem::take(&mut listing.hidden) {
             match listing.nodes.get_mut(&path) {
-                Some(Node::Folder { opaque, .. }) => *opaque = true,
+                Some(Node::Directory { opaque, .. }) => *opaque = true,
                 Some(_) => {}
                 None => listing.insert(path, Node::Whiteout)?,
             }
@@ -63,38 +63,38 @@ impl Listing {
         Ok(listing)
     }
 
-    fn take<R: Read>(&mut self, number: usize, entry: &mut Entry<'_, R>) -> Result<(), LayerError> {
+    fn add_entry<R: Read>(&mut self, number: usize, entry: &mut Entry<'_, R>) -> Result<(), LayerError> {
         let kind = entry.header().entry_type();
         if kind == EntryType::XGlobalHeader {
             return Ok(());
         }
         let time = entry.header().mtime().unwrap_or_default();
-        self.last_time = self.last_time.max(u32::try_from(time).unwrap_or(u32::MAX));
+        self.max_mtime = self.max_mtime.max(u32::try_from(time).unwrap_or(u32::MAX));
         let path = clean(&entry.path_bytes())?;
-        let (folder, name) = match path.iter().rposition(|byte| *byte == b'/') {
+        let (dir, name) = match path.iter().rposition(|byte| *byte == b'/') {
             Some(slash) => (&path[..slash], &path[slash + 1..]),
             None => (&b""[..], &path[..]),
         };
         if name == OPAQUE {
-            return self.hide_all(folder);
+            return self.mark_opaque(dir);
         }
         if name.starts_with(INTERNAL) {
             return Ok(());
         }
         if let Some(name) = name.strip_prefix(WHITEOUT) {
-            self.hidden.insert(if folder.is_empty() { name.to_owned() } else { [folder, b"/", name].concat() });
+            self.hidden.insert(if dir.is_empty() { name.to_owned() } else { [dir, b"/", name].concat() });
             return Ok(());
         }
         match kind {
             EntryType::Directory => {
-                let attributes = Attributes::read(entry).map_err(unsound)?;
+                let attributes = Attributes::read(entry).map_err(invalid_tar)?;
                 if path.is_empty() {
                     self.root_mode = Some(attributes.mode);
                     return Ok(());
                 }
-                // Once more with other attributes: what is in it stays.
-                let opaque = matches!(self.nodes.get(&path), Some(Node::Folder { opaque: true, .. }));
-                self.insert(path, Node::Folder { attributes, opaque })
+                // A repeated directory gets new attributes and keeps its contents.
+                let opaque = matches!(self.nodes.get(&path), Some(Node::Directory { opaque: true, .. }));
+                self.insert(path, Node::Directory { attributes, opaque })
             }
             EntryType::Link => {
                 let target = clean(&entry.link_name_bytes().unwrap_or_default())?;
@@ -104,53 +104,53 @@ impl Listing {
                         self.insert(path, Node::Entry(linked))
                     }
                     _ => Err(LayerError::Tar(format!(
-                        "{} is a link to {}, which is no file",
+                        "{} is a link to {}, which is not a file",
                         text(&path),
                         text(&target)
                     ))),
                 }
             }
-            kind if is_kept(kind) && !path.is_empty() => self.insert(path, Node::Entry(number)),
+            kind if is_supported(kind) && !path.is_empty() => self.insert(path, Node::Entry(number)),
             kind => Err(LayerError::Tar(format!("{} is of unknown type {:?}", text(&path), kind.as_byte() as char))),
         }
     }
 
-    fn hide_all(&mut self, folder: &[u8]) -> Result<(), LayerError> {
-        if folder.is_empty() {
-            // Nothing below the root folder shows through either.
+    fn mark_opaque(&mut self, dir: &[u8]) -> Result<(), LayerError> {
+        if dir.is_empty() {
+            // An opaque root would hide all lower layers.
             return Err(LayerError::Tar("it hides the whole image below it".into()));
         }
-        if !self.nodes.contains_key(folder) {
-            let attributes = Attributes::of_folder(folder);
-            self.insert(folder.to_owned(), Node::Folder { attributes, opaque: true })?;
+        if !self.nodes.contains_key(dir) {
+            let attributes = Attributes::implicit_dir(dir);
+            self.insert(dir.to_owned(), Node::Directory { attributes, opaque: true })?;
         }
-        match self.nodes.get_mut(folder) {
-            Some(Node::Folder { opaque, .. }) => {
+        match self.nodes.get_mut(dir) {
+            Some(Node::Directory { opaque, .. }) => {
                 *opaque = true;
                 Ok(())
             }
-            _ => Err(LayerError::Tar(format!("{} hides what is in it, but is no folder", text(folder)))),
+            _ => Err(LayerError::Tar(format!("{} is marked opaque, but is not a directory", text(dir)))),
         }
     }
 
-    /// The later one counts, but folders keep what is in them.
+    /// A later entry replaces an earlier one, but a repeated directory keeps its contents.
     fn insert(&mut self, path: Vec<u8>, node: Node) -> Result<(), LayerError> {
         for (end, _) in path.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
             let parent = &path[..end];
             match self.nodes.get(parent) {
-                Some(Node::Folder { .. }) => {}
+                Some(Node::Directory { .. }) => {}
                 None => {
-                    let attributes = Attributes::of_folder(parent);
-                    self.nodes.insert(parent.to_owned(), Node::Folder { attributes, opaque: false });
+                    let attributes = Attributes::implicit_dir(parent);
+                    self.nodes.insert(parent.to_owned(), Node::Directory { attributes, opaque: false });
                 }
                 Some(_) => {
-                    let reason = format!("{} lies in {}, which is no folder", text(&path), text(parent));
+                    let reason = format!("{} is inside {}, which is not a directory", text(&path), text(parent));
                     return Err(LayerError::Tar(reason));
                 }
             }
         }
-        let is_folder = matches!(node, Node::Folder { .. });
-        if matches!(self.nodes.insert(path.clone(), node), Some(Node::Folder { .. })) && !is_folder {
+        let is_dir = matches!(node, Node::Directory { .. });
+        if matches!(self.nodes.insert(path.clone(), node), Some(Node::Directory { .. })) && !is_dir {
             let inside = [&path[..], b"/"].concat();
             let below = self.nodes.range(inside.clone()..).take_while(|(name, _)| name.starts_with(&inside));
             for name in below.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -161,7 +161,7 @@ impl Listing {
     }
 }
 
-fn is_kept(kind: EntryType) -> bool {
+fn is_supported(kind: EntryType) -> bool {
     kind.is_file()
         || kind.is_contiguous()
         || kind.is_gnu_sparse()
@@ -171,7 +171,7 @@ fn is_kept(kind: EntryType) -> bool {
         || kind.is_fifo()
 }
 
-fn unsound(err: std::io::Error) -> LayerError {
+fn invalid_tar(err: std::io::Error) -> LayerError {
     LayerError::Tar(err.to_string())
 }
 
@@ -179,7 +179,7 @@ fn text(path: &[u8]) -> String {
     format!("{:?}", String::from_utf8_lossy(path))
 }
 
-/// A path in its one form, as seen from the image's root.
+/// Normalizes a path relative to the image's root.
 fn clean(path: &[u8]) -> Result<Vec<u8>, LayerError> {
     let mut parts: Vec<&[u8]> = Vec::new();
     for part in path.split(|byte| *byte == b'/') {

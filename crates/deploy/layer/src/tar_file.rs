@@ -1,4 +1,4 @@
-//! Layers as they come in.
+//! Spools an incoming layer to a temporary file.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek as _, Write};
@@ -9,31 +9,33 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{LayerError, decompressed};
 
-const BUFFER: usize = 256 << 10;
-/// Longest layer, uncompressed: what takes more is no layer but an attempt on the disk.
-const LONGEST: u64 = 64 << 30;
+const BUFFER_SIZE: usize = 256 << 10;
+/// The limit of an uncompressed layer, which protects the disk from decompression bombs.
+const MAX_LAYER_SIZE: u64 = 64 << 30;
 
 /// An uncompressed layer, in a file without a name.
 #[derive(Debug)]
 pub struct Tar {
     pub(crate) file: File,
-    /// Of its bytes: what images know it by.
+    /// The digest of the uncompressed bytes, by which images refer to the layer.
     pub id: Digest,
     pub length: u64,
 }
 
 impl Tar {
-    /// Reads a tar to its end, which may be compressed, and keeps it in `folder`. Blocks.
+    /// Decompresses a tar, if needed, into a temporary file in `dir`. Blocks.
     ///
     /// # Errors
-    /// It breaks off, is too long, or there is no space.
-    pub fn receive(input: impl Read, folder: &Path) -> Result<Self, LayerError> {
-        Self::keep(decompressed(input).map_err(LayerError::Read)?, folder)
+    /// Fails if the input is truncated or too large, or if the disk is full.
+    pub fn receive(input: impl Read, dir: &Path) -> Result<Self, LayerError> {
+        Self::spool(decompressed(input).map_err(LayerError::Read)?, dir)
     }
 
-    fn keep(mut input: impl Read, folder: &Path) -> Result<Self, LayerError> {
-        let mut file = tempfile::tempfile_in(folder).map_err(LayerError::Disk)?;
-        let (mut hash, mut length, mut buffer) = (Sha256::new(), 0, vec![0; BUFFER]);
+    fn spool(mut input: impl Read, dir: &Path) -> Result<Self, LayerError> {
+        let mut file = tempfile::tempfile_in(dir).map_err(LayerError::Disk)?;
+        let mut hash = Sha256::new();
+        let mut length = 0;
+        let mut buffer = vec![0; BUFFER_SIZE];
         loop {
             let bytes = match input.read(&mut buffer) {
                 Ok(0) => break,
@@ -42,8 +44,8 @@ impl Tar {
                 Err(err) => return Err(LayerError::Read(err)),
             };
             length += bytes.len() as u64;
-            if length > LONGEST {
-                return Err(LayerError::TooLong(LONGEST));
+            if length > MAX_LAYER_SIZE {
+                return Err(LayerError::TooLong(MAX_LAYER_SIZE));
             }
             hash.update(bytes);
             file.write_all(bytes).map_err(LayerError::Disk)?;
@@ -51,14 +53,14 @@ impl Tar {
         Ok(Self { file, id: Digest::from(<[u8; 32]>::from(hash.finalize())), length })
     }
 
-    /// The tar from its beginning.
+    /// Rewinds and reads the tar.
     pub(crate) fn read(&mut self) -> Result<tar::Archive<BufReader<&File>>, LayerError> {
         self.file.rewind().map_err(LayerError::Disk)?;
-        Ok(tar::Archive::new(BufReader::with_capacity(BUFFER, &self.file)))
+        Ok(tar::Archive::new(BufReader::with_capacity(BUFFER_SIZE, &self.file)))
     }
 }
 
-/// A writer for the many small parts of a tar.
+/// Buffers the many small writes of a tar.
 pub(crate) fn buffered<W: Write>(out: W) -> BufWriter<W> {
-    BufWriter::with_capacity(BUFFER, out)
+    BufWriter::with_capacity(BUFFER_SIZE, out)
 }

@@ -1,5 +1,4 @@
-//! Zstandard as it comes from registries: frame after frame, with others between them that are to be left out (RFC 8878
-//! section 3.1).
+//! Decodes Zstandard streams with multiple and skippable frames, which registries serve (RFC 8878 section 3.1).
 
 use std::io::{self, BufRead, Read};
 
@@ -10,16 +9,16 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 pub(crate) struct Frames<R> {
     source: R,
     decoder: FrameDecoder,
-    within: bool,
+    in_frame: bool,
 }
 
 impl<R: BufRead> Frames<R> {
     pub(crate) fn new(source: R) -> Self {
-        Self { source, decoder: FrameDecoder::new(), within: false }
+        Self { source, decoder: FrameDecoder::new(), in_frame: false }
     }
 
-    /// Begins the next frame; `false` at the end of the stream.
-    fn begin(&mut self) -> io::Result<bool> {
+    /// Starts the next frame. Returns `false` at the end of the stream.
+    fn next_frame(&mut self) -> io::Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
             match self.decoder.init(&mut self.source) {
                 Ok(()) => return Ok(true),
@@ -36,12 +35,12 @@ impl<R: BufRead> Frames<R> {
 impl<R: BufRead> Read for Frames<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            if self.within && self.decoder.can_collect() > 0 {
+            if self.in_frame && self.decoder.can_collect() > 0 {
                 return self.decoder.read(buffer);
             }
-            if !self.within || self.decoder.is_finished() {
-                self.within = self.begin()?;
-                if !self.within {
+            if !self.in_frame || self.decoder.is_finished() {
+                self.in_frame = self.next_frame()?;
+                if !self.in_frame {
                     return Ok(0);
                 }
             }

@@ -1,9 +1,8 @@
-//! `order-build FOLDER STORE [NAME=VALUE...]`: is the receiver of one build of a folder, for `script/test-buildpacks`.
+//! `order-build FOLDER STORE [NAME=VALUE...]`: acts as the receiver of one build, for `script/test-buildpacks`.
 //!
-//! Prints its address, and the result as JSON if there is one when the file `ended` appears in the store: until then it listens,
-//! as the job may still wait for an answer.
-//! The layers are in `STORE/ID.squashfs`, and what the next build finds of this one in `STORE/cache` and `STORE/result.json`,
-//! into which the result has to be written.
+//! Prints its URL and serves until the file `ended` appears in the store, because the job may still await a response.
+//! Then prints the result as JSON, if there is one. Layers go to `STORE/ID.squashfs`. The next build reads
+//! `STORE/cache` and `STORE/result.json`, which the caller must write.
 
 #[path = "../tests/it/receiver.rs"]
 mod receiver;
@@ -20,7 +19,7 @@ use receiver::Receiver;
 #[tokio::main]
 async fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
-    let (Some(folder), Some(store)) = (arguments.next(), arguments.next()) else {
+    let (Some(dir), Some(store)) = (arguments.next(), arguments.next()) else {
         let _ = writeln!(std::io::stderr(), "usage: order-build FOLDER STORE [NAME=VALUE...]");
         return ExitCode::from(2);
     };
@@ -36,13 +35,13 @@ async fn main() -> ExitCode {
         env,
         ..BuildOrder::default()
     };
-    let receiver = Receiver::start(order, Path::new(&folder), Path::new(&store)).await;
+    let receiver = Receiver::start(order, Path::new(&dir), Path::new(&store)).await;
     let _ = writeln!(std::io::stdout(), "{}", receiver.url);
     let ended = Path::new(&store).join("ended");
     while !ended.exists() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    receiver.left.cancel();
+    receiver.cancelled.cancel();
     let Some(result) = receiver.result() else { return ExitCode::FAILURE };
     let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(&result).unwrap_or_default());
     ExitCode::SUCCESS

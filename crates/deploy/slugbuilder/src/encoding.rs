@@ -1,30 +1,30 @@
-//! Files that builds and jobs read line by line, as editors on Windows save them.
+//! Converts configuration files from the encodings and line endings of Windows editors.
 
 use std::io;
 use std::path::PathBuf;
 
 use flynn_receiver_client::FileError;
 
-use crate::folders::Folders;
+use crate::dirs::Folders;
 use crate::{BuildError, output};
 
-/// In the top folder of the code. Tools that read other files know the encodings themselves.
+/// In the app's root. The tools that read other files handle encodings themselves.
 const FILES: [&str; 7] =
     ["Procfile", ".buildpacks", ".slugignore", ".profile", "Staticfile", "runtime.txt", ".python-version"];
-/// Longest file that is looked at, in bytes.
-const LONGEST: u64 = 1 << 20;
+/// Larger files stay unchanged.
+const MAX_FILE_SIZE: u64 = 1 << 20;
 
 /// Rewrites these files as plain UTF-8 where they are not: shell scripts read them, too.
-pub(crate) fn normalize(folders: &Folders) -> Result<(), BuildError> {
+pub(crate) fn normalize(dirs: &Folders) -> Result<(), BuildError> {
     for name in FILES {
-        let path = folders.app.join(name);
-        // Of a link, the link: code may bring one that leads anywhere.
-        let about = match path.symlink_metadata() {
-            Ok(about) => about,
+        let path = dirs.app.join(name);
+        // Do not follow symlinks: the app's may point anywhere.
+        let metadata = match path.symlink_metadata() {
+            Ok(metadata) => metadata,
             Err(err) if err.kind() == io::ErrorKind::NotFound => continue,
-            Err(err) => return Err(FileError::at("look at", &path)(err).into()),
+            Err(err) => return Err(FileError::at("inspect", &path)(err).into()),
         };
-        if !about.is_file() || about.len() > LONGEST {
+        if !metadata.is_file() || metadata.len() > MAX_FILE_SIZE {
             continue;
         }
         let bytes = std::fs::read(&path).map_err(FileError::at("read", &path))?;

@@ -1,21 +1,23 @@
-//! Why builds end without a slug.
+//! Errors of slug builds.
 
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use flynn_receiver_client::{FileError, ReceiverError};
-use flynn_slugrunner::DeclaredError;
+use flynn_slugrunner::ProcessConfigError;
 
-/// Why there is no slug.
+/// Why a build failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     #[error(transparent)]
     Receiver(#[from] ReceiverError),
     #[error("there is no code to build")]
     NoCode,
-    #[error("nobody waits for this build any more")]
-    Abandoned,
+    #[error("the build was cancelled")]
+    Cancelled,
+    #[error("the build thread failed")]
+    Thread(#[source] io::Error),
     #[error("run {name}")]
     Start {
         name: String,
@@ -26,16 +28,16 @@ pub enum BuildError {
     Failed { name: String, status: ExitStatus },
     #[error(transparent)]
     File(#[from] FileError),
-    /// What was looked for has been said.
-    #[error("no buildpack knows this code")]
-    Unrecognised,
-    #[error("{url:?} is no buildpack: {reason}")]
-    NoBuildpack { url: String, reason: &'static str },
-    #[error("the buildpack {name} says that this code is not for it")]
-    Refused { name: String },
+    /// The expected files have already been printed.
+    #[error("no buildpack detects this app")]
+    NotDetected,
+    #[error("{url:?} is not a buildpack: {reason}")]
+    InvalidBuildpack { url: String, reason: &'static str },
+    #[error("the buildpack {name} does not detect this app")]
+    DetectFailed { name: String },
     #[error(transparent)]
-    Declared(#[from] DeclaredError),
-    /// With a line that says nothing.
+    ProcessConfig(#[from] ProcessConfigError),
+    /// Holds the first invalid line.
     #[error("no line of the Procfile is of the form `type: command`, such as {0}")]
     Procfile(String),
     #[error("cannot read {}", path.display())]
@@ -47,7 +49,7 @@ pub enum BuildError {
 }
 
 impl BuildError {
-    /// What the job ends with: the status of the step that failed, as people's scripts may tell by it what happened.
+    /// Returns the job's exit status. It is the failed step's, which users' scripts may check.
     pub fn exit_status(&self) -> u8 {
         match self {
             Self::Failed { status, .. } => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1),

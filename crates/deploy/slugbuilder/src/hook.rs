@@ -1,4 +1,4 @@
-//! Runs what is not ours: as the user `flynn`, with an environment that holds nothing of the cluster.
+//! Runs untrusted buildpack hooks as the user `flynn`, without cluster credentials in their environment.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -11,14 +11,14 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use flynn_types::build::{BUILD_URL, BuildOrder};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::folders::Folders;
+use crate::dirs::Folders;
 use crate::output::Printer;
 use crate::{BuildError, user};
 
-/// Reads what earlier buildpacks export for later ones, then becomes the hook.
+/// Sources the `export` scripts of earlier buildpacks, then executes the hook.
 const WITH_EXPORTS: &str = r#"while [ "$1" != -- ]; do . "$1"; shift; done; shift; exec "$@""#;
 
-/// How hooks are run.
+/// The environment in which hooks run.
 #[derive(Clone, Debug)]
 pub(crate) struct Hooks {
     env: BTreeMap<OsString, OsString>,
@@ -27,43 +27,43 @@ pub(crate) struct Hooks {
 }
 
 impl Hooks {
-    /// The job's own environment, in which an operator may name package registries and certificates, and what
-    /// buildpacks expect. `time` is that of the code, in seconds since 1970.
-    pub(crate) fn new(order: &BuildOrder, folders: &Folders, time: u64) -> Self {
+    /// Adds the variables that buildpacks expect to the job's environment, where operators may configure package
+    /// registries and certificates. `time` is the source's modification time in seconds since 1970.
+    pub(crate) fn new(order: &BuildOrder, dirs: &Folders, time: u64) -> Self {
         let mut env: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name != BUILD_URL).collect();
         // Cloud Foundry's name of an equivalent stack, which buildpacks of that kind ask for.
         let cf_stack = if order.stack == "cedar-14" { "cflinuxfs2" } else { "cflinuxfs4" };
         let id = user::ID.to_string();
-        let folder = |path: PathBuf| path.into_os_string();
+        let os_string = |path: PathBuf| path.into_os_string();
         env.extend(
             [
-                ("APP_DIR", folder(folders.app.clone())),
+                ("APP_DIR", os_string(dirs.app.clone())),
                 ("CF_STACK", cf_stack.into()),
                 ("CURL_CONNECT_TIMEOUT", "30".into()),
                 ("CURL_TIMEOUT", "600".into()),
-                ("HOME", folder(folders.home())),
+                ("HOME", os_string(dirs.home())),
                 ("LANG", "C.UTF-8".into()),
                 ("REQUEST_ID", "flynn-build".into()),
                 // https://reproducible-builds.org/specs/source-date-epoch/
                 ("SOURCE_DATE_EPOCH", time.to_string().into()),
                 ("SOURCE_VERSION", order.source_version.clone().into()),
                 ("STACK", order.stack.clone().into()),
-                ("TMPDIR", folder(folders.work.clone())),
+                ("TMPDIR", os_string(dirs.work.clone())),
                 ("USER", "flynn".into()),
                 ("USER_GID", id.clone().into()),
                 ("USER_UID", id.into()),
             ]
             .map(|(name, value)| (OsString::from(name), value)),
         );
-        Self { env, dir: folders.app.clone(), exports: Vec::new() }
+        Self { env, dir: dirs.app.clone(), exports: Vec::new() }
     }
 
-    /// Later hooks see what this shell script sets.
+    /// Makes later hooks source this script.
     pub(crate) fn export(&mut self, script: PathBuf) {
         self.exports.push(script);
     }
 
-    /// A command of the user, with nothing to read.
+    /// Returns a command that runs as the build user, without stdin.
     pub(crate) fn command<A: AsRef<OsStr>>(
         &self,
         program: impl AsRef<OsStr>,
@@ -81,12 +81,12 @@ impl Hooks {
         command
     }
 
-    /// Runs a command; people see what it writes, in the order in which it does. `answer` takes its standard output away
-    /// from them. `name` is what the command is called when it fails.
-    pub(crate) fn show(&self, name: String, mut command: Command, answer: Option<File>) -> Result<(), BuildError> {
+    /// Runs a command and prints its stdout and stderr in order. `stdout_file` redirects its stdout. `name` identifies
+    /// the command in errors.
+    pub(crate) fn run(&self, name: String, mut command: Command, stdout_file: Option<File>) -> Result<(), BuildError> {
         let run = || -> io::Result<ExitStatus> {
             let (mut output, input) = io::pipe()?;
-            match answer {
+            match stdout_file {
                 Some(file) => command.stdout(file),
                 None => command.stdout(input.try_clone()?),
             };
@@ -102,20 +102,19 @@ impl Hooks {
         }
     }
 
-    /// What a command says, if it succeeds; its errors are of no interest.
-    pub(crate) fn answer(&self, name: String, mut command: Command) -> Result<Option<Vec<u8>>, BuildError> {
+    /// Returns a command's stdout if it succeeds. Discards its stderr.
+    pub(crate) fn capture(&self, name: String, mut command: Command) -> Result<Option<Vec<u8>>, BuildError> {
         let output = command.stderr(Stdio::null()).output().map_err(|err| BuildError::Start { name, err })?;
         Ok(output.status.success().then_some(output.stdout))
     }
 }
 
-/// Copies output until the command ends. What it leaves running, such as the daemon of a build tool, may hold the pipe
-/// for ever, and is not waited for.
+/// Copies output until the command exits. Does not wait for EOF, because a build tool's daemon may keep the pipe open.
 fn follow(output: &mut io::PipeReader, child: &mut Child) -> io::Result<ExitStatus> {
     let mut printer = Printer::default();
     let mut buffer = [0; 8192];
-    let ended = loop {
-        if !is_ready(output) {
+    let status = loop {
+        if !wait_until_readable(output) {
             match child.try_wait()? {
                 Some(status) => break Ok(status),
                 None => continue,
@@ -127,11 +126,11 @@ fn follow(output: &mut io::PipeReader, child: &mut Child) -> io::Result<ExitStat
         }
     };
     printer.finish();
-    ended
+    status
 }
 
-/// Waits a moment for something to read, or for the end.
-fn is_ready(output: &io::PipeReader) -> bool {
-    let moment = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
-    poll(&mut [PollFd::new(output, PollFlags::IN)], Some(&moment)).is_ok_and(|ready| ready > 0)
+/// Waits up to 100 ms for data or EOF.
+fn wait_until_readable(output: &io::PipeReader) -> bool {
+    let timeout = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+    poll(&mut [PollFd::new(output, PollFlags::IN)], Some(&timeout)).is_ok_and(|ready| ready > 0)
 }

@@ -1,32 +1,30 @@
-//! Builds an app's code into a slug: the folder `/app` as one layer, or as a few when there
-//! are large folders in it, above the image of the stack.
+//! Builds an app into a slug: `/app` as a layer on top of the stack's image. Large directories get their own layers.
 //!
-//! [`build`] runs in a job that knows nothing but the address of its receiver (`flynn_types::build`): it fetches the code,
-//! lets buildpacks work on it, packs what they leave, and says how its processes are started. Buildpacks have Heroku's
-//! interface; `buildpack` says which of them work.
+//! [`build`] runs in a job that knows only its receiver's URL (`flynn_types::build`). It fetches the code, runs
+//! Heroku-compatible buildpacks, packs the result and reports the process types.
 //!
-//! **Invariant:** what comes with the code or with a buildpack runs as the user `flynn`, who cannot read the receiver's
-//! address. **Invariant:** equal code, buildpacks and caches that leave equal files give equal layers.
+//! **Invariant:** app and buildpack code runs as the user `flynn`, which cannot read the receiver's URL.
+//! **Invariant:** builds of equal code that produce equal files produce equal layers.
 
 #![forbid(unsafe_code)]
 
 mod buildpack;
 mod cache;
+mod dirs;
 mod encoding;
 mod error;
 mod files;
-mod folders;
 mod hook;
-mod ignored;
 mod output;
 mod processes;
-mod shortage;
+mod resource_limits;
 mod slug;
+mod slugignore;
 mod ssh;
 mod steps;
 mod user;
 
+pub use dirs::Folders;
 pub use error::BuildError;
-pub use folders::Folders;
-pub use shortage::shortages;
+pub use resource_limits::shortages;
 pub use steps::build;

@@ -1,21 +1,20 @@
-//! What people read while a build runs: titles at the margin, all else indented below them.
+//! Formats build output: titles at the margin, everything else indented.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};
 
 const INDENTATION: &[u8] = b"       ";
 
-/// A title.
 pub(crate) fn title(text: impl Display) {
     print(format_args!("-----> {text}"));
 }
 
-/// A line below it.
+/// Prints an indented line.
 pub(crate) fn line(text: impl Display) {
     print(format_args!("       {text}"));
 }
 
-/// A mistake that the build can live with.
+/// Prints a problem that does not fail the build.
 pub(crate) fn warning(text: impl Display) {
     print(format_args!(" !     {text}"));
 }
@@ -24,7 +23,7 @@ fn print(text: impl Display) {
     write_all(format!("{text}\n").as_bytes());
 }
 
-/// Writes a command's output as it comes, indented but for titles, which begin with `--` or `==`.
+/// Streams a command's output and indents it, except for titles, which start with `--` or `==`.
 #[derive(Debug, Default)]
 pub(crate) struct Printer(Indenter);
 
@@ -40,11 +39,11 @@ impl Printer {
 
 fn write_all(bytes: &[u8]) {
     let mut out = io::stdout().lock();
-    // Whoever reads it may have left; the build is told by other means.
+    // The reader may have disconnected; the receiver cancels the build in that case.
     let _ = out.write_all(bytes).and_then(|()| out.flush());
 }
 
-/// Indents a stream without waiting for the ends of lines: people see a line that grows.
+/// Indents a stream without buffering lines, so that progress appears immediately.
 #[derive(Debug)]
 struct Indenter {
     /// The first byte of a line, when it may begin a title.
@@ -76,13 +75,13 @@ impl Indenter {
                 self.at_start = false;
             }
             out.push(byte);
-            // A bar that is drawn again from the margin must cover what it drew before.
+            // Indent after `\r` too, so that a progress bar overwrites itself.
             self.at_start = matches!(byte, b'\n' | b'\r');
         }
         out
     }
 
-    /// The end of the stream, which may lack the end of its last line.
+    /// Flushes the stream and terminates its last line.
     fn finish(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
         if let Some(held) = self.held.take() {
@@ -104,7 +103,7 @@ mod tests {
 
     #[test]
     fn lines_are_indented_and_titles_are_not() {
-        for (pieces, expected) in [
+        for (chunks, expected) in [
             (&["a\nb\n"][..], "       a\n       b\n"),
             (&["-----> x\n- y\n\n", "=", "====> z\n"], "-----> x\n       - y\n\n=====> z\n"),
             (&["one", " two"], "       one two\n"),
@@ -114,7 +113,7 @@ mod tests {
             (&["-\nx"], "       -\n       x\n"),
         ] {
             let mut indenter = Indenter::default();
-            let mut out: Vec<u8> = pieces.iter().flat_map(|piece| indenter.push(piece.as_bytes())).collect();
+            let mut out: Vec<u8> = chunks.iter().flat_map(|chunk| indenter.push(chunk.as_bytes())).collect();
             out.extend(indenter.finish());
             assert_eq!(String::from_utf8(out).unwrap(), expected);
         }

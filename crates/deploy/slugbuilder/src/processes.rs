@@ -1,36 +1,36 @@
-//! Which processes an app has, as people read it.
+//! Discovers and prints an app's process types.
 
 use std::path::Path;
 
-use flynn_slugrunner::Declared;
+use flynn_slugrunner::ProcessConfig;
 
 use crate::{BuildError, output};
 
-/// Lines without a meaning that are shown.
+/// Limits the warnings about invalid Procfile lines.
 const SHOWN_LINES: usize = 5;
 
-/// Reads what the code declares, or else the buildpack, which has `recognised` the code by this name.
-pub(crate) fn discover(app: &Path, recognised: &str) -> Result<Declared, BuildError> {
+/// Reads the process types from the Procfile, or else from the defaults of the `detected` buildpack.
+pub(crate) fn discover(app: &Path, detected: &str) -> Result<ProcessConfig, BuildError> {
     output::title("Discovering process types");
-    let declared = Declared::read(app)?;
-    if let (false, Some(line)) = (declared.has_procfile, declared.unread_lines.first()) {
+    let process_config = ProcessConfig::read(app)?;
+    if let (false, Some(line)) = (process_config.has_procfile, process_config.invalid_lines.first()) {
         return Err(BuildError::Procfile(line.clone()));
     }
-    for line in declared.unread_lines.iter().take(SHOWN_LINES) {
+    for line in process_config.invalid_lines.iter().take(SHOWN_LINES) {
         output::warning(format_args!("The Procfile's {line} is ignored: it is not of the form `type: command`"));
     }
-    if let (false, Some(name)) = (declared.has_procfile, misnamed(app)) {
+    if let (false, Some(name)) = (process_config.has_procfile, misnamed(app)) {
         output::warning(format_args!("{name} is not read: the name must be Procfile"));
     }
-    let types = declared.process_types.keys().cloned().collect::<Vec<_>>().join(", ");
-    if declared.has_procfile {
+    let types = process_config.process_types.keys().cloned().collect::<Vec<_>>().join(", ");
+    if process_config.has_procfile {
         output::line(format_args!("Procfile declares types -> {types}"));
     } else if types.is_empty() {
         output::line("There are none: add a Procfile with a line such as `web: COMMAND`");
     } else {
-        output::line(format_args!("Default process types for {recognised} -> {types}"));
+        output::line(format_args!("Default process types for {detected} -> {types}"));
     }
-    Ok(declared)
+    Ok(process_config)
 }
 
 /// A file that was meant to be the Procfile: Notepad adds `.txt`.

@@ -1,4 +1,4 @@
-//! The slug: the app's folder as layers, most often one.
+//! Packs the app's directory into the slug's layers, usually one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,30 +8,29 @@ use flynn_receiver_client::FileError;
 use flynn_types::build::{FOLDER, NewLayer};
 use flynn_types::image::{ImageEntrypoint, ImageLayer};
 
-use crate::folders::Folders;
+use crate::dirs::Folders;
 use crate::{BuildError, files, output, user};
 
-/// Where apps live in their jobs.
+/// The app's directory at run time.
 const APP: &str = "/app";
-/// Top folders of the app with this many bytes are layers of their own: while they stay as they are, they are not packed, stored
-/// and fetched by hosts again. Each layer costs a mount in every job.
-const LARGE: u64 = 32 << 20;
-/// Most folders that are.
-const MOST: usize = 8;
+/// Top-level directories of this size get their own layer, which is not packed, uploaded or downloaded again while they
+/// are unchanged. Each layer costs a mount in every job.
+const MIN_DIR_LAYER_SIZE: u64 = 32 << 20;
+const MAX_DIR_LAYERS: usize = 8;
 
-/// A part of the slug.
+/// A layer of the slug.
 #[derive(Debug)]
 pub(crate) enum Layer {
-    /// As the order has it.
-    Known(ImageLayer),
+    /// Unchanged since the previous slug.
+    Reused(ImageLayer),
     New {
         id: String,
-        about: NewLayer,
+        params: NewLayer,
         file: PathBuf,
     },
 }
 
-/// How jobs are started when nothing else is said.
+/// Returns the default entrypoint of a slug's jobs.
 pub(crate) fn entrypoint() -> ImageEntrypoint {
     let path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
     let env = [("HOME", APP), ("PATH", path), ("TERM", "xterm")];
@@ -45,51 +44,54 @@ pub(crate) fn entrypoint() -> ImageEntrypoint {
     }
 }
 
-/// Packs the app's folder and the lists of users; returns the layers, bottom first. All files get the time of the code's newest
-/// one: equal code gives an equal layer, and after a change nobody's browser takes the new files for those that it has.
-pub(crate) fn pack(folders: &Folders, time: u64, known: &[ImageLayer]) -> Result<Vec<Layer>, BuildError> {
-    let (etc, app) = (folders.slug_etc(), &folders.app);
+/// Packs the app and the account files, and returns the layers, bottom first. All files get the newest source file's
+/// time, so that equal code gives an equal layer and changed code invalidates browser caches.
+pub(crate) fn pack(dirs: &Folders, time: u64, previous: &[ImageLayer]) -> Result<Vec<Layer>, BuildError> {
+    let etc = dirs.slug_etc();
+    let app = &dirs.app;
     std::fs::create_dir_all(&etc).map_err(FileError::at("make", &etc))?;
-    user::enter(&folders.etc, &etc, Path::new(APP))?;
-    let mut large = files::large_folders(app, LARGE).map_err(FileError::at("look at", app))?;
-    large.truncate(MOST);
-    let (mut layers, mut same) = (Vec::new(), Vec::new());
+    user::add_to_accounts(&dirs.etc, &etc, Path::new(APP))?;
+    let mut large = files::large_dirs(app, MIN_DIR_LAYER_SIZE).map_err(FileError::at("inspect", app))?;
+    large.truncate(MAX_DIR_LAYERS);
+    let mut layers = Vec::new();
+    let mut reused = Vec::new();
     for name in &large {
-        let digest = files::digest_of_folder(app, name).map_err(FileError::at("read", &app.join(name)))?;
-        if let Some(layer) = known.iter().find(|layer| layer.meta.get(FOLDER) == Some(&digest)) {
-            layers.push(Layer::Known(layer.clone()));
-            same.push(name.to_string_lossy());
+        let digest = files::digest_of_dir(app, name).map_err(FileError::at("read", &app.join(name)))?;
+        if let Some(layer) = previous.iter().find(|layer| layer.meta.get(FOLDER) == Some(&digest)) {
+            layers.push(Layer::Reused(layer.clone()));
+            reused.push(name.to_string_lossy());
             continue;
         }
-        let file = folders.slug(layers.len());
+        let file = dirs.slug(layers.len());
         let mut squash = squash(&[&Path::new(app.file_name().unwrap_or_default()).join(name)], &file, time);
-        // With the name of the folder that it is in, as tar has it.
+        // Keep the parent directory in the paths, as tar does.
         squash.current_dir(app.parent().unwrap_or(app)).arg("-no-strip");
         run(squash)?;
-        layers.push(Layer::of(file, digest, known)?);
+        layers.push(Layer::from_file(file, digest, previous)?);
     }
-    let file = folders.slug(layers.len());
+    let file = dirs.slug(layers.len());
     let mut squash = squash(&[app, &etc], &file, time);
     if !large.is_empty() {
         squash.arg("-e").args(large.iter().map(|name| app.join(name)));
     }
     run(squash)?;
-    layers.push(Layer::of(file, String::new(), known)?);
+    layers.push(Layer::from_file(file, String::new(), previous)?);
     output::title(format_args!("Compiled slug size is {}", size(layers.iter().map(Layer::length).sum())));
-    if !same.is_empty() {
-        output::line(format_args!("As in the last one: {}", same.join(", ")));
+    if !reused.is_empty() {
+        output::line(format_args!("As in the last one: {}", reused.join(", ")));
     }
     Ok(layers)
 }
 
-/// Packs files and folders into a file. More options may follow.
+/// Returns a `mksquashfs` command, to which callers may add options.
 fn squash(sources: &[&Path], to: &Path, time: u64) -> Command {
-    let (mut squash, time) = (Command::new("mksquashfs"), time.to_string());
+    let mut squash = Command::new("mksquashfs");
+    let time = time.to_string();
     squash.args(sources).arg(to);
-    // Quick rather than small: people wait for it, and hosts unpack it at every read.
+    // Prefer speed to size: the user is waiting, and hosts decompress on every read.
     squash.args(["-noappend", "-comp", "zstd", "-Xcompression-level", "3", "-no-xattrs"]);
     squash.args(["-mkfs-time", &time, "-all-time", &time, "-root-mode", "0755", "-no-progress", "-quiet"]);
-    // It refuses its time options beside this variable.
+    // mksquashfs rejects its time options if this variable is set.
     squash.env_remove("SOURCE_DATE_EPOCH");
     squash
 }
@@ -105,21 +107,21 @@ fn run(mut squash: Command) -> Result<(), BuildError> {
 }
 
 impl Layer {
-    /// One that was packed, which may be known all the same.
-    fn of(file: PathBuf, folder: String, known: &[ImageLayer]) -> Result<Self, BuildError> {
+    /// Hashes a packed layer, which may turn out to equal a previous one.
+    fn from_file(file: PathBuf, dir_digest: String, previous: &[ImageLayer]) -> Result<Self, BuildError> {
         let id = files::digest(&file, &SHA512_256).map_err(FileError::at("read", &file))?;
-        if let Some(layer) = known.iter().find(|layer| layer.id == id) {
-            return Ok(Self::Known(layer.clone()));
+        if let Some(layer) = previous.iter().find(|layer| layer.id == id) {
+            return Ok(Self::Reused(layer.clone()));
         }
-        let length = std::fs::metadata(&file).map_err(FileError::at("look at", &file))?.len();
-        Ok(Self::New { id, about: NewLayer { length, folder }, file })
+        let length = std::fs::metadata(&file).map_err(FileError::at("inspect", &file))?.len();
+        Ok(Self::New { id, params: NewLayer { length, folder: dir_digest }, file })
     }
 
     /// In bytes.
     fn length(&self) -> u64 {
         match self {
-            Self::Known(layer) => layer.length.unsigned_abs(),
-            Self::New { about, .. } => about.length,
+            Self::Reused(layer) => layer.length.unsigned_abs(),
+            Self::New { params, .. } => params.length,
         }
     }
 }

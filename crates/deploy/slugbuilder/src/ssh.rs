@@ -7,23 +7,23 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use flynn_receiver_client::FileError;
 use flynn_types::build::BuildOrder;
 
-use crate::folders::Folders;
+use crate::dirs::Folders;
 use crate::{BuildError, user};
 
-/// Writes the key where the user's `ssh` looks for it, which is outside of the app's folder.
-pub(crate) fn prepare(order: &BuildOrder, folders: &Folders) -> Result<(), BuildError> {
+/// Writes the key where the user's `ssh` looks for it, which is outside of the app's directory.
+pub(crate) fn prepare(order: &BuildOrder, dirs: &Folders) -> Result<(), BuildError> {
     if order.ssh_client_key.is_empty() && order.ssh_client_hosts.is_empty() {
         return Ok(());
     }
-    let folder = folders.home().join(".ssh");
-    user::make_folder(&folder).map_err(FileError::at("make", &folder))?;
+    let dir = dirs.home().join(".ssh");
+    user::create_dir(&dir).map_err(FileError::at("make", &dir))?;
     for (name, content) in [("id_rsa", &order.ssh_client_key), ("known_hosts", &order.ssh_client_hosts)] {
-        let path = folder.join(name);
+        let path = dir.join(name);
         let write = || {
             let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-            // A key without a line feed at its end is none to OpenSSH.
+            // OpenSSH rejects a key without a final newline.
             writeln!(file, "{}", content.trim_end())?;
-            user::own(&path)
+            user::chown(&path)
         };
         write().map_err(FileError::at("write", &path))?;
     }

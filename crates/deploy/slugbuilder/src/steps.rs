@@ -1,4 +1,4 @@
-//! From the order to the result.
+//! The steps of a slug build: fetch, compile, pack and upload.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,114 +6,108 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use flynn_receiver_client::{FileError, Receiver, ReceiverError};
-use flynn_slugrunner::Declared;
+use flynn_slugrunner::ProcessConfig;
+use flynn_tasks::blocking;
 use flynn_types::build::{BuildOrder, BuildResult};
 use flynn_types::image::ImageLayer;
 
+use crate::dirs::Folders;
 use crate::files::{self, UnpackError, unpack};
-use crate::folders::Folders;
 use crate::hook::Hooks;
 use crate::slug::Layer;
-use crate::{BuildError, buildpack, cache, encoding, ignored, output, processes, slug, ssh, user};
+use crate::{BuildError, buildpack, cache, encoding, output, processes, slug, slugignore, ssh, user};
 
-/// Builds what the receiver at `url` orders. People read on standard output what happens.
+/// Builds the slug that the receiver at `url` orders. Prints progress to stdout.
 ///
 /// # Errors
-/// When there is no slug. The receiver does not learn it from here, but from the end of the job.
-pub async fn build(url: &str, folders: &Folders) -> Result<(), BuildError> {
+/// Fails if a step or a transfer fails. The receiver sees only the job's exit status.
+pub async fn build(url: &str, dirs: &Folders) -> Result<(), BuildError> {
     let receiver = Receiver::new(url);
-    receiver.while_wanted(steps(&receiver, folders)).await.unwrap_or(Err(BuildError::Abandoned))
+    receiver.run_until_cancelled(steps(&receiver, dirs)).await.unwrap_or(Err(BuildError::Cancelled))
 }
 
-async fn steps(receiver: &Receiver, folders: &Folders) -> Result<(), BuildError> {
-    let order: BuildOrder = receiver.ask("/order", "ask what to build").await?;
-    // Of everybody, as it is the folder for temporary files.
+async fn steps(receiver: &Receiver, dirs: &Folders) -> Result<(), BuildError> {
+    let order: BuildOrder = receiver.get_json("/order", "fetch the build order").await?;
+    // World-writable, because it is also `TMPDIR`.
     let shared = std::fs::Permissions::from_mode(0o1777);
-    std::fs::set_permissions(&folders.work, shared).map_err(FileError::at("open to all", &folders.work))?;
-    for folder in folders.open_to_buildpacks() {
-        user::make_folder(&folder).map_err(FileError::at("make", &folder))?;
+    std::fs::set_permissions(&dirs.work, shared).map_err(FileError::at("set the permissions of", &dirs.work))?;
+    for dir in dirs.writable_by_buildpacks() {
+        user::create_dir(&dir).map_err(FileError::at("make", &dir))?;
     }
-    user::enter(&folders.etc, &folders.etc, &folders.home())?;
-    let (source, kept) = tokio::join!(fetch_source(receiver, folders), cache::fetch(receiver, folders));
+    user::add_to_accounts(&dirs.etc, &dirs.etc, &dirs.home())?;
+    let (source, old_cache) = tokio::join!(fetch_source(receiver, dirs), cache::fetch(receiver, dirs));
     source?;
-    write_env(&order.env, &folders.env())?;
-    ssh::prepare(&order, folders)?;
-    let (declared, time) = blocking({
-        let (order, folders) = (order.clone(), folders.clone());
-        move || compile(&order, &folders)
+    write_env(&order.env, &dirs.env())?;
+    ssh::prepare(&order, dirs)?;
+    let (process_config, time) = blocking({
+        let order = order.clone();
+        let dirs = dirs.clone();
+        move || compile(&order, &dirs)
     })
-    .await?;
+    .await
+    .map_err(BuildError::Thread)??;
     let slug = async {
-        let folders = folders.clone();
-        upload(receiver, blocking(move || slug::pack(&folders, time, &order.layers)).await?).await
+        let dirs = dirs.clone();
+        let packed = blocking(move || slug::pack(&dirs, time, &order.layers)).await;
+        upload(receiver, packed.map_err(BuildError::Thread)??).await
     };
-    let (layers, ()) = tokio::join!(slug, cache::keep(receiver, folders, kept));
+    let (layers, ()) = tokio::join!(slug, cache::save(receiver, dirs, old_cache));
     let result = BuildResult {
-        process_types: declared.process_types,
+        process_types: process_config.process_types,
         layers: layers?,
         entrypoint: slug::entrypoint(),
         ..BuildResult::default()
     };
-    Ok(receiver.tell("/result", &result, "hand the result over").await?)
+    Ok(receiver.post_json("/result", &result, "report the result").await?)
 }
 
-/// Runs what blocks beside the connection that tells whether somebody still waits.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, BuildError> + Send + 'static,
-) -> Result<T, BuildError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(err) => std::panic::resume_unwind(err.into_panic()),
-    }
-}
-
-/// As the user: what a tar says about owners and paths can do no harm.
-async fn fetch_source(receiver: &Receiver, folders: &Folders) -> Result<(), BuildError> {
-    const WHAT: &str = "fetch the code";
-    let source = receiver.open("/source", WHAT).await?.ok_or(BuildError::NoCode)?;
-    match unpack(user::command("tar", &folders.app), source).await {
+/// Unpacks as the build user, so that the tar's owners and paths can do no harm.
+async fn fetch_source(receiver: &Receiver, dirs: &Folders) -> Result<(), BuildError> {
+    const OPERATION: &str = "fetch the code";
+    let source = receiver.open("/source", OPERATION).await?.ok_or(BuildError::NoCode)?;
+    match unpack(user::command("tar", &dirs.app), source).await {
         Ok(()) => Ok(()),
-        Err(UnpackError::Download(err)) => Err(ReceiverError::Request { what: WHAT, err }.into()),
+        Err(UnpackError::Download(err)) => Err(ReceiverError::Request { operation: OPERATION, err }.into()),
         Err(UnpackError::Tar(err)) => Err(BuildError::Start { name: "tar".into(), err }),
         Err(UnpackError::Failed(status)) => Err(BuildError::Failed { name: "tar".into(), status }),
     }
 }
 
 async fn upload(receiver: &Receiver, layers: Vec<Layer>) -> Result<Vec<ImageLayer>, BuildError> {
-    let mut there = Vec::new();
+    let mut uploaded = Vec::new();
     for layer in layers {
-        there.push(match layer {
-            Layer::Known(layer) => layer,
-            Layer::New { id, about, file } => receiver.put_layer(&id, &about, &file).await?,
+        uploaded.push(match layer {
+            Layer::Reused(layer) => layer,
+            Layer::New { id, params, file } => receiver.put_layer(&id, &params, &file).await?,
         });
     }
-    Ok(there)
+    Ok(uploaded)
 }
 
-/// A file for each variable, with exactly its value.
-fn write_env(env: &BTreeMap<String, String>, folder: &Path) -> Result<(), BuildError> {
+/// Writes each environment variable's exact value to its own file.
+fn write_env(env: &BTreeMap<String, String>, dir: &Path) -> Result<(), BuildError> {
     for (name, value) in env {
         if name.contains(['/', '\0']) || matches!(name.as_str(), "" | "." | "..") {
-            output::warning(format_args!("{name:?} is no name of a variable: buildpacks will not see it"));
+            output::warning(format_args!("{name:?} is not a valid variable name: buildpacks will not see it"));
             continue;
         }
-        let path = folder.join(name);
+        let path = dir.join(name);
         std::fs::write(&path, value).map_err(FileError::at("write", &path))?;
     }
     Ok(())
 }
 
-/// Lets buildpacks work on the files, and reads what they say. Returns the time of the code, too, in seconds since 1970.
-fn compile(order: &BuildOrder, folders: &Folders) -> Result<(Declared, u64), BuildError> {
-    let time = files::renew(&folders.app).map_err(FileError::at("look at", &folders.app))?;
-    let mut hooks = Hooks::new(order, folders, time);
-    encoding::normalize(folders)?;
-    ignored::remove(&hooks, folders)?;
-    let profiles = folders.app.join(".profile.d");
-    match std::fs::create_dir(&profiles).and_then(|()| user::own(&profiles)) {
+/// Runs the buildpacks. Returns the process types, and the source's modification time in seconds since 1970.
+fn compile(order: &BuildOrder, dirs: &Folders) -> Result<(ProcessConfig, u64), BuildError> {
+    let time = files::touch_all(&dirs.app).map_err(FileError::at("inspect", &dirs.app))?;
+    let mut hooks = Hooks::new(order, dirs, time);
+    encoding::normalize(dirs)?;
+    slugignore::remove(&hooks, dirs)?;
+    let profiles = dirs.app.join(".profile.d");
+    match std::fs::create_dir(&profiles).and_then(|()| user::chown(&profiles)) {
         Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
-        made => made.map_err(FileError::at("make", &profiles))?,
+        created => created.map_err(FileError::at("make", &profiles))?,
     }
-    let recognised = buildpack::run(order, folders, &mut hooks)?;
-    Ok((processes::discover(&folders.app, &recognised)?, time))
+    let detected = buildpack::run(order, dirs, &mut hooks)?;
+    Ok((processes::discover(&dirs.app, &detected)?, time))
 }

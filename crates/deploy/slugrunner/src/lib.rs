@@ -1,15 +1,15 @@
-//! Slugs at run time: what an app's folder declares about its processes, and how they
-//! are started.
+//! Runs slugs: reads an app's process types and starts them.
 //!
-//! [`Declared::read`] is used by builds as well, so that a release has exactly the types that can be started.
-//! [`start`] is `/runner/init`, the entry point of every job of a slug.
+//! Builds also use [`ProcessConfig::read`], so that a release has exactly the types that can be started. [`start`] is
+//! `/runner/init`, the entry point of every job of a slug.
 //!
-//! **Invariant:** the process that starts a job becomes the job: signals and exit status are the command's own.
+//! **Invariant:** the runner replaces itself with the command, which therefore gets the signals and sets the exit
+//! status.
 
 #![forbid(unsafe_code)]
 
-mod declared;
+mod procfile;
 mod start;
 
-pub use declared::{Declared, DeclaredError};
+pub use procfile::{ProcessConfig, ProcessConfigError};
 pub use start::{StartError, start};

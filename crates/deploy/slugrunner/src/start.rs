@@ -1,4 +1,4 @@
-//! From `/runner/init` to the app's command.
+//! `/runner/init`: prepares the environment and executes the app's command.
 
 use std::convert::Infallible;
 use std::io;
@@ -6,10 +6,10 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use crate::{Declared, DeclaredError};
+use crate::{ProcessConfig, ProcessConfigError};
 
-/// Reads the profile scripts, which may change anything about the shell, then becomes the command. What they print is no
-/// output of the command. One that fails ends the job, and is named.
+/// Sources the profile scripts, which may change any shell state, then executes the command. Their output goes to
+/// stderr. If one fails, the job prints its name and exits.
 const PROFILE: &str = r#"
 flynn_command=$1
 shift
@@ -27,41 +27,41 @@ exec bash -c "$flynn_command"
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
-    Declared(#[from] DeclaredError),
-    #[error("there is no process type `{name}`: {}", known(types))]
+    ProcessConfig(#[from] ProcessConfigError),
+    #[error("there is no process type `{name}`: {}", describe_types(types))]
     UnknownType { name: String, types: Vec<String> },
-    #[error("what shall be started? `start TYPE`, or a command")]
-    Nothing,
+    #[error("missing arguments: use `start TYPE` or a command")]
+    NoCommand,
     #[error("run bash")]
     Bash(#[source] io::Error),
 }
 
-fn known(types: &[String]) -> String {
+fn describe_types(types: &[String]) -> String {
     if types.is_empty() { "the app declares none".into() } else { format!("the app has {}", types.join(", ")) }
 }
 
-/// Becomes what `arguments` say: `start TYPE` the command of that type, anything else itself.
+/// Replaces this process with a process type's command (`start TYPE`), or else with `arguments` themselves.
 pub fn start(app: &Path, arguments: &[String]) -> Result<Infallible, StartError> {
     Err(StartError::Bash(command(app, arguments)?.exec()))
 }
 
 fn command(app: &Path, arguments: &[String]) -> Result<Command, StartError> {
-    let declared = Declared::read(app)?;
+    let config = ProcessConfig::read(app)?;
     let line = match arguments {
-        [] => return Err(StartError::Nothing),
-        [verb, name] if verb == "start" => declared.process_types.get(name).cloned().ok_or_else(|| {
-            let types = declared.process_types.keys().cloned().collect();
+        [] => return Err(StartError::NoCommand),
+        [verb, name] if verb == "start" => config.process_types.get(name).cloned().ok_or_else(|| {
+            let types = config.process_types.keys().cloned().collect();
             StartError::UnknownType { name: name.clone(), types }
         })?,
         words => words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "),
     };
-    let defaults = declared.config_vars.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
+    let defaults = config.config_vars.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
     let mut bash = Command::new("bash");
     bash.args(["-c", PROFILE, "bash", &line]).envs(defaults).current_dir(app);
     Ok(bash)
 }
 
-/// One word of a shell's command line.
+/// Quotes one word for the shell.
 fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }

@@ -1,50 +1,50 @@
-//! Whether code says by a Dockerfile how its image is made. [`crate::build::dockerfile`] builds that.
+//! Chooses between a Dockerfile build and buildpacks.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use flynn_controller_client::ClientError;
-use flynn_dockerfile::Mistake;
+use flynn_dockerfile::SyntaxError;
 use flynn_types::controller::Release;
 
-use crate::build::source_scan::{Contents, DOCKERFILE};
-use crate::build::stack::{CHOICE, CONTAINER};
-use crate::deploy::release::STACK;
+use crate::build::source_scan::{DOCKERFILE, SourceScan};
+use crate::build::stack_images::{CONTAINER, STACK_VAR};
+use crate::deploy::next_release::STACK;
 
-/// Whoever has this variable wants buildpacks.
+/// This environment variable selects buildpacks.
 const BUILDPACK: &str = "BUILDPACK_URL";
 
-/// Why there is nothing to build an image from.
+/// Why a Dockerfile build cannot be prepared or stored.
 #[derive(Debug, thiserror::Error)]
-pub enum ContainerError {
+pub enum DockerfileError {
     #[error("read the code")]
     Read(#[source] io::Error),
-    #[error("{CHOICE} is {CONTAINER}, but the code has no {DOCKERFILE} in its top folder")]
+    #[error("{STACK_VAR} is {CONTAINER}, but the code has no {DOCKERFILE} in its top folder")]
     NoDockerfile,
     #[error(transparent)]
-    Mistake(#[from] Mistake),
-    /// Of the `.dockerignore`, or of the name of a base image.
+    SyntaxError(#[from] SyntaxError),
+    /// An invalid `.dockerignore`, base image name or registry login.
     #[error("{0}")]
-    Wrong(String),
-    #[error("cannot prepare the program that builds")]
+    Invalid(String),
+    #[error("cannot prepare the builder layer")]
     Tools(#[source] io::Error),
-    #[error("cannot {what}")]
-    Images { what: &'static str, source: ClientError },
+    #[error("cannot {operation}")]
+    Images { operation: &'static str, source: ClientError },
 }
 
-/// The text of the Dockerfile, if the code is to be built by it. An app is built as it was before until it says something
-/// else: many have a Dockerfile for other uses.
+/// Returns the Dockerfile's text if the build should use it. An app keeps its previous builder until it selects
+/// another, because many apps have a Dockerfile for other purposes.
 pub(crate) fn dockerfile(
-    found: Contents,
+    scan: SourceScan,
     previous: Option<&Release>,
     env: &BTreeMap<String, String>,
-) -> Result<Option<String>, ContainerError> {
+) -> Result<Option<String>, DockerfileError> {
     let set = |name: &str| env.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let before = previous.and_then(|release| release.meta.get(STACK)).map(String::as_str);
-    match (set(CHOICE), set(BUILDPACK), before) {
-        (Some(CONTAINER), _, _) => found.dockerfile.map(Some).ok_or(ContainerError::NoDockerfile),
-        (None, None, Some(CONTAINER)) => Ok(found.dockerfile),
-        (None, None, None) => Ok(found.dockerfile.filter(|_| !found.for_buildpacks)),
+    match (set(STACK_VAR), set(BUILDPACK), before) {
+        (Some(CONTAINER), _, _) => scan.dockerfile.map(Some).ok_or(DockerfileError::NoDockerfile),
+        (None, None, Some(CONTAINER)) => Ok(scan.dockerfile),
+        (None, None, None) => Ok(scan.dockerfile.filter(|_| !scan.for_buildpacks)),
         _ => Ok(None),
     }
 }
@@ -54,13 +54,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dockerfile_counts_where_nothing_else_is_said() {
+    fn a_dockerfile_is_used_unless_buildpacks_are_selected() {
         let chosen = |for_buildpacks, stack: Option<&str>, env: &[(&str, &str)]| {
-            let found = Contents { dockerfile: Some("FROM a".into()), for_buildpacks, ..Contents::default() };
+            let scan = SourceScan { dockerfile: Some("FROM a".into()), for_buildpacks, ..SourceScan::default() };
             let meta = stack.map(|stack| (STACK.to_owned(), stack.to_owned())).into_iter().collect();
             let previous = Release { meta, ..Release::default() };
             let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-            dockerfile(found, Some(&previous), &env).unwrap().is_some()
+            dockerfile(scan, Some(&previous), &env).unwrap().is_some()
         };
         assert!(chosen(false, None, &[("FLYNN_STACK", "")]));
         assert!(!chosen(true, None, &[]));
@@ -69,7 +69,7 @@ mod tests {
         assert!(!chosen(false, None, &[("BUILDPACK_URL", "x")]));
         assert!(!chosen(false, Some("container"), &[("FLYNN_STACK", "heroku-24")]));
         assert!(chosen(true, Some("heroku-24"), &[("FLYNN_STACK", "container")]));
-        let wanted = BTreeMap::from([("FLYNN_STACK".to_owned(), "container".to_owned())]);
-        assert!(dockerfile(Contents::default(), None, &wanted).is_err());
+        let env = BTreeMap::from([("FLYNN_STACK".to_owned(), "container".to_owned())]);
+        assert!(dockerfile(SourceScan::default(), None, &env).is_err());
     }
 }

@@ -1,5 +1,5 @@
-//! Builds the image that a Dockerfile describes (`flynn_dockerfile`): each part of it in a job of its own, whose file system
-//! is the image so far. What an earlier build of the app has done is not done again.
+//! Builds an image from a Dockerfile (`flynn_dockerfile`). Each stage runs in its own job, whose file system is the
+//! image so far. Cached steps are skipped.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,59 +8,63 @@ use std::path::Path;
 use std::sync::Arc;
 
 use flynn_dockerfile::{
-    Base, BuildStage, Digests, Dockerfile, IGNORE_FILES, Ignored, Image, Order, Sources, StagePlan, WORK, tools,
+    Base, BuildStage, Digests, Dockerfile, IGNORE_FILES, IgnoreRules, Image, Order, Sources, StagePlan, WORK_DIR,
+    builder_layer,
 };
+use flynn_tasks::blocking;
 use flynn_types::build::{BuildKind, BuildOrder, BuildResult};
 use flynn_types::controller::{NewJob, VolumeReq};
 use flynn_types::error::with_causes;
+use flynn_types::id::{AppId, ArtifactId};
 use flynn_types::image::ImageLayer;
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 
-use crate::blocking::blocking;
-use crate::build::cache::{self, BuildCache};
-use crate::build::choose_builder::ContainerError;
-use crate::build::images;
-use crate::build::job::{BuildContext, run};
-use crate::build::job_api::{Progress, StageJob};
+use crate::build::choose_builder::DockerfileError;
+use crate::build::docker_receive_client;
+use crate::build::dockerfile_cache::{self, BuildCache};
+use crate::build::job_callback_api::{Progress, StageJob};
+use crate::build::run_job::{BuildContext, run};
 use crate::error::ReceiveError;
 
-/// The process type that images of code get.
+/// The only process type of a Dockerfile build.
 const PROCESS: &str = "web";
-const BUFFER: usize = 256 << 10;
+const BUFFER_SIZE: usize = 256 << 10;
 
-/// Builds the image; returns the id of its artifact, too. `variables` are the app's. What was done until `cancelled` is known
-/// to the next build.
+/// Builds the image and also returns its artifact id. `variables` is the app's environment. Steps that finish before a
+/// cancellation are cached.
 pub(crate) async fn build(
     context: &BuildContext<'_>,
     text: &str,
     variables: BTreeMap<String, String>,
     cancelled: &CancellationToken,
 ) -> Result<(BuildResult, Vec<String>), ReceiveError> {
-    let file = Dockerfile::parse(text).map_err(ContainerError::from)?;
-    let plan = file.plan(&variables).map_err(ContainerError::from)?;
-    let source = context.delivery.source.clone();
-    let (ignored, digests) = blocking(move || read_context(&source)).await.map_err(ContainerError::Read)??;
+    let file = Dockerfile::parse(text).map_err(DockerfileError::from)?;
+    let plan = file.plan(&variables).map_err(DockerfileError::from)?;
+    let source = context.request.source.clone();
+    let (ignored, digests) = blocking(move || read_context(&source)).await.map_err(DockerfileError::Read)??;
     let order = Order { dockerfile: text.to_owned(), ignored, variables, ..Order::default() };
-    let old_cache = BuildCache::read(&context.config.blobstore, &context.app.id).await;
-    let folder = tempfile::tempdir().map_err(ContainerError::Read)?;
+    let app_id = AppId::new(&context.app.id);
+    let old_cache = BuildCache::read(&context.config.blobstore, &app_id).await;
+    let dir = tempfile::tempdir().map_err(DockerfileError::Read)?;
     let mut build = DockerfileBuild {
         context,
+        app_id,
         file,
         order,
         digests,
-        folder,
+        dir,
         old_cache,
         new_cache: BuildCache::default(),
         images: Vec::new(),
-        given: Vec::new(),
+        outputs: Vec::new(),
         keys: Vec::new(),
         running_job: None,
     };
     let built = cancelled.run_until_cancelled(build.run(plan)).await.unwrap_or(Err(ReceiveError::Cancelled));
-    // What a failed build has done need not be done again either.
+    // A failed build's finished steps are cached too.
     build.save_cache(built.is_ok()).await;
     let (image, artifact) = built?;
     let result = BuildResult {
@@ -69,12 +73,12 @@ pub(crate) async fn build(
         ports: image.ports(),
         ..BuildResult::default()
     };
-    Ok((result, vec![artifact]))
+    Ok((result, vec![artifact.to_string()]))
 }
 
-/// The text of the code's `.dockerignore`, and what of the code is left.
-fn read_context(source: &Path) -> Result<(String, Digests), ContainerError> {
-    let open = || File::open(source).map(|file| BufReader::with_capacity(BUFFER, file));
+/// Returns the text of `.dockerignore` and the digests of the files that it does not exclude.
+fn read_context(source: &Path) -> Result<(String, Digests), DockerfileError> {
+    let open = || File::open(source).map(|file| BufReader::with_capacity(BUFFER_SIZE, file));
     let read = || {
         let mut texts = IGNORE_FILES.map(|_| None);
         for entry in tar::Archive::new(open()?).entries_with_seek()? {
@@ -89,101 +93,103 @@ fn read_context(source: &Path) -> Result<(String, Digests), ContainerError> {
         }
         Ok::<_, io::Error>(texts.into_iter().flatten().next().unwrap_or_default())
     };
-    let text: String = read().map_err(ContainerError::Read)?;
-    let ignored = Ignored::parse(&text).map_err(ContainerError::Wrong)?;
-    let digests = open().and_then(|tar| Digests::read(tar, &ignored)).map_err(ContainerError::Read)?;
+    let text: String = read().map_err(DockerfileError::Read)?;
+    let ignored = IgnoreRules::parse(&text).map_err(DockerfileError::Invalid)?;
+    let digests = open().and_then(|tar| Digests::read(tar, &ignored)).map_err(DockerfileError::Read)?;
     Ok((text, digests))
 }
 
-/// A build on its way.
+/// A build in progress.
 struct DockerfileBuild<'a> {
     context: &'a BuildContext<'a>,
+    app_id: AppId,
     file: Dockerfile,
-    /// What the orders of all parts have.
+    /// The fields that the orders of all stages share.
     order: Order,
-    /// Of the code.
+    /// The digests of the source files.
     digests: Digests,
-    /// Has the files that parts give to later ones, by the parts' numbers.
-    folder: tempfile::TempDir,
+    /// Holds each stage's outputs in a file named after the stage's number.
+    dir: tempfile::TempDir,
     old_cache: BuildCache,
-    /// What this build has done, or found done.
+    /// The entries that this build created or reused.
     new_cache: BuildCache,
-    /// What has come of each part.
+    /// The image of each finished stage.
     images: Vec<Image>,
-    /// Digests of what each gives, by its paths.
-    given: Vec<BTreeMap<String, String>>,
-    /// What the last state of each is known by, if it can be known again.
+    /// The digests of each stage's outputs, by path.
+    outputs: Vec<BTreeMap<String, String>>,
+    /// Each stage's final cache key, if it is cacheable.
     keys: Vec<Option<String>>,
-    /// How far the job has come that runs, and the keys of its steps.
+    /// The running job's progress and the cache keys of its steps.
     running_job: Option<(Arc<Mutex<Progress>>, Vec<String>)>,
 }
 
 impl DockerfileBuild<'_> {
-    async fn run(&mut self, plan: Vec<BuildStage>) -> Result<(Image, String), ReceiveError> {
-        for (number, part) in plan.into_iter().enumerate() {
-            self.build_stage(number, part).await?;
+    async fn run(&mut self, plan: Vec<BuildStage>) -> Result<(Image, ArtifactId), ReceiveError> {
+        for (number, stage) in plan.into_iter().enumerate() {
+            self.build_stage(number, stage).await?;
         }
         let image = self.images.pop().ok_or(ReceiveError::NoResult)?;
-        let artifact = images::create(self.context.config, &image).await?;
+        let artifact = docker_receive_client::create(self.context.config, &image).await?;
         Ok((image, artifact))
     }
 
-    async fn build_stage(&mut self, number: usize, mut part: BuildStage) -> Result<(), ReceiveError> {
-        let base = match &part.base {
+    async fn build_stage(&mut self, number: usize, mut stage: BuildStage) -> Result<(), ReceiveError> {
+        let base = match &stage.base {
             Base::Scratch => Image::default(),
-            Base::Part(number) => self.images[*number].clone(),
-            Base::Image(name) => images::fetch(self.context, name).await?,
+            Base::Stage(number) => self.images[*number].clone(),
+            Base::Image(name) => docker_receive_client::fetch(self.context, name).await?,
         };
-        self.file.begin(&part, &base).map_err(ContainerError::from)?;
-        let sources = Sources { code: &self.digests, given: &self.given };
+        self.file.insert_triggers(&stage, &base).map_err(DockerfileError::from)?;
+        let sources = Sources { code: &self.digests, outputs: &self.outputs };
         let stage_plan =
-            self.file.plan_stage(&part, &base, &self.order.variables, sources).map_err(ContainerError::from)?;
+            self.file.plan_stage(&stage, &base, &self.order.variables, sources).map_err(DockerfileError::from)?;
         let last = stage_plan.keys.get(stage_plan.steps).cloned();
         let (done, mut layers) = self.cached_layers(&stage_plan, &base).await?;
-        let mut given = match &last {
-            Some(key) => self.cached_outputs(key, &part).await?,
+        let mut outputs = match &last {
+            Some(key) => self.cached_outputs(key, &stage).await?,
             None => None,
         };
-        let has_files = given.is_some() || part.gives.is_empty();
-        let is_done = has_files && (done == stage_plan.steps || !part.is_image);
-        let known = if is_done { stage_plan.steps } else { done };
-        if known > 0 {
+        let has_files = outputs.is_some() || stage.outputs.is_empty();
+        let is_done = has_files && (done == stage_plan.steps || !stage.is_image);
+        let skipped = if is_done { stage_plan.steps } else { done };
+        if skipped > 0 {
             self.context
                 .out
-                .say(&format!("-----> {known} of {} steps were done by an earlier build", stage_plan.steps));
+                .say(&format!("-----> {skipped} of {} steps were done by an earlier build", stage_plan.steps));
         }
         if !is_done {
-            part.sources = self.file.needs(&part, done);
-            for source in part.sources.values() {
+            stage.sources = self.file.remaining_sources(&stage, done);
+            for source in stage.sources.values() {
                 self.fetch_outputs(*source).await?;
             }
-            let order = Order { part: part.clone(), base, done, ..self.order.clone() };
+            let order = Order { stage: stage.clone(), base, done, ..self.order.clone() };
             layers = self.run_stage_job(number, order, layers, &stage_plan).await?;
-            if !part.gives.is_empty() {
-                given = Some(self.store_outputs(number, &part, last.as_deref()).await?);
+            if !stage.outputs.is_empty() {
+                outputs = Some(self.store_outputs(number, &stage, last.as_deref()).await?);
             }
         }
         self.images.push(Image { layers, ..stage_plan.image });
-        self.given.push(given.unwrap_or_default());
+        self.outputs.push(outputs.unwrap_or_default());
         self.keys.push(last);
         Ok(())
     }
 
-    /// How many steps need not be done, and the layers that they have left.
+    /// Returns the number of cached steps and the layers after them.
     async fn cached_layers(
         &mut self,
         stage_plan: &StagePlan,
         base: &Image,
-    ) -> Result<(usize, Vec<ImageLayer>), ContainerError> {
+    ) -> Result<(usize, Vec<ImageLayer>), DockerfileError> {
         let mut found = None;
         for (steps, key) in stage_plan.keys.iter().enumerate().rev() {
             let Some(layers) = self.old_cache.layers.get(key) else { continue };
             if found.is_none() {
-                let mut are_there = true;
+                let mut all_exist = true;
                 for layer in layers.iter().filter(|layer| !base.layers.contains(layer)) {
-                    are_there = are_there && images::has(self.context.config, &layer.id).await?;
+                    all_exist =
+                        all_exist && docker_receive_client::layer_exists(self.context.config, &layer.id).await?;
                 }
-                found = are_there.then(|| (steps, layers.clone()));
+                found = all_exist.then(|| (steps, layers.clone()));
             }
             if found.is_some() {
                 self.new_cache.layers.insert(key.clone(), layers.clone());
@@ -195,24 +201,24 @@ impl DockerfileBuild<'_> {
         Ok(found.filter(|(steps, _)| *steps > 0).unwrap_or_else(|| (0, base.layers.clone())))
     }
 
-    /// Digests of what a part gives, if an earlier build has kept it.
+    /// Returns the digests of a stage's outputs if they are cached.
     async fn cached_outputs(
         &mut self,
         key: &str,
-        part: &BuildStage,
+        stage: &BuildStage,
     ) -> Result<Option<BTreeMap<String, String>>, ReceiveError> {
-        let given = self.old_cache.given.get(key);
-        let has_all = |given: &&BTreeMap<String, String>| part.gives.iter().all(|path| given.contains_key(path));
-        let Some(given) = given.filter(has_all).filter(|given| !given.is_empty()) else { return Ok(None) };
-        let files = self.context.config.blobstore.version(&cache::files(&self.context.app.id, key)).await;
+        let outputs = self.old_cache.outputs.get(key);
+        let has_all = |outputs: &&BTreeMap<String, String>| stage.outputs.iter().all(|path| outputs.contains_key(path));
+        let Some(outputs) = outputs.filter(has_all).filter(|outputs| !outputs.is_empty()) else { return Ok(None) };
+        let files = self.context.config.blobstore.version(&dockerfile_cache::outputs_blob(&self.app_id, key)).await;
         if files.map_err(ReceiveError::Store)?.is_none() {
             return Ok(None);
         }
-        self.new_cache.given.insert(key.to_owned(), given.clone());
-        Ok(Some(given.clone()))
+        self.new_cache.outputs.insert(key.to_owned(), outputs.clone());
+        Ok(Some(outputs.clone()))
     }
 
-    /// Runs the job of a part; returns the layers of its file system.
+    /// Runs a stage's job and returns the resulting layers.
     async fn run_stage_job(
         &mut self,
         number: usize,
@@ -222,29 +228,29 @@ impl DockerfileBuild<'_> {
     ) -> Result<Vec<ImageLayer>, ReceiveError> {
         let config = self.context.config;
         if self.new_cache.program.is_none() {
-            self.new_cache.program = Some(images::program(config).await?);
+            self.new_cache.program = Some(docker_receive_client::ensure_builder_layer(config).await?);
         }
         let all = layers.iter().chain(&self.new_cache.program).cloned().collect();
-        let image = images::create_for_builds(config, &self.context.app.id, all).await?;
+        let image = docker_receive_client::create_for_builds(config, &self.app_id, all).await?;
         let job = NewJob {
-            artifact_ids: vec![image],
-            args: tools::COMMAND.map(str::to_owned).into(),
-            volumes: vec![VolumeReq { path: WORK.to_owned(), delete_on_stop: true }],
+            artifact_ids: vec![image.to_string()],
+            args: builder_layer::COMMAND.map(str::to_owned).into(),
+            volumes: vec![VolumeReq { path: WORK_DIR.to_owned(), delete_on_stop: true }],
             ..NewJob::default()
         };
         let progress = Arc::new(Mutex::new(Progress { layers, ..Progress::default() }));
-        let files = self.folder.path().to_owned();
-        let container = StageJob { order, number, files, progress: Arc::clone(&progress) };
-        // What else an order has is for buildpacks, and some of it secret: here commands can read all that their job can.
+        let files = self.dir.path().to_owned();
+        let stage_job = StageJob { order, number, files, progress: Arc::clone(&progress) };
+        // The other fields are for buildpacks and include secrets, which `RUN` commands could read.
         let order = BuildOrder { app_id: self.context.app.id.clone(), ..BuildOrder::default() };
         self.running_job = Some((progress, stage_plan.keys.clone()));
-        let ended = run(self.context, order, Some(container), job).await;
-        let layers = self.note_progress();
-        ended.map(|_| layers)
+        let result = run(self.context, order, Some(stage_job), job).await;
+        let layers = self.record_progress();
+        result.map(|_| layers)
     }
 
-    /// Takes down what the last job has done; returns the layers of its file system.
-    fn note_progress(&mut self) -> Vec<ImageLayer> {
+    /// Adds the last job's finished steps to the cache and returns its layers.
+    fn record_progress(&mut self) -> Vec<ImageLayer> {
         let Some((progress, keys)) = self.running_job.take() else { return Vec::new() };
         let progress = std::mem::take(&mut *progress.lock());
         for (steps, layers) in progress.steps {
@@ -253,62 +259,68 @@ impl DockerfileBuild<'_> {
         progress.layers
     }
 
-    /// Keeps what a part gives; returns its digests.
+    /// Caches a stage's outputs and returns their digests.
     async fn store_outputs(
         &mut self,
         number: usize,
-        part: &BuildStage,
+        stage: &BuildStage,
         key: Option<&str>,
     ) -> Result<BTreeMap<String, String>, ReceiveError> {
-        let path = self.folder.path().join(number.to_string());
+        let path = self.dir.path().join(number.to_string());
         let tar = path.clone();
         let digests = blocking(move || {
-            let file = BufReader::with_capacity(BUFFER, File::open(tar)?);
-            Digests::read(file, &Ignored::default())
+            let file = BufReader::with_capacity(BUFFER_SIZE, File::open(tar)?);
+            Digests::read(file, &IgnoreRules::default())
         });
-        let digests = digests.await.flatten().map_err(ContainerError::Read)?;
-        let given: BTreeMap<_, _> = part.gives.iter().map(|path| (path.clone(), digests.digest(path))).collect();
+        let digests = digests.await.flatten().map_err(DockerfileError::Read)?;
+        let outputs: BTreeMap<_, _> = stage.outputs.iter().map(|path| (path.clone(), digests.digest(path))).collect();
         if let Some(key) = key {
-            match self.context.config.blobstore.put_file(&cache::files(&self.context.app.id, key), &path).await {
-                Ok(()) => drop(self.new_cache.given.insert(key.to_owned(), given.clone())),
-                Err(err) => tracing::warn!(err = with_causes(&err), "files of a stage are not kept"),
+            match self
+                .context
+                .config
+                .blobstore
+                .put_file(&dockerfile_cache::outputs_blob(&self.app_id, key), &path)
+                .await
+            {
+                Ok(()) => drop(self.new_cache.outputs.insert(key.to_owned(), outputs.clone())),
+                Err(err) => tracing::warn!(err = with_causes(&err), "cannot cache a stage's outputs"),
             }
         }
-        Ok(given)
+        Ok(outputs)
     }
 
-    /// Has the files there that an earlier part gives.
-    async fn fetch_outputs(&self, part: usize) -> Result<(), ReceiveError> {
-        let path = self.folder.path().join(part.to_string());
+    /// Downloads an earlier stage's cached outputs unless they are on disk.
+    async fn fetch_outputs(&self, stage: usize) -> Result<(), ReceiveError> {
+        let path = self.dir.path().join(stage.to_string());
         if path.exists() {
             return Ok(());
         }
-        let key = self.keys[part].as_deref().unwrap_or_default();
-        let kept = self.context.config.blobstore.get(&cache::files(&self.context.app.id, key)).await;
-        let mut kept = kept.map_err(ReceiveError::Store)?.ok_or(ReceiveError::NoResult)?;
-        let read = ContainerError::Read;
+        let key = self.keys[stage].as_deref().unwrap_or_default();
+        let download = self.context.config.blobstore.get(&dockerfile_cache::outputs_blob(&self.app_id, key)).await;
+        let mut download = download.map_err(ReceiveError::Store)?.ok_or(ReceiveError::NoResult)?;
+        let read = DockerfileError::Read;
         let mut file = tokio::fs::File::create(&path).await.map_err(read)?;
-        while let Some(piece) = kept.bytes.next().await.transpose().map_err(ReceiveError::Store)? {
-            file.write_all(&piece).await.map_err(read)?;
+        while let Some(chunk) = download.bytes.next().await.transpose().map_err(ReceiveError::Store)? {
+            file.write_all(&chunk).await.map_err(read)?;
         }
         Ok(file.flush().await.map_err(read)?)
     }
 
-    /// Leaves to the next build what it may need, and nothing else. A build does not fail for this.
-    async fn save_cache(mut self, is_whole: bool) {
-        self.note_progress();
-        let Self { context, old_cache, new_cache, .. } = self;
-        let (config, app_id) = (context.config, &context.app.id);
-        let mut new_cache = if is_whole { new_cache } else { new_cache.with(&old_cache) };
+    /// Saves the cache and prunes unused entries. Failures are only logged.
+    async fn save_cache(mut self, succeeded: bool) {
+        self.record_progress();
+        let Self { context, ref app_id, old_cache, new_cache, .. } = self;
+        let config = context.config;
+        let mut new_cache = if succeeded { new_cache } else { new_cache.merge(&old_cache) };
         new_cache.program = new_cache.program.or_else(|| old_cache.program.clone());
-        let remembered = async {
-            // Layers are kept as long as an image has them.
-            let kept = images::create_for_builds(config, app_id, new_cache.all_layers()).await?;
+        let save = async {
+            // Garbage collection spares the layers that an image refers to.
+            let artifact = docker_receive_client::create_for_builds(config, app_id, new_cache.all_layers()).await?;
             new_cache.write(&config.blobstore, app_id, &old_cache).await.map_err(ReceiveError::Store)?;
-            config.controller.delete_build_images(app_id, &kept).await.map_err(ReceiveError::Store)
+            config.controller.delete_build_images(app_id.as_str(), artifact.as_str()).await.map_err(ReceiveError::Store)
         };
-        if let Err(err) = remembered.await {
-            tracing::warn!(err = with_causes(&err), app_id, "the next build does all steps again");
+        if let Err(err) = save.await {
+            tracing::warn!(err = with_causes(&err), %app_id, "cannot save the build cache: the next build may repeat steps");
         }
     }
 }

@@ -1,62 +1,66 @@
-//! What builds said, for who asks later: a file of the blob store each.
+//! Stores the logs of past builds in the blob store, one file each.
 
 use chrono::{NaiveDateTime, Utc};
 use flynn_blobstore_client::Blobstore;
 use flynn_controller_client::ClientError;
 use flynn_types::build::PastBuild;
+use flynn_types::id::AppId;
 use tracing::warn;
 
-/// Builds of an app that are kept.
-const KEPT: usize = 20;
-/// In names, which sort by it.
-const TIME: &str = "%Y%m%dT%H%M%SZ";
+/// Per app.
+const MAX_LOGS: usize = 20;
+/// File names start with the time, so they sort by it.
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const DEPLOYED: &str = "deployed";
 const FAILED: &str = "failed";
 
-/// What only builds of an app need.
-pub(crate) fn folder(app_id: &str) -> String {
+/// Returns the directory of an app's build logs and step cache.
+pub(crate) fn dir(app_id: &AppId) -> String {
     format!("/builds/{app_id}")
 }
 
-/// Stores what a build said, and removes the oldest. A build does not fail for this.
-pub(crate) async fn keep(blobstore: &Blobstore, app_id: &str, revision: &str, deployed: bool, text: Vec<u8>) {
+/// Stores a build's log and prunes the oldest ones. Failures are only logged.
+pub(crate) async fn save(blobstore: &Blobstore, app_id: &AppId, revision: &str, deployed: bool, text: Vec<u8>) {
     let revision: String = revision.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).take(40).collect();
-    let end = if deployed { DEPLOYED } else { FAILED };
-    let (folder, name) = (folder(app_id), format!("{}-{revision}-{end}", Utc::now().format(TIME)));
-    let kept = async {
-        blobstore.put(&format!("{folder}/{name}"), text.into()).await?;
-        let mut names = blobstore.list(&folder).await?;
+    let outcome = if deployed { DEPLOYED } else { FAILED };
+    let dir = dir(app_id);
+    let name = format!("{}-{revision}-{outcome}", Utc::now().format(TIME_FORMAT));
+    let saved = async {
+        blobstore.put(&format!("{dir}/{name}"), text.into()).await?;
+        let mut names = blobstore.list(&dir).await?;
         names.retain(|name| !name.ends_with('/'));
-        for name in names.iter().take(names.len().saturating_sub(KEPT)) {
+        for name in names.iter().take(names.len().saturating_sub(MAX_LOGS)) {
             blobstore.delete(name).await?;
         }
         Ok::<_, ClientError>(())
     };
-    if let Err(err) = kept.await {
-        warn!(%err, app_id, "what a build said is not kept");
+    if let Err(err) = saved.await {
+        warn!(%err, %app_id, "cannot store the build log");
     }
 }
 
 /// The last builds, newest first.
-pub(crate) async fn list(blobstore: &Blobstore, app_id: &str) -> Result<Vec<PastBuild>, ClientError> {
-    let names = blobstore.list(&folder(app_id)).await?;
-    Ok(names.iter().rev().filter_map(|name| read(name.rsplit('/').next()?)).collect())
+pub(crate) async fn list(blobstore: &Blobstore, app_id: &AppId) -> Result<Vec<PastBuild>, ClientError> {
+    let names = blobstore.list(&dir(app_id)).await?;
+    Ok(names.iter().rev().filter_map(|name| parse_name(name.rsplit('/').next()?)).collect())
 }
 
-/// What a build said.
-pub(crate) async fn text(
+/// Opens a build's log.
+pub(crate) async fn open(
     blobstore: &Blobstore,
-    app_id: &str,
+    app_id: &AppId,
     id: &str,
 ) -> Result<Option<flynn_http::Download>, ClientError> {
-    if read(id).is_none() { Ok(None) } else { blobstore.get(&format!("{}/{id}", folder(app_id))).await }
+    if parse_name(id).is_none() { Ok(None) } else { blobstore.get(&format!("{}/{id}", dir(app_id))).await }
 }
 
-fn read(name: &str) -> Option<PastBuild> {
+fn parse_name(name: &str) -> Option<PastBuild> {
     let mut parts = name.splitn(3, '-');
-    let (time, revision, end) = (parts.next()?, parts.next()?, parts.next()?);
-    let ended_at = NaiveDateTime::parse_from_str(time, TIME).ok()?.and_utc();
-    let deployed = match end {
+    let time = parts.next()?;
+    let revision = parts.next()?;
+    let outcome = parts.next()?;
+    let ended_at = NaiveDateTime::parse_from_str(time, TIME_FORMAT).ok()?.and_utc();
+    let deployed = match outcome {
         DEPLOYED => true,
         FAILED => false,
         _ => return None,
@@ -69,12 +73,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_what_became_of_a_build() {
-        let build = read("20261221T043413Z-4be5a1-deployed").unwrap();
+    fn names_encode_revision_and_outcome() {
+        let build = parse_name("20261221T043413Z-4be5a1-deployed").unwrap();
         assert_eq!((build.revision.as_str(), build.deployed), ("4be5a1", true));
-        assert!(!read("20261221T043413Z-4be5a1-failed").unwrap().deployed);
+        assert!(!parse_name("20261221T043413Z-4be5a1-failed").unwrap().deployed);
         for wrong in ["../x", "now-a-failed", "20261221T043413Z-a-other"] {
-            assert_eq!(read(wrong), None, "{wrong}");
+            assert_eq!(parse_name(wrong), None, "{wrong}");
         }
     }
 }

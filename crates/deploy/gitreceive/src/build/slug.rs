@@ -4,27 +4,27 @@ use flynn_types::build::{BuildOrder, BuildResult};
 use flynn_types::controller::{NewJob, Release};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs};
 
-use crate::build::job::{BuildContext, run};
-use crate::build::job_api::layer_url;
-use crate::build::stack::Stack;
+use crate::build::job_callback_api::layer_url;
+use crate::build::run_job::{BuildContext, run};
+use crate::build::stack_images::Stack;
 use crate::config::Config;
-use crate::deploy::release;
+use crate::deploy::next_release;
 use crate::error::{ReceiveError, controller_error};
 
-/// Where the blob store has manifests of slugs.
+/// The slug manifests' directory in the blob store.
 const MANIFESTS: &str = "/slugs/images";
 
-/// Builds a slug; returns the ids of the images that the release has, too.
+/// Builds a slug and also returns the artifact ids for the release.
 pub(crate) async fn build(
     context: &BuildContext<'_>,
     stack: &Stack,
 ) -> Result<(BuildResult, Vec<String>), ReceiveError> {
-    let BuildContext { config, app, previous, delivery, .. } = context;
-    let env = release::env(*previous, &delivery.changes);
+    let BuildContext { config, app, previous, request, .. } = context;
+    let env = next_release::env(*previous, &request.changes);
     let order = BuildOrder {
         app_id: app.id.clone(),
         app_name: app.name.clone(),
-        source_version: delivery.revision.clone(),
+        source_version: request.revision.clone(),
         stack: stack.name.clone(),
         buildpack_url: env.get("BUILDPACK_URL").cloned().unwrap_or_default(),
         env,
@@ -42,7 +42,7 @@ pub(crate) async fn build(
     Ok((result, vec![stack.runner.clone(), slug]))
 }
 
-/// Layers of the slug that an app runs, if it is one of ours: above the stack's image.
+/// Returns the layers of the app's current slug, if they are in this blob store.
 async fn last_layers(config: &Config, previous: Option<&Release>) -> Result<Vec<ImageLayer>, ReceiveError> {
     let Some(slug) = previous.and_then(|release| release.artifact_ids.get(1)) else { return Ok(Vec::new()) };
     let slug = config.controller.artifact(slug).await.map_err(controller_error("find the last slug"))?;
@@ -58,8 +58,10 @@ async fn create_artifact(config: &Config, result: &BuildResult) -> Result<String
         rootfs: vec![ImageRootfs { platform: Some(ImagePlatform::default()), layers: result.layers.clone() }],
         ..ImageManifest::default()
     };
-    let (id, text) = (manifest.id(), manifest.canonical_json());
-    let (name, size) = (format!("{MANIFESTS}/{id}.json"), i64::try_from(text.len()).unwrap_or(i64::MAX));
+    let id = manifest.id();
+    let text = manifest.canonical_json();
+    let name = format!("{MANIFESTS}/{id}.json");
+    let size = i64::try_from(text.len()).unwrap_or(i64::MAX);
     config.blobstore.put(&name, text.into()).await.map_err(ReceiveError::Store)?;
     let kinds: Vec<_> = result.process_types.keys().map(String::as_str).collect();
     let artifact = Artifact {
@@ -74,7 +76,7 @@ async fn create_artifact(config: &Config, result: &BuildResult) -> Result<String
         layer_url_template: layer_url(&config.blobstore),
         ..Artifact::default()
     };
-    // The same code gives the same image, which the controller may know by another id.
+    // Equal code builds an equal image, so the controller may return an existing artifact.
     let created = config.controller.create_artifact(&artifact).await;
     Ok(created.map_err(controller_error("create the image's artifact"))?.id)
 }

@@ -1,4 +1,4 @@
-//! The way of a release to an app's jobs, as its owner sees it.
+//! Deploys a release and reports the progress to the user.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,15 +8,14 @@ use flynn_http::Followed;
 use flynn_types::controller::{App, DeploymentEvent, Job, JobState, Processes, Release, ScaleRequest};
 use tokio_util::sync::CancellationToken;
 
-use crate::deploy::job_warnings;
-use crate::deploy::release::WEB;
-use crate::output::Output;
+use crate::deploy::job_startup_warnings;
+use crate::deploy::next_release::WEB;
+use crate::progress_output::Output;
 
-/// Of apps that say nothing else, in seconds.
-const TIMEOUT: i32 = 120;
-/// How often the platform is asked what it knows of a job that is waited for.
+const DEFAULT_TIMEOUT_SECS: i32 = 120;
+/// How often to check a starting job for warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is asked whether another deployment has ended. Each of its steps has a limit.
+/// How often to check whether another deployment has finished. Its own timeouts bound the wait.
 const DEPLOYMENT_INTERVAL: Duration = Duration::from_millis(500);
 /// Lines of a failed job's log that are shown.
 const LAST_LINES: usize = 20;
@@ -25,44 +24,49 @@ const LAST_LINES: usize = 20;
 const FAILED: &str = "Error deploying app release";
 const WEB_FAILED: &str = "Initial web job failed to start";
 
-/// Why a release does not run.
+/// Why a deployment failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DeployError {
-    #[error("cannot {what}")]
-    Controller { what: &'static str, source: ClientError },
+    #[error("cannot {operation}")]
+    Controller { operation: &'static str, source: ClientError },
     #[error("{FAILED}: {0}")]
     Failed(String),
     #[error("{WEB_FAILED}")]
     WebJob,
-    /// After this many seconds, and what is known of it.
+    /// The timeout in seconds, and the likely reason.
     #[error("the first web job was not up within {0} s: {1}")]
-    Late(u64, String),
-    #[error("the first web job was stopped: it does not answer, and nobody waits for it any more")]
+    Timeout(u64, String),
+    #[error("the first web job was stopped: it does not respond, and nobody waits for it any more")]
     Abandoned,
 }
 
-fn controller_error(what: &'static str) -> impl FnOnce(ClientError) -> DeployError {
-    move |source| DeployError::Controller { what, source }
+fn controller_error(operation: &'static str) -> impl FnOnce(ClientError) -> DeployError {
+    move |source| DeployError::Controller { operation, source }
 }
 
-/// Waits for the end of other changes, such as that of `flynn env set`: the next release takes over what they bring.
-pub(crate) async fn wait_for_others(controller: &Client, app: &App, out: &Output) -> Result<(), DeployError> {
-    let mut is_told = false;
+/// Waits until other deployments finish, such as that of `flynn env set`, so that the next release includes their
+/// changes.
+pub(crate) async fn wait_for_other_deployments(
+    controller: &Client,
+    app: &App,
+    out: &Output,
+) -> Result<(), DeployError> {
+    let mut is_reported = false;
     loop {
         let deployments =
             controller.deployments(&app.id).await.map_err(controller_error("find the app's deployments"))?;
-        // The newest come first, and only one at a time goes on.
+        // The newest comes first, and only one runs at a time.
         if deployments.first().is_none_or(|newest| newest.finished_at.is_some_and(|at| at.is_set())) {
             return Ok(());
         }
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut is_reported, true) {
             out.say("-----> Waiting for the end of another deployment...");
         }
         tokio::time::sleep(DEPLOYMENT_INTERVAL).await;
     }
 }
 
-/// Returns how many jobs of a release run; `None` when nobody ever said how many shall.
+/// Returns a release's formation, or `None` if it was never scaled.
 pub(crate) async fn counts(
     controller: &Client,
     app: &App,
@@ -73,14 +77,15 @@ pub(crate) async fn counts(
     Ok(formation.map(|formation| formation.processes))
 }
 
-/// Deploys a release and waits for the end. An app that never said how many jobs it wants gets a web job: then `is_first`.
+/// Deploys a release and waits until it finishes. `is_first` means that the app was never scaled, so it gets one web
+/// job.
 pub(crate) async fn deploy(
     controller: &Client,
     app: &App,
     is_first: bool,
     next: &Release,
     out: &Output,
-    left: &CancellationToken,
+    cancelled: &CancellationToken,
 ) -> Result<(), DeployError> {
     out.say("-----> Deploying release...");
     let show = |event: &DeploymentEvent| {
@@ -96,7 +101,7 @@ pub(crate) async fn deploy(
         return Ok(());
     }
     out.say("=====> Scaling initial release to web=1");
-    let started = start_web(controller, app, next, out, left).await;
+    let started = start_web(controller, app, next, out, cancelled).await;
     if started.is_err() {
         out.say("-----> WARN: scaling initial release down to web=0 due to error");
         controller.delete_formation(&app.id, &next.id).await.map_err(controller_error("stop the web job"))?;
@@ -104,13 +109,13 @@ pub(crate) async fn deploy(
     started
 }
 
-/// Asks for one web job and waits until it is up.
+/// Scales to one web job and waits until it is up.
 async fn start_web(
     controller: &Client,
     app: &App,
     release: &Release,
     out: &Output,
-    left: &CancellationToken,
+    cancelled: &CancellationToken,
 ) -> Result<(), DeployError> {
     let newest = controller.newest_event().await.map_err(controller_error("read the cluster's events"))?;
     let request = ScaleRequest {
@@ -121,21 +126,21 @@ async fn start_web(
     };
     controller.scale(&request).await.map_err(controller_error("ask for a web job"))?;
     out.say("-----> Waiting for initial web job to start...");
-    let limit = if app.deploy_timeout > 0 { app.deploy_timeout } else { TIMEOUT };
-    let limit = Duration::from_secs(u64::try_from(limit).unwrap_or_default());
+    let timeout = if app.deploy_timeout > 0 { app.deploy_timeout } else { DEFAULT_TIMEOUT_SECS };
+    let timeout = Duration::from_secs(u64::try_from(timeout).unwrap_or_default());
     let mut events = controller.events(&format!("app_id={}&object_types=job", app.id), Some(newest));
-    let mut watched = Watched { controller, app, job: String::new(), warnings: Vec::new() };
-    let mut looks = tokio::time::interval(WARNING_INTERVAL);
+    let mut starting = StartingJob { controller, app, job: String::new(), warnings: Vec::new() };
+    let mut warning_poll = tokio::time::interval(WARNING_INTERVAL);
     let waiting = async {
         loop {
             let event = tokio::select! {
                 event = events.next() => event.map_err(controller_error("follow the web job's events"))?,
-                _ = looks.tick() => {
-                    watched.show_warnings(out).await;
+                _ = warning_poll.tick() => {
+                    starting.show_warnings(out).await;
                     continue;
                 }
-                // Who has read the warning mends the code and pushes again, which must not wait for this.
-                () = left.cancelled(), if !watched.warnings.is_empty() => return Err(DeployError::Abandoned),
+                // A user who saw the warning will fix the code and push again, and must not wait for this timeout.
+                () = cancelled.cancelled(), if !starting.warnings.is_empty() => return Err(DeployError::Abandoned),
             };
             let Followed::Item(event) = event else { continue };
             let Some(job) = event_data::<Job>(&event).filter(|job| job.release_id == release.id && job.kind == WEB)
@@ -145,21 +150,21 @@ async fn start_web(
             match job.state {
                 Some(JobState::Up) => return Ok(()),
                 Some(state) if state.is_terminal() => {
-                    explain(controller, app, &job, out).await;
+                    print_failure(controller, app, &job, out).await;
                     return Err(DeployError::WebJob);
                 }
-                _ => watched.job = job.id,
+                _ => starting.job = job.id,
             }
         }
     };
-    let waited = tokio::time::timeout(limit, waiting).await;
-    waited.unwrap_or_else(|_| Err(DeployError::Late(limit.as_secs(), watched.reason())))?;
+    let waited = tokio::time::timeout(timeout, waiting).await;
+    waited.unwrap_or_else(|_| Err(DeployError::Timeout(timeout.as_secs(), starting.reason())))?;
     out.say("=====> Initial web job started");
     Ok(())
 }
 
-/// A job that is waited for, and what was said of it.
-struct Watched<'a> {
+/// A starting job and the warnings shown for it.
+struct StartingJob<'a> {
     controller: &'a Client,
     app: &'a App,
     /// Empty while it has no host.
@@ -167,13 +172,13 @@ struct Watched<'a> {
     warnings: Vec<String>,
 }
 
-impl Watched<'_> {
-    /// Shows what the platform warns of, each once.
+impl StartingJob<'_> {
+    /// Prints new warnings.
     async fn show_warnings(&mut self, out: &Output) {
         if self.job.is_empty() {
             return;
         }
-        let warnings = job_warnings::of_job(self.controller, &self.app.id, &self.job).await.unwrap_or_default();
+        let warnings = job_startup_warnings::of_job(self.controller, &self.app.id, &self.job).await.unwrap_or_default();
         for warning in warnings {
             if !self.warnings.contains(&warning) {
                 out.say(&format!(" !     {warning}"));
@@ -188,8 +193,8 @@ impl Watched<'_> {
     }
 }
 
-/// Shows why a job ended, as far as that is known.
-async fn explain(controller: &Client, app: &App, job: &Job, out: &Output) {
+/// Prints a failed job's error, exit status and last log lines.
+async fn print_failure(controller: &Client, app: &App, job: &Job, out: &Output) {
     if let Some(reason) = &job.host_error {
         out.say(&format!(" !     {reason}"));
     }

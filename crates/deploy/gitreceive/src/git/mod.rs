@@ -1,12 +1,12 @@
 //! First step of a push: receives commits and keeps the app's repository.
 
-pub(crate) mod archive;
-mod command;
-pub(crate) mod hook;
+pub(crate) mod export_commit;
 pub(crate) mod http_backend;
+pub(crate) mod pre_receive_hook;
 pub(crate) mod push_lock;
 pub(crate) mod ref_updates;
-pub(crate) mod repositories;
+pub(crate) mod repository_store;
+mod run_git;
 
-pub use command::GitError;
-pub(crate) use command::{ended, git, name, output, output_in_hook, output_of_input_in_hook, run};
+pub use run_git::GitError;
+pub(crate) use run_git::{git, output, output_in_hook, output_in_hook_with_stdin, run, subcommand, wait_for_output};

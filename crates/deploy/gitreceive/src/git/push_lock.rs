@@ -1,66 +1,68 @@
-//! One push to an app at a time, whichever instance of this service has it.
+//! Allows one push per app at a time, across all gitreceive instances.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_discoverd_client::{Client, DiscoverdError, Document};
+use flynn_types::id::AppId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-/// As this service is registered. Its document says which job has which app's turn.
+/// This service's name in discoverd. Its document maps each locked app to the job that holds the lock.
 pub(crate) const SERVICE: &str = "gitreceive";
 const JOB_ID: &str = "FLYNN_JOB_ID";
-/// How long a turn is waited for. Whoever has it may have told its client the end already, and only tidies up: git asks twice
-/// for a large push, and people push again at once.
+/// How long to wait for a lock. Its holder may have responded already and only be cleaning up: git sends two requests
+/// for a large push, and users push again at once.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What other instances are told.
+/// Shares locks with other instances through discoverd.
 #[derive(Clone, Debug)]
 pub struct Peers {
     pub discoverd: Client,
-    /// Of this process.
+    /// The job of this process.
     pub job_id: String,
 }
 
-/// Apps that are pushed to.
+/// The push locks of all apps.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PushLocks {
-    here: Arc<Mutex<HashSet<String>>>,
+    local: Arc<Mutex<HashSet<String>>>,
     peers: Option<Peers>,
 }
 
 /// The right to push to an app.
 #[derive(Debug)]
 pub(crate) struct PushLock {
-    turns: PushLocks,
+    locks: PushLocks,
     app_id: String,
 }
 
 impl PushLocks {
     pub(crate) fn new(peers: Option<Peers>) -> Self {
-        Self { here: Arc::default(), peers }
+        Self { local: Arc::default(), peers }
     }
 
-    /// `None` while somebody else goes on having it. Without discovery only this process is asked.
-    pub(crate) async fn take(&self, app_id: &str) -> Option<PushLock> {
-        let end = Instant::now() + LOCK_TIMEOUT;
+    /// Returns `None` if the lock stays held for [`LOCK_TIMEOUT`]. Without discoverd, the lock covers only this
+    /// process.
+    pub(crate) async fn acquire(&self, app_id: &AppId) -> Option<PushLock> {
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
-            let push_lock = self.try_take(app_id).await;
-            if push_lock.is_some() || Instant::now() >= end {
+            let push_lock = self.try_acquire(app_id.as_str()).await;
+            if push_lock.is_some() || Instant::now() >= deadline {
                 return push_lock;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn try_take(&self, app_id: &str) -> Option<PushLock> {
-        let free = self.here.lock().insert(app_id.to_owned());
-        let push_lock = free.then(|| PushLock { turns: self.clone(), app_id: app_id.to_owned() })?;
+    async fn try_acquire(&self, app_id: &str) -> Option<PushLock> {
+        let free = self.local.lock().insert(app_id.to_owned());
+        let push_lock = free.then(|| PushLock { locks: self.clone(), app_id: app_id.to_owned() })?;
         match &self.peers {
-            Some(peers) if !peers.take(app_id).await => None,
+            Some(peers) if !peers.acquire(app_id).await => None,
             _ => Some(push_lock),
         }
     }
@@ -71,69 +73,69 @@ impl Peers {
         self.discoverd.document(SERVICE)
     }
 
-    async fn take(&self, app_id: &str) -> bool {
-        let taken = async {
+    async fn acquire(&self, app_id: &str) -> bool {
+        let acquired = async {
             let instances = self.discoverd.instances(SERVICE).await?;
-            // One that is gone gives nothing back.
+            // A dead instance never releases its locks.
             let alive: BTreeSet<_> = instances.iter().filter_map(|instance| instance.meta.get(JOB_ID)).collect();
-            let mut taken = true;
-            let change = |turns: Option<BTreeMap<String, String>>| {
-                let mut turns = turns.unwrap_or_default();
-                turns.retain(|_, holder| alive.contains(holder));
-                taken = turns.get(app_id).is_none_or(|holder| *holder == self.job_id);
-                taken.then(|| {
-                    turns.insert(app_id.to_owned(), self.job_id.clone());
-                    turns
+            let mut acquired = true;
+            let change = |locks: Option<BTreeMap<String, String>>| {
+                let mut locks = locks.unwrap_or_default();
+                locks.retain(|_, holder| alive.contains(holder));
+                acquired = locks.get(app_id).is_none_or(|holder| *holder == self.job_id);
+                acquired.then(|| {
+                    locks.insert(app_id.to_owned(), self.job_id.clone());
+                    locks
                 })
             };
             self.document().update(change).await?;
-            Ok::<_, DiscoverdError>(taken)
+            Ok::<_, DiscoverdError>(acquired)
         };
-        taken.await.unwrap_or_else(|err| {
-            warn!(%err, app_id, "other instances are not told of a push");
+        acquired.await.unwrap_or_else(|err| {
+            warn!(%err, app_id, "cannot share the push lock with other instances: continuing with a local lock");
             true
         })
     }
 
-    async fn give_back(&self, app_id: &str) {
-        let change = |turns: Option<BTreeMap<String, String>>| without(turns?, app_id, &self.job_id);
+    async fn release(&self, app_id: &str) {
+        let change = |locks: Option<BTreeMap<String, String>>| remove_lock(locks?, app_id, &self.job_id);
         if let Err(err) = self.document().update(change).await {
             warn!(%err, app_id, "cannot release the push lock: other instances refuse pushes until this one exits");
         }
     }
 }
 
-/// The turns without this one; `None` when it is not the job's, as after it was refused.
-fn without(mut turns: BTreeMap<String, String>, app_id: &str, job_id: &str) -> Option<BTreeMap<String, String>> {
-    let is_ours = turns.get(app_id).is_some_and(|holder| holder == job_id);
+/// Removes a lock. Returns `None` if the job does not hold it, as after a failed attempt to acquire it.
+fn remove_lock(mut locks: BTreeMap<String, String>, app_id: &str, job_id: &str) -> Option<BTreeMap<String, String>> {
+    let is_ours = locks.get(app_id).is_some_and(|holder| holder == job_id);
     is_ours.then(|| {
-        turns.remove(app_id);
-        turns
+        locks.remove(app_id);
+        locks
     })
 }
 
 impl PushLocks {
-    /// In this order: another push through this process must find the document without this one.
-    async fn give_back(self, app_id: String) {
+    /// The order matters: the next push through this process must not find this lock in the document.
+    async fn release(self, app_id: String) {
         if let Some(peers) = &self.peers {
-            peers.give_back(&app_id).await;
+            peers.release(&app_id).await;
         }
-        self.here.lock().remove(&app_id);
+        self.local.lock().remove(&app_id);
     }
 }
 
 impl PushLock {
-    /// Lets the next push begin.
-    pub(crate) async fn end(mut self) {
-        self.turns.clone().give_back(std::mem::take(&mut self.app_id)).await;
+    /// Lets the next push start.
+    pub(crate) async fn release(mut self) {
+        self.locks.clone().release(std::mem::take(&mut self.app_id)).await;
     }
 }
 
-/// Where a push fails early, nobody waits for this.
+/// Releases the lock in the background when a push fails early.
 impl Drop for PushLock {
     fn drop(&mut self) {
         if !self.app_id.is_empty() {
-            tokio::spawn(self.turns.clone().give_back(std::mem::take(&mut self.app_id)));
+            tokio::spawn(self.locks.clone().release(std::mem::take(&mut self.app_id)));
         }
     }
 }
@@ -143,22 +145,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_turn_that_ends_in_a_moment_is_waited_for_and_no_other() {
-        let turns = PushLocks::new(None);
-        let first = turns.take("a").await.unwrap();
-        assert!(turns.take("b").await.is_some());
-        assert!(turns.take("a").await.is_none());
-        let (next, ()) = tokio::join!(turns.take("a"), async {
-            tokio::time::sleep(2 * POLL_INTERVAL).await; // it tidies up
-            first.end().await;
+    async fn acquiring_waits_only_briefly_for_a_held_lock() {
+        let locks = PushLocks::new(None);
+        let app = AppId::new("a");
+        let first = locks.acquire(&app).await.unwrap();
+        assert!(locks.acquire(&AppId::new("b")).await.is_some());
+        assert!(locks.acquire(&app).await.is_none());
+        let (next, ()) = tokio::join!(locks.acquire(&app), async {
+            tokio::time::sleep(2 * POLL_INTERVAL).await; // the holder is cleaning up
+            first.release().await;
         });
         assert!(next.is_some());
     }
 
     #[test]
-    fn who_was_refused_takes_nobodys_turn_away() {
-        let turns = BTreeMap::from([("a".to_owned(), "host1-x".to_owned())]);
-        assert_eq!(without(turns.clone(), "a", "host2-y"), None);
-        assert_eq!(without(turns, "a", "host1-x"), Some(BTreeMap::new()));
+    fn only_the_holder_can_remove_a_lock() {
+        let locks = BTreeMap::from([("a".to_owned(), "host1-x".to_owned())]);
+        assert_eq!(remove_lock(locks.clone(), "a", "host2-y"), None);
+        assert_eq!(remove_lock(locks, "a", "host1-x"), Some(BTreeMap::new()));
     }
 }

@@ -26,13 +26,13 @@ fn entry(tar: &mut Builder<Vec<u8>>, kind: EntryType, path: &str, mode: u32, tex
     }
 }
 
-fn convert(folder: &TempDir, name: &str, bytes: &[u8]) -> Result<Converted, String> {
-    let mut tar = Tar::receive(bytes, folder.path()).map_err(|err| with_causes(&err))?;
-    tar.convert(&folder.path().join(name)).map_err(|err| with_causes(&err))
+fn convert(dir: &TempDir, name: &str, bytes: &[u8]) -> Result<Converted, String> {
+    let mut tar = Tar::receive(bytes, dir.path()).map_err(|err| with_causes(&err))?;
+    tar.convert(&dir.path().join(name)).map_err(|err| with_causes(&err))
 }
 
-/// What a shell says that has the layers, named from top to bottom, mounted at `/mnt`. Its mounts end with it.
-fn look(folder: &Path, layers: &str, script: &str) -> String {
+/// Mounts the layers, top first, at `/mnt` in a private mount namespace. Returns the script's output.
+fn run_on_mounted(dir: &Path, layers: &str, script: &str) -> String {
     let mount = r#"
         lower=
         for layer in $LAYERS; do
@@ -40,7 +40,7 @@ fn look(folder: &Path, layers: &str, script: &str) -> String {
         done
         mkdir -p nothing; mount -t overlay overlay -o "lowerdir=$lower:nothing" /mnt; cd /mnt"#;
     let mut shell = Command::new("unshare");
-    shell.args(["--mount", "sh", "-euc", &format!("{mount}\n{script}")]).env("LAYERS", layers).current_dir(folder);
+    shell.args(["--mount", "sh", "-euc", &format!("{mount}\n{script}")]).env("LAYERS", layers).current_dir(dir);
     let output = shell.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -48,7 +48,7 @@ fn look(folder: &Path, layers: &str, script: &str) -> String {
 
 #[test]
 fn an_image_has_the_files_that_its_layers_leave() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let long = format!("{}/{}", "d".repeat(90), "f".repeat(150));
     let mut tar = Builder::new(Vec::new());
     entry(&mut tar, EntryType::Directory, "./", 0o711, "");
@@ -74,12 +74,12 @@ fn an_image_has_the_files_that_its_layers_leave() {
     entry(&mut tar, EntryType::Regular, ".wh..wh.plnk", 0, "");
     let above = tar.into_inner().unwrap();
 
-    let made = convert(&folder, "below", &below).unwrap();
-    assert_eq!(made.accounts.find("me").unwrap().gid, 8);
-    assert_eq!(convert(&folder, "again", &below).unwrap(), made, "equal tars give equal files");
-    convert(&folder, "above", &above).unwrap();
-    let seen = look(
-        folder.path(),
+    let converted = convert(&dir, "below", &below).unwrap();
+    assert_eq!(converted.accounts.find("me").unwrap().gid, 8);
+    assert_eq!(convert(&dir, "again", &below).unwrap(), converted, "equal tars give equal files");
+    convert(&dir, "above", &above).unwrap();
+    let output = run_on_mounted(
+        dir.path(),
         "above below",
         "find . -printf '%P %y %m %U:%G %n %l\\n' | LC_ALL=C sort | cut -c 1-40
          cat dir/new twice d*/f*; stat -c %Y twice $OLDPWD/below.d
@@ -103,25 +103,25 @@ fn an_image_has_the_files_that_its_layers_leave() {
         "tmp/new",
         "twice f 600 1000:50 1 ",
         "newsecondlong1600000000",
-        "1600000000", // the root folder's, which no entry gives: not the time of the conversion
+        "1600000000", // the root directory's, which no entry gives: not the time of the conversion
         "['user.note'] b'kept'",
     ];
-    assert_eq!(seen.lines().collect::<Vec<_>>(), expected);
+    assert_eq!(output.lines().collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn compressed_layers_are_known_by_what_is_in_them() {
-    let folder = tempfile::tempdir().unwrap();
+fn compression_does_not_change_a_layers_id() {
+    let dir = tempfile::tempdir().unwrap();
     let mut tar = Builder::new(Vec::new());
     entry(&mut tar, EntryType::Regular, "a", 0o644, &"text ".repeat(100_000));
     let plain = tar.into_inner().unwrap();
-    let id = Tar::receive(plain.as_slice(), folder.path()).unwrap().id;
+    let id = Tar::receive(plain.as_slice(), dir.path()).unwrap().id;
     let (one, other) = plain.split_at(300_000);
     for tool in ["gzip", "zstd"] {
         let packed = [packed(tool, one), packed(tool, other)].concat();
-        assert_eq!(Tar::receive(packed.as_slice(), folder.path()).unwrap().id, id, "{tool}, in two parts");
+        assert_eq!(Tar::receive(packed.as_slice(), dir.path()).unwrap().id, id, "{tool}, in two parts");
         let broken = &packed[..packed.len() - 20];
-        assert!(Tar::receive(broken, folder.path()).is_err(), "{tool}, broken off");
+        assert!(Tar::receive(broken, dir.path()).is_err(), "{tool}, broken off");
     }
 }
 
@@ -135,8 +135,8 @@ fn packed(tool: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_no_layer_is_refused_with_the_reason() {
-    let folder = tempfile::tempdir().unwrap();
+fn invalid_layers_are_refused_with_the_reason() {
+    let dir = tempfile::tempdir().unwrap();
     let one = |kind, path: &str, text: &str| {
         let mut tar = Builder::new(Vec::new());
         let mut header = Header::new_ustar();
@@ -155,19 +155,19 @@ fn what_is_no_layer_is_refused_with_the_reason() {
         (
             "outside",
             one(EntryType::Regular, "a/../../b", ""),
-            r#"the layer is no sound tar: "a/../../b" lies outside of the image"#,
+            r#"the layer is not a valid tar: "a/../../b" lies outside of the image"#,
         ),
         (
             "link",
             one(EntryType::Link, "a", "b"),
-            r#"the layer is no sound tar: "a" is a link to "b", which is no file"#,
+            r#"the layer is not a valid tar: "a" is a link to "b", which is not a file"#,
         ),
-        ("text", vec![b'x'; 2000], "the layer is no sound tar: "),
+        ("text", vec![b'x'; 2000], "the layer is not a valid tar: "),
     ] {
-        let refused = convert(&folder, name, &bytes).unwrap_err();
+        let refused = convert(&dir, name, &bytes).unwrap_err();
         assert!(refused.starts_with(reason), "{refused}");
-        assert!(!folder.path().join(name).exists());
+        assert!(!dir.path().join(name).exists());
     }
-    // An empty layer is one.
-    convert(&folder, "empty", &[0; 1024]).unwrap();
+    // An empty layer is valid.
+    convert(&dir, "empty", &[0; 1024]).unwrap();
 }

@@ -1,46 +1,46 @@
-//! The buildpacks that come with the image, and how one of them is chosen.
+//! Lists the buildpacks in the image and detects which one applies.
 
 use std::path::{Path, PathBuf};
 
 use flynn_receiver_client::FileError;
 
-use super::{Buildpack, recognise};
-use crate::folders::Folders;
+use super::{Buildpack, run_detect};
+use crate::dirs::Folders;
 use crate::hook::Hooks;
 use crate::{BuildError, output};
 
-/// Names in the code's top folder that are shown when nothing recognises it.
+/// How many of the app's top-level files to list when detection fails.
 const SHOWN_NAMES: usize = 12;
 
-/// One line of the file `order`: a folder's name, and what the buildpack looks for.
+/// One line of the file `order`: a buildpack's name and the files that it looks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BuiltIn {
     pub(super) name: String,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     looks_for: String,
 }
 
 impl BuiltIn {
-    /// All of them, in the order in which they are asked.
-    pub(super) fn list(dir: &Path) -> Result<Vec<Self>, BuildError> {
-        let path = dir.join("order");
+    /// Returns the built-in buildpacks in detection order.
+    pub(super) fn list(root: &Path) -> Result<Vec<Self>, BuildError> {
+        let path = root.join("order");
         let text = std::fs::read_to_string(&path).map_err(FileError::at("read", &path))?;
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         Ok(lines
             .map(|line| {
                 let (name, looks_for) = line.split_once(' ').unwrap_or((line, ""));
-                Self { name: name.to_owned(), folder: dir.join(name), looks_for: looks_for.trim().to_owned() }
+                Self { name: name.to_owned(), dir: root.join(name), looks_for: looks_for.trim().to_owned() }
             })
             .collect())
     }
 }
 
-/// The first that recognises the code.
-pub(super) fn choose(all: &[BuiltIn], folders: &Folders, hooks: &Hooks) -> Result<Buildpack, BuildError> {
+/// Returns the first buildpack that detects the app.
+pub(super) fn choose(all: &[BuiltIn], dirs: &Folders, hooks: &Hooks) -> Result<Buildpack, BuildError> {
     for built_in in all {
-        if let Some(recognised) = recognise(&built_in.folder, folders, hooks)? {
-            output::title(format_args!("{recognised} app detected"));
-            return Ok(Buildpack { folder: built_in.folder.clone(), recognised });
+        if let Some(detected) = run_detect(&built_in.dir, dirs, hooks)? {
+            output::title(format_args!("{detected} app detected"));
+            return Ok(Buildpack { dir: built_in.dir.clone(), detected });
         }
     }
     output::title("Unable to select a buildpack");
@@ -48,14 +48,14 @@ pub(super) fn choose(all: &[BuiltIn], folders: &Folders, hooks: &Hooks) -> Resul
     for built_in in all {
         output::line(format_args!("  {:<8} {}", built_in.name, built_in.looks_for));
     }
-    output::line(format_args!("There is: {}", names(&folders.app)));
+    output::line(format_args!("There is: {}", names(&dirs.app)));
     output::line("Add one of them, or name a buildpack: flynn env set BUILDPACK_URL=https://…");
-    Err(BuildError::Unrecognised)
+    Err(BuildError::NotDetected)
 }
 
-/// What is in a folder, for people.
-fn names(folder: &Path) -> String {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+/// Lists a directory for an error message.
+fn names(dir: &Path) -> String {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     names.retain(|name| name != ".profile.d");

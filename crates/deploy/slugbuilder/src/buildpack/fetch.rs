@@ -1,4 +1,4 @@
-//! Gets buildpacks from elsewhere, as the user and with the app's own proxies.
+//! Downloads custom buildpacks as the build user, with the app's proxy settings.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use super::location::Source;
 use crate::hook::Hooks;
 use crate::{BuildError, output};
 
-/// Endings of the variables by which an app says how the world is reached, in any case.
+/// The case-insensitive suffixes of proxy environment variables.
 const PROXIES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
 const CLONE: &str = r#"
@@ -17,7 +17,7 @@ if [ -z "$2" ]; then exec git clone --quiet --depth 1 --recursive --shallow-subm
 git clone --quiet "$1" "$3" && cd "$3" && git checkout --quiet "$2" && git submodule --quiet update --init --recursive
 "#;
 
-/// Archives of forges have all files in one folder; which of them is the buildpack's is told by its hooks.
+/// Archives from git hosts wrap all files in one directory, so look for `bin/detect` one level down too.
 const UNPACK: &str = r#"
 set -eo pipefail
 mkdir -p "$2"
@@ -33,30 +33,30 @@ if [ ! -e "$2/bin/detect" ]; then
 fi
 "#;
 
-/// Fetches into a folder that does not exist yet, and gives it.
+/// Fetches into a new subdirectory of `to` and returns it.
 pub(super) fn fetch(source: &Source, order: &BuildOrder, to: &Path, hooks: &Hooks) -> Result<PathBuf, BuildError> {
     output::title("Fetching custom buildpack");
     let to = to.join(name(source));
-    let folder = to.as_os_str();
+    let dir = to.as_os_str();
     let arguments: Vec<&OsStr> = match source {
         Source::Git { url, reference } => {
             let reference = reference.as_deref().unwrap_or_default();
-            vec!["-c".as_ref(), CLONE.as_ref(), "bash".as_ref(), url.as_ref(), reference.as_ref(), folder]
+            vec!["-c".as_ref(), CLONE.as_ref(), "bash".as_ref(), url.as_ref(), reference.as_ref(), dir]
         }
         Source::Archive { url } => {
-            vec!["-c".as_ref(), UNPACK.as_ref(), "bash".as_ref(), url.as_ref(), folder]
+            vec!["-c".as_ref(), UNPACK.as_ref(), "bash".as_ref(), url.as_ref(), dir]
         }
     };
     let mut command = hooks.command("bash", arguments);
     let is_proxy = |name: &str| PROXIES.iter().any(|ending| name.to_ascii_uppercase().ends_with(ending));
     command.envs(order.env.iter().filter(|(name, _)| is_proxy(name)));
-    // Nobody is there to type a password.
+    // Fail instead of prompting for a password.
     command.env("GIT_TERMINAL_PROMPT", "0");
-    hooks.show(format!("fetching the buildpack {}", name(source)), command, None)?;
+    hooks.run(format!("fetching the buildpack {}", name(source)), command, None)?;
     Ok(to)
 }
 
-/// The last part of the address, by which people know it.
+/// Returns the URL's last segment without its extension.
 fn name(source: &Source) -> &str {
     let (Source::Git { url, .. } | Source::Archive { url }) = source;
     let path = url.split(['?', '#']).next().unwrap_or(url).trim_end_matches('/');

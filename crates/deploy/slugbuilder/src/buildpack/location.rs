@@ -1,15 +1,15 @@
-//! Where a buildpack is that somebody named.
+//! Parses buildpack names and URLs.
 
 use std::path::PathBuf;
 
 use super::built_in::BuiltIn;
 use crate::BuildError;
 
-/// What `BUILDPACK_URL` or a line of `.buildpacks` means.
+/// The value of `BUILDPACK_URL` or of a line in `.buildpacks`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Location {
     BuiltIn(PathBuf),
-    Elsewhere(Source),
+    Remote(Source),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,25 +23,26 @@ pub(super) enum Source {
 const ARCHIVES: [&str; 6] = [".tgz", ".tar.gz", ".tar", ".tar.xz", ".tar.zst", ".tar.bz2"];
 
 impl Location {
-    /// `nodejs` and `heroku/nodejs` name the built-in one; everything else is an address, of git with `#REFERENCE` after it.
+    /// `nodejs` and `heroku/nodejs` name a built-in buildpack. Anything else is a URL; git URLs may end in
+    /// `#REFERENCE`.
     pub(super) fn parse(text: &str, built_in: &[BuiltIn]) -> Result<Self, BuildError> {
         let name = text.strip_prefix("heroku/").unwrap_or(text);
         if let Some(found) = built_in.iter().find(|built_in| built_in.name == name) {
-            return Ok(Self::BuiltIn(found.folder.clone()));
+            return Ok(Self::BuiltIn(found.dir.clone()));
         }
         let (url, reference) = match text.split_once('#') {
             Some((url, reference)) => (url, Some(reference).filter(|reference| !reference.is_empty())),
             None => (text, None),
         };
         let is_address = url.contains("://") || (url.contains('@') && url.contains(':'));
-        // A program would take what begins with a dash for an option.
+        // git and curl would treat a leading dash as an option.
         if !is_address || url.starts_with('-') || reference.is_some_and(|reference| reference.starts_with('-')) {
             let reason = "neither the name of a built-in one nor the address of a git repository or an archive";
-            return Err(BuildError::NoBuildpack { url: text.to_owned(), reason });
+            return Err(BuildError::InvalidBuildpack { url: text.to_owned(), reason });
         }
         let path = url.split('?').next().unwrap_or(url);
         let url = url.to_owned();
-        Ok(Self::Elsewhere(if ARCHIVES.iter().any(|ending| path.ends_with(ending)) {
+        Ok(Self::Remote(if ARCHIVES.iter().any(|ending| path.ends_with(ending)) {
             Source::Archive { url }
         } else {
             Source::Git { url, reference: reference.map(str::to_owned) }
@@ -56,18 +57,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_are_told_apart() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("order"), "# comment\nnodejs   package.json\n").unwrap();
-        let built_in = BuiltIn::list(dir.path()).unwrap();
-        let folder = Location::BuiltIn(dir.path().join(Path::new("nodejs")));
+    fn names_and_urls_are_parsed() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::write(root.path().join("order"), "# comment\nnodejs   package.json\n").unwrap();
+        let built_in = BuiltIn::list(root.path()).unwrap();
+        let dir = Location::BuiltIn(root.path().join(Path::new("nodejs")));
         let git = |url: &str, reference: Option<&str>| {
-            Location::Elsewhere(Source::Git { url: url.into(), reference: reference.map(Into::into) })
+            Location::Remote(Source::Git { url: url.into(), reference: reference.map(Into::into) })
         };
-        let archive = |url: &str| Location::Elsewhere(Source::Archive { url: url.into() });
+        let archive = |url: &str| Location::Remote(Source::Archive { url: url.into() });
         for (text, expected) in [
-            ("nodejs", Some(folder.clone())),
-            ("heroku/nodejs", Some(folder)),
+            ("nodejs", Some(dir.clone())),
+            ("heroku/nodejs", Some(dir)),
             ("https://h/x", Some(git("https://h/x", None))),
             ("https://h/x.git#v1", Some(git("https://h/x.git", Some("v1")))),
             ("git@h:a/b#", Some(git("git@h:a/b", None))),

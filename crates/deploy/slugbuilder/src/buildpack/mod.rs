@@ -1,4 +1,4 @@
-//! Buildpacks: folders with the hooks `bin/detect`, `bin/compile` and `bin/release`, as Heroku defined them.
+//! Buildpacks: directories with the hooks `bin/detect`, `bin/compile` and `bin/release`, as Heroku defined them.
 
 mod built_in;
 mod fetch;
@@ -11,56 +11,54 @@ use std::path::{Path, PathBuf};
 use flynn_receiver_client::FileError;
 use flynn_types::build::BuildOrder;
 
-use crate::folders::{Folders, name};
+use crate::dirs::{Folders, name};
 use crate::hook::Hooks;
 use crate::{BuildError, output, user};
 
 use built_in::BuiltIn;
 use location::Location;
 
-/// A buildpack that works on this code.
+/// A buildpack that detected the app.
 #[derive(Clone, Debug)]
 struct Buildpack {
-    folder: PathBuf,
-    /// What it calls the code.
-    recognised: String,
+    dir: PathBuf,
+    /// The name that `bin/detect` printed.
+    detected: String,
 }
 
-/// Lets buildpacks work on the code, and gives the name of the last one, whose word on process types counts.
+/// Runs the buildpacks and returns the name of the last one, which defines the default process types.
 ///
-/// Which ones: what `BUILDPACK_URL` names; else all that the file `.buildpacks` names, in their order; else the first
-/// built-in one that recognises the code.
-pub(crate) fn run(order: &BuildOrder, folders: &Folders, hooks: &mut Hooks) -> Result<String, BuildError> {
-    let built_in = BuiltIn::list(&folders.buildpacks)?;
+/// `BUILDPACK_URL` takes precedence, then the list in `.buildpacks`, then the first built-in buildpack that detects the
+/// app.
+pub(crate) fn run(order: &BuildOrder, dirs: &Folders, hooks: &mut Hooks) -> Result<String, BuildError> {
+    let built_in = BuiltIn::list(&dirs.buildpacks)?;
     let named = if order.buildpack_url.is_empty() {
-        listed(&folders.app)?
+        read_buildpacks_file(&dirs.app)?
     } else {
         vec![order.buildpack_url.trim().to_owned()]
     };
     let mut last = String::new();
     if named.is_empty() {
-        let found = built_in::choose(&built_in, folders, hooks)?;
-        last.clone_from(&found.recognised);
-        found.work(folders, hooks)?;
+        let found = built_in::choose(&built_in, dirs, hooks)?;
+        last.clone_from(&found.detected);
+        found.compile_and_release(dirs, hooks)?;
     }
     for (index, url) in named.iter().enumerate() {
-        let folder = match Location::parse(url, &built_in)? {
-            Location::BuiltIn(folder) => folder,
-            Location::Elsewhere(source) => {
-                fetch::fetch(&source, order, &folders.fetched().join(index.to_string()), hooks)?
-            }
+        let dir = match Location::parse(url, &built_in)? {
+            Location::BuiltIn(dir) => dir,
+            Location::Remote(source) => fetch::fetch(&source, order, &dirs.fetched().join(index.to_string()), hooks)?,
         };
-        let recognised = recognise(&folder, folders, hooks)?;
-        let recognised = recognised.ok_or_else(|| BuildError::Refused { name: url.clone() })?;
-        output::title(format_args!("{recognised} app detected"));
-        last.clone_from(&recognised);
-        Buildpack { folder, recognised }.work(folders, hooks)?;
+        let detected = run_detect(&dir, dirs, hooks)?;
+        let detected = detected.ok_or_else(|| BuildError::DetectFailed { name: url.clone() })?;
+        output::title(format_args!("{detected} app detected"));
+        last.clone_from(&detected);
+        Buildpack { dir, detected }.compile_and_release(dirs, hooks)?;
     }
     Ok(last)
 }
 
-/// The buildpacks that the code itself asks for, one a line.
-fn listed(app: &Path) -> Result<Vec<String>, BuildError> {
+/// Reads `.buildpacks`, which has one buildpack per line.
+fn read_buildpacks_file(app: &Path) -> Result<Vec<String>, BuildError> {
     let path = app.join(".buildpacks");
     match std::fs::read_to_string(&path) {
         Ok(text) => Ok(text
@@ -74,45 +72,46 @@ fn listed(app: &Path) -> Result<Vec<String>, BuildError> {
     }
 }
 
-/// What a buildpack calls the code, if it is one for it.
-fn recognise(folder: &Path, folders: &Folders, hooks: &Hooks) -> Result<Option<String>, BuildError> {
-    let detect = hooks.command(folder.join("bin/detect"), [&folders.app]);
-    let answer = hooks.answer(hook_name("detect", folder), detect)?;
-    Ok(answer.map(|text| {
+/// Runs `bin/detect`. Returns the name that it prints, or `None` if the buildpack does not apply.
+fn run_detect(dir: &Path, dirs: &Folders, hooks: &Hooks) -> Result<Option<String>, BuildError> {
+    let detect = hooks.command(dir.join("bin/detect"), [&dirs.app]);
+    let stdout = hooks.capture(hook_name("detect", dir), detect)?;
+    Ok(stdout.map(|text| {
         let text = String::from_utf8_lossy(&text).trim().to_owned();
-        if text.is_empty() { name(folder) } else { text }
+        if text.is_empty() { name(dir) } else { text }
     }))
 }
 
-fn hook_name(hook: &str, folder: &Path) -> String {
-    format!("bin/{hook} of the buildpack {}", name(folder))
+fn hook_name(hook: &str, dir: &Path) -> String {
+    format!("bin/{hook} of the buildpack {}", name(dir))
 }
 
 impl Buildpack {
-    fn work(&self, folders: &Folders, hooks: &mut Hooks) -> Result<(), BuildError> {
-        let (cache, env) = (folders.cache(), folders.env());
-        let arguments = [&folders.app, &cache, &env].map(OsStr::new);
-        let compile = hooks.command(self.folder.join("bin/compile"), arguments);
-        hooks.show(hook_name("compile", &self.folder), compile, None)?;
-        let export = self.folder.join("export");
+    fn compile_and_release(&self, dirs: &Folders, hooks: &mut Hooks) -> Result<(), BuildError> {
+        let cache = dirs.cache();
+        let env = dirs.env();
+        let arguments = [&dirs.app, &cache, &env].map(OsStr::new);
+        let compile = hooks.command(self.dir.join("bin/compile"), arguments);
+        hooks.run(hook_name("compile", &self.dir), compile, None)?;
+        let export = self.dir.join("export");
         if export.is_file() {
             hooks.export(export);
         }
-        self.release(folders, hooks)
+        self.release(dirs, hooks)
     }
 
-    /// Keeps what the buildpack says about processes and variables, for [`flynn_slugrunner`].
-    fn release(&self, folders: &Folders, hooks: &Hooks) -> Result<(), BuildError> {
-        let path = folders.app.join(".release");
-        // Made anew: what the code or an earlier buildpack put there may be a link.
+    /// Saves the output of `bin/release` to `.release`, which `/runner/init` reads.
+    fn release(&self, dirs: &Folders, hooks: &Hooks) -> Result<(), BuildError> {
+        let path = dirs.app.join(".release");
+        // Recreate the file, because the app or an earlier buildpack may have put a symlink there.
         let _ = std::fs::remove_file(&path);
         let file = File::create_new(&path).map_err(FileError::at("write", &path))?;
-        user::own(&path).map_err(FileError::at("write", &path))?;
-        let program = self.folder.join("bin/release");
+        user::chown(&path).map_err(FileError::at("write", &path))?;
+        let program = self.dir.join("bin/release");
         if !program.is_file() {
             return Ok(());
         }
-        let release = hooks.command(program, [&folders.app, &folders.cache()]);
-        hooks.show(hook_name("release", &self.folder), release, Some(file))
+        let release = hooks.command(program, [&dirs.app, &dirs.cache()]);
+        hooks.run(hook_name("release", &self.dir), release, Some(file))
     }
 }

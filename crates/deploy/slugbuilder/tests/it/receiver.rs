@@ -1,7 +1,7 @@
-//! The other side of a build, as the protocol says it (`flynn_types::build`): one build of a folder.
+//! A fake receiver (`flynn_types::build`) that serves one build of a directory.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{self, DefaultBodyLimit, Query, State};
@@ -11,14 +11,15 @@ use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use flynn_types::build::{BuildOrder, BuildResult, FOLDER, NewLayer};
 use flynn_types::image::{ImageLayer, LAYER_TYPE};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// Listens as long as it lives.
+/// Serves until it is dropped.
 pub(crate) struct Receiver {
     pub(crate) url: String,
-    /// Cancelled: nobody waits for the build any more.
-    pub(crate) left: CancellationToken,
+    /// Cancels the build.
+    pub(crate) cancelled: CancellationToken,
     build: Arc<Build>,
     server: tokio::task::JoinHandle<()>,
 }
@@ -26,34 +27,35 @@ pub(crate) struct Receiver {
 struct Build {
     order: BuildOrder,
     source: PathBuf,
-    /// Gets the layers as `ID.squashfs`, and has `cache` from one build to the next.
+    /// Holds the layers as `ID.squashfs`, and the `cache` between builds.
     store: PathBuf,
-    left: CancellationToken,
+    cancelled: CancellationToken,
     result: Mutex<Option<BuildResult>>,
 }
 
 impl Receiver {
     pub(crate) async fn start(order: BuildOrder, source: &Path, store: &Path) -> Self {
-        let left = CancellationToken::new();
-        let (source, store) = (source.to_owned(), store.to_owned());
-        let build = Arc::new(Build { order, source, store, left: left.clone(), result: Mutex::default() });
+        let cancelled = CancellationToken::new();
+        let source = source.to_owned();
+        let store = store.to_owned();
+        let build = Arc::new(Build { order, source, store, cancelled: cancelled.clone(), result: Mutex::default() });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("there is a free port");
         let address = listener.local_addr().expect("it listens");
         let router = Router::new()
-            .route("/secret/order", get(ordered))
+            .route("/secret/order", get(get_order))
             .route("/secret/source", get(source_tar))
-            .route("/secret/cache", get(cache).put(keep))
+            .route("/secret/cache", get(cache).put(save))
             .route("/secret/layer/{id}", put(layer))
             .route("/secret/result", post(result))
             .route("/secret/alive", get(alive))
             .layer(DefaultBodyLimit::disable())
             .with_state(Arc::clone(&build));
         let server = tokio::spawn(async move { axum::serve(listener, router).await.expect("serves") });
-        Self { url: format!("http://{address}/secret"), left, build, server }
+        Self { url: format!("http://{address}/secret"), cancelled, build, server }
     }
 
     pub(crate) fn result(&self) -> Option<BuildResult> {
-        self.build.result.lock().expect("nobody panicked").clone()
+        self.build.result.lock().clone()
     }
 }
 
@@ -63,7 +65,7 @@ impl Drop for Receiver {
     }
 }
 
-async fn ordered(State(build): State<Arc<Build>>) -> Json<BuildOrder> {
+async fn get_order(State(build): State<Arc<Build>>) -> Json<BuildOrder> {
     Json(build.order.clone())
 }
 
@@ -81,31 +83,31 @@ async fn cache(State(build): State<Arc<Build>>) -> Response {
     }
 }
 
-async fn keep(State(build): State<Arc<Build>>, body: Bytes) {
+async fn save(State(build): State<Arc<Build>>, body: Bytes) {
     std::fs::write(build.store.join("cache"), body).expect("the store can be written to");
 }
 
 async fn layer(
     State(build): State<Arc<Build>>,
     extract::Path(id): extract::Path<String>,
-    Query(about): Query<NewLayer>,
+    Query(params): Query<NewLayer>,
     body: Bytes,
 ) -> Json<ImageLayer> {
     std::fs::write(build.store.join(format!("{id}.squashfs")), &body).expect("the store can be written to");
     let length = i64::try_from(body.len()).expect("it is in memory");
-    assert_eq!(u64::try_from(length), Ok(about.length));
-    let meta = [(FOLDER.to_owned(), about.folder)].into();
+    assert_eq!(u64::try_from(length), Ok(params.length));
+    let meta = [(FOLDER.to_owned(), params.folder)].into();
     Json(ImageLayer { id, kind: LAYER_TYPE.into(), length, meta, ..ImageLayer::default() })
 }
 
 async fn result(State(build): State<Arc<Build>>, Json(result): Json<BuildResult>) {
-    *build.result.lock().expect("nobody panicked") = Some(result);
+    *build.result.lock() = Some(result);
 }
 
 async fn alive(State(build): State<Arc<Build>>) -> Body {
-    let left = build.left.clone().cancelled_owned();
+    let cancelled = build.cancelled.clone().cancelled_owned();
     Body::from_stream(futures_util::stream::once(async move {
-        left.await;
+        cancelled.await;
         Ok::<_, std::io::Error>(Bytes::new())
     }))
 }

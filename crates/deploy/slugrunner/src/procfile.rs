@@ -1,4 +1,4 @@
-//! `Procfile`, and `.release`, which is what the buildpack's `bin/release` said.
+//! Parses `Procfile` and `.release`, the output of the buildpack's `bin/release`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,76 +6,78 @@ use std::path::{Path, PathBuf};
 
 use yaml_rust2::{Yaml, YamlLoader};
 
-/// Of a line that has no meaning.
+/// How much of an invalid line is quoted.
 const SHOWN_CHARACTERS: usize = 60;
 
-/// What an app's folder says about its processes.
+/// The process types and default environment of an app.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Declared {
-    /// Commands by type: the Procfile's, and the buildpack's only where that has none.
+pub struct ProcessConfig {
+    /// Commands by type, from the Procfile, or from the buildpack if the Procfile declares none.
     pub process_types: BTreeMap<String, String>,
-    /// Variables that the buildpack sets where nobody else does.
+    /// The buildpack's defaults for unset environment variables.
     pub config_vars: BTreeMap<String, String>,
     pub has_procfile: bool,
-    /// Lines of the Procfile that declare nothing and are no comments, as `line 3 ("web node")`.
-    pub unread_lines: Vec<String>,
+    /// The Procfile's invalid lines, formatted as `line 3 ("web node")`.
+    pub invalid_lines: Vec<String>,
 }
 
-/// Why it cannot be told.
+/// Why the process types cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum DeclaredError {
+pub enum ProcessConfigError {
     #[error("read {}", path.display())]
     Read {
         path: PathBuf,
         #[source]
         err: io::Error,
     },
-    #[error("{} is no YAML: {reason}", path.display())]
+    #[error("{} is not valid YAML: {reason}", path.display())]
     Yaml { path: PathBuf, reason: String },
 }
 
-impl Declared {
-    /// Reads the files in an app's folder; neither has to be there.
-    pub fn read(app: &Path) -> Result<Self, DeclaredError> {
-        let (procfile, unread_lines) = procfile(&text(&app.join("Procfile"))?);
+impl ProcessConfig {
+    /// Reads both files from an app's directory. Either may be missing.
+    pub fn read(app: &Path) -> Result<Self, ProcessConfigError> {
+        let (procfile, invalid_lines) = parse_procfile(&text(&app.join("Procfile"))?);
         let path = app.join(".release");
         let release = YamlLoader::load_from_str(&text(&path)?)
-            .map_err(|err| DeclaredError::Yaml { path, reason: err.to_string() })?;
+            .map_err(|err| ProcessConfigError::Yaml { path, reason: err.to_string() })?;
         let of_release = |key| release.first().map(|release| strings(&release[key])).unwrap_or_default();
         let has_procfile = !procfile.is_empty();
         let process_types = if has_procfile { procfile } else { of_release("default_process_types") };
-        Ok(Self { process_types, config_vars: of_release("config_vars"), has_procfile, unread_lines })
+        Ok(Self { process_types, config_vars: of_release("config_vars"), has_procfile, invalid_lines })
     }
 }
 
-/// Empty without the file.
-fn text(path: &Path) -> Result<String, DeclaredError> {
+/// A missing file counts as empty.
+fn text(path: &Path) -> Result<String, ProcessConfigError> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
         Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        Err(err) => Err(DeclaredError::Read { path: path.to_owned(), err }),
+        Err(err) => Err(ProcessConfigError::Read { path: path.to_owned(), err }),
     }
 }
 
-/// Lines of the form `type: command`; others mean nothing, as at Heroku, and are returned beside them. Procfiles were also
-/// read as YAML, so a command that is quoted as a whole loses its quotes.
-fn procfile(text: &str) -> (BTreeMap<String, String>, Vec<String>) {
-    let (mut types, mut unread) = (BTreeMap::new(), Vec::new());
+/// Parses `type: command` lines. Other lines are ignored, as on Heroku, and returned separately. Procfiles used to be
+/// parsed as YAML, so a fully quoted command loses its quotes.
+fn parse_procfile(text: &str) -> (BTreeMap<String, String>, Vec<String>) {
+    let mut types = BTreeMap::new();
+    let mut invalid = Vec::new();
     for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         if let Some((name, command)) = declaration(line) {
             types.insert(name.to_owned(), command.to_owned());
         } else if !line.trim().is_empty() && !line.trim_start().starts_with('#') && line.trim_end() != "---" {
             let shown: String = line.trim().chars().take(SHOWN_CHARACTERS).collect();
-            unread.push(format!("line {} ({shown:?})", index + 1));
+            invalid.push(format!("line {} ({shown:?})", index + 1));
         }
     }
-    (types, unread)
+    (types, invalid)
 }
 
 fn declaration(line: &str) -> Option<(&str, &str)> {
     let (name, command) = line.split_once(':')?;
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    let (name, command) = (name.trim_end(), unquoted(command.trim()));
+    let name = name.trim_end();
+    let command = unquoted(command.trim());
     (!name.is_empty() && name.chars().all(is_name) && !command.is_empty()).then_some((name, command))
 }
 
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_procfile_has_a_command_a_line() {
+    fn a_procfile_has_one_command_per_line() {
         for (text, expected) in [
             ("web: run -p $PORT\nworker:work\n", types(&[("web", "run -p $PORT"), ("worker", "work")])),
             ("# web: no\n\nnot a line\nweb: a: b # c", types(&[("web", "a: b # c")])),
@@ -119,10 +121,10 @@ mod tests {
             ("web: \"a\" && \"b\"\n", types(&[("web", "\"a\" && \"b\"")])),
             ("web:\nweb 2: x\n", types(&[])),
         ] {
-            assert_eq!(procfile(text).0, expected, "{text:?}");
+            assert_eq!(parse_procfile(text).0, expected, "{text:?}");
         }
-        let unread = procfile("---\n# web: no\n\nweb: x\n web\nweb node x.js\n").1;
-        assert_eq!(unread, [r#"line 5 ("web")"#, r#"line 6 ("web node x.js")"#]);
+        let invalid = parse_procfile("---\n# web: no\n\nweb: x\n web\nweb node x.js\n").1;
+        assert_eq!(invalid, [r#"line 5 ("web")"#, r#"line 6 ("web node x.js")"#]);
     }
 
     #[test]
@@ -131,12 +133,12 @@ mod tests {
         let release = "---\naddons: []\nconfig_vars:\n  RAILS_ENV: production\n  N: 2\n\
                        default_process_types:\n  web: bin/rails server\n";
         std::fs::write(app.path().join(".release"), release).unwrap();
-        let declared = Declared::read(app.path()).unwrap();
-        assert_eq!(declared.process_types, types(&[("web", "bin/rails server")]));
-        assert_eq!(declared.config_vars, types(&[("RAILS_ENV", "production"), ("N", "2")]));
+        let config = ProcessConfig::read(app.path()).unwrap();
+        assert_eq!(config.process_types, types(&[("web", "bin/rails server")]));
+        assert_eq!(config.config_vars, types(&[("RAILS_ENV", "production"), ("N", "2")]));
         std::fs::write(app.path().join("Procfile"), "job: x\n").unwrap();
-        assert_eq!(Declared::read(app.path()).unwrap().process_types, types(&[("job", "x")]));
+        assert_eq!(ProcessConfig::read(app.path()).unwrap().process_types, types(&[("job", "x")]));
         std::fs::write(app.path().join(".release"), "a: [").unwrap();
-        assert!(matches!(Declared::read(app.path()), Err(DeclaredError::Yaml { .. })));
+        assert!(matches!(ProcessConfig::read(app.path()), Err(ProcessConfigError::Yaml { .. })));
     }
 }

@@ -1,4 +1,4 @@
-//! The system's git, with the settings that all our repositories have.
+//! Runs the git binary with the settings that all repositories share.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -6,24 +6,24 @@ use std::process::Stdio;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
-/// Forced in every repository, whatever its own configuration says.
+/// These override each repository's own configuration.
 const SETTINGS: [(&str, &str); 8] = [
-    // What is packed anew is stored anew: `repositories` says when.
+    // Repacked objects must be uploaded again, so `repository_store` decides when to repack.
     ("receive.autogc", "false"),
-    // All are copies of what the blob store has.
+    // Local repositories are only copies of those in the blob store.
     ("core.fsync", "none"),
     ("receive.denyDeleteCurrent", "ignore"),
     ("receive.denyCurrentBranch", "ignore"),
-    // Many who deploy from continuous integration have cloned only the last commit.
+    // CI systems often clone only the last commit.
     ("receive.shallowUpdate", "true"),
-    // A push is one file, and not one for each object.
+    // Keep each push as one pack instead of loose objects.
     ("receive.unpackLimit", "1"),
-    // Those that live in jobs are owned by whoever unpacked them.
+    // In a job, a repository belongs to the user that unpacked it.
     ("safe.directory", "*"),
     ("advice.detachedHead", "false"),
 ];
 
-/// Why git did not do what it should.
+/// A failed git command.
 #[derive(Debug, thiserror::Error)]
 pub enum GitError {
     #[error("run git")]
@@ -32,11 +32,11 @@ pub enum GitError {
     Failed { command: String, stderr: String },
 }
 
-/// `git` in the repository whose `.git` is in `folder`.
-pub(crate) fn git(folder: &Path, more: &[(&str, &str)]) -> Command {
+/// `git` in the repository whose `.git` is in `dir`.
+pub(crate) fn git(dir: &Path, extra_settings: &[(&str, &str)]) -> Command {
     let mut command = Command::new("git");
-    command.env("GIT_DIR", folder.join(".git")).env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null());
-    let settings = SETTINGS.iter().chain(more);
+    command.env("GIT_DIR", dir.join(".git")).env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null());
+    let settings = SETTINGS.iter().chain(extra_settings);
     command.env("GIT_CONFIG_COUNT", settings.clone().count().to_string());
     for (number, (key, value)) in settings.enumerate() {
         command.env(format!("GIT_CONFIG_KEY_{number}"), key).env(format!("GIT_CONFIG_VALUE_{number}"), value);
@@ -44,52 +44,52 @@ pub(crate) fn git(folder: &Path, more: &[(&str, &str)]) -> Command {
     command
 }
 
-/// Runs a command of git on a repository to its end; returns what it printed.
-pub(crate) async fn output(folder: &Path, arguments: &[&str]) -> Result<String, GitError> {
-    let mut command = git(folder, &[]);
+/// Runs git in a repository and returns its stdout.
+pub(crate) async fn output(dir: &Path, arguments: &[&str]) -> Result<String, GitError> {
+    let mut command = git(dir, &[]);
     command.args(arguments);
-    run(command, name(arguments)).await
+    run(command, subcommand(arguments)).await
 }
 
-/// The same within a hook: git has said where everything is.
+/// Like [`progress_output`], inside a hook, where the environment locates the repository.
 pub(crate) async fn output_in_hook(arguments: &[&str]) -> Result<String, GitError> {
     let mut command = Command::new("git");
     command.args(arguments);
-    run(command, name(arguments)).await
+    run(command, subcommand(arguments)).await
 }
 
-/// The same, with something to read. What the hook tries is done for real, and not within what git has set apart for the push:
-/// there, branches cannot even be looked at for a change.
-pub(crate) async fn output_of_input_in_hook(arguments: &[&str], input: &str) -> Result<String, GitError> {
+/// Like [`output_in_hook`], with `input` on stdin. Runs outside the push's quarantine, where git refuses even a dry run
+/// of a ref update.
+pub(crate) async fn output_in_hook_with_stdin(arguments: &[&str], input: &str) -> Result<String, GitError> {
     let mut command = Command::new("git");
     command.args(arguments).env_remove("GIT_QUARANTINE_PATH");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn()?;
-    let (stdin, input) = (child.stdin.take(), input.to_owned());
-    // At the same time, as it may answer before it has read everything.
+    let stdin = child.stdin.take();
+    let input = input.to_owned();
+    // Write concurrently, because git may produce output before it has read everything.
     let writing = tokio::spawn(async move {
         if let Some(mut stdin) = stdin {
-            let _ = stdin.write_all(input.as_bytes()).await; // when it ends early, it says why
+            let _ = stdin.write_all(input.as_bytes()).await; // if git exits early, its stderr has the reason
         }
     });
-    let output = ended(child, &name(arguments)).await;
+    let output = wait_for_output(child, &subcommand(arguments)).await;
     writing.abort();
     output
 }
 
-/// What a command is called by these arguments.
-pub(crate) fn name(arguments: &[&str]) -> String {
+pub(crate) fn subcommand(arguments: &[&str]) -> String {
     arguments.first().copied().unwrap_or_default().to_owned()
 }
 
-/// Runs `git NAME` to its end; returns what it printed.
+/// Runs `git NAME` and returns its stdout.
 pub(crate) async fn run(mut command: Command, name: String) -> Result<String, GitError> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    ended(command.spawn()?, &name).await
+    wait_for_output(command.spawn()?, &name).await
 }
 
-/// Waits for the end of `git NAME`; returns what it printed.
-pub(crate) async fn ended(child: Child, name: &str) -> Result<String, GitError> {
+/// Waits until `git NAME` exits and returns its stdout.
+pub(crate) async fn wait_for_output(child: Child, name: &str) -> Result<String, GitError> {
     let output = child.wait_with_output().await?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned());

@@ -1,29 +1,29 @@
-//! Where a build works.
+//! The directory layout of a build.
 
 use std::path::{Path, PathBuf};
 
-/// Folders of one build.
+/// Directories of one build.
 #[derive(Clone, Debug)]
 pub struct Folders {
-    /// The code: where the app lives when it runs, too, so that paths which tools write down stay true.
+    /// The app's code. The path is the same at run time, so that absolute paths stay valid.
     pub app: PathBuf,
-    /// Everything else; on the disk that has room.
+    /// The parent of all scratch directories, on a disk with enough space.
     pub work: PathBuf,
-    /// Built-in buildpacks, and the file `order` about them.
+    /// The built-in buildpacks and their `order` file.
     pub buildpacks: PathBuf,
-    /// Has the list of users, to which the build's own is added.
+    /// Holds `passwd` and `group`, to which the build user is added.
     pub etc: PathBuf,
 }
 
 impl Default for Folders {
-    /// Those in the images.
+    /// The layout of the stack's images.
     fn default() -> Self {
         Self { app: "/app".into(), work: "/tmp".into(), buildpacks: "/builder/buildpacks".into(), etc: "/etc".into() }
     }
 }
 
 impl Folders {
-    /// What the app's builds keep for the next one: `CACHE_DIR` of buildpacks.
+    /// The buildpacks' `CACHE_DIR`, which persists between builds.
     pub(crate) fn cache(&self) -> PathBuf {
         self.work.join("cache")
     }
@@ -33,7 +33,7 @@ impl Folders {
         self.work.join("env")
     }
 
-    /// `HOME` during the build. Not the app's folder: nothing that tools leave here becomes part of the slug.
+    /// `HOME` during the build. Not the app's directory: nothing that tools leave here becomes part of the slug.
     pub(crate) fn home(&self) -> PathBuf {
         self.work.join("home")
     }
@@ -43,23 +43,23 @@ impl Folders {
         self.work.join("buildpacks")
     }
 
-    /// The file of one of its layers, by its number.
+    /// The file of a slug layer.
     pub(crate) fn slug(&self, layer: usize) -> PathBuf {
         self.work.join(format!("slug-{layer}.squashfs"))
     }
 
-    /// What is in the slug besides the app.
+    /// The slug's `/etc`.
     pub(crate) fn slug_etc(&self) -> PathBuf {
         self.work.join("slug/etc")
     }
 
-    /// Those that buildpacks write to.
-    pub(crate) fn open_to_buildpacks(&self) -> [PathBuf; 5] {
+    /// The directories that buildpacks write to.
+    pub(crate) fn writable_by_buildpacks(&self) -> [PathBuf; 5] {
         [self.app.clone(), self.cache(), self.env(), self.home(), self.fetched()]
     }
 }
 
-/// The name of a file or folder for people.
+/// Returns a path's last component for messages.
 pub(crate) fn name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }

@@ -1,43 +1,43 @@
-//! What a repository is made of, as the blob store has it. Pure.
+//! The list of a repository's packs and refs in the blob store. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// More packs than these are made fewer: each is a request when a copy is made, and git looks into all of them.
-const MOST_PACKS: usize = 24;
-/// What forced pushes may leave behind, in bytes, before it is looked for.
-const WASTE: u64 = 64 << 20;
+/// More packs trigger a compaction: each costs a request per copy, and git searches all of them.
+const MAX_PACKS: usize = 24;
+/// Bytes of garbage that force pushes may leave before a full compaction.
+const MAX_GARBAGE: u64 = 64 << 20;
 
-/// A repository. Each push adds a pack at most, and names what branches are now.
+/// A stored repository. Each push adds at most one pack and updates the refs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Manifest {
-    /// Version of the archive of the whole repository that was there first, as the Go implementation wrote them.
+    /// The version of the Go implementation's repository archive that the packs build on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) base: Option<String>,
     pub(crate) packs: Vec<Pack>,
-    /// Nothing where only the archive knows it.
+    /// Empty while only the archive has the refs.
     #[serde(flatten)]
-    pub(crate) state: State,
+    pub(crate) state: RefState,
 }
 
-/// Objects of git.
+/// A git packfile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pack {
-    /// Beside the manifest; never used twice.
+    /// The file's name next to the manifest; never reused.
     pub(crate) file: String,
-    /// As git calls it, which follows from its content.
+    /// Git's name for the pack, derived from its content.
     pub(crate) name: String,
     /// In bytes.
     pub(crate) size: u64,
 }
 
-/// What changes without new objects, too.
+/// The refs, which can change without new objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct State {
-    /// The file `HEAD`: what clones begin with. Never empty.
+pub(crate) struct RefState {
+    /// The content of `HEAD`, which selects a clone's default branch. Never empty.
     pub(crate) head: String,
     /// Commits by the names of branches and tags.
     pub(crate) refs: BTreeMap<String, String>,
@@ -46,47 +46,48 @@ pub(crate) struct State {
     pub(crate) shallow: BTreeSet<String>,
 }
 
-/// Why a push cannot be added to what there is now.
+/// A concurrent change that prevents storing a push.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Overtaken {
+pub enum PushConflict {
     #[error("another push has changed {0} meanwhile")]
     Changed(String),
-    #[error("the repository was packed anew meanwhile")]
-    Packed,
+    #[error("the repository was repacked meanwhile")]
+    Repacked,
 }
 
-/// How packs become fewer.
+/// A strategy for merging packs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compaction {
-    /// Small ones are joined, so that each is twice as large as the next.
-    Small,
-    /// One is made of all that a branch or tag leads to.
-    Whole,
+    /// Merges small packs until each is twice as large as the next.
+    Geometric,
+    /// Creates one pack of all reachable objects.
+    Full,
 }
 
 impl Manifest {
-    /// With a push that took the repository `seen`, whose state was `before`, to `after`; the same once more changes nothing.
-    /// Most often nothing else has changed.
+    /// Applies a push that started from the manifest `original` and changed its refs from `before` to `after`.
+    /// Idempotent. Usually `self` still equals `original`.
     pub(crate) fn with_push(
         &self,
-        seen: &Self,
-        before: &State,
-        after: &State,
+        original: &Self,
+        before: &RefState,
+        after: &RefState,
         packs: &[Pack],
-    ) -> Result<Self, Overtaken> {
-        // What was pushed may build upon any of them.
-        if self.base != seen.base || seen.packs.iter().any(|pack| !self.packs.contains(pack)) {
-            return Err(Overtaken::Packed);
+    ) -> Result<Self, PushConflict> {
+        // The pushed objects may depend on any of the original packs.
+        if self.base != original.base || original.packs.iter().any(|pack| !self.packs.contains(pack)) {
+            return Err(PushConflict::Repacked);
         }
         let mut state = if self.state.head.is_empty() { before.clone() } else { self.state.clone() };
         for name in before.refs.keys().chain(after.refs.keys()) {
-            let (old, new) = (before.refs.get(name), after.refs.get(name));
+            let old = before.refs.get(name);
+            let new = after.refs.get(name);
             if old == new {
                 continue;
             }
-            let now = state.refs.get(name);
-            if now != old && now != new {
-                return Err(Overtaken::Changed(name.clone()));
+            let current = state.refs.get(name);
+            if current != old && current != new {
+                return Err(PushConflict::Changed(name.clone()));
             }
             match new {
                 Some(commit) => drop(state.refs.insert(name.clone(), commit.clone())),
@@ -101,15 +102,15 @@ impl Manifest {
         Ok(Self { base: self.base.clone(), packs: self.packs.iter().chain(new).cloned().collect(), state })
     }
 
-    /// What is due, so that all pushes together move a small multiple of what they bring.
+    /// Returns the compaction that is due. The thresholds keep total uploads at a small multiple of the pushed bytes.
     pub(crate) fn compaction(&self) -> Option<Compaction> {
         let sum: u64 = self.packs.iter().map(|pack| pack.size).sum();
         let largest = self.packs.iter().map(|pack| pack.size).max().unwrap_or_default();
-        let many = self.packs.len() > MOST_PACKS;
-        if (many && self.base.is_some()) || sum - largest > largest + WASTE {
-            return Some(Compaction::Whole);
+        let many = self.packs.len() > MAX_PACKS;
+        if (many && self.base.is_some()) || sum - largest > largest + MAX_GARBAGE {
+            return Some(Compaction::Full);
         }
-        many.then_some(Compaction::Small)
+        many.then_some(Compaction::Geometric)
     }
 }
 
@@ -121,9 +122,9 @@ mod tests {
         Pack { file: format!("{name}.pack"), name: name.into(), size }
     }
 
-    fn state(refs: &[(&str, &str)]) -> State {
+    fn state(refs: &[(&str, &str)]) -> RefState {
         let refs = refs.iter().map(|(name, commit)| ((*name).to_owned(), (*commit).to_owned())).collect();
-        State { head: "ref: refs/heads/main".into(), refs, ..State::default() }
+        RefState { head: "ref: refs/heads/main".into(), refs, ..RefState::default() }
     }
 
     fn manifest(packs: &[&str], refs: &[(&str, &str)]) -> Manifest {
@@ -131,13 +132,13 @@ mod tests {
     }
 
     #[test]
-    fn pushes_at_once_are_both_kept_or_one_is_told() {
-        let seen = manifest(&["a"], &[("main", "1"), ("old", "1")]);
-        let push = |now: &Manifest, after: &[(&str, &str)]| {
-            now.with_push(&seen, &seen.state, &state(after), &[pack("mine", 1)])
+    fn concurrent_pushes_merge_or_conflict() {
+        let original = manifest(&["a"], &[("main", "1"), ("old", "1")]);
+        let push = |current: &Manifest, after: &[(&str, &str)]| {
+            current.with_push(&original, &original.state, &state(after), &[pack("mine", 1)])
         };
-        for (name, now, after, wanted) in [
-            ("nobody else", &seen, [("main", "2")], Ok(manifest(&["a", "mine"], &[("main", "2")]))),
+        for (name, current, after, expected) in [
+            ("nobody else", &original, [("main", "2")], Ok(manifest(&["a", "mine"], &[("main", "2")]))),
             (
                 "another branch",
                 &manifest(&["a", "b"], &[("main", "1"), ("old", "1"), ("new", "3")]),
@@ -148,21 +149,22 @@ mod tests {
                 "the same branch",
                 &manifest(&["a", "b"], &[("main", "3"), ("old", "1")]),
                 [("main", "2")],
-                Err(Overtaken::Changed("main".into())),
+                Err(PushConflict::Changed("main".into())),
             ),
-            ("packed", &manifest(&["c"], &[("main", "1"), ("old", "1")]), [("main", "2")], Err(Overtaken::Packed)),
+            ("packed", &manifest(&["c"], &[("main", "1"), ("old", "1")]), [("main", "2")], Err(PushConflict::Repacked)),
         ] {
-            assert_eq!(push(now, &after), wanted, "{name}");
-            if let Ok(next) = wanted {
+            assert_eq!(push(current, &after), expected, "{name}");
+            if let Ok(next) = expected {
                 assert_eq!(push(&next, &after), Ok(next.clone()), "{name}, and its answer was lost");
             }
         }
     }
 
     #[test]
-    fn the_first_push_upon_an_archive_tells_all_branches() {
+    fn the_first_push_to_an_archive_records_all_refs() {
         let archive = Manifest { base: Some("v1".into()), ..Manifest::default() };
-        let (before, after) = (state(&[("main", "1"), ("x", "1")]), state(&[("main", "2"), ("x", "1")]));
+        let before = state(&[("main", "1"), ("x", "1")]);
+        let after = state(&[("main", "2"), ("x", "1")]);
         let next = archive.with_push(&archive, &before, &after, &[pack("a", 1)]).unwrap();
         assert_eq!(next, Manifest { base: archive.base.clone(), packs: vec![pack("a", 1)], state: after });
         let text = serde_json::to_string(&next).unwrap();
@@ -177,8 +179,8 @@ mod tests {
         };
         assert_eq!(due(None, vec![]), None);
         assert_eq!(due(None, vec![1 << 30, 1 << 20, 1 << 20]), None);
-        assert_eq!(due(None, vec![1; 25]), Some(Compaction::Small));
-        assert_eq!(due(Some("v1"), vec![1; 25]), Some(Compaction::Whole));
-        assert_eq!(due(None, vec![40 << 20; 4]), Some(Compaction::Whole));
+        assert_eq!(due(None, vec![1; 25]), Some(Compaction::Geometric));
+        assert_eq!(due(Some("v1"), vec![1; 25]), Some(Compaction::Full));
+        assert_eq!(due(None, vec![40 << 20; 4]), Some(Compaction::Full));
     }
 }

@@ -1,4 +1,4 @@
-//! `.slugignore`: what shall not be in the slug, in git's own language.
+//! Applies `.slugignore`, which has the syntax of `.gitignore`.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,30 +7,30 @@ use std::path::PathBuf;
 
 use flynn_receiver_client::FileError;
 
-use crate::folders::Folders;
+use crate::dirs::Folders;
 use crate::hook::Hooks;
 use crate::{BuildError, output};
 
-/// Removes from the code what `.slugignore` matches.
-pub(crate) fn remove(hooks: &Hooks, folders: &Folders) -> Result<(), BuildError> {
-    if !folders.app.join(".slugignore").is_file() {
+/// Deletes the files that `.slugignore` matches.
+pub(crate) fn remove(hooks: &Hooks, dirs: &Folders) -> Result<(), BuildError> {
+    if !dirs.app.join(".slugignore").is_file() {
         return Ok(());
     }
-    let repository = folders.home().join("slugignore.git");
+    let repository = dirs.home().join("slugignore.git");
     let git = |arguments: &[&str]| {
         let mut command = hooks.command("git", arguments);
-        command.env("GIT_DIR", &repository).env("GIT_WORK_TREE", &folders.app);
-        hooks.answer("git".into(), command)
+        command.env("GIT_DIR", &repository).env("GIT_WORK_TREE", &dirs.app);
+        hooks.capture("git".into(), command)
     };
     git(&["init", "-q"])?;
     let list = git(&["ls-files", "-z", "--others", "--ignored", "--exclude-from=.slugignore", "--directory"])?;
     let list = list.unwrap_or_default();
     let paths: Vec<PathBuf> = list.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(path).collect();
     for path in &paths {
-        let path = folders.app.join(path);
+        let path = dirs.app.join(path);
         let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
         match removed {
-            // git lists a folder, and then files in it as well.
+            // git lists a directory, and then files in it as well.
             Err(err) if err.kind() == io::ErrorKind::NotFound => {}
             removed => removed.map_err(FileError::at("remove", &path))?,
         }
@@ -41,7 +41,7 @@ pub(crate) fn remove(hooks: &Hooks, folders: &Folders) -> Result<(), BuildError>
     Ok(())
 }
 
-/// Folders are listed with a slash at the end, which would follow a link.
+/// Directories are listed with a slash at the end, which would follow a link.
 fn path(name: &[u8]) -> PathBuf {
     PathBuf::from(OsStr::from_bytes(name.strip_suffix(b"/").unwrap_or(name)))
 }

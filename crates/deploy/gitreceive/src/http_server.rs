@@ -1,4 +1,4 @@
-//! Git over HTTP.
+//! The HTTP server: authenticates requests and routes them to git or the builds API.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use flynn_http::{Client, ServerOptions, path_segment};
 use flynn_types::controller::{App, check_app_name};
+use flynn_types::id::AppId;
 use flynn_types::status::Status;
 use http::{HeaderValue, Method, StatusCode, header};
 use tokio::net::TcpListener;
@@ -20,33 +21,33 @@ use crate::builds_api;
 use crate::config::Config;
 use crate::git::http_backend::{self, GitRequest, Push};
 use crate::git::push_lock::{Peers, PushLocks};
-use crate::git::repositories::Repositories;
+use crate::git::repository_store::RepositoryStore;
 
-/// How long requests may go on at the end: a deployment that has begun shall end.
+/// Lets deployments in progress finish at shutdown.
 const SHUTDOWN_GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(300);
-/// Git shows this to whoever pushes.
-const BROKEN: &str =
-    "Internal server error: the controller or the blob store does not answer. The app goes on as it is. Push again.";
+/// Git shows these to the user.
+const INTERNAL_ERROR: &str =
+    "Internal server error: the controller or the blob store does not answer. The app is unchanged. Push again.";
 const BUSY: &str = "Another push to this app is being built or deployed. Push again when it is done.";
 
-/// What the server is told.
+/// The server's settings.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// URL of the controller. It is asked with the credentials of whoever pushes.
+    /// The controller's URL. Requests to it carry the client's credentials.
     pub controller: String,
-    /// For builds that are no pushes.
+    /// For rebuilds, which run in this process instead of the hook.
     pub receiver: Config,
     /// Other instances of this service, if there may be any.
     pub peers: Option<Peers>,
     /// For copies of repositories.
     pub folder: PathBuf,
-    /// The program that becomes git's hook, by the name `pre-receive`.
+    /// The binary to install as git's `pre-receive` hook.
     pub program: PathBuf,
     /// Shown in the status.
     pub version: String,
 }
 
-/// Why there is no server.
+/// Why the server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     #[error("install the hook of git in {0}")]
@@ -58,35 +59,35 @@ pub enum ServeError {
 struct Shared {
     controller: String,
     receiver: Config,
-    repositories: Arc<Repositories>,
+    repositories: Arc<RepositoryStore>,
     hooks: PathBuf,
-    turns: PushLocks,
+    push_locks: PushLocks,
     version: String,
 }
 
 /// Serves until `shutdown` is cancelled.
 pub async fn serve(config: ServerConfig, listener: TcpListener, shutdown: CancellationToken) -> Result<(), ServeError> {
     let hooks = config.folder.join("hooks");
-    install(&hooks, &config.program).map_err(|err| ServeError::Hook(hooks.clone(), err))?;
+    install_hook(&hooks, &config.program).map_err(|err| ServeError::Hook(hooks.clone(), err))?;
     info!(address = %listener.local_addr()?, "listening");
-    let repositories = Arc::new(Repositories::new(config.receiver.blobstore.clone(), config.folder));
-    let kept = Arc::clone(&repositories);
-    let _evicting = AbortOnDropHandle::new(tokio::spawn(async move { kept.evict().await }));
+    let repositories = Arc::new(RepositoryStore::new(config.receiver.blobstore.clone(), config.folder));
+    let store = Arc::clone(&repositories);
+    let _evicting = AbortOnDropHandle::new(tokio::spawn(async move { store.evict_periodically().await }));
     let shared = Shared {
         controller: config.controller,
         repositories,
         receiver: config.receiver,
         hooks,
-        turns: PushLocks::new(config.peers),
+        push_locks: PushLocks::new(config.peers),
         version: config.version,
     };
-    let router = Router::new().route("/.well-known/status", get(status)).fallback(answer).with_state(Arc::new(shared));
+    let router = Router::new().route("/.well-known/status", get(status)).fallback(handle).with_state(Arc::new(shared));
     let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
     Ok(flynn_http::serve(listener, router, shutdown, options).await?)
 }
 
-/// Git takes a program of this name.
-fn install(hooks: &std::path::Path, program: &std::path::Path) -> std::io::Result<()> {
+/// Links `program` as the `pre-receive` hook.
+fn install_hook(hooks: &std::path::Path, program: &std::path::Path) -> std::io::Result<()> {
     std::fs::create_dir_all(hooks)?;
     let link = hooks.join("pre-receive");
     match std::fs::remove_file(&link) {
@@ -99,25 +100,25 @@ async fn status(State(shared): State<Arc<Shared>>) -> Response {
     flynn_http::status(&Status::healthy(&shared.version))
 }
 
-/// Why a request is not answered by git.
+/// Why a request is rejected.
 #[derive(Clone, Copy)]
-enum Refused {
+enum Rejection {
     Unauthorized,
     Forbidden,
     UnknownApp,
-    /// Older clients, which fetch files one by one.
-    Dumb,
-    Broken,
+    /// An unknown build, or git's "dumb" protocol, which is unsupported.
+    NotFound,
+    Internal,
 }
 
-impl Refused {
+impl Rejection {
     fn response(self) -> Response {
         let (status, text) = match self {
             Self::Unauthorized => (StatusCode::UNAUTHORIZED, "Authentication required"),
             Self::Forbidden => (StatusCode::FORBIDDEN, "Forbidden"),
             Self::UnknownApp => (StatusCode::NOT_FOUND, "unknown app"),
-            Self::Dumb => (StatusCode::NOT_FOUND, "Not Found"),
-            Self::Broken => (StatusCode::INTERNAL_SERVER_ERROR, BROKEN),
+            Self::NotFound => (StatusCode::NOT_FOUND, "Not Found"),
+            Self::Internal => (StatusCode::INTERNAL_SERVER_ERROR, INTERNAL_ERROR),
         };
         let mut response = (status, format!("{text}\n")).into_response();
         if matches!(self, Self::Unauthorized) {
@@ -127,8 +128,8 @@ impl Refused {
     }
 }
 
-async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response {
-    match exchange(&shared, request).await {
+async fn handle(State(shared): State<Arc<Shared>>, request: Request) -> Response {
+    match dispatch(&shared, request).await {
         Ok(mut response) => {
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             response
@@ -137,10 +138,10 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
     }
 }
 
-async fn exchange(shared: &Arc<Shared>, request: Request) -> Result<Response, Refused> {
+async fn dispatch(shared: &Arc<Shared>, request: Request) -> Result<Response, Rejection> {
     let (parts, body) = request.into_parts();
     let authorization = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let authorization = authorization.ok_or(Refused::Unauthorized)?.to_owned();
+    let authorization = authorization.ok_or(Rejection::Unauthorized)?.to_owned();
     let (name, path) = parts.uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
     let name = name.strip_suffix(".git").unwrap_or(name);
     let query = parts.uri.query().unwrap_or_default().to_owned();
@@ -148,67 +149,78 @@ async fn exchange(shared: &Arc<Shared>, request: Request) -> Result<Response, Re
     let service = service.map(|(_, service)| service.into_owned());
     let deploys = service.as_deref() == Some("git-receive-pack")
         || (parts.method == Method::POST && matches!(path, "git-receive-pack" | "builds"));
-    let app = find(&shared.controller, authorization, name, deploys).await?;
-    let wanted = match (&parts.method, path, service.as_deref()) {
-        _ if check_app_name(name).is_err() => return Err(Refused::Forbidden),
+    let app = authorize(&shared.controller, authorization, name, deploys).await?;
+    let endpoint = match (&parts.method, path, service.as_deref()) {
+        _ if check_app_name(name).is_err() => return Err(Rejection::Forbidden),
         (&Method::GET, "info/refs", Some("git-receive-pack" | "git-upload-pack")) => Endpoint::Git("/info/refs"),
-        (&Method::GET, "info/refs", _) => return Err(Refused::Dumb),
+        (&Method::GET, "info/refs", _) => return Err(Rejection::NotFound),
         (&Method::POST, "git-upload-pack", _) => Endpoint::Git("/git-upload-pack"),
         (&Method::POST, "git-receive-pack", _) => Endpoint::Git("/git-receive-pack"),
         (&Method::GET | &Method::POST, "builds", _) => Endpoint::Builds(""),
         (&Method::GET, path, _) if path.starts_with("builds/") => Endpoint::Builds(&path["builds/".len()..]),
-        _ => return Err(Refused::Forbidden),
+        _ => return Err(Rejection::Forbidden),
     };
-    let app = app.ok_or(Refused::UnknownApp)?;
-    let (path, pushes) = match wanted {
+    let app = app.ok_or(Rejection::UnknownApp)?;
+    let (path, pushes) = match endpoint {
         Endpoint::Git(path) => (path, path == "/git-receive-pack"),
         Endpoint::Builds(id) => return builds(shared, app, parts.method, id).await,
     };
-    let broken = |err: &(dyn std::error::Error + 'static)| {
+    let internal = |err: &(dyn std::error::Error + 'static)| {
         let reason = flynn_types::error::with_causes(err);
-        warn!(app_id = app.id, reason, "cannot answer git");
-        Refused::Broken
+        warn!(app_id = app.id, reason, "cannot serve a git request");
+        Rejection::Internal
     };
-    // First, so that the repository is what the push before has left.
-    let push_lock = if pushes { Some(shared.turns.take(&app.id).await.ok_or_else(|| BUSY.to_owned())) } else { None };
-    let copy = shared.repositories.open(&app.id).await.map_err(|err| broken(&err))?;
+    // Lock first, so that the repository includes the previous push.
+    let push_lock = if pushes {
+        Some(shared.push_locks.acquire(&AppId::new(&app.id)).await.ok_or_else(|| BUSY.to_owned()))
+    } else {
+        None
+    };
+    let copy = shared.repositories.open(&AppId::new(&app.id)).await.map_err(|err| internal(&err))?;
     let push = push_lock.map(|push_lock| {
-        let (repositories, hooks) = (Arc::clone(&shared.repositories), shared.hooks.clone());
-        Push { app_id: app.id.clone(), repositories, hooks, push_lock }
+        let repositories = Arc::clone(&shared.repositories);
+        let hooks = shared.hooks.clone();
+        Push { app_id: AppId::new(&app.id), repositories, hooks, push_lock }
     });
-    let question = GitRequest { method: parts.method, path, query, headers: parts.headers, body };
-    http_backend::answer(copy, question, push).await.map_err(|err| broken(&err))
+    let request = GitRequest { method: parts.method, path, query, headers: parts.headers, body };
+    http_backend::handle(copy, request, push).await.map_err(|err| internal(&err))
 }
 
-/// What a path below a repository stands for.
+/// The endpoints of a repository.
 enum Endpoint<'a> {
     Git(&'static str),
-    /// One by its id, or all.
+    /// A build's id, or empty for all builds.
     Builds(&'a str),
 }
 
-async fn builds(shared: &Shared, app: App, method: Method, id: &str) -> Result<Response, Refused> {
+async fn builds(shared: &Shared, app: App, method: Method, id: &str) -> Result<Response, Rejection> {
     let failed = |err: &(dyn std::error::Error + 'static)| {
-        warn!(reason = flynn_types::error::with_causes(err), "cannot tell of builds");
-        Refused::Broken
+        warn!(reason = flynn_types::error::with_causes(err), "cannot serve a builds request");
+        Rejection::Internal
     };
     if method == Method::POST {
-        let Some(push_lock) = shared.turns.take(&app.id).await else {
+        let Some(push_lock) = shared.push_locks.acquire(&AppId::new(&app.id)).await else {
             return Ok((StatusCode::CONFLICT, BUSY).into_response());
         };
-        let copy = shared.repositories.open(&app.id).await.map_err(|err| failed(&err))?;
+        let copy = shared.repositories.open(&AppId::new(&app.id)).await.map_err(|err| failed(&err))?;
         return Ok(builds_api::rebuild(shared.receiver.clone(), app, copy, push_lock));
     }
     if id.is_empty() {
         return builds_api::list(&shared.receiver, &app).await.map_err(|err| failed(&err));
     }
-    builds_api::text(&shared.receiver, &app, id).await.map_err(|err| failed(&err))?.ok_or(Refused::Dumb)
+    builds_api::log(&shared.receiver, &app, id).await.map_err(|err| failed(&err))?.ok_or(Rejection::NotFound)
 }
 
-/// Asks the controller with the credentials of the client, which may be for this one app, and only for reading.
-async fn find(controller: &str, authorization: String, name: &str, deploys: bool) -> Result<Option<App>, Refused> {
+/// Looks up the app with the client's credentials, which may be read-only or limited to one app.
+async fn authorize(
+    controller: &str,
+    authorization: String,
+    name: &str,
+    deploys: bool,
+) -> Result<Option<App>, Rejection> {
     let header = (header::AUTHORIZATION.to_string(), authorization);
-    let (client, path) = (Client::new(controller).with_headers([(&header.0, &header.1)]), path_segment(name));
+    let client = Client::new(controller).with_headers([(&header.0, &header.1)]);
+    let path = path_segment(name);
     let found = if deploys {
         client.send_json(Method::POST, &format!("/apps/{path}/push"), &()).await
     } else {
@@ -216,11 +228,11 @@ async fn find(controller: &str, authorization: String, name: &str, deploys: bool
     };
     match found {
         Ok(app) => Ok(Some(app)),
-        Err(err) if matches!(err.status(), Some(401 | 403)) => Err(Refused::Unauthorized),
+        Err(err) if matches!(err.status(), Some(401 | 403)) => Err(Rejection::Unauthorized),
         Err(err) if err.status().is_some_and(|status| status < 500) => Ok(None),
         Err(err) => {
             warn!(%err, "cannot ask the controller for an app");
-            Err(Refused::Broken)
+            Err(Rejection::Internal)
         }
     }
 }

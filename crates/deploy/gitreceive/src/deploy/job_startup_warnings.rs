@@ -1,10 +1,10 @@
-//! What the platform says about a job: for example, that it listens where no request comes.
+//! Reads the warnings that flynn-init logs for a job, such as that it listens on the wrong port.
 
 use flynn_controller_client::{Client, ClientError};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
 
-/// Of the last lines, which are few.
+/// flynn-init logs little, so the last lines are enough.
 const QUERY: &str = "stream_types=init&lines=100&job_id=";
 
 /// A line of an app's log.
@@ -18,14 +18,14 @@ struct Line {
 pub(crate) async fn of_job(controller: &Client, app: &str, job: &str) -> Result<Vec<String>, ClientError> {
     let mut log = controller.log(app, &format!("{QUERY}{}", flynn_http::path_segment(job))).await?;
     let mut text = Vec::new();
-    while let Some(piece) = log.bytes.next().await.transpose()? {
-        text.extend_from_slice(&piece);
+    while let Some(chunk) = log.bytes.next().await.transpose()? {
+        text.extend_from_slice(&chunk);
     }
     let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
     Ok(lines.filter_map(|line| warning(&line.msg)).collect())
 }
 
-/// The text of `lvl=warn msg="…" component=flynn-init`.
+/// Extracts the message from `lvl=warn msg="…" component=flynn-init`.
 fn warning(line: &str) -> Option<String> {
     let quoted = line.strip_prefix("lvl=warn msg=")?.strip_suffix(" component=flynn-init")?;
     serde_json::from_str(quoted).ok()
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_of_init_are_told_from_its_other_lines() {
+    fn only_init_warnings_are_extracted() {
         for (line, expected) in [
             (r#"lvl=warn msg="service \"web\" is down" component=flynn-init"#, Some(r#"service "web" is down"#)),
             (r#"lvl=info msg="registered" component=flynn-init"#, None),

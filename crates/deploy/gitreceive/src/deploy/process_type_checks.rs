@@ -1,32 +1,32 @@
-//! What a push means for the app's jobs, in words for who pushes. Pure.
+//! Checks a new release for process types that it removes or that have no jobs. Pure.
 //!
-//! As at Heroku, removing a type from the Procfile stops its jobs. A site is never removed that way: a Procfile that was not
-//! found, or a buildpack that no longer recognises the code, looks the same.
+//! As on Heroku, removing a type from the Procfile stops its jobs. A running web type is never removed that way,
+//! because a missing Procfile or a failed buildpack detection looks the same.
 
 use flynn_types::controller::{Processes, Release};
 
-use crate::deploy::release::{BUILDER, RELEASE_PHASE, WEB, is_web};
+use crate::deploy::next_release::{BUILDER, RELEASE_PHASE, WEB, is_web};
 
-/// Jobs that answer requests would stop, and none of the next release would take their place.
+/// The new release lacks a web process type that has running jobs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the new code has no process type `{kind}`, and jobs of it run ({count}): the app goes on as it was. Add a line \
+    "the new code has no process type `{kind}`, and jobs of it run ({count}): the app is unchanged. Add a line \
      `{kind}: COMMAND` to the Procfile. To remove `{kind}` from the app, run `flynn scale {kind}=0` first and push again"
 )]
-pub struct SiteRemoved {
+pub struct WebTypeRemoved {
     kind: String,
     count: i64,
 }
 
-/// Returns what people must know about jobs that the deployment of `next` stops for good. `counts` is what runs.
+/// Returns a warning for each running process type that `next` removes. `counts` is the current formation.
 ///
 /// # Errors
-/// When the app's site is among them.
-pub(crate) fn check_removed(counts: &Processes, next: &Release) -> Result<Vec<String>, SiteRemoved> {
+/// Fails if one of them is a web type.
+pub(crate) fn check_removed(counts: &Processes, next: &Release) -> Result<Vec<String>, WebTypeRemoved> {
     let removed = counts.iter().filter(|(kind, count)| **count > 0 && !next.processes.contains_key(*kind));
-    let (sites, others): (Vec<_>, Vec<_>) = removed.partition(|(kind, _)| is_web(kind));
-    if let Some((kind, count)) = sites.first() {
-        return Err(SiteRemoved { kind: (*kind).clone(), count: **count });
+    let (web_types, others): (Vec<_>, Vec<_>) = removed.partition(|(kind, _)| is_web(kind));
+    if let Some((kind, count)) = web_types.first() {
+        return Err(WebTypeRemoved { kind: (*kind).clone(), count: **count });
     }
     let warning = |(kind, count): (&String, &i64)| {
         format!(" !     The new code has no process type `{kind}`: what runs of it stops ({count})")
@@ -34,9 +34,9 @@ pub(crate) fn check_removed(counts: &Processes, next: &Release) -> Result<Vec<St
     Ok(others.into_iter().map(warning).collect())
 }
 
-/// Returns what is missing until the app does something, where that is not for the platform to start. `counts` is what runs of
-/// the release.
-pub(crate) fn idle(counts: &Processes, release: &Release) -> Option<String> {
+/// Returns a hint if the user must scale up or add a Procfile before the app works. `counts` is the release's
+/// formation.
+pub(crate) fn idle_hint(counts: &Processes, release: &Release) -> Option<String> {
     let runs = |kind: &str| counts.get(kind).is_some_and(|count| *count > 0);
     let kinds = release.processes.keys().map(String::as_str);
     let kinds: Vec<_> = kinds.filter(|kind| ![BUILDER, RELEASE_PHASE].contains(kind)).collect();
@@ -68,8 +68,8 @@ mod tests {
     }
 
     #[test]
-    fn a_site_is_only_removed_after_it_was_scaled_to_zero() {
-        let site = |kind: &str, count| Err(SiteRemoved { kind: kind.to_owned(), count });
+    fn a_web_type_is_only_removed_after_it_was_scaled_to_zero() {
+        let site = |kind: &str, count| Err(WebTypeRemoved { kind: kind.to_owned(), count });
         let stops = |kind: &str| Ok(vec![kind.to_owned()]);
         for (name, running, next, expected) in [
             ("all stay", &[("web", 1), ("worker", 2)][..], &["web", "worker"][..], Ok(vec![])),
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn who_deploys_is_told_what_does_not_run() {
+    fn an_app_without_jobs_gets_a_hint() {
         for (running, kinds, expected) in [
             (&[("web", 1)][..], &["web", "worker"][..], None),
             (&[("web", 0), ("worker", 1)], &["web", "worker"], Some("flynn scale web=1")),
@@ -97,9 +97,9 @@ mod tests {
             (&[], &["release", "slugbuilder", "worker"], Some("flynn scale worker=1")),
             (&[], &["slugbuilder"], Some("Add a Procfile")),
         ] {
-            let told = idle(&counts(running), &release(kinds));
-            assert_eq!(told.is_some(), expected.is_some(), "{told:?}");
-            assert!(told.is_none_or(|told| told.contains(expected.unwrap_or_default())), "{expected:?}");
+            let hint = idle_hint(&counts(running), &release(kinds));
+            assert_eq!(hint.is_some(), expected.is_some(), "{hint:?}");
+            assert!(hint.is_none_or(|hint| hint.contains(expected.unwrap_or_default())), "{expected:?}");
         }
     }
 }

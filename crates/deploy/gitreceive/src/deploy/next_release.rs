@@ -1,30 +1,30 @@
-//! What the release of a build looks like. Pure.
+//! Derives the next release from a build and the previous release. Pure.
 
 use std::collections::BTreeMap;
 
 use flynn_types::build::{BuildKind, BuildResult};
-use flynn_types::controller::{ProcessPort, ProcessType, Release, release_meta};
+use flynn_types::controller::{App, ProcessPort, ProcessType, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
 
-use crate::build::stack::CONTAINER;
+use crate::build::stack_images::CONTAINER;
 
-/// Gets requests, and a job with the first push.
+/// The process type that serves requests. The first push starts one job of it.
 pub(crate) const WEB: &str = "web";
-/// Has the resources of builds, and no jobs.
+/// The process type that holds the resource limits of builds. It has no jobs.
 pub(crate) const BUILDER: &str = "slugbuilder";
-/// Runs once before a release gets its jobs.
+/// The process type that runs once before a release is deployed.
 pub(crate) const RELEASE_PHASE: &str = "release";
-/// Key of a release's metadata: what slugs run on.
+/// The release metadata key that names the stack.
 pub(crate) const STACK: &str = "slugrunner.stack";
-/// Keys of a release's metadata for code that was fetched: from where, and by which job.
+/// The release metadata keys that record where fetched code came from, and which job fetched it.
 pub(crate) const CLONE_URL: &str = "clone_url";
 pub(crate) const BRANCH: &str = "branch";
 pub(crate) const REVISION: &str = "rev";
 pub(crate) const JOB: &str = "taffy_job";
-/// Where web processes listen when nothing else is said.
+/// The default port of web processes.
 const WEB_PORT: u16 = 8080;
 
-/// What is asked for besides the code.
+/// Environment variables and metadata to set on the new release.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     pub env: BTreeMap<String, String>,
@@ -32,14 +32,14 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// What a release says of the code that came by git, where it is known.
-    pub(crate) fn of_code(meta: &[(&str, &str)]) -> Self {
+    /// Returns the metadata for code from git, omitting empty values.
+    pub(crate) fn for_git(meta: &[(&str, &str)]) -> Self {
         let meta = [(release_meta::GIT, "true")].iter().chain(meta).filter(|(_, value)| !value.is_empty());
         let meta = meta.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         Self { meta, ..Self::default() }
     }
 
-    /// Adds others, which count where both say something.
+    /// Merges `others`, whose values take precedence.
     pub fn extend(&mut self, others: Self) {
         self.env.extend(others.env);
         self.meta.extend(others.meta);
@@ -53,54 +53,46 @@ pub(crate) fn env(previous: Option<&Release>, changes: &Changes) -> BTreeMap<Str
     env
 }
 
-/// The release of a build whose images are `artifact_ids`. Whatever was set on a process type by other means stays.
+/// Returns the release for a build's `artifact_ids`. Process types keep their other settings.
 pub(crate) fn next(
-    app: (&str, &str),
+    app: &App,
     previous: Option<&Release>,
     changes: &Changes,
     stack: &str,
     build: &BuildResult,
     artifact_ids: Vec<String>,
 ) -> Release {
-    let (app_id, app_name) = app;
-    let known = previous.map(|release| release.processes.clone()).unwrap_or_default();
+    let old_processes = previous.map(|release| release.processes.clone()).unwrap_or_default();
     let mut processes: BTreeMap<String, ProcessType> = BTreeMap::new();
     for (kind, command) in &build.process_types {
-        let mut process = known.get(kind).cloned().unwrap_or_default();
+        let mut process = old_processes.get(kind).cloned().unwrap_or_default();
         process.args = args(build.kind, kind, command);
         if is_web(kind) && process.service.is_empty() {
-            process.service = format!("{app_name}-{kind}");
+            process.service = format!("{}-{kind}", app.name);
             process.ports = vec![port(build.ports.first().copied().unwrap_or(WEB_PORT), &process.service)];
         }
         processes.insert(kind.clone(), process);
     }
-    processes.extend(known.get(BUILDER).map(|builder| (BUILDER.to_owned(), builder.clone())));
+    processes.extend(old_processes.get(BUILDER).map(|builder| (BUILDER.to_owned(), builder.clone())));
     let mut meta = previous.map(|release| release.meta.clone()).unwrap_or_default();
-    // What the code before was.
+    // These describe the previous code.
     for key in [release_meta::DOCKER, release_meta::COMMIT, CLONE_URL, BRANCH, REVISION, JOB] {
         meta.remove(key);
     }
     meta.extend(changes.meta.clone());
     if build.kind == BuildKind::Container {
-        // Clients begin commands for releases of git with `/runner/init`, which only slugs have.
+        // For git releases, clients prefix commands with `/runner/init`, which only slugs have.
         meta.remove(release_meta::GIT);
     }
     let stack = if build.kind == BuildKind::Container { CONTAINER } else { stack };
     meta.insert(STACK.to_owned(), stack.to_owned());
-    Release {
-        app_id: app_id.to_owned(),
-        artifact_ids,
-        env: env(previous, changes),
-        meta,
-        processes,
-        ..Release::default()
-    }
+    Release { app_id: app.id.clone(), artifact_ids, env: env(previous, changes), meta, processes, ..Release::default() }
 }
 
 fn args(build: BuildKind, kind: &str, command: &str) -> Vec<String> {
     let words: &[&str] = match build {
         BuildKind::Slug => &["/runner/init", "start", kind],
-        // The image says itself what it runs.
+        // Use the image's own entrypoint.
         BuildKind::Container if command.is_empty() => &[],
         BuildKind::Container => &["/bin/sh", "-c", command],
     };
@@ -127,6 +119,10 @@ mod tests {
         BuildResult { process_types, ..BuildResult::default() }
     }
 
+    fn app() -> App {
+        App { id: "id".into(), name: "shop".into(), ..App::default() }
+    }
+
     fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
@@ -136,7 +132,7 @@ mod tests {
         let changes = Changes { meta: map(&[("git", "true"), ("git.commit", "c")]), ..Changes::default() };
         let images = vec!["runner".to_owned(), "slug".to_owned()];
         let built = build(&["web", "admin-web", "worker"]);
-        let release = next(("id", "shop"), None, &changes, "heroku-24", &built, images.clone());
+        let release = next(&app(), None, &changes, "heroku-24", &built, images.clone());
         let meta = map(&[("git", "true"), ("git.commit", "c"), ("slugrunner.stack", "heroku-24")]);
         assert_eq!((release.app_id.as_str(), release.artifact_ids, release.meta), ("id", images, meta));
         let web = serde_json::json!({
@@ -151,13 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_by_other_means_survives_a_push() {
-        let first = next(("id", "shop"), None, &Changes::default(), "heroku-24", &build(&["web", "old"]), vec![]);
+    fn existing_settings_survive_a_push() {
+        let first = next(&app(), None, &Changes::default(), "heroku-24", &build(&["web", "old"]), vec![]);
         let mut previous = Release { env: map(&[("A", "1"), ("B", "1")]), ..first };
         previous.processes.get_mut("web").unwrap().ports[0].port = 9090;
         previous.processes.insert(BUILDER.into(), ProcessType { omni: true, ..ProcessType::default() });
         let changes = Changes { env: map(&[("B", "2")]), ..Changes::default() };
-        let release = next(("id", "shop"), Some(&previous), &changes, "heroku-24", &build(&["web", "new"]), vec![]);
+        let release = next(&app(), Some(&previous), &changes, "heroku-24", &build(&["web", "new"]), vec![]);
         assert_eq!(release.env, map(&[("A", "1"), ("B", "2")]));
         assert_eq!(release.processes["web"].ports[0].port, 9090);
         assert!(release.processes[BUILDER].omni);
@@ -165,13 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_started_as_it_says() {
+    fn an_image_runs_its_own_entrypoint() {
         let mut built = build(&["web"]);
         (built.kind, built.ports) = (BuildKind::Container, vec![3000]);
         built.process_types.insert("job".into(), "run --all".into());
         let changes = Changes { meta: map(&[("git", "true"), ("git.commit", "c")]), ..Changes::default() };
-        let release = next(("id", "shop"), None, &changes, "heroku-24", &built, vec![]);
-        let (web, job) = (&release.processes["web"], &release.processes["job"]);
+        let release = next(&app(), None, &changes, "heroku-24", &built, vec![]);
+        let web = &release.processes["web"];
+        let job = &release.processes["job"];
         assert_eq!((web.args.len(), web.ports[0].port), (0, 3000));
         assert_eq!(job.args, ["/bin/sh", "-c", "run --all"]);
         assert_eq!(release.meta, map(&[("git.commit", "c"), ("slugrunner.stack", "container")]));

@@ -1,5 +1,4 @@
-//! This program as a layer that runs above any image, also one without a C library: with its own, and the loader that
-//! finds them.
+//! Packs this binary with its libraries and loader as a layer, so that it runs on any image, even one without libc.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -7,27 +6,27 @@ use std::path::Path;
 
 use tar::{Builder, EntryType, Header};
 
-/// Where it is in the job; nothing of it is in the image that is built.
-pub const FOLDER: &str = "/.flynn";
-/// How the program is started.
+/// The layer's directory, which is excluded from the built image.
+pub const BUILDER_DIR: &str = "/.flynn";
+/// The command of a stage's job.
 pub const COMMAND: [&str; 5] =
     ["/.flynn/ld-linux-x86-64.so.2", "--library-path", "/.flynn", "/.flynn/flynn-system", "dockerfile"];
-/// What it is linked with.
+/// The binary's shared libraries.
 const LIBRARIES: [&str; 4] = ["ld-linux-x86-64.so.2", "libc.so.6", "libgcc_s.so.1", "libm.so.6"];
 
 /// Writes the layer as a tar. The same program gives the same bytes.
 ///
 /// # Errors
-/// A file cannot be read, or the program is linked in another way.
+/// Fails if a file is unreadable or this process has not loaded one of the libraries.
 pub fn pack(out: impl Write) -> io::Result<()> {
     let maps = std::fs::read_to_string("/proc/self/maps")?;
     let mut tar = Builder::new(out);
-    let folder = Path::new(FOLDER.trim_start_matches('/'));
-    tar.append_data(&mut header(EntryType::Directory, 0), folder, io::empty())?;
+    let dir = Path::new(BUILDER_DIR.trim_start_matches('/'));
+    tar.append_data(&mut header(EntryType::Directory, 0), dir, io::empty())?;
     let mut add = |name: &str, path: &Path| {
         let file = File::open(path)?;
         let size = file.metadata()?.len();
-        tar.append_data(&mut header(EntryType::Regular, size), folder.join(name), file)
+        tar.append_data(&mut header(EntryType::Regular, size), dir.join(name), file)
     };
     add("flynn-system", Path::new("/proc/self/exe"))?;
     for name in LIBRARIES {

@@ -1,22 +1,21 @@
-//! What of the code a build does not see, as `.dockerignore` says it
-//! (`docs.docker.com/build/concepts/context`, "dockerignore files").
+//! Parses and matches `.dockerignore` patterns (`docs.docker.com/build/concepts/context`, "dockerignore files").
 
-/// Files that say it; the first one there counts alone.
+/// Only the first of these files that exists applies.
 pub const IGNORE_FILES: [&str; 2] = ["Dockerfile.dockerignore", ".dockerignore"];
 
-/// Patterns of files that are left out. The last one that fits counts.
+/// Patterns that exclude files. The last match wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ignored(Vec<Pattern>);
+pub struct IgnoreRules(Vec<Pattern>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pattern {
-    /// With `!` before it: such files are there all the same.
-    keeps: bool,
-    parts: Vec<Part>,
+    /// A leading `!` includes the matching files again.
+    negated: bool,
+    tokens: Vec<Token>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum Token {
     Character(char),
     /// `[a-z]` or `[^a-z]`
     Class {
@@ -27,46 +26,46 @@ enum Part {
     One,
     /// `*`: any characters of a name.
     Name,
-    /// `**`: any folders, or none.
-    Folders,
-    /// `**` at the end: all that there is.
+    /// `**`: any directories, or none.
+    AnyDirs,
+    /// `**` at the end: anything.
     All,
 }
 
-impl Ignored {
+impl IgnoreRules {
     /// Reads the text of a `.dockerignore`.
     ///
     /// # Errors
-    /// A pattern that is none, with its line.
+    /// Fails with the line of an invalid pattern.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut patterns = Vec::new();
         for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.starts_with('#')) {
-            let wrong = || format!("line {} of .dockerignore: {line:?} is no pattern", number + 1);
+            let invalid = || format!("line {} of .dockerignore: {line:?} is not a valid pattern", number + 1);
             let line = line.trim();
-            let (keeps, pattern) = line.strip_prefix('!').map_or((false, line), |pattern| (true, pattern.trim()));
-            if keeps && pattern.is_empty() {
-                return Err(wrong());
+            let (negated, pattern) = line.strip_prefix('!').map_or((false, line), |pattern| (true, pattern.trim()));
+            if negated && pattern.is_empty() {
+                return Err(invalid());
             }
             let pattern = clean(pattern);
             if !pattern.is_empty() {
-                patterns.push(Pattern { keeps, parts: parts(&pattern).ok_or_else(wrong)? });
+                patterns.push(Pattern { negated, tokens: tokenize(&pattern).ok_or_else(invalid)? });
             }
         }
         Ok(Self(patterns))
     }
 
-    /// Whether a file is left out; its path is as seen from the top folder.
-    pub fn has(&self, path: &str) -> bool {
+    /// Whether a path relative to the build context is excluded.
+    pub fn excludes(&self, path: &str) -> bool {
         let path: Vec<_> = path.chars().collect();
-        self.0.iter().fold(false, |left_out, pattern| {
-            // Only who says something new is asked.
-            if pattern.keeps == left_out && pattern.fits(&path) { !pattern.keeps } else { left_out }
+        self.0.iter().fold(false, |excluded, pattern| {
+            // Match only the patterns that could change the result.
+            if pattern.negated == excluded && pattern.matches(&path) { !pattern.negated } else { excluded }
         })
     }
 }
 
-/// The path in its one form: without dots, and as seen from the top folder.
+/// Normalizes a path: resolves dots and removes the leading slash.
 fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -80,8 +79,8 @@ fn clean(path: &str) -> String {
     parts.join("/")
 }
 
-/// `None` if a bracket or a backslash lacks what belongs to it.
-fn parts(pattern: &str) -> Option<Vec<Part>> {
+/// Returns `None` for an invalid character class or a trailing backslash.
+fn tokenize(pattern: &str) -> Option<Vec<Token>> {
     let mut parts = Vec::new();
     let mut rest = pattern.chars();
     while let Some(c) = rest.next() {
@@ -92,67 +91,68 @@ fn parts(pattern: &str) -> Option<Vec<Part>> {
                 if is_path {
                     rest.next();
                 }
-                // `**.log` is every name with this end, which `**.l?g` is not: so it is with Docker.
+                // As in Docker, `**.log` matches any path with this suffix, but `**.l?g` does not.
                 let is_end = parts.is_empty() && !is_path && !rest.as_str().contains(['*', '?', '[', ']', '\\']);
-                if is_end || rest.as_str().is_empty() { Part::All } else { Part::Folders }
+                if is_end || rest.as_str().is_empty() { Token::All } else { Token::AnyDirs }
             }
-            '*' => Part::Name,
-            '?' => Part::One,
-            '\\' => Part::Character(rest.next()?),
+            '*' => Token::Name,
+            '?' => Token::One,
+            '\\' => Token::Character(rest.next()?),
             '[' => class(&mut rest)?,
-            c => Part::Character(c),
+            c => Token::Character(c),
         };
         parts.push(part);
     }
     Some(parts)
 }
 
-fn class(rest: &mut std::str::Chars<'_>) -> Option<Part> {
+fn class(rest: &mut std::str::Chars<'_>) -> Option<Token> {
     let one = |rest: &mut std::str::Chars<'_>| match rest.next()? {
         '-' | ']' => None,
         '\\' => rest.next(),
         c => Some(c),
     };
-    let take = |rest: &mut std::str::Chars<'_>, wanted| {
-        let is_next = rest.as_str().starts_with(wanted);
+    let take = |rest: &mut std::str::Chars<'_>, expected| {
+        let is_next = rest.as_str().starts_with(expected);
         if is_next {
             rest.next();
         }
         is_next
     };
-    let (not, mut ranges) = (take(rest, '^'), Vec::new());
+    let not = take(rest, '^');
+    let mut ranges = Vec::new();
     while ranges.is_empty() || !take(rest, ']') {
         let first = one(rest)?;
         ranges.push((first, if take(rest, '-') { one(rest)? } else { first }));
     }
-    Some(Part::Class { not, ranges })
+    Some(Token::Class { not, ranges })
 }
 
 impl Pattern {
-    /// Whether it means the path, or a folder that this is in.
-    fn fits(&self, path: &[char]) -> bool {
-        // Ends of what the parts so far can mean: in one go, however many ways there are.
+    /// Whether the pattern matches the path or one of its parents.
+    fn matches(&self, path: &[char]) -> bool {
+        // The positions at which the tokens so far can end. Tracking all of them avoids backtracking.
         let mut ends = vec![false; path.len() + 1];
         ends[0] = true;
-        for part in &self.parts {
+        for token in &self.tokens {
             let mut next = vec![false; path.len() + 1];
-            // Whether the part can begin here or before.
-            let mut begun = false;
+            // Whether the token can start here or earlier.
+            let mut can_start = false;
             for at in 0..=path.len() {
-                begun |= ends[at];
+                can_start |= ends[at];
                 let last = at.checked_sub(1).map(|before| (path[before], ends[before], next[before]));
-                next[at] = match (part, last) {
-                    (Part::All, _) => begun,
-                    (Part::Folders, Some(('/', ..))) => begun,
-                    (Part::Folders, _) => ends[at],
-                    (Part::Name, Some((c, _, within))) => ends[at] || (within && c != '/'),
-                    (Part::Name, None) => ends[at],
-                    (Part::One, Some((c, before, _))) => before && c != '/',
-                    (Part::Character(wanted), Some((c, before, _))) => before && c == *wanted,
-                    (Part::Class { not, ranges }, Some((c, before, _))) => {
+                next[at] = match (token, last) {
+                    (Token::All, _) => can_start,
+                    (Token::AnyDirs, Some(('/', ..))) => can_start,
+                    (Token::AnyDirs, _) => ends[at],
+                    (Token::Name, Some((c, _, within))) => ends[at] || (within && c != '/'),
+                    (Token::Name, None) => ends[at],
+                    (Token::One, Some((c, before, _))) => before && c != '/',
+                    (Token::Character(expected), Some((c, before, _))) => before && c == *expected,
+                    (Token::Class { not, ranges }, Some((c, before, _))) => {
                         before && ranges.iter().any(|(first, last)| (*first..=*last).contains(&c)) != *not
                     }
-                    (Part::One | Part::Character(_) | Part::Class { .. }, None) => false,
+                    (Token::One | Token::Character(_) | Token::Class { .. }, None) => false,
                 };
             }
             if !next.contains(&true) {
@@ -168,13 +168,13 @@ impl Pattern {
 mod tests {
     use super::*;
 
-    fn ignored(text: &str) -> Ignored {
-        Ignored::parse(text).unwrap()
+    fn ignored(text: &str) -> IgnoreRules {
+        IgnoreRules::parse(text).unwrap()
     }
 
     #[test]
     fn patterns_mean_what_they_mean_to_docker() {
-        for (pattern, path, wanted) in [
+        for (pattern, path, expected) in [
             ("node_modules", "node_modules/a/b.js", true),
             ("node_modules", "app/node_modules/a", false),
             ("/docs/", "docs/a", true),
@@ -207,17 +207,17 @@ mod tests {
             ("# a", "# a", false),
             (".", "a", false),
         ] {
-            assert_eq!(ignored(pattern).has(path), wanted, "{pattern} {path}");
+            assert_eq!(ignored(pattern).excludes(path), expected, "{pattern} {path}");
         }
     }
 
     #[test]
-    fn the_last_pattern_that_fits_counts() {
+    fn the_last_matching_pattern_wins() {
         let text = "\u{feff}# all but this\n\n  docs  \n!docs/*.md\ndocs/secret.md\n! keep\r\n";
-        let seen = |path| !ignored(text).has(path);
-        assert!(seen("docs/a.md") && seen("keep") && !seen("docs/a.txt") && !seen("docs/secret.md"));
-        assert!(ignored("!a\n*").has("a"));
-        assert_eq!(Ignored::parse("a\n!").unwrap_err(), r#"line 2 of .dockerignore: "!" is no pattern"#);
-        assert!(["[", "[]a]", "[a-]", "a\\"].into_iter().all(|text| Ignored::parse(text).is_err()));
+        let included = |path| !ignored(text).excludes(path);
+        assert!(included("docs/a.md") && included("keep") && !included("docs/a.txt") && !included("docs/secret.md"));
+        assert!(ignored("!a\n*").excludes("a"));
+        assert_eq!(IgnoreRules::parse("a\n!").unwrap_err(), r#"line 2 of .dockerignore: "!" is not a valid pattern"#);
+        assert!(["[", "[]a]", "[a-]", "a\\"].into_iter().all(|text| IgnoreRules::parse(text).is_err()));
     }
 }

@@ -1,16 +1,16 @@
-//! The files of a repository's copy.
+//! Reads and writes the files in a local copy's `.git`.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::manifest::State;
+use super::manifest::RefState;
 
-/// How git sees files of the source: all of them, as they are.
+/// Makes `git archive` export every file unchanged.
 const ATTRIBUTES: &str = "* -export-ignore -export-subst\n";
 
-/// Names of the packs below `.git`. Git gives a pack its index last.
+/// Returns the names of the complete packs. Git writes a pack's index last.
 pub(super) fn packs(git: &Path) -> io::Result<BTreeSet<String>> {
     let entries = match fs::read_dir(git.join("objects/pack")) {
         Err(err) if err.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
@@ -24,18 +24,18 @@ pub(super) fn packs(git: &Path) -> io::Result<BTreeSet<String>> {
     Ok(names)
 }
 
-/// Gives a copy the objects of another one, but for these packs. Git never changes such files.
+/// Hard-links another copy's objects, except for the packs in `without`. Git never modifies these files.
 pub(super) fn link(from: &Path, to: &Path, without: &BTreeSet<String>) -> io::Result<()> {
-    for folder in fs::read_dir(from.join("objects"))? {
-        let folder = folder?;
-        let name = folder.file_name();
-        // `pack`, and `00` to `ff`. Others are of pushes that go on.
+    for dir in fs::read_dir(from.join("objects"))? {
+        let dir = dir?;
+        let name = dir.file_name();
+        // `pack`, and `00` to `ff`. Others belong to pushes in progress.
         if name != "pack" && name.len() != 2 {
             continue;
         }
         let target = to.join("objects").join(name);
         fs::create_dir_all(&target)?;
-        for file in fs::read_dir(folder.path())? {
+        for file in fs::read_dir(dir.path())? {
             let file = file?;
             let name = file.file_name();
             let stem = Path::new(&name).file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
@@ -43,7 +43,7 @@ pub(super) fn link(from: &Path, to: &Path, without: &BTreeSet<String>) -> io::Re
                 continue;
             }
             match fs::hard_link(file.path(), target.join(&name)) {
-                // Packed meanwhile: then the pack is there, or is fetched.
+                // Repacked meanwhile: the new pack is linked or fetched instead.
                 Err(err) if err.kind() == ErrorKind::NotFound => {}
                 linked => linked?,
             }
@@ -52,9 +52,9 @@ pub(super) fn link(from: &Path, to: &Path, without: &BTreeSet<String>) -> io::Re
     Ok(())
 }
 
-/// Bytes of all files below a folder. What goes meanwhile is left out.
-pub(super) fn size(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+/// Returns the total size of a directory's files, skipping those that are deleted meanwhile.
+pub(super) fn size(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries
         .map(|entry| match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => size(&entry.path()),
@@ -63,7 +63,7 @@ pub(super) fn size(folder: &Path) -> u64 {
         .sum()
 }
 
-/// The state that the files themselves tell: where clones begin, and which commits have no parents here.
+/// Reads `HEAD` and the list of shallow commits.
 pub(super) fn head_and_shallow(git: &Path) -> io::Result<(String, BTreeSet<String>)> {
     let shallow = match fs::read_to_string(git.join("shallow")) {
         Err(err) if err.kind() == ErrorKind::NotFound => String::new(),
@@ -72,8 +72,8 @@ pub(super) fn head_and_shallow(git: &Path) -> io::Result<(String, BTreeSet<Strin
     Ok((fs::read_to_string(git.join("HEAD"))?.trim().to_owned(), shallow.lines().map(str::to_owned).collect()))
 }
 
-/// Makes a new copy's branches and tags these (gitrepository-layout(5)).
-pub(super) fn write(git: &Path, state: &State) -> io::Result<()> {
+/// Writes the refs of a new copy (gitrepository-layout(5)).
+pub(super) fn write(git: &Path, state: &RefState) -> io::Result<()> {
     match fs::remove_dir_all(git.join("refs")) {
         Err(err) if err.kind() != ErrorKind::NotFound => return Err(err),
         _ => fs::create_dir_all(git.join("refs/heads"))?,
@@ -87,7 +87,7 @@ pub(super) fn write(git: &Path, state: &State) -> io::Result<()> {
     fs::write(git.join("HEAD"), format!("{}\n", state.head))
 }
 
-/// What holds for all repositories here.
+/// Writes the attributes that all repositories share.
 pub(crate) fn prepare(git: &Path) -> io::Result<()> {
     fs::create_dir_all(git.join("info"))?;
     fs::write(git.join("info/attributes"), ATTRIBUTES)

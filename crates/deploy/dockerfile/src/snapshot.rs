@@ -1,4 +1,5 @@
-//! What a build changed in the file system, as a layer (OCI image specification, "Image Layer Filesystem Changeset").
+//! Snapshots the file system and packs its changes as a layer (OCI image specification, "Image Layer Filesystem
+//! Changeset").
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{File, Metadata};
@@ -8,21 +9,21 @@ use std::path::{Path, PathBuf};
 
 use tar::{Builder, EntryType, Header};
 
-/// Before the names of files that are gone.
+/// The name prefix that marks a deleted file.
 const WHITEOUT: &str = ".wh.";
-/// What lets programs such as `ping` do more than their user.
+/// The extended attribute for file capabilities, which programs such as `ping` need.
 const CAPABILITY: &str = "security.capability";
 
-/// All files below a folder, but for some places, by their paths in it.
+/// The state of all files below a directory, by relative path.
 #[derive(Debug)]
-pub(crate) struct Files(BTreeMap<PathBuf, State>);
+pub(crate) struct Snapshot(BTreeMap<PathBuf, State>);
 
-/// Differs when a file does.
+/// Metadata that changes whenever the file does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct State {
     mode: u32,
     owner: (u32, u32),
-    /// Not of folders: what is in them counts for itself.
+    /// `None` for directories, whose entries are compared individually.
     contents: Option<(u64, u64, i64, i64, i64, i64)>,
 }
 
@@ -32,56 +33,57 @@ impl State {
         Self { mode: file.mode(), owner: (file.uid(), file.gid()), contents: (!file.is_dir()).then_some(contents) }
     }
 
-    fn is_folder(self) -> bool {
+    fn is_dir(self) -> bool {
         self.contents.is_none()
     }
 }
 
-impl Files {
-    /// `without` are paths in the folder, too.
-    pub(crate) fn list(folder: &Path, without: &BTreeSet<PathBuf>) -> io::Result<Self> {
-        let (mut files, mut waiting) = (BTreeMap::new(), vec![PathBuf::new()]);
-        while let Some(place) = waiting.pop() {
-            for entry in std::fs::read_dir(folder.join(&place))? {
+impl Snapshot {
+    /// Skips the relative paths in `without`.
+    pub(crate) fn list(dir: &Path, without: &BTreeSet<PathBuf>) -> io::Result<Self> {
+        let mut files = BTreeMap::new();
+        let mut pending = vec![PathBuf::new()];
+        while let Some(location) = pending.pop() {
+            for entry in std::fs::read_dir(dir.join(&location))? {
                 let entry = entry?;
-                let path = place.join(entry.file_name());
+                let path = location.join(entry.file_name());
                 if without.contains(&path) {
                     continue;
                 }
-                let about = entry.metadata()?;
-                if about.is_dir() {
-                    waiting.push(path.clone());
+                let metadata = entry.metadata()?;
+                if metadata.is_dir() {
+                    pending.push(path.clone());
                 }
-                files.insert(path, State::of(&about));
+                files.insert(path, State::of(&metadata));
             }
         }
         Ok(Self(files))
     }
 
-    /// Paths that an earlier list lacks; folders come before what is in them.
+    /// Returns the paths that an earlier snapshot lacks, parents first.
     pub(crate) fn new_since(&self, before: &Self) -> Vec<&Path> {
         self.0.keys().filter(|path| !before.0.contains_key(*path)).map(PathBuf::as_path).collect()
     }
 
-    /// Writes what differs from an earlier list as a tar; returns how many files that are.
-    pub(crate) fn pack_changes(&self, before: &Self, folder: &Path, out: impl Write) -> io::Result<usize> {
+    /// Writes the changes since an earlier snapshot as a tar. Returns the number of entries.
+    pub(crate) fn pack_changes(&self, before: &Self, dir: &Path, out: impl Write) -> io::Result<usize> {
         let mut changed = BTreeSet::new();
         for (path, state) in &self.0 {
             if before.0.get(path) != Some(state) {
-                // With the folders that it is in: a layer says who they belong to.
+                // Include the parents, because a layer also defines their owners.
                 changed.extend(path.ancestors().filter(|path| !path.as_os_str().is_empty()));
             }
         }
         let mut tar = Builder::new(out);
         let mut links = HashMap::new();
         for path in &changed {
-            add(&mut tar, &folder.join(path), path.to_path_buf(), &mut links)?;
+            add(&mut tar, &dir.join(path), path.to_path_buf(), &mut links)?;
         }
         let mut count = changed.len();
         for path in before.0.keys().filter(|path| !self.0.contains_key(*path)) {
             let parent = path.parent().unwrap_or(Path::new(""));
-            // What was in a folder that is gone, went with it.
-            if parent.as_os_str().is_empty() || self.0.get(parent).is_some_and(|state| state.is_folder()) {
+            // A deleted directory's whiteout covers its contents.
+            if parent.as_os_str().is_empty() || self.0.get(parent).is_some_and(|state| state.is_dir()) {
                 let mut name = std::ffi::OsString::from(WHITEOUT);
                 name.push(path.file_name().unwrap_or_default());
                 tar.append_data(&mut whiteout(), parent.join(name), io::empty())?;
@@ -92,22 +94,23 @@ impl Files {
         Ok(count)
     }
 
-    /// Writes what is at these paths of the folder as a tar, with their names. Links on the way to them are followed.
-    pub(crate) fn pack(&self, paths: &BTreeSet<String>, folder: &Path, out: impl Write) -> io::Result<()> {
-        let (mut tar, folder) = (Builder::new(out), folder.canonicalize()?);
+    /// Packs these paths as a tar, under their own names. Follows symlinks that lead to them.
+    pub(crate) fn pack(&self, paths: &BTreeSet<String>, dir: &Path, out: impl Write) -> io::Result<()> {
+        let mut tar = Builder::new(out);
+        let dir = dir.canonicalize()?;
         let inside = |path: &str| paths.iter().any(|other| other != path && Path::new(path).starts_with(other));
         for path in paths.iter().filter(|path| !inside(path)) {
             let name = Path::new(path.trim_start_matches('/'));
-            // Whoever copies what is not there is told so.
-            let Ok(full) = folder.join(name).canonicalize() else { continue };
-            let Ok(place) = full.strip_prefix(&folder) else { continue };
-            // Names within one path: another one may have the same file once more.
+            // The step that copies a missing path reports the error.
+            let Ok(full) = dir.join(name).canonicalize() else { continue };
+            let Ok(location) = full.strip_prefix(&dir) else { continue };
+            // Track hard links per path, because another path may include the same file again.
             let mut links = HashMap::new();
-            let inside = self.0.range(place.to_path_buf()..).take_while(|(path, _)| path.starts_with(place));
+            let inside = self.0.range(location.to_path_buf()..).take_while(|(path, _)| path.starts_with(location));
             for (path, _) in inside {
-                let rest = path.strip_prefix(place).unwrap_or(path);
+                let rest = path.strip_prefix(location).unwrap_or(path);
                 let name = if rest.as_os_str().is_empty() { name.to_owned() } else { name.join(rest) };
-                add(&mut tar, &folder.join(path), name, &mut links)?;
+                add(&mut tar, &dir.join(path), name, &mut links)?;
             }
         }
         tar.into_inner()?.flush()
@@ -124,30 +127,30 @@ fn whiteout() -> Header {
     header
 }
 
-/// `links` has the files with several names that are there already.
+/// `links` holds the hard-linked files that are already in the tar.
 fn add(
     tar: &mut Builder<impl Write>,
     full: &Path,
     name: PathBuf,
     links: &mut HashMap<(u64, u64), PathBuf>,
 ) -> io::Result<()> {
-    let about = full.symlink_metadata()?;
-    let kind = about.file_type();
+    let metadata = full.symlink_metadata()?;
+    let kind = metadata.file_type();
     if kind.is_socket() {
-        return Ok(()); // whoever listened there is gone
+        return Ok(()); // its listener has exited
     }
     let mut header = Header::new_gnu();
-    header.set_metadata(&about);
+    header.set_metadata(&metadata);
     if kind.is_symlink() {
         return tar.append_link(&mut header, name, std::fs::read_link(full)?);
     }
-    if !kind.is_dir() && about.nlink() > 1 {
-        if let Some(first) = links.get(&(about.dev(), about.ino())) {
+    if !kind.is_dir() && metadata.nlink() > 1 {
+        if let Some(first) = links.get(&(metadata.dev(), metadata.ino())) {
             header.set_entry_type(EntryType::Link);
             header.set_size(0);
             return tar.append_link(&mut header, name, first);
         }
-        links.insert((about.dev(), about.ino()), name.clone());
+        links.insert((metadata.dev(), metadata.ino()), name.clone());
     }
     if !kind.is_file() {
         return tar.append_data(&mut header, name, io::empty());
@@ -166,9 +169,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_layer_has_what_changed_and_hides_what_is_gone() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |path: &str| folder.path().join(path);
+    fn a_layer_has_changed_files_and_whiteouts() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |path: &str| dir.path().join(path);
         for path in ["same/deep", "gone/deep", "mount", "cut"] {
             fs::create_dir_all(at(path)).unwrap();
         }
@@ -176,7 +179,7 @@ mod tests {
             fs::write(at(path), "1").unwrap();
         }
         let without = BTreeSet::from([PathBuf::from("mount")]);
-        let before = Files::list(folder.path(), &without).unwrap();
+        let before = Snapshot::list(dir.path(), &without).unwrap();
         fs::remove_dir_all(at("gone")).unwrap();
         fs::remove_file(at("cut/a")).unwrap();
         fs::write(at("same/deep/old"), "22").unwrap();
@@ -184,15 +187,16 @@ mod tests {
         fs::hard_link(at("new"), at("same/deep/twin")).unwrap();
         std::os::unix::fs::symlink("new", at("link")).unwrap();
         fs::write(at("mount/file"), "4").unwrap();
-        let (after, mut tar) = (Files::list(folder.path(), &without).unwrap(), Vec::new());
-        assert_eq!(after.pack_changes(&before, folder.path(), &mut tar).unwrap(), 8);
+        let after = Snapshot::list(dir.path(), &without).unwrap();
+        let mut tar = Vec::new();
+        assert_eq!(after.pack_changes(&before, dir.path(), &mut tar).unwrap(), 8);
         let mut archive = tar::Archive::new(&tar[..]);
         let entries = archive.entries().unwrap().map(|entry| {
             let entry = entry.unwrap();
             let path = entry.path().unwrap().display().to_string();
             (path, entry.header().entry_type().as_byte() as char, entry.size())
         });
-        let wanted = [
+        let expected = [
             ("link", '2', 0),
             ("new", '0', 1),
             ("same", '5', 0),
@@ -205,8 +209,8 @@ mod tests {
         let mut found: Vec<_> =
             entries.map(|(path, kind, size)| (path.trim_end_matches('/').to_owned(), kind, size)).collect();
         found.sort();
-        let mut wanted: Vec<_> = wanted.map(|(path, kind, size)| (path.to_owned(), kind, size)).into();
-        wanted.sort();
-        assert_eq!(found, wanted);
+        let mut expected: Vec<_> = expected.map(|(path, kind, size)| (path.to_owned(), kind, size)).into();
+        expected.sort();
+        assert_eq!(found, expected);
     }
 }

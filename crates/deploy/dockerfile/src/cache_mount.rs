@@ -1,4 +1,4 @@
-//! Folders whose contents do not belong to the image: `RUN --mount` of caches and of scratch.
+//! Emulates `RUN --mount` of the types `cache` and `tmpfs`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Metadata, Permissions};
@@ -6,58 +6,58 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
 
-use crate::difference::Files;
+use crate::snapshot::Snapshot;
 
-/// A folder of the image that has other contents while a command runs. Nobody in a build may mount.
+/// A directory whose new contents stay out of the image. Build jobs lack the privilege for real mounts.
 #[derive(Debug)]
 pub(crate) struct Cache {
     path: PathBuf,
-    was: Was,
+    original: Original,
 }
 
 #[derive(Debug)]
-enum Was {
-    /// A link leads to the cache.
+enum Original {
+    /// The directory was empty or missing. A symlink to the cache replaces it.
     Empty(Option<Metadata>),
-    /// It stays, with what the command adds, but only as long as that runs.
-    Full(Files),
+    /// The directory has files, so it stays. The command's additions are removed afterwards.
+    Full(Snapshot),
 }
 
 impl Cache {
-    /// `cache` is where the contents are, or will be.
+    /// `cache` is the backing directory, which is created if needed.
     pub(crate) fn open(path: PathBuf, cache: &Path) -> io::Result<Self> {
-        let about = match path.symlink_metadata() {
+        let metadata = match path.symlink_metadata() {
             Err(err) if err.kind() == io::ErrorKind::NotFound => None,
-            about => Some(about?),
+            metadata => Some(metadata?),
         };
-        if about.is_some() && fs::read_dir(&path)?.next().is_some() {
-            let files = Files::list(&path, &BTreeSet::new())?;
-            return Ok(Self { path, was: Was::Full(files) });
+        if metadata.is_some() && fs::read_dir(&path)?.next().is_some() {
+            let files = Snapshot::list(&path, &BTreeSet::new())?;
+            return Ok(Self { path, original: Original::Full(files) });
         }
         fs::create_dir_all(cache)?;
-        // Whoever the command runs as.
+        // The command may run as any user.
         fs::set_permissions(cache, Permissions::from_mode(0o777))?;
-        if about.is_some() {
+        if metadata.is_some() {
             fs::remove_dir(&path)?;
         } else if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
         symlink(cache, &path)?;
-        Ok(Self { path, was: Was::Empty(about) })
+        Ok(Self { path, original: Original::Empty(metadata) })
     }
 
-    /// Makes the folder what it was. One that was not there is there and empty, as it is with Docker.
+    /// Restores the directory. As with Docker, a missing one is left behind empty.
     pub(crate) fn close(self) -> io::Result<()> {
-        match self.was {
-            Was::Empty(about) => {
+        match self.original {
+            Original::Empty(metadata) => {
                 fs::remove_file(&self.path)?;
                 fs::create_dir(&self.path)?;
-                let Some(about) = about else { return Ok(()) };
-                chown(&self.path, Some(about.uid()), Some(about.gid()))?;
-                fs::set_permissions(&self.path, about.permissions())
+                let Some(metadata) = metadata else { return Ok(()) };
+                chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))?;
+                fs::set_permissions(&self.path, metadata.permissions())
             }
-            Was::Full(before) => {
-                let now = Files::list(&self.path, &BTreeSet::new())?;
+            Original::Full(before) => {
+                let now = Snapshot::list(&self.path, &BTreeSet::new())?;
                 now.new_since(&before).iter().rev().try_for_each(|path| {
                     let path = self.path.join(path);
                     if path.symlink_metadata()?.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) }
@@ -72,8 +72,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_command_leaves_in_a_cache_is_there_for_the_next_one_only() {
-        let (root, caches) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    fn cache_contents_persist_but_stay_out_of_the_image() {
+        let root = tempfile::tempdir().unwrap();
+        let caches = tempfile::tempdir().unwrap();
         let path = root.path().join("a/cache");
         let open = || Cache::open(path.clone(), &caches.path().join("one")).unwrap();
         let cache = open();

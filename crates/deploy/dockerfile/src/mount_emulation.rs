@@ -1,0 +1,166 @@
+//! Emulates `RUN --mount`. Build jobs cannot mount, so files are added before the command and removed afterwards.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command as Process;
+
+use flynn_receiver_client::FileError;
+
+use crate::cache_mount::Cache;
+use crate::copy::{self, Attributes};
+use crate::executor::Executor;
+use crate::{IgnoreRules, Mount, MountKind, SecretMount, StepError, print_line};
+
+/// The active mounts of a command.
+#[derive(Debug, Default)]
+pub(crate) struct Mounts {
+    caches: Vec<Cache>,
+    /// The backing directories of `tmpfs` mounts.
+    tmpfs_dirs: Vec<PathBuf>,
+    files: Vec<AddedFiles>,
+}
+
+/// Files that were added to a directory.
+#[derive(Debug)]
+struct AddedFiles {
+    dir: PathBuf,
+    cleanup: Cleanup,
+    /// The topmost directory that had to be created, if any.
+    created: Option<PathBuf>,
+}
+
+#[derive(Debug)]
+enum Cleanup {
+    /// Remove only this file; the command may leave others next to it.
+    File(PathBuf),
+    /// Remove everything except these entries, as if the directory were unmounted.
+    AllBut(Vec<PathBuf>),
+}
+
+impl Mounts {
+    /// Sets up all mounts and adds secrets to the command's environment.
+    pub(crate) fn open(mounts: &[Mount], executor: &Executor<'_>, process: &mut Process) -> Result<Self, StepError> {
+        let mut open = Self::default();
+        for mount in mounts {
+            let target = executor.settings.resolve_path(&executor.settings.expand(&mount.target)?);
+            let failed = FileError::at("put files at", &target);
+            match &mount.kind {
+                MountKind::Cache(name) => {
+                    let name = executor.settings.expand(name)?.trim_matches('/').replace('/', "_");
+                    let cache = Cache::open(target.clone(), &executor.dir.join("caches").join(name));
+                    open.caches.push(cache.map_err(failed)?);
+                }
+                MountKind::Tmpfs => {
+                    let dir = executor.dir.join(format!("scratch{}", open.tmpfs_dirs.len()));
+                    open.caches.push(Cache::open(target.clone(), &dir).map_err(failed)?);
+                    open.tmpfs_dirs.push(dir);
+                }
+                MountKind::Bind { from, source } => {
+                    let (dir, from_git) = executor.source(from.as_deref());
+                    let source = dir.join(executor.settings.expand(source)?.trim_start_matches('/'));
+                    let owner = from_git.then_some((0, 0));
+                    let attributes = Attributes { owner, mode: None, from_git };
+                    let metadata = source.symlink_metadata().map_err(FileError::at("find", &source))?;
+                    let added = if metadata.is_dir() { AddedFiles::dir(&target) } else { AddedFiles::file(&target) };
+                    open.files.push(added.map_err(FileError::at("make room for", &target))?);
+                    for (from, to) in pairs(&source, &target).map_err(FileError::at("read", &source))? {
+                        if to.symlink_metadata().is_ok() {
+                            return Err(format!(
+                                "the image has {} already: nothing can be mounted there",
+                                to.display()
+                            )
+                            .into());
+                        }
+                        copy::copy(&from, &to, attributes, &IgnoreRules::default())
+                            .map_err(FileError::at("copy to", &to))?;
+                    }
+                }
+                MountKind::Secret(secret) => {
+                    let Some(value) = secret_value(secret, executor)? else { continue };
+                    if let Some(variable) = &secret.variable {
+                        process.env(variable, value);
+                    }
+                    if !mount.target.is_empty() {
+                        open.files.push(AddedFiles::file(&target).map_err(failed)?);
+                        let attributes =
+                            Attributes { owner: Some(secret.owner), mode: Some(secret.mode.into()), from_git: false };
+                        copy::write(value, &target, attributes).map_err(FileError::at("write", &target))?;
+                    }
+                }
+            }
+        }
+        Ok(open)
+    }
+
+    /// Removes the mounts in reverse order.
+    pub(crate) fn close(self) -> io::Result<()> {
+        self.files.into_iter().rev().try_for_each(AddedFiles::remove)?;
+        self.caches.into_iter().rev().try_for_each(Cache::close)?;
+        self.tmpfs_dirs.into_iter().try_for_each(fs::remove_dir_all)
+    }
+}
+
+/// Pairs a file, or each entry of a directory, with its destination.
+fn pairs(source: &Path, target: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+    if !source.is_dir() {
+        return Ok(vec![(source.to_owned(), target.to_owned())]);
+    }
+    let pair = |entry: io::Result<fs::DirEntry>| entry.map(|entry| (entry.path(), target.join(entry.file_name())));
+    fs::read_dir(source)?.map(pair).collect()
+}
+
+fn secret_value<'a>(secret: &SecretMount, executor: &'a Executor<'_>) -> Result<Option<&'a str>, String> {
+    let (name, value) = (&secret.name, executor.settings.build_args.get(&secret.name));
+    match value {
+        None if secret.is_required => Err(format!("there is no secret {name}: `flynn env set {name}=…` gives it")),
+        None => {
+            print_line(&format!(" !     There is no secret {name}: the app has no variable of this name"));
+            Ok(None)
+        }
+        Some(value) => Ok(Some(value)),
+    }
+}
+
+impl AddedFiles {
+    fn dir(path: &Path) -> io::Result<Self> {
+        let created = create_dirs(path)?;
+        Ok(Self { dir: path.to_owned(), cleanup: Cleanup::AllBut(list(path)?), created })
+    }
+
+    fn file(path: &Path) -> io::Result<Self> {
+        let dir = path.parent().unwrap_or(path);
+        Ok(Self { dir: dir.to_owned(), cleanup: Cleanup::File(path.to_owned()), created: create_dirs(dir)? })
+    }
+
+    fn remove(self) -> io::Result<()> {
+        let to_remove = match self.cleanup {
+            // The command may have removed it.
+            Cleanup::File(path) => Some(path).filter(|path| path.symlink_metadata().is_ok()).into_iter().collect(),
+            Cleanup::AllBut(before) => {
+                let mut now = list(&self.dir)?;
+                now.retain(|path| !before.contains(path));
+                now
+            }
+        };
+        for path in to_remove {
+            if path.symlink_metadata()?.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
+        }
+        let Some(created) = self.created else { return Ok(()) };
+        // Stop at the first directory in which the command left files.
+        let parents = self.dir.ancestors().take_while(|path| path.starts_with(&created));
+        parents.map(fs::remove_dir).take_while(io::Result::is_ok).for_each(drop);
+        Ok(())
+    }
+}
+
+/// Creates a directory and its parents. Returns the topmost one that was missing.
+fn create_dirs(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let missing = dir.ancestors().take_while(|path| path.symlink_metadata().is_err()).last().map(Path::to_owned);
+    fs::create_dir_all(dir)?;
+    Ok(missing)
+}
+
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
+}

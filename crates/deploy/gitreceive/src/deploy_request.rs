@@ -1,0 +1,60 @@
+//! The input of a deployment: an app and its pushed or fetched source code.
+
+use std::path::{Path, PathBuf};
+
+use flynn_types::controller::release_meta;
+
+use crate::config::Config;
+use crate::deploy::next_release::{self, Changes};
+use crate::git::export_commit::{self, GitLocation, Origin, SourceError};
+
+/// A request to build and deploy source code.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// Id or name.
+    pub app: String,
+    /// Identifies this version of the code.
+    pub revision: String,
+    pub changes: Changes,
+    /// An uncompressed tar.
+    pub source: PathBuf,
+}
+
+impl Delivery {
+    /// Exports a pushed commit into `dir`.
+    pub(crate) async fn from_commit(
+        config: &Config,
+        app_id: &str,
+        commit: &str,
+        location: &GitLocation<'_>,
+        dir: &Path,
+    ) -> Result<Self, SourceError> {
+        let source = dir.join("source.tar");
+        export_commit::write(location, commit, &source, config.ssh()).await?;
+        let changes = Changes::for_git(&[(release_meta::COMMIT, commit)]);
+        Ok(Self { app: app_id.to_owned(), revision: commit.to_owned(), changes, source })
+    }
+
+    /// Fetches a remote commit and exports it into `dir`. `job` is the id of the fetching job.
+    pub async fn of_origin(
+        config: &Config,
+        app: &str,
+        origin: &Origin,
+        job: &str,
+        dir: &Path,
+    ) -> Result<Self, SourceError> {
+        let source = dir.join("source.tar");
+        let clone = dir.join("clone");
+        std::fs::create_dir(&clone)?;
+        let commit = export_commit::fetch(origin, &clone, config.ssh()).await?;
+        export_commit::write(&GitLocation::in_dir(&clone), &commit, &source, config.ssh()).await?;
+        let Origin { url, branch, revision } = origin;
+        let changes = Changes::for_git(&[
+            (next_release::CLONE_URL, url),
+            (next_release::BRANCH, branch),
+            (next_release::REVISION, revision),
+            (next_release::JOB, job),
+        ]);
+        Ok(Self { app: app.to_owned(), revision: revision.clone(), changes, source })
+    }
+}

@@ -1,0 +1,305 @@
+//! Exports a pushed or fetched commit as a tar for the build.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use flynn_dockerfile::Repository;
+use flynn_tasks::blocking;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use crate::git::repository_store;
+use crate::git::{self, GitError};
+
+/// The environment variables that locate the repository's objects and the quarantined ones in a hook (githooks(5)).
+const OBJECT_DIR_VARS: [&str; 2] = ["GIT_OBJECT_DIRECTORY", "GIT_ALTERNATE_OBJECT_DIRECTORIES"];
+
+/// The depth of the first fetch.
+const SHALLOW_DEPTH: &str = "--depth=50";
+/// Unlike `--unshallow`, this also works if the clone is already complete (git-fetch(1)).
+const FULL_DEPTH: &str = "--depth=2147483647";
+
+/// The URL prefixes that Dockerfiles may use.
+const REMOTE_PREFIXES: [&str; 5] = ["https://", "http://", "ssh://", "git://", "git@"];
+
+/// Credentials for fetching private repositories. Not `Debug`, because it holds the exposed key.
+#[derive(Clone, Copy)]
+pub(crate) struct Ssh<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) hosts: &'a str,
+}
+
+/// Why the source code cannot be exported.
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error(transparent)]
+    Git(#[from] GitError),
+    #[error("write the source files")]
+    Files(#[from] io::Error),
+    #[error("{0} is not the address of a git repository: https://…, ssh://… or git@…")]
+    NotRemote(String),
+    #[error("{url} has the commit {commit}, not {expected}")]
+    CommitMismatch { url: String, expected: String, commit: String },
+    #[error("the branch {branch} has no {revision}")]
+    NoRevision { revision: String, branch: String },
+}
+
+/// The repository that holds a commit.
+#[derive(Clone, Debug)]
+pub(crate) struct GitLocation<'a> {
+    /// `None` in a git hook, where the environment locates the repository.
+    dir: Option<&'a Path>,
+    /// Object directories, separated by colons.
+    objects: String,
+}
+
+impl<'a> GitLocation<'a> {
+    pub(crate) fn in_hook(vars: &dyn Fn(&str) -> Option<String>) -> Self {
+        let objects: Vec<_> = OBJECT_DIR_VARS.iter().filter_map(|name| vars(name)).collect();
+        Self { dir: None, objects: objects.join(":") }
+    }
+
+    /// The repository whose `.git` is in `dir`.
+    pub(crate) fn in_dir(dir: &'a Path) -> Self {
+        Self { dir: Some(dir), objects: dir.join(".git/objects").display().to_string() }
+    }
+
+    async fn git(&self, arguments: &[&str]) -> Result<String, GitError> {
+        match self.dir {
+            Some(dir) => git::output(dir, arguments).await,
+            None => git::output_in_hook(arguments).await,
+        }
+    }
+}
+
+/// A commit in a remote repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// As `git clone` takes it.
+    pub url: String,
+    pub branch: String,
+    /// A commit of the branch, in any form that `git rev-parse` accepts.
+    pub revision: String,
+}
+
+/// Runs git in a scratch directory, with SSH credentials.
+struct ScratchGit<'a> {
+    dir: &'a Path,
+    /// Directories with objects that need no fetching.
+    objects: &'a str,
+    ssh: String,
+    _keys: TempDir,
+}
+
+impl<'a> ScratchGit<'a> {
+    fn new(dir: &'a Path, objects: &'a str, ssh: Ssh<'_>) -> io::Result<Self> {
+        let keys = tempfile::tempdir()?;
+        Ok(Self { dir, objects, ssh: ssh_command(ssh, &keys)?, _keys: keys })
+    }
+
+    async fn git(&self, arguments: &[&str]) -> Result<String, GitError> {
+        let mut command = Command::new("git");
+        // Inside a hook, these would point to the pushed repository.
+        for name in OBJECT_DIR_VARS.iter().chain(&["GIT_DIR", "GIT_QUARANTINE_PATH"]) {
+            command.env_remove(name);
+        }
+        command.args(arguments).current_dir(self.dir).env("GIT_SSH_COMMAND", &self.ssh);
+        command.env(OBJECT_DIR_VARS[1], self.objects).env("GIT_TERMINAL_PROMPT", "0");
+        git::run(command, git::subcommand(arguments)).await
+    }
+}
+
+/// Clones a branch into `to` and returns the revision's commit. Fetches the full history only for an old revision.
+pub(crate) async fn fetch(origin: &Origin, to: &Path, ssh: Ssh<'_>) -> Result<String, SourceError> {
+    let scratch = ScratchGit::new(to, "", ssh)?;
+    let branch = format!("--branch={}", origin.branch);
+    let commit = format!("{}^{{commit}}", origin.revision);
+    scratch.git(&["clone", "--quiet", "--no-checkout", SHALLOW_DEPTH, &branch, "--", &origin.url, "."]).await?;
+    let find = ["rev-parse", "--verify", "--quiet", "--end-of-options", &commit];
+    if let Ok(commit) = scratch.git(&find).await {
+        return Ok(commit);
+    }
+    scratch.git(&["fetch", "--quiet", FULL_DEPTH]).await?;
+    let found = scratch.git(&find).await;
+    found.map_err(|_| SourceError::NoRevision { revision: origin.revision.clone(), branch: origin.branch.clone() })
+}
+
+/// Exports the repository of a Dockerfile's `ADD`, with its submodules, as a tar in an empty directory.
+pub(crate) async fn fetch_added(repository: &Repository, dir: &Path, ssh: Ssh<'_>) -> Result<PathBuf, SourceError> {
+    // Builds must not read this machine's files.
+    if !REMOTE_PREFIXES.iter().any(|scheme| repository.url.starts_with(scheme)) {
+        return Err(SourceError::NotRemote(repository.url.clone()));
+    }
+    let reference = if repository.reference.is_empty() { "HEAD" } else { &repository.reference };
+    let scratch = ScratchGit::new(dir, "", ssh)?;
+    scratch.git(&["init", "--quiet", "--template="]).await?;
+    repository_store::prepare(&dir.join(".git"))?;
+    scratch.git(&["fetch", "--quiet", "--depth=1", "--end-of-options", &repository.url, reference]).await?;
+    let commit = scratch.git(&["rev-parse", "--verify", "FETCH_HEAD^{commit}"]).await?;
+    if !repository.commit.is_empty() && repository.commit != commit {
+        return Err(SourceError::CommitMismatch {
+            url: repository.url.clone(),
+            expected: repository.commit.clone(),
+            commit,
+        });
+    }
+    let tar = dir.join("code.tar");
+    write(&GitLocation::in_dir(dir), &commit, &tar, ssh).await?;
+    Ok(tar)
+}
+
+/// Writes the files of a commit. Each has the commit's time, so that equal code makes equal images.
+pub(crate) async fn write(
+    location: &GitLocation<'_>,
+    commit: &str,
+    to: &Path,
+    ssh: Ssh<'_>,
+) -> Result<(), SourceError> {
+    if location.git(&["cat-file", "-e", &format!("{commit}:.gitmodules")]).await.is_ok() {
+        return with_submodules(location, commit, to, ssh).await;
+    }
+    let output = format!("--output={}", to.display());
+    Ok(location.git(&["archive", "--format=tar", &output, commit]).await.map(drop)?)
+}
+
+/// `git archive` omits submodules, so this checks them out in a temporary work tree.
+async fn with_submodules(location: &GitLocation<'_>, commit: &str, to: &Path, ssh: Ssh<'_>) -> Result<(), SourceError> {
+    let time = location.git(&["log", "-1", "--format=%ct", commit]).await?;
+    let tree = tempfile::tempdir()?;
+    let scratch = ScratchGit::new(tree.path(), &location.objects, ssh)?;
+    scratch.git(&["init", "--quiet", "--template="]).await?;
+    scratch.git(&["checkout", "--quiet", "--detach", commit]).await?;
+    scratch.git(&["submodule", "update", "--init", "--recursive", "--force", "--quiet"]).await?;
+    let from = tree.path().to_owned();
+    let to = to.to_owned();
+    let time = time.parse().unwrap_or_default();
+    Ok(blocking(move || pack(&from, &to, time)).await??)
+}
+
+/// Writes the credentials to a temporary directory and returns the SSH command that uses them.
+fn ssh_command(ssh: Ssh<'_>, dir: &TempDir) -> io::Result<String> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    let write = |name: &str, text: &str| -> io::Result<PathBuf> {
+        let path = dir.path().join(name);
+        let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        // OpenSSH rejects a key without a final newline.
+        io::Write::write_all(&mut file, format!("{}\n", text.trim_end()).as_bytes())?;
+        Ok(path)
+    };
+    let mut command = "ssh -o BatchMode=yes".to_owned();
+    if !ssh.key.is_empty() {
+        command += &format!(" -i {}", write("key", ssh.key)?.display());
+    }
+    if !ssh.hosts.is_empty() {
+        command += &format!(" -o UserKnownHostsFile={}", write("hosts", ssh.hosts)?.display());
+    }
+    Ok(command)
+}
+
+/// Packs everything except `.git`, in sorted order.
+fn pack(from: &Path, to: &Path, time: u64) -> io::Result<()> {
+    let mut tar = tar::Builder::new(io::BufWriter::new(std::fs::File::create(to)?));
+    tar.follow_symlinks(false);
+    let mut pending = vec![PathBuf::new()];
+    while let Some(dir) = pending.pop() {
+        let entries = std::fs::read_dir(from.join(&dir))?.collect::<io::Result<Vec<_>>>()?;
+        let mut names: Vec<_> = entries.iter().map(std::fs::DirEntry::file_name).collect();
+        names.sort();
+        for name in names.into_iter().filter(|name| name != ".git") {
+            let path = dir.join(&name);
+            let full = from.join(&dir).join(&name);
+            let metadata = full.symlink_metadata()?;
+            let mut header = tar::Header::new_gnu();
+            header.set_metadata_in_mode(&metadata, tar::HeaderMode::Deterministic);
+            header.set_mtime(time);
+            if metadata.is_symlink() {
+                tar.append_link(&mut header, &path, std::fs::read_link(&full)?)?;
+            } else if metadata.is_dir() {
+                tar.append_data(&mut header, &path, io::empty())?;
+                pending.push(path);
+            } else {
+                tar.append_data(&mut header, &path, std::fs::File::open(&full)?)?;
+            }
+        }
+    }
+    io::Write::flush(&mut tar.into_inner()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Child, Command};
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Runs sshd in a private mount namespace, which provides the user and directory that it requires.
+    const SERVER: &str = r#"
+sed '$a sshd:x:64999:64999::/run/sshd:/usr/sbin/nologin' /etc/passwd >passwd
+mount --bind passwd /etc/passwd; mount -t tmpfs none /run; mkdir /run/sshd
+printf '%s\n' "ListenAddress 127.0.0.1:$0" "HostKey $PWD/host" "AuthorizedKeysFile $PWD/client.pub" 'StrictModes no' >config
+exec $(command -v sshd) -D -e -f config 2>log"#;
+    /// Creates an app with a library as a submodule, both on the server.
+    const CODE: &str = r#"
+ssh-keygen -q -t ed25519 -N '' -f host; ssh-keygen -q -t ed25519 -N '' -f client
+commit() { git add -A; git -c user.name=P -c user.email=p@localhost commit -qm x; }
+git init -q -b main lib; cd lib; echo library >file; commit; cd ..
+git init -q -b main app; cd app; mkdir lib; git update-index --add --cacheinfo 160000,$(git -C ../lib rev-parse main),lib
+printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit"#;
+
+    struct Server(Child);
+
+    impl Drop for Server {
+        fn drop(&mut self) {
+            let _ = self.0.kill().and_then(|()| self.0.wait());
+        }
+    }
+
+    #[tokio::test]
+    async fn private_code_with_a_private_submodule_is_fetched_with_the_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let port = flynn_test_support::port::reserve();
+        let url = format!("ssh://root@127.0.0.1:{port}{}", dir.path().display());
+        let status = Command::new("sh").args(["-ec", CODE, &url]).current_dir(dir.path()).status().unwrap();
+        assert!(status.success());
+        let mut server = Command::new("unshare");
+        server.args(["--mount", "sh", "-ec", SERVER, &port.to_string()]).current_dir(dir.path());
+        let _server = Server(server.spawn().unwrap());
+        let listening = async {
+            while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(flynn_test_support::timeout::seconds(30), listening).await.expect("the server listens");
+        let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+        let key = read("client");
+        let hosts = format!("[127.0.0.1]:{port} {}", read("host.pub"));
+
+        let origin = Origin { url: format!("{url}/app"), branch: "main".into(), revision: "main".into() };
+        let clone = tempfile::tempdir().unwrap();
+        let refused = fetch(&origin, clone.path(), Ssh { key: "", hosts: &hosts }).await.unwrap_err();
+        assert!(refused.to_string().contains("Permission denied"), "{refused}");
+        let ssh = Ssh { key: key.trim_end(), hosts: &hosts };
+        let commit = fetch(&origin, clone.path(), ssh).await.unwrap();
+        let tar = clone.path().join("source.tar");
+        write(&GitLocation::in_dir(clone.path()), &commit, &tar, ssh).await.unwrap();
+        let mut tar = tar::Archive::new(std::fs::File::open(tar).unwrap());
+        let names = tar.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
+        assert_eq!(names.collect::<Vec<_>>(), [".gitmodules", "lib", "lib/file"]);
+
+        let added = tempfile::tempdir().unwrap();
+        let repository = Repository { url: format!("{url}/lib"), reference: "main".into(), commit };
+        let err = fetch_added(&repository, added.path(), ssh).await.unwrap_err();
+        assert!(matches!(err, SourceError::CommitMismatch { .. }), "{err}");
+        let repository = Repository { url: repository.url, ..Repository::default() };
+        let tar = fetch_added(&repository, added.path(), ssh).await.unwrap();
+        let mut tar = tar::Archive::new(std::fs::File::open(tar).unwrap());
+        assert!(tar.entries().unwrap().any(|entry| entry.unwrap().path().unwrap().ends_with("file")));
+        let local = Repository { url: format!("file://{}/lib", dir.path().display()), ..Repository::default() };
+        assert!(matches!(fetch_added(&local, added.path(), ssh).await, Err(SourceError::NotRemote(_))));
+
+        let lost = Origin { revision: "0123456789".into(), ..origin };
+        let clone = tempfile::tempdir().unwrap();
+        let err = fetch(&lost, clone.path(), ssh).await.unwrap_err();
+        assert_eq!(err.to_string(), "the branch main has no 0123456789");
+    }
+}
