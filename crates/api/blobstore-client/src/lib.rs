@@ -1,10 +1,10 @@
 //! The client of the blob store (`docs/blobstore.md`).
 //!
-//! Names are paths, such as `/repos/one.tar`. Everybody in the cluster may read files whose names they know; all else
-//! needs the key in `BLOBSTORE_KEY` (`docs/blobstore.md`).
+//! Names are paths, such as `/repos/one.tar`. Most files can be read without a key; everything else needs
+//! `BLOBSTORE_KEY`.
 //!
-//! **Invariant:** no content is ever whole in memory, except for those that a caller has there already. **Invariant:** a
-//! name leads to the old content until the new one is complete.
+//! **Invariant:** contents are streamed, unless the caller already has them in memory. **Invariant:** readers get the
+//! old content until the new one is complete.
 
 #![forbid(unsafe_code)]
 
@@ -20,11 +20,11 @@ use http::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderValue, IF_MATCH, IF_NONE
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
-/// Where the blob store of a cluster is, as seen from its jobs.
+/// The blob store's URL inside the cluster.
 pub const DISCOVERED: &str = "http://blobstore.discoverd";
-/// How long requests are repeated while the blob store or its database is away: longer than a failover takes.
+/// Requests are retried for longer than a database failover takes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pieces in which files are read.
+/// Files are read in chunks of this size.
 const PIECE: usize = 256 << 10;
 
 /// Why a file could not be written.
@@ -43,7 +43,7 @@ pub struct Blobstore {
 }
 
 impl Blobstore {
-    /// The blob store at `base`, such as [`DISCOVERED`], and the key for writing; the first one of a list with commas.
+    /// Creates a client for `base`, such as [`DISCOVERED`]. If `key` is a comma-separated list, the first one is used.
     pub fn new(base: &str, key: Option<&str>) -> Self {
         let http = Client::new(base)
             .with_connect_patience(RETRY_TIMEOUT)
@@ -53,7 +53,7 @@ impl Blobstore {
         Self { http: key.map_or_else(|| http.clone(), |key| http.clone().with_basic_auth(key)) }
     }
 
-    /// Where others find a file.
+    /// Returns a file's URL.
     pub fn url(&self, name: &str) -> String {
         format!("{}{}", self.http.base(), escaped(name))
     }
@@ -63,25 +63,25 @@ impl Blobstore {
         found(self.http.open(&escaped(name), &HeaderMap::new()).await)
     }
 
-    /// What changes with a file's content, if there is one of that name.
+    /// Returns a file's ETag, or `None` if the file does not exist.
     pub async fn version(&self, name: &str) -> Result<Option<String>, ClientError> {
         let headers = found(self.http.head(&escaped(name)).await)?;
         Ok(headers.and_then(|headers| Some(headers.get(ETAG)?.to_str().ok()?.to_owned())))
     }
 
-    /// Creates or replaces a file with what is in memory.
+    /// Creates or replaces a file with bytes from memory.
     pub async fn put(&self, name: &str, content: Bytes) -> Result<(), ClientError> {
         self.put_bytes(name, &headers(), content).await
     }
 
-    /// Replaces the content of this [`Blobstore::version`], or creates a file where there is none. `false` when somebody else
-    /// has changed it before; or this very call did, whose first answer was lost.
+    /// Replaces the file if it still has this [`Blobstore::version`], or creates a missing one. Returns `false` if the
+    /// file has changed, possibly through an attempt of this call whose response was lost.
     pub async fn replace(&self, name: &str, version: Option<&str>, content: Bytes) -> Result<bool, ClientError> {
         let condition = match version {
             Some(version) => HeaderValue::from_str(version).map(|version| (IF_MATCH, version)),
             None => Ok((IF_NONE_MATCH, HeaderValue::from_static("*"))),
         };
-        // No content has a version that is no header.
+        // A version that is not a valid header value cannot match.
         let Ok(condition) = condition else { return Ok(false) };
         let mut headers = headers();
         headers.extend([condition]);
@@ -99,7 +99,7 @@ impl Blobstore {
         self.put_again(name, headers, content).await
     }
 
-    /// Creates or replaces a file with that of a disk.
+    /// Creates or replaces a file with a local one.
     pub async fn put_file(&self, name: &str, path: &Path) -> Result<(), PutError> {
         let open = || async {
             let opened = tokio::fs::File::open(path).await;
@@ -109,8 +109,7 @@ impl Blobstore {
         self.put_again(name, &headers(), open).await
     }
 
-    /// Creates or replaces a file with what comes, once: what fails is not tried again. After an error in the stream the
-    /// file is as before.
+    /// Creates or replaces a file from a stream, without retries. A stream error leaves the file unchanged.
     pub async fn put_stream(
         &self,
         name: &str,

@@ -1,5 +1,5 @@
-//! What routers share to order certificates. Each write says the term of the lease, and is refused with 409 when another
-//! router has begun a later one.
+//! The ACME state that routers share. Each write carries the lease's term, and fails with 409 once another router has
+//! started a later term.
 
 use flynn_http_client::{ClientError, path_segment};
 use flynn_types::acme::{
@@ -16,17 +16,17 @@ use crate::client::optional;
 const CHANGES: &str = "/events?object_types=managed_certificate,acme_config";
 
 impl Client {
-    /// How certificates are ordered, without the account's key; `None` if the cluster knows nothing of that.
+    /// Returns the ACME settings without the account key, or `None` if the cluster has none.
     pub async fn acme_config(&self) -> Result<Option<AcmeConfig>, ClientError> {
         optional(self.http.get_json("/acme/config").await)
     }
 
-    /// Sets how certificates are ordered; an empty key keeps the one that is there, and so does the external account.
+    /// Stores the ACME settings. An empty key keeps the stored key. The external account is unchanged.
     pub async fn set_acme_config(&self, config: &AcmeConfig) -> Result<AcmeConfig, ClientError> {
         self.http.send_json(Method::PUT, "/acme/config", config).await
     }
 
-    /// Sets how certificates are ordered, and to which external account the cluster's account is bound.
+    /// Stores the ACME settings together with the external account binding.
     pub async fn set_bound_acme_config(&self, config: &Bound<AcmeConfig>) -> Result<AcmeConfig, ClientError> {
         self.http.send_json(Method::PUT, "/acme/config", config).await
     }
@@ -36,8 +36,8 @@ impl Client {
         self.http.get_json(&format!("/acme/records?after={after}")).await
     }
 
-    /// Tells whenever records or the configuration have changed from now on. What is read later lacks nothing that was
-    /// changed before.
+    /// Streams a notification for each later change of the records or settings. A read after a notification sees that
+    /// change.
     pub async fn acme_changes(
         &self,
     ) -> Result<impl Stream<Item = Result<(), ClientError>> + Send + Unpin + use<>, ClientError> {
@@ -45,7 +45,7 @@ impl Client {
         Ok(events.map(|event| event.map(|IgnoredAny| ())))
     }
 
-    /// Takes the right to order, or keeps it. Returns the term; `None` while another one has it.
+    /// Acquires or renews the lease to order certificates. Returns the term, or `None` while another router holds it.
     pub async fn take_acme_lease(&self, holder: &str) -> Result<Option<i64>, ClientError> {
         let lease = AcmeLease { holder: holder.to_owned(), term: 0 };
         match self.http.send_json::<_, AcmeLease>(Method::PUT, "/acme/lease", &lease).await {
@@ -55,12 +55,12 @@ impl Client {
         }
     }
 
-    /// Lets others order at once.
+    /// Releases the lease, so that another router can order at once.
     pub async fn release_acme_lease(&self, holder: &str) -> Result<(), ClientError> {
         self.http.send(Method::DELETE, &format!("/acme/lease/{}", path_segment(holder))).await
     }
 
-    /// The cluster's account with the authority, as far as it is made.
+    /// Returns the cluster's account at the certificate authority. It may not be registered yet.
     pub async fn acme_account(&self, term: i64) -> Result<AcmeAccount, ClientError> {
         self.http.get_json(&format!("/acme/account?term={term}")).await
     }
@@ -74,7 +74,7 @@ impl Client {
         self.http.put_json(Method::PUT, &format!("/acme/account?term={term}"), account).await
     }
 
-    /// Records what became of a domain's certificate; 404 when no route has named it.
+    /// Stores the state of a domain's certificate. Fails with 404 if no route has named the domain.
     pub async fn put_acme_record(
         &self,
         term: i64,
@@ -85,7 +85,7 @@ impl Client {
         self.http.send_json(Method::PUT, &record_path(&certificate.domain, term), &body).await
     }
 
-    /// Records what routers answer for a domain.
+    /// Stores the challenge response for a domain.
     pub async fn put_acme_challenge(
         &self,
         term: i64,

@@ -1,4 +1,4 @@
-//! Requests.
+//! The client, and the requests that system components send.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ impl Client {
         self.http.get_json("/volumes").await
     }
 
-    /// Writes a volume, whether it is known or not.
+    /// Creates or updates a volume.
     pub async fn put_volume(&self, volume: &Volume) -> Result<(), ClientError> {
         self.http.put_json(Method::PUT, &format!("/volumes/{}", path_segment(&volume.id)), volume).await
     }
@@ -83,12 +83,12 @@ impl Client {
         self.http.get_json("/sinks").await
     }
 
-    /// Jobs that are not down; `None` if the controller is too old to tell.
+    /// Returns the jobs that are not down, or `None` if the controller lacks this endpoint.
     pub async fn active_jobs(&self) -> Result<Option<Vec<Job>>, ClientError> {
         optional(self.http.get_json("/active-jobs").await)
     }
 
-    /// Writes a job, whether it is known or not.
+    /// Creates or updates a job.
     pub async fn put_job(&self, job: &Job) -> Result<(), ClientError> {
         let path = format!("/apps/{}/jobs/{}", path_segment(&job.app_id), path_segment(&job.uuid));
         self.http.put_json(Method::PUT, &path, job).await
@@ -99,12 +99,12 @@ impl Client {
         self.http.put_json(Method::PUT, &scale_path(request), request).await
     }
 
-    /// Creates a scale request; the answer says what it is called.
+    /// Creates a scale request and returns it with its id.
     pub async fn scale(&self, request: &ScaleRequest) -> Result<ScaleRequest, ClientError> {
         self.http.send_json(Method::PUT, &scale_path(request), request).await
     }
 
-    /// Tells why a scale request is still pending.
+    /// Reports why a scale request is still pending.
     pub async fn explain_scale(&self, told: &ScaleRequestEvent) -> Result<(), ClientError> {
         self.http.put_json(Method::PUT, &scale_path(&told.request), told).await
     }
@@ -119,13 +119,13 @@ impl Client {
         optional(self.http.get_json(&format!("/apps/{}", path_segment(app))).await)
     }
 
-    /// Gives an app another release, without a deployment.
+    /// Sets an app's release without a deployment.
     pub async fn set_app_release(&self, app: &str, release: &str) -> Result<(), ClientError> {
         let body = BTreeMap::from([("id", release)]);
         self.http.put_json(Method::PUT, &format!("/apps/{}/release", path_segment(app)), &body).await
     }
 
-    /// Gives an app another release on behalf of a deployment, unless that one is cancelled.
+    /// Sets an app's release on behalf of a deployment. Fails if the deployment was cancelled.
     pub async fn switch_app_release(&self, app: &str, release: &str, deployment: &str) -> Result<(), ClientError> {
         let body = BTreeMap::from([("id", release), ("deployment", deployment)]);
         self.http.put_json(Method::PUT, &format!("/apps/{}/release", path_segment(app)), &body).await
@@ -156,7 +156,7 @@ impl Client {
         self.http.get_json(&format!("/apps/{}/resources", path_segment(app))).await
     }
 
-    /// Has a resource's provider unmake it. `false` if there was none.
+    /// Deprovisions a resource. Returns `false` if it did not exist.
     pub async fn delete_resource(&self, provider: &str, id: &str) -> Result<bool, ClientError> {
         self.delete(&format!("/providers/{}/resources/{}", path_segment(provider), path_segment(id))).await
     }

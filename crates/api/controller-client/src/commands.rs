@@ -1,4 +1,4 @@
-//! What people ask for with the `flynn` client, beyond what components do.
+//! The requests that only the `flynn` client sends.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,13 +21,12 @@ use crate::client::optional;
 /// Longest time until an attached job runs: its host may have to fetch the image.
 const START_TIMEOUT: Duration = Duration::from_secs(660);
 
-/// Longest time until a client is joined with its job again; then it tries anew.
+/// Timeout of one attempt to reattach to a job.
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a job is asked for whose beginning was lost on the way.
+/// Attempts to start a job when the response is lost.
 const STARTS: u32 = 5;
 
-/// Silence after which a log that is followed counts as broken. Apps may say nothing, but something on the way may have
-/// forgotten the connection.
+/// A followed log is reopened after this much silence, because a proxy may have dropped the connection.
 const LOG_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The path of something that belongs to an app.
@@ -37,7 +36,7 @@ fn of_app(app: &str, rest: &[&str]) -> String {
 }
 
 impl Client {
-    /// Whether the controller is there and well.
+    /// Checks that the controller is healthy.
     pub async fn status(&self) -> Result<(), ClientError> {
         self.http.send(Method::GET, "/.well-known/status").await
     }
@@ -47,12 +46,12 @@ impl Client {
         self.http.get_json("/apps").await
     }
 
-    /// Changes what `changes` names: `strategy`, `meta` as a whole, `deploy_timeout`.
+    /// Updates the fields in `changes`: `strategy`, `meta` as a whole, `deploy_timeout`.
     pub async fn update_app(&self, app: &str, changes: &Value) -> Result<App, ClientError> {
         self.http.send_json(Method::POST, &of_app(app, &[]), changes).await
     }
 
-    /// Orders the deletion of an app; an event tells its end.
+    /// Queues the deletion of an app. An event reports the result.
     pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
         self.http.send(Method::DELETE, &of_app(app, &[])).await
     }
@@ -72,7 +71,7 @@ impl Client {
         optional(self.http.get_json(&format!("/artifacts/{}", path_segment(id))).await)
     }
 
-    /// How many jobs of a release run; `None` if that was never said.
+    /// Returns the formation of a release, or `None` if it was never scaled.
     pub async fn counts(&self, app: &str, release: &str) -> Result<Option<Formation>, ClientError> {
         optional(self.http.get_json(&of_app(app, &["formations", release])).await)
     }
@@ -82,8 +81,8 @@ impl Client {
         self.http.get_json(&of_app(app, &["deployments"])).await
     }
 
-    /// Runs a one-off job, and joins its input, output and signals with its caller. They go on over lost connections and
-    /// restarts of anything in the cluster, if that is new enough.
+    /// Runs a one-off job and attaches to it. If the cluster supports `flynn-attach/1`, the streams survive lost
+    /// connections and restarts.
     pub async fn join_job(&self, app: &str, job: &NewJob) -> Result<Attachment<Hijacked>, ClientError> {
         let connection = self.start_joined(app, job).await?;
         let id = connection.header(lasting::JOB_HEADER).filter(|_| connection.speaks(lasting::PROTOCOL));
@@ -96,8 +95,7 @@ impl Client {
         Ok(Attachment::lasting(connection, again))
     }
 
-    /// A job that lasts does not begin before its client has come. So one of which we never heard does nothing, and another
-    /// one does no harm.
+    /// Retrying is safe: a resumable job waits for its client, so a job whose response was lost never runs its command.
     async fn start_joined(&self, app: &str, job: &NewJob) -> Result<Hijacked, ClientError> {
         let http = self.http.clone().with_timeout(START_TIMEOUT);
         let path = of_app(app, &["jobs"]);
@@ -145,7 +143,7 @@ impl Client {
         self.http.get_json("/providers").await
     }
 
-    /// Has a provider make a resource.
+    /// Provisions a resource.
     pub async fn create_resource(&self, provider: &str, wanted: &ResourceReq) -> Result<Resource, ClientError> {
         let path = format!("/providers/{}/resources", path_segment(provider));
         self.http.send_json(Method::POST, &path, wanted).await
@@ -159,7 +157,7 @@ impl Client {
         self.http.get_json(&of_app(app, &["volumes", id])).await
     }
 
-    /// Keeps a volume from further jobs.
+    /// Prevents new jobs from using a volume.
     pub async fn decommission_volume(&self, app: &str, id: &str) -> Result<Volume, ClientError> {
         let body = BTreeMap::from([("id", id), ("host_id", ""), ("type", ""), ("state", "")]);
         self.http.send_json(Method::PUT, &of_app(app, &["volumes", id, "decommission"]), &body).await
@@ -174,17 +172,18 @@ impl Client {
         self.delete(&format!("/sinks/{}", path_segment(id))).await
     }
 
-    /// Orders a change of the cluster's domain; events tell what becomes of it.
+    /// Queues a change of the cluster's domain. Events report its progress.
     pub async fn migrate_domain(&self, migration: &DomainMigration) -> Result<DomainMigration, ClientError> {
         self.http.send_json(Method::PUT, "/domain", migration).await
     }
 
-    /// The authority that the cluster's certificates come from, PEM.
+    /// Returns the cluster's CA certificate as PEM.
     pub async fn ca_cert(&self) -> Result<String, ClientError> {
         self.http.get_text("/ca-cert").await
     }
 
-    /// Events after `after`, oldest first. For who follows the replacement of routers, which wait for streams to end.
+    /// Returns the events after `after`, oldest first. Poll this while routers are replaced: an open stream would delay
+    /// their drain.
     pub async fn events_since(&self, query: &str, after: i64) -> Result<Vec<Event>, ClientError> {
         let mut events: Vec<Event> = self.http.get_json(&format!("/events?{query}&since_id={after}")).await?;
         events.sort_by_key(|event| event.id);

@@ -1,4 +1,4 @@
-//! Deployments, from their order to their end.
+//! Starts a deployment and waits for its result.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::Client;
 
-/// Between looks at a deployment that tells no events.
+/// Polling covers a deployment whose events do not arrive.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a release does not run.
@@ -16,13 +16,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub enum DeployError {
     #[error(transparent)]
     Request(#[from] ClientError),
-    /// The cluster's own words.
+    /// The cluster's error message.
     #[error("{0}")]
     Failed(String),
 }
 
 impl Client {
-    /// Deploys a release and waits for the end, however long that takes. `shown` gets the events on the way.
+    /// Deploys a release and waits for the result, without a timeout. `on_event` receives each event.
     pub async fn deploy_to_the_end(
         &self,
         app: &str,
@@ -47,7 +47,7 @@ impl Client {
                         return ended;
                     }
                 }
-                // Whatever is wrong with events, the deployment itself can be asked.
+                // If the event stream fails, the deployment's record still has the result.
                 Err(err) => return self.watch(id, err).await,
             }
         }
@@ -64,7 +64,7 @@ impl Client {
     }
 }
 
-/// What an event tells, if it is of this kind.
+/// Returns an event's data if the event is of this kind.
 pub fn event_data<T: DeserializeOwned>(event: &Event) -> Option<T> {
     serde_json::from_str(event.data.as_ref()?.get()).ok()
 }

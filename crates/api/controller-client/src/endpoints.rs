@@ -1,4 +1,4 @@
-//! Where controllers are, for those who go on with another one when theirs is gone.
+//! Controller addresses, for clients that fail over between them.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub struct Endpoint {
     key: String,
 }
 
-/// The controllers that are known, as they come and go.
+/// The current list of controllers.
 pub type Endpoints = watch::Receiver<Vec<Endpoint>>;
 
 impl Endpoint {
@@ -28,15 +28,16 @@ impl Endpoint {
         Client::new(&self.url, &self.key)
     }
 
-    /// One of those that are known, another one than `last` if there is. Waits until there is one; `None` when there
-    /// never will be.
+    /// Picks a controller, other than `last` if possible. Waits until there is one. Returns `None` if the list's sender
+    /// is dropped.
     pub async fn choose(known: &mut Endpoints, last: Option<&Self>) -> Option<Self> {
         let known = known.wait_for(|endpoints| !endpoints.is_empty()).await.ok()?;
         let others: Vec<&Self> = known.iter().filter(|endpoint| Some(*endpoint) != last).collect();
         others.choose(&mut rand::rng()).copied().or(known.first()).cloned()
     }
 
-    /// Ends when other controllers are known, and this one is not any more. That nobody is known says nothing.
+    /// Waits until this controller is removed from the list. An empty list does not count, because discovery may be
+    /// down.
     pub async fn gone(&self, known: &mut Endpoints) {
         if known.wait_for(|known| !known.is_empty() && !known.contains(self)).await.is_err() {
             std::future::pending().await
@@ -44,7 +45,7 @@ impl Endpoint {
     }
 }
 
-/// Without the key.
+/// Omits the key.
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Endpoint").field("url", &self.url).finish_non_exhaustive()

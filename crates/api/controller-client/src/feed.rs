@@ -1,4 +1,4 @@
-//! Lists that go on with their changes.
+//! List-and-watch streams.
 
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -17,11 +17,11 @@ use tracing::{debug, warn};
 pub trait Listed: DeserializeOwned + Send + 'static {
     /// When it changed last.
     fn updated_at(&self) -> GoTime;
-    /// Whether this is no object but the end of the list that a feed begins with.
+    /// Whether this is the marker that ends the initial list.
     fn ends_list(head: &Head) -> bool;
 }
 
-/// What tells an object from the end of a list: that one has fields without values, which no object has.
+/// The fields that distinguish an object from the end marker, in which they are empty.
 #[derive(Deserialize)]
 pub struct Head {
     #[serde(default)]
@@ -66,11 +66,11 @@ impl Listed for Sink {
     }
 }
 
-/// What a feed gives.
+/// An event of a [`Feed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fed<T> {
     Item(T),
-    /// All that exists was given. Again after each time that the stream broke.
+    /// The list is complete. Sent again after each reconnect.
     Current,
 }
 
@@ -92,7 +92,7 @@ impl<T: Listed> Feed<T> {
         Self { http, path, since: GoTime::UNSET, items: None, backoff, kind: PhantomData }
     }
 
-    /// The next item. Waits for ever while the controller is away. Cancel safe.
+    /// Returns the next item, reconnecting for as long as the controller is unreachable. Cancel safe.
     pub async fn next(&mut self) -> Fed<T> {
         loop {
             let Some(items) = &mut self.items else {
@@ -112,7 +112,7 @@ impl<T: Listed> Feed<T> {
                             return Fed::Item(item);
                         }
                         Ok(Fed::Current) => return Fed::Current,
-                        // Only itself must fail: all others are behind it.
+                        // Skip it, or it would block all later items.
                         Err(err) => {
                             warn!(path = self.path, %err, item = item.get(), "an object makes no sense and is left out")
                         }
@@ -158,7 +158,7 @@ mod tests {
         serde_json::from_str(&format!("\"2026-01-01T00:00:0{seconds}Z\"")).unwrap()
     }
 
-    /// A controller whose streams end after the list; it records what was asked for.
+    /// A controller that closes each stream after the list, and records the requests.
     async fn controller() -> (String, Arc<Mutex<Vec<String>>>) {
         let asked = Arc::new(Mutex::new(Vec::new()));
         let record = asked.clone();
@@ -198,7 +198,7 @@ mod tests {
             let raw: Box<RawValue> = serde_json::from_str(text).unwrap();
             read::<Volume>(&raw).map(|fed| matches!(fed, Fed::Current))
         };
-        // As the controller sends it: neither is a type or a state.
+        // The controller's end marker has neither a valid type nor a valid state.
         assert!(read_volume(r#"{"id":"","host_id":"","type":"","state":""}"#).unwrap());
         assert!(!read_volume(r#"{"id":"1","host_id":"host1","type":"data","state":"created"}"#).unwrap());
         read_volume(r#"{"id":"1","host_id":"host1","type":"tape","state":"created"}"#).unwrap_err();

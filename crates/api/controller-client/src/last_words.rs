@@ -1,4 +1,4 @@
-//! What a job that ended has said last, for messages that tell why it did.
+//! The last output of a job, for messages that explain why it exited.
 
 use std::time::Duration;
 
@@ -9,13 +9,14 @@ use crate::Client;
 const LINES: usize = 10;
 /// Longest line in characters.
 const LINE_LENGTH: usize = 500;
-/// What is not known within this is left out.
+/// The message omits output that does not arrive in time.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// From the end of a job until its output has arrived, if there is any.
+/// Output reaches the log aggregator shortly after the job's exit.
 const DELAY: Duration = Duration::from_millis(500);
 
 impl Client {
-    /// The last lines of a job's output below a headline; nothing if it had none or nobody knows.
+    /// Returns the last lines of a job's output under a heading. Returns nothing if there are none or they are
+    /// unavailable.
     pub async fn last_words(&self, app: &str, job: &str) -> Vec<String> {
         let lines = async {
             match self.log_lines(app, job, LINES).await {

@@ -1,10 +1,10 @@
 //! The client of the controller API.
 //!
-//! [`Client`] has a method per request. [`Endpoint`] is a controller among those that are known. [`Feed`] gives the items
-//! of a list and then its changes, for ever.
+//! [`Client`] has a method per request. [`Endpoint`] is the address of one controller. [`Feed`] lists objects and then
+//! watches them.
 //!
-//! **Invariant:** a request is sent at most once. **Invariant:** a feed that breaks goes on after the last item it gave;
-//! an item that makes no sense is left out and stops no other.
+//! **Invariant:** a request is sent at most once. **Invariant:** a feed resumes after its last item, and skips invalid
+//! items.
 
 #![forbid(unsafe_code)]
 

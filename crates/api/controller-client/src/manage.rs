@@ -1,4 +1,4 @@
-//! Making apps and what belongs to them.
+//! Requests that create and change apps.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ impl Client {
         self.http.send_json(Method::POST, "/apps", app).await
     }
 
-    /// Gives an app these settings in place of those it has.
+    /// Replaces an app's metadata.
     pub async fn set_app_meta(&self, app: &str, meta: &BTreeMap<String, String>) -> Result<App, ClientError> {
         self.http
             .send_json(Method::POST, &format!("/apps/{}", path_segment(app)), &BTreeMap::from([("meta", meta)]))
             .await
     }
 
-    /// Creates an artifact, or gives the one of the same kind and address.
+    /// Creates an artifact, or returns the existing one with the same type and URI.
     pub async fn create_artifact(&self, artifact: &Artifact) -> Result<Artifact, ClientError> {
         self.http.send_json(Method::POST, "/artifacts", artifact).await
     }
@@ -46,7 +46,7 @@ impl Client {
         self.http.get_json(&format!("/apps/{}/release", path_segment(app))).await
     }
 
-    /// Says how many jobs of a release run.
+    /// Sets the job counts of a release.
     pub async fn put_formation(&self, formation: &Formation) -> Result<(), ClientError> {
         let (app, release) = (path_segment(&formation.app_id), path_segment(&formation.release_id));
         self.http.put_json(Method::PUT, &format!("/apps/{app}/formations/{release}"), formation).await
@@ -78,7 +78,7 @@ impl Client {
         self.http.put_json(Method::PUT, &format!("/providers/{provider}/resources/{id}"), resource).await
     }
 
-    /// Deploys a release; the worker does it. `finished_at` is set where nothing was to be done.
+    /// Queues a deployment. `finished_at` is already set if there was nothing to replace.
     pub async fn deploy(&self, app: &str, release: &str) -> Result<Deployment, ClientError> {
         let body = BTreeMap::from([("id", release)]);
         self.http.send_json(Method::POST, &format!("/apps/{}/deploy", path_segment(app)), &body).await
@@ -89,12 +89,12 @@ impl Client {
         optional(self.http.get_json(&format!("/deployments/{}", path_segment(id))).await)
     }
 
-    /// Has a deployment taken back; 409 if it is over. `false` if there is none.
+    /// Cancels a deployment. Fails with 409 if it has finished. Returns `false` if it does not exist.
     pub async fn cancel_deployment(&self, id: &str) -> Result<bool, ClientError> {
         self.delete(&format!("/deployments/{}", path_segment(id))).await
     }
 
-    /// Gives a route the automatic certificate of a domain, or its own one again. All else stays.
+    /// Sets or clears a route's `managed_certificate_domain`.
     pub async fn set_managed_domain(&self, app: &str, route: &Route, domain: Option<&str>) -> Result<(), ClientError> {
         let mut body = serde_json::json!(route.clone().without_key());
         body["managed_certificate_domain"] = domain.into();
@@ -102,7 +102,7 @@ impl Client {
         self.http.put_json(Method::PUT, &path, &body).await
     }
 
-    /// Creates a route; `route` may be JSON that says more than [`Route`] writes.
+    /// Creates a route. `route` may be JSON with more fields than [`Route`] has.
     pub async fn create_route(&self, app: &str, route: &(impl Serialize + Sync)) -> Result<Route, ClientError> {
         self.http.send_json(Method::POST, &format!("/apps/{}/routes", path_segment(app)), route).await
     }

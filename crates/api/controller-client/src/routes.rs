@@ -1,6 +1,6 @@
 //! Routes as the router follows them: the list, and the changes by the event stream.
 //!
-//! Each route is read by itself: one that means nothing to this version is named and harms no other.
+//! Routes are parsed one by one, so an invalid route does not affect the others.
 
 use flynn_http_client::{ClientError, Item};
 use flynn_types::controller::{Event, EventType};
@@ -21,7 +21,7 @@ pub struct UnreadableRoute {
     pub reason: String,
 }
 
-/// What happened to a route.
+/// A change to a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteChange {
     Set(Box<Route>),
@@ -40,14 +40,14 @@ impl Client {
     /// All routes.
     ///
     /// # Errors
-    /// When there is no list; what is wrong with a route is in its place.
+    /// Fails if the list cannot be fetched. An invalid route is an `Err` item in the list.
     pub async fn routes(&self) -> Result<Vec<Result<Route, UnreadableRoute>>, ClientError> {
         let routes: Vec<Box<RawValue>> = self.http.get_json("/routes").await?;
         Ok(routes.iter().map(|text| route(text.get(), None)).collect())
     }
 
-    /// Changes of routes: those after the event of this id, or those from now on. The answer begins when nothing that a
-    /// later list lacks can be missing any more.
+    /// Streams route changes after the event with this id, or from now on. Once this returns, the stream has every
+    /// change that a later list lacks.
     ///
     /// # Errors
     /// When the stream cannot be opened; it ends with an error when it breaks.
@@ -65,18 +65,17 @@ impl Client {
         }))
     }
 
-    /// The id of the newest event; 0 when there is none. Less than one that was seen before when the database was taken
-    /// back to an older state.
+    /// Returns the id of the newest event, or 0. The id goes back when the database is restored to an older state.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// Fails if the controller does not respond.
     pub async fn newest_event(&self) -> Result<i64, ClientError> {
         let newest: Vec<Event> = self.http.get_json("/events?count=1").await?;
         Ok(newest.first().map_or(0, |event| event.id))
     }
 }
 
-/// What an event says about a route, if it does.
+/// Returns the route change in an event, if any.
 fn change(event: &Event) -> Option<RouteChange> {
     match event.object_type? {
         EventType::Route => {
@@ -91,7 +90,7 @@ fn change(event: &Event) -> Option<RouteChange> {
     }
 }
 
-/// Reads a route. `id` is whose it is, where that is known.
+/// Parses a route. `id` names it in the error.
 fn route(text: &str, id: Option<&str>) -> Result<Route, UnreadableRoute> {
     #[derive(Default, Deserialize)]
     struct Named {

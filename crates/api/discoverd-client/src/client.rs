@@ -12,21 +12,21 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-/// The server of this host, for where `DISCOVERD` says nothing.
+/// The default for `DISCOVERD`: this host's server.
 const LOCAL: &str = "http://127.0.0.1:1111";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long all servers are tried in turn.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Why discovery gave no result.
+/// Why a discovery request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoverdError {
     #[error("invalid discoverd URL {0:?}")]
     Url(String),
     #[error("no discoverd server answers: {0}")]
     Unreachable(String),
-    /// The answer to a write was lost, and a later try was refused: it may have been applied and then overwritten.
+    /// A write's response was lost and its retry was refused. It may have been applied and then overwritten.
     #[error("metadata of {service} may or may not have been written: {reason}")]
     Uncertain { service: String, reason: String },
     #[error("discoverd: timed out waiting for instances")]
@@ -52,7 +52,7 @@ impl DiscoverdError {
 #[derive(Clone, Debug)]
 pub struct Client {
     servers: Arc<[flynn_http_client::Client]>,
-    /// Which server answered last.
+    /// The server that responded last.
     preferred: Arc<AtomicUsize>,
     patience: Duration,
 }
@@ -81,14 +81,14 @@ impl Client {
         Ok(Self { servers: servers.into(), preferred: Arc::default(), patience: RETRY_TIMEOUT })
     }
 
-    /// How long a request goes on trying before it fails.
+    /// Sets how long a request is retried.
     #[must_use]
     pub fn with_patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// How long one server may take to answer; 5 s unless told.
+    /// Sets the timeout for one server. The default is 5 s.
     #[must_use]
     pub fn with_request_timeout(mut self, timeout: Duration) -> Self {
         self.servers = self.servers.iter().map(|server| server.clone().with_timeout(timeout)).collect();
@@ -160,13 +160,13 @@ impl Client {
     /// when it may have been.
     pub async fn set_meta(&self, service: &str, meta: &ServiceMeta) -> Result<ServiceMeta, DiscoverdError> {
         let path = format!("{}/meta", of(service));
-        // An answer that was lost leaves open whether the write was applied.
+        // After a lost response, the write may or may not have been applied.
         let lost = AtomicBool::new(false);
         let (path, lost) = (&path, &lost);
         let written = self
             .ask(|server| async move {
                 let written = server.send_json(Method::PUT, path, meta).await;
-                // A 503 as well: a leader that was just deposed cannot know what becomes of its last entries.
+                // The same holds for 503: a deposed leader cannot know whether its last entries commit.
                 if written.as_ref().is_err_and(|err| err.is_retryable() && !matches!(err, ClientError::Connect { .. }))
                 {
                     lost.store(true, Ordering::Relaxed);
@@ -190,7 +190,7 @@ impl Client {
         self.get("/services").await
     }
 
-    /// Waits until a service has at least `count` instances, and gives them oldest first.
+    /// Waits until a service has at least `count` instances, and returns them oldest first.
     ///
     /// # Errors
     /// [`DiscoverdError::NoInstances`] when it has fewer for all of `limit`.

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{Client, DiscoverdError, Watch};
 
-/// Tries of [`Document::update`] before it gives up on rivals.
+/// Attempts of [`Document::update`] before it returns the conflict.
 const UPDATE_TRIES: u32 = 20;
 
 /// The document of one service, written with compare-and-set.
@@ -19,11 +19,11 @@ pub struct Document<T> {
     kind: PhantomData<fn() -> T>,
 }
 
-/// A document as it was written once.
+/// One version of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revision<T> {
     pub value: T,
-    /// What the next write must name.
+    /// The index that the next write must expect.
     pub index: u64,
 }
 
@@ -35,7 +35,8 @@ impl Client {
 }
 
 impl<T: Serialize + DeserializeOwned> Document<T> {
-    /// The document, or `None` before the first write. May be older than the latest write, which then refuses ours.
+    /// Returns the document, or `None` before the first write. The read may be stale; a write based on it then
+    /// conflicts.
     pub async fn read(&self) -> Result<Option<Revision<T>>, DiscoverdError> {
         let meta = self.client.meta(&self.service).await?;
         meta.map(|meta| self.decode(&meta)).transpose()
@@ -44,7 +45,7 @@ impl<T: Serialize + DeserializeOwned> Document<T> {
     /// Writes if `expected` is still the current index, 0 for a document that does not exist yet.
     ///
     /// # Errors
-    /// See [`DiscoverdError::is_conflict`] for a document that is another by now.
+    /// Fails with a conflict ([`DiscoverdError::is_conflict`]) if the document has changed.
     pub async fn compare_and_set(&self, expected: u64, value: T) -> Result<Revision<T>, DiscoverdError> {
         let data = serde_json::value::to_raw_value(&value).map_err(|err| self.invalid(&err))?;
         let meta = ServiceMeta { data: Some(data), index: expected, leader_id: String::new() };
@@ -58,7 +59,7 @@ impl<T: Serialize + DeserializeOwned> Document<T> {
         Ok(Revision { value, index: written.index })
     }
 
-    /// Reads, changes and writes until nobody came between. `change` gives `None` to leave the document alone.
+    /// Reads, changes and writes, retrying on conflicts. `change` returns `None` to skip the write.
     pub async fn update(
         &self,
         mut change: impl FnMut(Option<T>) -> Option<T>,
@@ -96,7 +97,7 @@ impl<T: Serialize + DeserializeOwned> Document<T> {
     }
 }
 
-/// Revisions of a document, each at most once, in order. Some may be passed over.
+/// Revisions of a document, in order and each at most once. Some may be skipped.
 pub struct DocumentWatch<T> {
     watch: Watch,
     document: Document<T>,

@@ -1,4 +1,4 @@
-//! What a program says of itself when it registers.
+//! The instance under which a program registers itself.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use flynn_types::discoverd::Instance;
 /// Variables that become metadata of an instance.
 const META: [&str; 5] = ["FLYNN_APP_ID", "FLYNN_APP_NAME", "FLYNN_RELEASE_ID", "FLYNN_PROCESS_TYPE", "FLYNN_JOB_ID"];
 
-/// An instance at `addr`: `:port` gets the variable `EXTERNAL_IP` in front, an empty protocol is `tcp`, and what the
-/// platform told this program about itself becomes metadata.
+/// Returns an instance at `addr`. A bare `:port` gets `EXTERNAL_IP` as its host, and the protocol defaults to `tcp`.
+/// The job's `FLYNN_…` variables become metadata.
 pub fn own_instance(proto: &str, addr: &str, vars: impl Fn(&str) -> Option<String>) -> Instance {
     let proto = if proto.is_empty() { "tcp" } else { proto };
     let ip = if addr.starts_with(':') { vars("EXTERNAL_IP").unwrap_or_default() } else { String::new() };

@@ -1,4 +1,4 @@
-//! Servers by the names of their services, without DNS.
+//! Resolves service names without DNS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,9 +12,9 @@ use crate::Client;
 const DOMAIN: &str = ".discoverd";
 
 impl Client {
-    /// An HTTP client of the servers at `base`, such as `http://controller.discoverd` or, for the one that leads,
-    /// `http://leader.postgres.discoverd`. Where they are is asked here for each new connection, so it works also where no
-    /// server of names knows the domain. Other names are the system's.
+    /// Returns an HTTP client for `base`, such as `http://controller.discoverd` or `http://leader.postgres.discoverd`.
+    /// Each new connection looks the service up through the API, so no DNS server is needed. Other names use the
+    /// system's resolver.
     pub fn http(&self, base: &str) -> flynn_http_client::Client {
         let discoverd = self.clone().with_patience(Duration::ZERO); // whoever sends the request knows when to try again
         flynn_http_client::Client::with_lookup(base, move |name| {
@@ -61,7 +61,7 @@ mod tests {
     async fn requests_go_to_the_instances_of_the_name() {
         let server = |word: &'static str| Router::new().route("/word", get(async move || axum::Json(word)));
         let (one, two) = (serve(server("any")).await, serve(server("leader")).await);
-        // Nobody listens at port 1: the other instance is tried.
+        // Port 1 is closed, so the other instance is tried.
         let of = |addr: &str| Instance::new("http", addr, BTreeMap::new());
         let instances = vec![of("127.0.0.1:1"), of(&one.to_string())];
         let registry = Router::new()

@@ -50,7 +50,8 @@ impl Client {
 }
 
 impl Registration {
-    /// Changes the instance's metadata or address; told at once. With a new address the old instance is withdrawn.
+    /// Changes the instance's metadata or address, and sends a heartbeat at once. A new address deregisters the old
+    /// instance.
     pub fn update(&self, instance: Instance) {
         self.instance.send_if_modified(|current| {
             let changed = *current != instance;
@@ -95,7 +96,7 @@ async fn beat(
     told: watch::Sender<bool>,
     stop: CancellationToken,
 ) {
-    // Each server once: the loop itself goes on for ever, and a server that hangs must not cost the instance its life.
+    // Try each server once: this loop retries anyway, and a hung server must not let the instance expire.
     let client = client.with_request_timeout(HEARTBEAT_TIMEOUT).with_patience(Duration::ZERO);
     let mut last: Option<Arc<Instance>> = None;
     let (mut failing, mut created) = (false, false);
@@ -114,7 +115,7 @@ async fn beat(
                 INTERVAL
             }
             Err(err) => {
-                // A missing service may be one that is not created yet, or was lost: ours to make.
+                // The service was never created, or was lost: create it.
                 if err.is_not_found() && !created {
                     created = client.add_service(&service, &ServiceConfig::default()).await.is_ok();
                     if created {

@@ -1,4 +1,4 @@
-//! What is known of a service, and the difference that a replay makes. Pure.
+//! The cached state of a service, and its difference from a replay. Pure.
 
 use std::collections::BTreeMap;
 

@@ -14,7 +14,7 @@ use crate::{Client, View};
 type Connection = Pin<Box<dyn Stream<Item = Result<Event, ClientError>> + Send>>;
 type Connecting = Pin<Box<dyn Future<Output = Result<(View, Connection), String>> + Send>>;
 
-/// Events of one service, for ever. While no server answers there are none.
+/// An endless stream of one service's events. It is silent while no server responds.
 pub struct Watch {
     client: Client,
     service: String,
@@ -26,7 +26,7 @@ pub struct Watch {
 }
 
 enum State {
-    /// A pause, a connection and its replay. Lives here and not in [`Watch::next`], whose callers may give up any time.
+    /// A reconnect in progress. It is stored here so that [`Watch::next`] is cancel safe.
     Connecting(Connecting),
     Connected(Connection),
 }
@@ -44,14 +44,14 @@ impl Client {
         }
     }
 
-    /// Watches who leads a service.
+    /// Watches a service's leader.
     pub fn watch_leader(&self, service: &str) -> LeaderWatch {
         LeaderWatch { watch: self.watch(service), told: None }
     }
 }
 
 impl Watch {
-    /// What is known of the service after the events handed out so far.
+    /// Returns the service's state after the events returned so far.
     pub fn view(&self) -> &View {
         &self.view
     }
@@ -101,7 +101,7 @@ fn connecting(client: &Client, service: &str, pause: Duration) -> Connecting {
     })
 }
 
-/// Opens the stream and takes in what it begins with.
+/// Opens the stream and reads its initial replay.
 async fn replay(client: &Client, service: &str) -> Result<(View, Connection), String> {
     let mut connection: Connection = Box::pin(client.events(service).await.map_err(|err| err.to_string())?);
     let mut view = View::default();
@@ -118,12 +118,12 @@ async fn replay(client: &Client, service: &str) -> Result<(View, Connection), St
 /// The leaders of a service.
 pub struct LeaderWatch {
     watch: Watch,
-    /// The leader that was told last; nothing was told before the first replay.
+    /// The leader that was reported last; `None` before the first replay.
     told: Option<Option<Instance>>,
 }
 
 impl LeaderWatch {
-    /// The leader, at first the present one; `None` while there is none. Cancel safe.
+    /// Returns the current leader, then waits for each change. `None` means no leader. Cancel safe.
     pub async fn next(&mut self) -> Option<Instance> {
         loop {
             let event = self.watch.next().await;

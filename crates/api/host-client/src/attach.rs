@@ -36,8 +36,7 @@ pub struct AttachReceiver {
     lasts: bool,
 }
 
-/// Frames to the job. Hosts take nothing before they are attached: frames wait until the receiver, read elsewhere, saw
-/// that.
+/// Sends frames to the job. Sending waits until the [`AttachReceiver`] has read the host's confirmation.
 pub struct AttachSender {
     stream: WriteHalf<Hijacked>,
     attached: watch::Receiver<bool>,
@@ -49,9 +48,8 @@ impl Client {
         self.attach_by(request, PROTOCOL).await
     }
 
-    /// Attaches to a job on behalf of its own client, whose streams outlive connections, if the host can do that
-    /// ([`AttachReceiver::lasts`]). Then only the first frames, until the job is there, are for the caller; what follows is
-    /// between that client and the job ([`AttachReceiver::into_connection`]).
+    /// Attaches with resumable streams if the host supports them ([`AttachReceiver::is_resumable`]). The caller then
+    /// reads only the handshake, and relays the rest between client and job ([`AttachReceiver::into_connection`]).
     pub async fn attach_for_client(
         &self,
         request: &AttachRequest,
@@ -90,17 +88,17 @@ impl Client {
 }
 
 impl AttachReceiver {
-    /// Whether the connection is for a job's own client, by `flynn-attach/1`.
+    /// Whether the connection uses `flynn-attach/1`.
     pub fn lasts(&self) -> bool {
         self.lasts
     }
 
-    /// The connection as it is, with what has arrived and was not taken.
+    /// Returns the raw connection, including buffered bytes.
     pub fn into_connection(self, sender: AttachSender) -> Hijacked {
         self.stream.unsplit(sender.stream).with_returned(self.buffer)
     }
 
-    /// Waits until the host has attached us to the job, which may have to come first.
+    /// Waits until the job exists and the host has attached to it.
     ///
     /// # Errors
     /// [`AttachError::Refused`] has the host's reason.

@@ -14,9 +14,9 @@ use futures_util::Stream;
 use http::{HeaderMap, HeaderValue, Method, header};
 use serde_json::Value;
 
-/// Longest a stop, a replacement or an operation on volumes may take to be answered.
+/// Timeout for stopping a job, replacing the daemon, and volume operations.
 const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// Longest that a volume may take from host to host. A host that lost its power is noticed much sooner.
+/// Timeout for copying a volume between hosts. A dead host is detected much sooner.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// A client of one host. Cheap to clone.
@@ -82,7 +82,7 @@ impl Client {
         self.http.send(Method::PUT, &job_path(id, &format!("/signal/{signal}"))).await
     }
 
-    /// Withdraws the job's services; it goes on running.
+    /// Deregisters the job's services. The job keeps running.
     pub async fn deregister_job(&self, id: &str) -> Result<(), ClientError> {
         self.http.send(Method::PUT, &job_path(id, "/discoverd-deregister")).await
     }
@@ -106,8 +106,7 @@ impl Client {
         self.http.get_json("/host/status").await
     }
 
-    /// What the router on this host says: the events of these types, separated by commas. Hosts of earlier versions answer
-    /// with 404.
+    /// Streams the events of this host's router, filtered by comma-separated types. Older hosts return 404.
     pub async fn router_events(
         &self,
         types: &str,
@@ -123,17 +122,17 @@ impl Client {
         self.http.get_json(&job_path(id, "/stats")).await
     }
 
-    /// Of all running jobs that could be asked.
+    /// Returns the statistics of all running jobs for which they could be read.
     pub async fn jobs_stats(&self) -> Result<JobsStats, ClientError> {
         self.http.get_json("/host/jobs-stats").await
     }
 
-    /// Tells the host of a discovery outside the daemon.
+    /// Configures a discoverd that runs outside of the daemon.
     pub async fn configure_discoverd(&self, config: &DiscoverdConfig) -> Result<(), ClientError> {
         self.http.put_json(Method::POST, "/host/discoverd", config).await
     }
 
-    /// Tells the host of a network outside the daemon.
+    /// Configures a network that is managed outside of the daemon.
     pub async fn configure_network(&self, config: &NetworkConfig) -> Result<(), ClientError> {
         self.http.put_json(Method::POST, "/host/network", config).await
     }

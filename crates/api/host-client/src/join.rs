@@ -1,4 +1,4 @@
-//! Jobs whose input, output and signals are those of who starts them, over connections that may break.
+//! Runs a job with the caller attached, and reconnects when the connection breaks.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use flynn_types::host::{AttachRequest, Job, lasting};
 
 use crate::{AttachError, Client};
 
-/// How long a host may take to find a job again, for which its daemon may have to start.
+/// Timeout for reattaching, which may have to wait for the daemon to start.
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
-    /// Starts a job and joins it with the caller, whose terminal has this many lines and columns, or none. That goes on over
-    /// lost connections and restarts of the daemon, if that is new enough.
+    /// Starts a job and attaches to it, with the size of the caller's terminal if there is one. If the host supports
+    /// `flynn-attach/1`, the streams survive lost connections and daemon restarts.
     pub async fn join_job(
         &self,
         mut job: Job,
@@ -23,7 +23,7 @@ impl Client {
     ) -> Result<Attachment<Hijacked>, AttachError> {
         let flags = FLAG_STDOUT | FLAG_STDERR | FLAG_STDIN | FLAG_STREAM;
         let request = AttachRequest { job_id: job.id.clone(), flags, height, width };
-        // Before the job is there: no output is lost.
+        // Attach first, so that no output is lost.
         let (sender, mut receiver) = self.attach_for_client(&request).await?;
         let lasts = receiver.lasts();
         job.config.client_absence = lasts.then_some(lasting::ABSENCE);
@@ -33,7 +33,7 @@ impl Client {
         if !lasts {
             return Ok(Attachment::plain(connection));
         }
-        // Its terminal may have another size by then, of which its client tells.
+        // The client sends its current terminal size after it reconnects.
         let (client, request) = (self.clone(), AttachRequest { height: 0, width: 0, ..request });
         let again = move || -> Pin<Box<dyn Future<Output = Result<Hijacked, ClientError>> + Send>> {
             let (client, request) = (client.clone(), request.clone());

@@ -1,7 +1,7 @@
 //! The client of the host API on port 1113.
 //!
-//! [`Client`] has a method per endpoint. [`Client::attach`] gives the two directions of a job's streams;
-//! [`Client::join_job`] starts one for the caller, over connections that may break.
+//! [`Client`] has a method per endpoint. [`Client::attach`] returns both directions of a job's streams.
+//! [`Client::run_attached`] starts a job with streams that survive reconnects.
 //!
 //! **Invariant:** a request is sent at most once: only connecting is tried again. **Invariant:** nothing is sent to a job
 //! before the host said that it is attached.

@@ -1,8 +1,8 @@
 //! The client of the HTTP API of database peers.
 //!
-//! [`Client::of`] a registered instance asks the peer on the port after the database's.
+//! [`Client::of`] creates a client for a registered instance.
 //!
-//! **Invariant:** a wait ends: with what was waited for, with the server's refusal, or when its time is over.
+//! **Invariant:** every wait has a timeout.
 
 #![forbid(unsafe_code)]
 
@@ -16,10 +16,10 @@ use tokio::time::Instant;
 
 /// Longest time for one request: stopping a database takes its time.
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// Between two looks at a status that is waited for.
+/// Delay between status requests while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a peer gave no result.
+/// Why a request to a peer failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     #[error("address {0:?} of a database peer has no host and port")]
@@ -37,7 +37,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// The peer whose database is registered so: its API has the same host and the next port.
+    /// Creates a client for the peer of a database instance. Its API is on the next port of the same host.
     pub fn of(instance: &Instance) -> Result<Self, PeerError> {
         let address = || PeerError::Address(instance.addr.clone());
         let (host, port) = instance.host_port().ok_or_else(address)?;
@@ -55,7 +55,7 @@ impl Client {
         Ok(self.http.get_json("/status").await?)
     }
 
-    /// Stops the peer's database and takes it out of its cluster. The same again is fine.
+    /// Stops the peer's database and removes it from its cluster. Idempotent.
     pub async fn stop(&self) -> Result<(), PeerError> {
         Ok(self.http.send(Method::POST, "/stop").await?)
     }
@@ -69,8 +69,7 @@ impl Client {
         Ok(self.http.send_json(Method::POST, "/tunables", tunables).await?)
     }
 
-    /// Waits until `downstream` has everything that this peer has. Peers are told apart by `key`, or without one by
-    /// the id of their instance.
+    /// Waits until `downstream` has caught up with this peer. Peers are identified by `key`, or else by instance id.
     pub async fn wait_for_sync(
         &self,
         downstream: &Instance,
@@ -93,8 +92,7 @@ impl Client {
         self.wait(limit, |status| status.database.as_ref().is_some_and(|database| database.read_write)).await
     }
 
-    /// Asks until the status is as expected. A peer that cannot be reached may be about to start; one that refuses
-    /// will go on doing so.
+    /// Polls until the status is as expected. Retries an unreachable peer, which may be starting, but not a refusal.
     async fn wait(&self, limit: Duration, expected: impl Fn(&Status) -> bool) -> Result<(), PeerError> {
         let deadline = Instant::now() + limit;
         loop {

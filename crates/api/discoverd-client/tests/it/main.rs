@@ -66,7 +66,7 @@ async fn a_watch_survives_restarts_and_tells_exactly_what_changed_meanwhile() {
     mini.remove("web", &instance(1, "1").id);
     mini.put("web", &instance(2, "2"));
     mini.put("web", &instance(4, "1"));
-    // Asked impatiently: a call that is given up neither loses events nor keeps it from connecting.
+    // A cancelled call neither loses events nor prevents the reconnect.
     let hurried = async {
         loop {
             if let Ok(event) = tokio::time::timeout(Duration::from_millis(1), watch.next()).await {
@@ -79,7 +79,7 @@ async fn a_watch_survives_restarts_and_tells_exactly_what_changed_meanwhile() {
     assert_eq!(begin, "update 10.0.0.2:80");
     assert_eq!(round(&mut watch).await, ["up 10.0.0.4:80", "down 10.0.0.1:80", "leader 10.0.0.2:80"]);
 
-    // All gone, the leader too: told by nobody but the lack of it.
+    // All instances and the leader are gone, which only the empty replay shows.
     server.stop().await;
     for n in 2..=4 {
         mini.remove("web", &instance(n, "1").id);
@@ -155,7 +155,7 @@ async fn a_registration_beats_changes_recovers_and_withdraws() {
     let mini = Mini::new();
     let server = mini.start(None).await;
     let registration = client(&[server.address]).register("web", instance(1, "1"));
-    // The service does not exist: made on the way.
+    // The registration creates the missing service.
     assert!(registration.wait(limit()).await);
     let data = || mini.data.lock().unwrap();
     assert_eq!(data().services["web"].instances.len(), 1);
@@ -164,7 +164,7 @@ async fn a_registration_beats_changes_recovers_and_withdraws() {
     let version = |n: u8| data().services["web"].instances.get(&instance(n, "").id).map(|i| i.meta["version"].clone());
     until("the change arrives", || version(1).as_deref() == Some("2")).await;
 
-    // Forgotten by the server, which then fails for a while: soon back, and faster than the usual beat.
+    // The server loses the instance and fails for a while. The instance returns before the next regular heartbeat.
     data().failing = true;
     registration.update(instance(1, "3"));
     let before = data().log.len();
@@ -242,11 +242,11 @@ async fn a_write_whose_answer_was_lost_is_not_called_refused() {
     let client = client(&[server.address]).with_request_timeout(Duration::from_millis(200));
     let document = client.document::<String>("doc");
     client.add_service("doc", &ServiceConfig::default()).await.unwrap();
-    // Applied, its answer lost, and refused at the second try: found again as ours.
+    // The write is applied, its response is lost, and the retry is refused. The client recognises its own write.
     mini.data.lock().unwrap().swallow = 1;
     let first = document.compare_and_set(0, "ours".into()).await.unwrap();
     assert_eq!(document.read().await.unwrap(), Some(first.clone()));
-    // The same, but overwritten by somebody before we look: nobody can know.
+    // The same, but another client overwrites it first, so the result is uncertain.
     mini.data.lock().unwrap().swallow = 1;
     let writing = {
         let document = document.clone();

@@ -1,4 +1,4 @@
-//! A small discoverd in memory, which can be told to misbehave.
+//! An in-memory discoverd with fault injection.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

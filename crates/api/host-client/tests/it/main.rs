@@ -1,4 +1,4 @@
-//! The client against servers that say what a test wants.
+//! Tests the client against scripted servers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -45,7 +45,7 @@ async fn every_call_asks_for_its_endpoint_and_ids_stay_in_their_segment() {
     let id = "a/b";
     let sink = SinkInfo { id: id.into(), ..SinkInfo::default() };
     let (webhook, from, command) = (Webhook::default(), PullCoordinate::default(), Command::default());
-    // The answers are no lists and no streams; only what was asked counts here.
+    // The responses are invalid; only the requests matter here.
     let _ = client.jobs(true).await;
     let _ = client.jobs(false).await;
     let _ = client.job("../status").await;
