@@ -37,6 +37,28 @@ fn links_lead_to_files() {
     report("links to nothing:", wrong);
 }
 
+/// Returns the anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    title.chars().filter(|letter| letter.is_alphanumeric() || ['-', '_'].contains(letter)).collect()
+}
+
+#[test]
+fn links_lead_to_headings() {
+    let mut wrong = Vec::new();
+    for (file, text) in texts(".md") {
+        for link in links(&text).iter().filter(|link| !link.contains("://")) {
+            let Some((path, fragment)) = link.split_once('#') else { continue };
+            let page = if path.is_empty() { root().join(&file) } else { root().join(&file).with_file_name(path) };
+            let page = std::fs::read_to_string(page).unwrap_or_default();
+            if !page.lines().any(|line| line.starts_with('#') && anchor(line) == fragment) {
+                wrong.push(format!("{file}: {link}"));
+            }
+        }
+    }
+    report("links to headings that do not exist:", wrong);
+}
+
 #[test]
 fn the_map_has_every_package() {
     let map = text("ARCHITECTURE.md").expect("ARCHITECTURE.md is text");

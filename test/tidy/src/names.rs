@@ -2,10 +2,13 @@
 
 use crate::repository::{report, texts};
 
+/// The rules themselves, and code that must use released names.
+const EXEMPT: [&str; 2] = ["test/tidy/", "test/compat/"];
+
 /// Reports the lines of Rust files for which `is_wrong` holds.
 fn refuse(rule: &str, is_wrong: impl Fn(&str) -> bool) {
     let mut wrong = Vec::new();
-    for (file, text) in texts(".rs").iter().filter(|(file, _)| !file.starts_with("test/tidy/")) {
+    for (file, text) in texts(".rs").iter().filter(|(file, _)| !EXEMPT.iter().any(|path| file.starts_with(path))) {
         let lines = text.lines().map(str::trim).zip(1..).filter(|(line, _)| is_wrong(line));
         wrong.extend(lines.map(|(line, number)| format!("{file}:{number}: {line}")));
     }
@@ -17,6 +20,11 @@ fn declared<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
     let code = line.split("//").next()?;
     let rest = code.split(' ').skip_while(|word| *word != keyword).nth(1)?;
     rest.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next()
+}
+
+/// Returns the text of a comment line, or nothing for a line of code.
+fn comment(line: &str) -> &str {
+    line.strip_prefix("//").unwrap_or_default().trim_start_matches(['/', '!', ' '])
 }
 
 /// Whether a word is one letter and a small number, such as `R11`, and not the name of a protocol, a version or a type.
@@ -61,5 +69,33 @@ fn nothing_cites_documents_outside_of_the_repository() {
         let comment = line.split_once("//").map_or("", |(_, comment)| comment);
         let mut cited = comment.split(" (").skip(1).filter_map(|rest| rest.split([' ', ',', ')']).next());
         prefix.is_some_and(|(first, _)| is_code(first)) || cited.any(|word| word == "spec" || is_code(word))
+    });
+}
+
+#[test]
+fn variables_say_what_they_hold() {
+    let vague = ["told", "said", "came", "heard", "wanted", "wish", "wished", "patience"];
+    refuse("use the noun (events, output, desired, timeout):", |line| {
+        ["let", "mut", "fn", "for"]
+            .into_iter()
+            .filter_map(|keyword| declared(line, keyword))
+            .any(|name| vague.contains(&name))
+    });
+}
+
+#[test]
+fn comments_name_their_subject() {
+    refuse("start with the thing or with a verb (The client, Returns, Waits until):", |line| {
+        let mut sentences = comment(line).split(". ");
+        sentences
+            .any(|sentence| ["Who ", "Whoever ", "What ", "Whatever "].iter().any(|word| sentence.starts_with(word)))
+    });
+}
+
+#[test]
+fn comments_use_everyday_words() {
+    refuse("write reported, again, without success, the caller, must:", |line| {
+        let mut words = comment(line).split([' ', ',', '.', ':', ';']);
+        words.any(|word| ["told", "anew", "vain", "whoever", "shall"].contains(&word))
     });
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::repository::{report, root, texts};
 
-/// A package of the workspace, as `cargo metadata` tells.
+/// A package of the workspace, from `cargo metadata`.
 struct Package {
     name: String,
     /// Relative to the root: `crates/base/types`.
@@ -83,6 +83,7 @@ fn clients_are_made_of_types_and_http() {
     for package in packages() {
         let allowed: &[&str] = match package.name.as_str() {
             "flynn-types" => &[],
+            "flynn-http-client" => &["flynn-types", "flynn-tasks"],
             name if name.ends_with("-client") => &["flynn-types", "flynn-http-client"],
             _ => continue,
         };
