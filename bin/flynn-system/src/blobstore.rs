@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use flynn_blobstore::{Config, Discovery, Keys, Migration, Old, Settings, clean_up, migrate, serve};
+use flynn_blobstore::{Config, Discovery, Keys, Migration, OldBlobPolicy, Settings, clean_up, migrate, serve};
 use flynn_database::options_from_vars;
 
 use crate::component::{self, Component, var};
@@ -54,7 +54,7 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     match options.command {
         None | Some(Command::Server) => component::run(NAME, start),
         Some(Command::Migrate { concurrency, delete, prefix }) => {
-            let old = if delete { Old::Removed } else { Old::Kept };
+            let old = if delete { OldBlobPolicy::Remove } else { OldBlobPolicy::Keep };
             component::run(NAME, |component| move_files(component, Migration { concurrency, prefix, old }))
         }
         Some(Command::Cleanup { concurrency }) => component::run(NAME, move |component| remove(component, concurrency)),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use flynn_slugbuilder::Folders;
+use flynn_slug::BuildDirs;
 use flynn_types::build::BUILD_URL;
 
 use crate::component::var;
@@ -13,7 +13,7 @@ use crate::component::var;
 /// Builds the slug that gitreceive requests.
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
     in_job(|url| async move {
-        let built = flynn_slugbuilder::build(&url, &Folders::default()).await;
+        let built = flynn_slug::build(&url, &BuildDirs::default()).await;
         built.map_err(|err| (err.exit_status(), err.into()))
     })
 }
@@ -38,7 +38,7 @@ where
     #[expect(clippy::print_stderr, reason = "for the developer, who reads the job's output")]
     {
         eprintln!(" !     {err:#}");
-        for shortage in flynn_slugbuilder::shortages() {
+        for shortage in flynn_slug::exceeded_limits() {
             eprintln!(" !     {shortage}");
         }
     }
@@ -52,5 +52,5 @@ pub(crate) fn is_runner(program: &Path) -> bool {
 
 /// Replaces this process with the command of a slug's job.
 pub(crate) fn start(arguments: &[String]) -> anyhow::Result<Infallible> {
-    Ok(flynn_slugrunner::start(&Folders::default().app, arguments)?)
+    Ok(flynn_slug::start(&BuildDirs::default().app, arguments)?)
 }

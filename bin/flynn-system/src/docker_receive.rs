@@ -20,7 +20,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     let config = Config {
         blobstore: Blobstore::new(&url("BLOBSTORE_URL", DISCOVERED), var("BLOBSTORE_KEY").as_deref()),
         controller: url("CONTROLLER_URL", CONTROLLER),
-        folder: std::env::temp_dir(),
+        work_dir: std::env::temp_dir(),
         version: format!("v{}", env!("CARGO_PKG_VERSION")),
     };
     Ok(serve(config, component.listen(DEFAULT_PORT).await?, component.shutdown).await?)

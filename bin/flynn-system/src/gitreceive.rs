@@ -9,9 +9,10 @@ use clap::Args;
 use flynn_blobstore_client::{Blobstore, DISCOVERED};
 use flynn_controller_client::Client;
 use flynn_gitreceive::{
-    Changes, Config, DEFAULT_STACK, Delivery, HookError, Origin, Output, Peers, ServerConfig, Stack, Stacks,
+    Changes, Config, DEFAULT_STACK, DeployRequest, HookError, Origin, Output, Peers, ServerConfig, Stack, Stacks,
     pre_receive, receive, serve,
 };
+use flynn_types::id::{ArtifactId, ReleaseId};
 use flynn_types::resource::{ResourceType, parse_value};
 use tokio_util::sync::CancellationToken;
 
@@ -75,7 +76,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
         controller: controller(),
         receiver,
         peers: component.discovery()?.zip(var("FLYNN_JOB_ID")).map(|(discoverd, job_id)| Peers { discoverd, job_id }),
-        folder: std::env::temp_dir(),
+        work_dir: std::env::temp_dir(),
         program: std::env::current_exe().context("find the program itself")?,
         version: format!("v{}", env!("CARGO_PKG_VERSION")),
     };
@@ -95,7 +96,7 @@ pub(crate) fn run_hook() -> ExitCode {
     });
     match deployed {
         Ok(Err(reason)) => {
-            out.say(&reason);
+            out.print_line(&reason);
             ExitCode::FAILURE
         }
         deployed => exit_code(deployed.map(drop), &out),
@@ -111,8 +112,8 @@ pub(crate) fn run_receiver(options: Options) -> ExitCode {
         std::io::copy(&mut std::io::stdin(), &mut source).context("read the code from the standard input")?;
         let changes = options.release.changes();
         let source: PathBuf = Path::new(source.path()).to_owned();
-        let delivery = Delivery { app: options.app, revision: options.revision, changes, source };
-        Ok(runtime.block_on(receive(&config, &delivery, &out, &CancellationToken::new()))?)
+        let request = DeployRequest { app: options.app, revision: options.revision, changes, source };
+        Ok(runtime.block_on(receive(&config, &request, &out, &CancellationToken::new()))?)
     });
     exit_code(deployed, &out)
 }
@@ -124,13 +125,13 @@ pub(crate) fn run_taffy(options: TaffyOptions) -> ExitCode {
         let config = config()?;
         let folder = tempfile::tempdir().context("make a folder for the code")?;
         let TaffyOptions { app, repository: url, branch, revision, release } = options;
-        out.say(&format!("-----> Fetching {branch} of {url}..."));
+        out.print_line(&format!("-----> Fetching {branch} of {url}..."));
         let origin = Origin { url, branch, revision };
         let job = var("FLYNN_JOB_ID").unwrap_or_default();
         runtime.block_on(async {
-            let mut delivery = Delivery::of_origin(&config, &app, &origin, &job, folder.path()).await?;
-            delivery.changes.extend(release.changes());
-            Ok(receive(&config, &delivery, &out, &CancellationToken::new()).await?)
+            let mut request = DeployRequest::from_origin(&config, &app, &origin, &job, folder.path()).await?;
+            request.changes.extend(release.changes());
+            Ok(receive(&config, &request, &out, &CancellationToken::new()).await?)
         })
     });
     exit_code(deployed, &out)
@@ -150,7 +151,7 @@ fn exit_code(result: anyhow::Result<()>, out: &Output) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(err) => {
-            out.say(&format!("ERROR: {err:#}"));
+            out.print_line(&format!("ERROR: {err:#}"));
             ExitCode::FAILURE
         }
     }
@@ -175,13 +176,13 @@ fn config() -> anyhow::Result<Config> {
         images: images.with_basic_auth(&key).with_timeout(IMAGE_TIMEOUT).with_stall_limit(IMAGE_TIMEOUT),
         stacks: Stacks(Stack {
             name: DEFAULT_STACK.to_owned(),
-            builder: required("SLUGBUILDER_24_IMAGE_ID")?,
-            runner: required("SLUGRUNNER_24_IMAGE_ID")?,
+            builder: ArtifactId::new(required("SLUGBUILDER_24_IMAGE_ID")?),
+            runner: ArtifactId::new(required("SLUGRUNNER_24_IMAGE_ID")?),
         }),
         ip: component::address()?,
-        release_id: required("FLYNN_RELEASE_ID")?,
+        release_id: ReleaseId::new(required("FLYNN_RELEASE_ID")?),
         build_memory: memory.and_then(|text| parse_value(ResourceType::Memory, &text).ok()),
-        ssh_client_key: var("SSH_CLIENT_KEY").unwrap_or_default(),
+        ssh_client_key: var("SSH_CLIENT_KEY").unwrap_or_default().into(),
         ssh_client_hosts: var("SSH_CLIENT_HOSTS").unwrap_or_default(),
     })
 }

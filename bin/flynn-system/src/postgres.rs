@@ -44,7 +44,7 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         volume: options.volume.clone(),
         listen: options.listen,
         port: SERVER_PORT,
-        password: password()?,
+        password: password()?.into(),
         account: Account::of_server()?,
     };
     let config = PeerConfig {
@@ -68,7 +68,7 @@ async fn start_provider(component: Component) -> anyhow::Result<()> {
     let listener = component.listen(PROVIDER_PORT).await?;
     let config = ProviderConfig {
         service: service(),
-        password: password()?,
+        password: password()?.into(),
         discovery: discovery(&component)?,
         instance: component.instance("http", listener.local_addr()?.port())?,
     };

@@ -17,7 +17,7 @@ pub(crate) struct Options {
 /// Restores the backup. Exits with 1 if some apps could not be restored.
 pub(crate) fn run(options: Options) -> anyhow::Result<ExitCode> {
     let program = std::env::current_exe().context("find this program")?;
-    let config = Config { program, folder: options.folder, controller: CONTROLLER.to_owned() };
+    let config = Config { program, work_dir: options.folder, controller: CONTROLLER.to_owned() };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let restored = runtime.block_on(flynn_restore::run(&config));
     // A thread may still be blocked on standard input.

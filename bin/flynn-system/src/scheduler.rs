@@ -23,7 +23,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     let config = Config {
         controller: flynn_controller_client::Client::over(discoverd.http(CONTROLLER), &key),
         discoverd,
-        host_auth_key: var("FLYNN_HOST_AUTH_KEY"),
+        host_auth_key: var("FLYNN_HOST_AUTH_KEY").map(Into::into),
         instance: component.instance("http", listener.local_addr()?.port())?,
         job_id: var("FLYNN_JOB_ID").unwrap_or_default(),
         seed: uuid::Uuid::new_v4().as_u128(),

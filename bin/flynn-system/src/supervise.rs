@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
-use flynn_handover::signal_to;
+use flynn_handover::send_signal;
 use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{WaitOptions, WaitStatus};
 
@@ -101,7 +101,7 @@ fn code(status: WaitStatus) -> ExitCode {
 
 /// Forwards a signal to all children. A shutdown signal makes a draining child use the shorter timeout.
 pub(crate) fn signal_children(signal: rustix::process::Signal) {
-    children(std::process::id()).into_iter().for_each(|child| signal_to(child, signal));
+    children(std::process::id()).into_iter().for_each(|child| send_signal(child, signal));
 }
 
 fn children(pid: u32) -> Vec<u32> {

@@ -25,7 +25,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     let key = first(&keys).context("AUTH_KEY holds no key")?;
     let controller = Client::new(&var("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()), key);
     let blobstore = var("BLOBSTORE_URL").unwrap_or_else(|| BLOBSTORE.to_owned());
-    let blobstore_key = var("BLOBSTORE_KEY").as_deref().and_then(first).map(str::to_owned);
+    let blobstore_key = var("BLOBSTORE_KEY").as_deref().and_then(first).map(Into::into);
     let version = format!("v{}", env!("CARGO_PKG_VERSION"));
     let config = Config { controller, blobstore, blobstore_key, slots: SLOTS, version };
     let listener = component.listen(DEFAULT_PORT).await?;

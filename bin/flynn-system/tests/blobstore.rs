@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use flynn_test_buckets::{Bucket, Language};
+use flynn_test_buckets::{Bucket, CloudProvider};
 use flynn_test_postgres::Database;
 
 /// New contents go to `backend`. One of the backends is a directory.
@@ -145,7 +145,8 @@ async fn a_migration_that_is_killed_again_and_again_loses_nothing() {
 
 #[tokio::test]
 async fn a_bucket_of_google_needs_no_key_on_a_machine_with_a_service_account() {
-    let bucket = tokio::task::spawn_blocking(|| Bucket::make(Language::Gcs, "attached")).await.expect("a bucket");
+    let bucket =
+        tokio::task::spawn_blocking(|| Bucket::create(CloudProvider::Gcs, "attached")).await.expect("a bucket");
     let database = Database::empty().await;
     let folder = tempfile::tempdir().expect("a folder");
     let metadata = format!("127.0.0.1:{}", Bucket::metadata_port());

@@ -41,7 +41,7 @@ pub(crate) async fn run(controller: &Client, app: &str, mut job: NewJob) -> Resu
         job.env.insert("LINES".into(), size.height.to_string());
         job.env.extend(variable("TERM").map(|term| ("TERM".into(), term)));
     }
-    let (job, events) = flynn_attach::wait_until_started(controller.join_job(app, &job)).await?;
+    let (job, events) = flynn_attach::wait_until_started(controller.run_attached(app, &job)).await?;
     let input = Box::new(std::io::stdin());
     let output = Box::new(std::io::stdout());
     join(job?, LocalIo { input, output, interactive, events, kill_after: STOP_GRACE_PERIOD, message: output::message })
@@ -60,7 +60,7 @@ pub(crate) async fn pipe(
         return Err(Failure::Exit(status));
     }
     let (job, events) =
-        flynn_attach::wait_until_started(controller.join_job(app, &job)).await.inspect_err(interrupt::record)?;
+        flynn_attach::wait_until_started(controller.run_attached(app, &job)).await.inspect_err(interrupt::record)?;
     let kill_after = HELPER_STOP_GRACE_PERIOD;
     join(job?, LocalIo { input, output, interactive: false, events, kill_after, message: output::message }).await
 }

@@ -167,7 +167,7 @@ async fn client(cluster: &Cluster, url: &str) -> Result<flynn_http_client::Clien
         (None, None) => flynn_http_client::Client::new(url).with_basic_auth(cluster.key.expose()),
     };
     let timeouts = Timeouts::from_env()?;
-    let http = http.with_connect_patience(timeouts.connect).with_retry_patience(timeouts.retry);
+    let http = http.with_connect_retry_timeout(timeouts.connect).with_retry_timeout(timeouts.retry);
     Ok(http.with_timeout(timeouts.response))
 }
 
@@ -188,7 +188,7 @@ fn report_if_unresponsive(http: &flynn_http_client::Client, timeouts: Timeouts) 
     let url = url::Url::parse(http.base()).ok();
     let address = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port_or_known_default()?)));
     let Some((host, port)) = address.filter(|_| output::stderr_is_terminal()) else { return };
-    let http = http.clone().with_connect_patience(Duration::ZERO).with_retry_patience(Duration::ZERO);
+    let http = http.clone().with_connect_retry_timeout(Duration::ZERO).with_retry_timeout(Duration::ZERO);
     let probe = Client::authorized(http.with_timeout(PROBE_TIMEOUT));
     tokio::spawn(async move {
         tokio::time::sleep(WAITING_NOTICE_DELAY).await;

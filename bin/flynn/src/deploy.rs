@@ -70,7 +70,7 @@ pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> 
 
 /// Deploys a release and waits, without a timeout, until the deployment finishes.
 pub(crate) async fn deploy(controller: &Client, app: &str, release: &ReleaseId) -> Result<(), Failure> {
-    controller.deploy_to_the_end(app, release.as_str(), show).await.map_err(|err| match err {
+    controller.deploy_and_wait(app, release.as_str(), show).await.map_err(|err| match err {
         DeployError::Request(err) => err.into(),
         DeployError::Failed(reason) => Failure::new(reason),
     })

@@ -19,20 +19,20 @@ use self::server::{AZURITE, Azurite, Moto};
 
 /// An object store's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Language {
+pub enum CloudProvider {
     S3,
     Gcs,
     Azure,
 }
 
-impl Language {
+impl CloudProvider {
     pub const ALL: [Self; 3] = [Self::S3, Self::Gcs, Self::Azure];
 }
 
 /// A bucket for one test, or what Azure calls a container.
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    pub language: Language,
+    pub provider: CloudProvider,
     pub name: String,
 }
 
@@ -41,20 +41,20 @@ impl Bucket {
     ///
     /// # Panics
     /// If the server cannot be started.
-    pub fn make(language: Language, test: &str) -> Self {
+    pub fn create(provider: CloudProvider, test: &str) -> Self {
         // Google's buckets are those of S3.
-        let name = format!("{test}-{language:?}").to_lowercase();
-        let bucket = Self { language, name };
+        let name = format!("{test}-{provider:?}").to_lowercase();
+        let bucket = Self { provider, name };
         bucket.curl(&["-X", "PUT"], "", "");
         bucket
     }
 
     /// The port of its server at 127.0.0.1.
     pub fn port(&self) -> u16 {
-        match self.language {
-            Language::S3 => Moto::shared().s3,
-            Language::Gcs => Moto::shared().gcs,
-            Language::Azure => Azurite::shared().port,
+        match self.provider {
+            CloudProvider::S3 => Moto::shared().s3,
+            CloudProvider::Gcs => Moto::shared().gcs,
+            CloudProvider::Azure => Azurite::shared().port,
         }
     }
 
@@ -66,16 +66,17 @@ impl Bucket {
 
     /// Returns the endpoint URL for clients that connect to `port`, which is the server's or a proxy's.
     pub fn endpoint(&self, port: u16) -> String {
-        let account = if self.language == Language::Azure { format!("/{}", AZURITE.account) } else { String::new() };
+        let account =
+            if self.provider == CloudProvider::Azure { format!("/{}", AZURITE.account) } else { String::new() };
         format!("http://127.0.0.1:{port}{account}")
     }
 
     /// Returns the key id and the secret. For Google, the secret is a service account's key file.
     pub fn keys(&self) -> (&'static str, &'static str) {
-        match self.language {
-            Language::S3 => ("id", "secret"),
-            Language::Gcs => ("", &Moto::shared().account),
-            Language::Azure => (AZURITE.account, AZURITE.key),
+        match self.provider {
+            CloudProvider::S3 => ("id", "secret"),
+            CloudProvider::Gcs => ("", &Moto::shared().account),
+            CloudProvider::Azure => (AZURITE.account, AZURITE.key),
         }
     }
 
@@ -92,18 +93,22 @@ impl Bucket {
 
     /// Counts unfinished multipart uploads. Azure does not list them, and drops them after a week.
     pub fn uploads(&self) -> usize {
-        if self.language == Language::Azure { 0 } else { self.curl(&[], "?uploads", "").matches("<UploadId>").count() }
+        if self.provider == CloudProvider::Azure {
+            0
+        } else {
+            self.curl(&[], "?uploads", "").matches("<UploadId>").count()
+        }
     }
 
     /// Sends a request with full permissions. Azure gets `azure_query` instead of `query`.
     fn curl(&self, options: &[&str], query: &str, azure_query: &str) -> String {
         let name = &self.name;
-        let url = match self.language {
-            Language::Azure => {
+        let url = match self.provider {
+            CloudProvider::Azure => {
                 format!("{}/{name}?restype=container&{azure_query}{}", self.endpoint(self.port()), AZURITE.token)
             }
             // The S3 port serves Google's buckets too, and needs no signature.
-            Language::S3 | Language::Gcs => format!("http://127.0.0.1:{}/{name}{query}", Moto::shared().s3),
+            CloudProvider::S3 | CloudProvider::Gcs => format!("http://127.0.0.1:{}/{name}{query}", Moto::shared().s3),
         };
         let mut command = Command::new("curl");
         let output = command.args(["-sS", "--fail-with-body"]).args(options).arg(&url).output();

@@ -14,7 +14,7 @@ pub struct ConsoleExample {
 const PROMPT: &str = "$ ";
 
 /// Returns all console examples of a page, in order.
-pub fn shown(page: &str) -> Vec<ConsoleExample> {
+pub fn console_examples(page: &str) -> Vec<ConsoleExample> {
     let mut found: Vec<ConsoleExample> = Vec::new();
     let mut inside = false;
     for (at, line) in page.lines().enumerate() {
@@ -53,7 +53,7 @@ mod tests {
     fn commands_are_found_with_what_they_print() {
         let found =
             |line, command: &str, output: &str| ConsoleExample { line, command: command.into(), output: output.into() };
-        let all = shown(PAGE);
+        let all = console_examples(PAGE);
         assert_eq!(all, [found(5, "a b", "c\n...\n"), found(8, "d", ""), found(12, "f", "g\n")]);
         let page = with_output(&with_output(PAGE, &all[1], "one\ntwo\n"), &all[0], "");
         assert_eq!(page, PAGE.replace("c\n...\n", "").replace("$ d\n", "$ d\none\ntwo\n"));

@@ -1,7 +1,7 @@
 //! Extracts commands from the documentation, so that tests can run them.
 //!
-//! [`told`] finds a program's command lines: in the shell blocks of the README and `docs/`, and between backticks there
-//! and in source files, which print them as hints. [`blocks`] returns a page's shell blocks, [`shown`] returns its
+//! [`documented_commands`] finds a program's command lines: in the shell blocks of the README and `docs/`, and between backticks there
+//! and in source files, which print them as hints. [`blocks`] returns a page's shell blocks, [`console_examples`] returns its
 //! console examples with their output, and [`IdMap`] compares that output with the actual one.
 
 #![forbid(unsafe_code)]
@@ -12,12 +12,12 @@ mod shell;
 
 use std::path::{Path, PathBuf};
 
-pub use console::{ConsoleExample, shown, with_output};
+pub use console::{ConsoleExample, console_examples, with_output};
 pub use id_map::IdMap;
 
 /// Paths and contents of the pages that show every `flynn` command with its output: the manual, and the commands it
 /// omits.
-pub const CLIENT: [(&str, &str); 2] = [
+pub const CLIENT_PAGES: [(&str, &str); 2] = [
     ("docs/commands.md", include_str!("../../../docs/commands.md")),
     ("test/documents/client.md", include_str!("../client.md")),
 ];
@@ -26,19 +26,19 @@ pub const CLIENT: [(&str, &str); 2] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DocumentedCommand {
     /// File and line.
-    pub place: String,
+    pub location: String,
     /// The arguments after the program's name.
     pub words: Vec<String>,
     /// The command may be incomplete: it is part of a sentence, or ends in an ellipsis.
-    pub mentioned: bool,
+    pub is_partial: bool,
 }
 
 impl DocumentedCommand {
     /// Cuts the arguments off at an ellipsis.
-    fn new(place: String, mut words: Vec<String>, mentioned: bool) -> Self {
+    fn new(location: String, mut words: Vec<String>, is_partial: bool) -> Self {
         let end = words.iter().position(|word| word == "…" || word == "...");
         words.truncate(end.unwrap_or(words.len()));
-        Self { place, words, mentioned: mentioned || end.is_some() }
+        Self { location, words, is_partial: is_partial || end.is_some() }
     }
 }
 
@@ -54,7 +54,7 @@ pub struct Block {
 ///
 /// # Panics
 /// When the repository cannot be read.
-pub fn told(program: &str) -> Vec<DocumentedCommand> {
+pub fn documented_commands(program: &str) -> Vec<DocumentedCommand> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is two folders deep");
     let mut files = vec![root.join("README.md")];
     for dir in ["docs", "bin", "crates"] {
@@ -119,7 +119,7 @@ fn of_text(program: &str, name: &str, text: &str) -> Vec<DocumentedCommand> {
             }
         }
     }
-    for example in shown(text).iter().filter(|_| name.ends_with(".md")) {
+    for example in console_examples(text).iter().filter(|_| name.ends_with(".md")) {
         let calls = calls(program, &example.command).into_iter();
         commands.extend(calls.map(|words| DocumentedCommand::new(format!("{name}:{}", example.line), words, false)));
     }
@@ -144,10 +144,10 @@ mod tests {
                     ```json\n{\"flynn\": 1}\n```\n\
                     ```sh\nflynn apps   # it's all\nX=1 flynn -a \"$(flynn -c x info | head)\" \\\n  env\n```\n\
                     ```console\n$ echo | flynn run cat\nflynn\n```\n";
-        let found = |place: &str, words: &str, mentioned| DocumentedCommand {
-            place: format!("p.md:{place}"),
+        let found = |location: &str, words: &str, is_partial| DocumentedCommand {
+            location: format!("p.md:{location}"),
             words: words.split_whitespace().map(str::to_owned).collect(),
-            mentioned,
+            is_partial,
         };
         let expected = [
             found("6", "apps", false),

@@ -2,7 +2,7 @@
 #![no_main]
 
 use flynn_types::host::attach::Frame;
-use flynn_types::host::lasting::Link;
+use flynn_types::host::resumable::Link;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let mut rest = input;

@@ -1,7 +1,7 @@
 //! Cookies of clients: no panic, and nothing opens that we did not seal.
 #![no_main]
 
-use flynn_router::{CookieKey, cookie};
+use flynn_router::{CookieKey, sticky_cookie};
 use http::{HeaderMap, HeaderValue, header};
 
 libfuzzer_sys::fuzz_target!(|lines: Vec<&[u8]>| {
@@ -11,7 +11,7 @@ libfuzzer_sys::fuzz_target!(|lines: Vec<&[u8]>| {
             headers.append(header::COOKIE, value);
         }
     }
-    if let Some(value) = cookie::find(&headers) {
+    if let Some(value) = sticky_cookie::find(&headers) {
         assert_eq!(CookieKey::new(&[7; 32]).open(value), None);
     }
     for line in lines {

@@ -175,7 +175,8 @@ impl Cluster {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let up: Vec<_> = self.hosts().filter(Host::is_up).collect();
         for host in &up {
-            let discoverd = flynn_discoverd_client::Client::from_list(&host.url(1111)?)?.with_patience(Duration::ZERO);
+            let discoverd =
+                flynn_discoverd_client::Client::from_list(&host.url(1111)?)?.with_retry_timeout(Duration::ZERO);
             wait_until(limit, &format!("{} sees {} hosts", host.id(), up.len()), || {
                 let seen = runtime.block_on(discoverd.instances("flynn-host")).map_err(|err| err.to_string())?;
                 let missing = up.iter().map(Host::id).find(|id| !seen.iter().any(|one| one.meta.get("id") == Some(id)));

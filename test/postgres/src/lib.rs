@@ -2,7 +2,7 @@
 //!
 //! [`Database::create`] gives a test a database of its own. The first call in a process starts a server in a temporary
 //! directory, on a Unix socket, as an unprivileged user; later ones share it. Databases are copies of a template, which
-//! the caller prepares once. [`OwnServer`] is one that a test may break.
+//! the caller prepares once. [`DedicatedServer`] is one that a test may break.
 //!
 //! **Invariant:** nothing outlives the test. A supervising shell in its own session waits until the test process exits
 //! or is killed, then stops the server and removes the directory.
@@ -11,7 +11,7 @@
 
 mod own;
 
-pub use own::{Limits, OwnServer};
+pub use own::{DedicatedServer, Limits};
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

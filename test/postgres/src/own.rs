@@ -27,13 +27,13 @@ impl Default for Limits {
 /// A server that a test may kill, restart and run out of space. It never outlives the test; neither does its
 /// size-limited file system, which exists only in the supervisor's mount namespace.
 #[derive(Debug)]
-pub struct OwnServer {
+pub struct DedicatedServer {
     dir: PathBuf,
     commands: std::process::ChildStdin,
     commands_sent: u32,
 }
 
-impl OwnServer {
+impl DedicatedServer {
     /// # Panics
     ///
     /// If the server cannot be started.

@@ -44,7 +44,7 @@ pub fn wait_until_networked(cluster: &Cluster, limit: Duration) -> anyhow::Resul
 
 /// The consensus leader and members that a host knows.
 fn consensus(node: Node<'_>) -> Result<(String, Vec<String>), String> {
-    let client = node.discoverd().with_patience(Duration::ZERO);
+    let client = node.discoverd().with_retry_timeout(Duration::ZERO);
     block_on(async {
         let leader = client.raft_leader().await.map_err(|err| format!("{}: leader: {err}", node.host.id()))?;
         let mut peers = client.raft_peers().await.map_err(|err| format!("{}: peers: {err}", node.host.id()))?;

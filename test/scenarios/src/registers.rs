@@ -60,7 +60,7 @@ pub fn client_on(host: Host<'_>, all: &[Host<'_>]) -> Client {
     servers.extend(all.iter().map(|other| format!("http://{}:1111", other.ip())));
     servers.dedup();
     let client = Client::from_list(&servers.join(",")).expect("addresses of hosts make URLs");
-    client.with_request_timeout(REQUEST_TIMEOUT).with_patience(Duration::ZERO)
+    client.with_request_timeout(REQUEST_TIMEOUT).with_retry_timeout(Duration::ZERO)
 }
 
 impl History {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use flynn_controller_client::Client;
-use flynn_types::acme::{AcmeConfig, Bound, ExternalAccount};
+use flynn_types::acme::{AcmeConfig, ExternalAccount, WithExternalAccount};
 use flynn_types::router::{Route, RouteKind};
 use flynn_types::secret::Secret;
 
@@ -83,7 +83,7 @@ impl Acme {
 }
 
 impl Configure {
-    fn config(self) -> anyhow::Result<Bound<AcmeConfig>> {
+    fn config(self) -> anyhow::Result<WithExternalAccount<AcmeConfig>> {
         if !self.agree_tos {
             bail!("accept the certificate authority's terms of service with --agree-tos");
         }
@@ -103,7 +103,7 @@ impl Configure {
             eab_kid: Some(self.eab_kid.unwrap_or_default()),
             eab_hmac_key: self.eab_hmac_key.unwrap_or_default().expose().clone(),
         };
-        Ok(Bound { object: config, external_account })
+        Ok(WithExternalAccount { object: config, external_account })
     }
 }
 

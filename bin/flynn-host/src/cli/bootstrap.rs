@@ -73,7 +73,7 @@ impl Bootstrap {
         };
         let options = Options {
             hosts,
-            host_key: var("FLYNN_HOST_AUTH_KEY").filter(|key| !key.is_empty()),
+            host_key: var("FLYNN_HOST_AUTH_KEY").filter(|key| !key.is_empty()).map(Into::into),
             min_hosts,
             timeout: Duration::from_secs(self.timeout),
             job_timeout: Duration::from_secs(self.job_timeout),

@@ -202,16 +202,18 @@ mod tests {
     fn documented_command_lines_parse() {
         let mut wrong = Vec::new();
         // `supervise` is an internal command that starts containers.
-        let examples = flynn_documents::told("flynn-host").into_iter().filter(|example| example.words != ["supervise"]);
+        let examples = flynn_documents::documented_commands("flynn-host")
+            .into_iter()
+            .filter(|example| example.words != ["supervise"]);
         for example in examples {
             let words = std::iter::once("flynn-host").chain(example.words.iter().map(String::as_str));
             let Err(err) = Cli::try_parse_from(words) else { continue };
             // A sentence may leave out what a command needs.
             let is_short = matches!(err.kind(), ErrorKind::MissingRequiredArgument | ErrorKind::MissingSubcommand);
             let asks_for_help = !err.use_stderr() || err.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-            let is_accepted = asks_for_help || (example.mentioned && is_short);
+            let is_accepted = asks_for_help || (example.is_partial && is_short);
             if !is_accepted {
-                wrong.push(format!("{}: flynn-host {}", example.place, example.words.join(" ")));
+                wrong.push(format!("{}: flynn-host {}", example.location, example.words.join(" ")));
             }
         }
         assert!(wrong.is_empty(), "these lines are refused:\n{}", wrong.join("\n"));

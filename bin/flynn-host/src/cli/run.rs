@@ -71,7 +71,7 @@ impl Run {
             job.config.volumes.push(binding);
         }
         let size = if tty { flynn_attach::size() } else { Size { height: 0, width: 0 } };
-        let started = flynn_attach::wait_until_started(host.client.join_job(job, (size.height, size.width))).await;
+        let started = flynn_attach::wait_until_started(host.client.run_attached(job, (size.height, size.width))).await;
         let (job, events) = match started {
             Ok(started) => started,
             Err(error) => return exit_code(Err(error)),

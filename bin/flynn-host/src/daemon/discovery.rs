@@ -29,7 +29,7 @@ impl Directory for RegistryDirectory {
     }
 
     fn is_complete(&self) -> bool {
-        self.0.is_filled()
+        self.0.has_synced()
     }
 }
 

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use flynn_container::{Runtime, RuntimeConfig};
 use flynn_discoverd::{Discoverd, Trust};
 use flynn_discoverd_client::Client;
-use flynn_host::{Database, Host, HostConfig, Layers, Parts, Replacer};
+use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher, Replacer};
 use flynn_http::ServerOptions;
 use flynn_logmux::{LogMux, MuxConfig};
 use flynn_volume::{VolumeConfig, VolumeManager};
@@ -71,17 +71,17 @@ impl Node {
         let client = Client::from_list(&format!("http://{}:{DISCOVERD_PORT}", settings.own_ip()))?;
         let network_sender = watch::Sender::new(None);
         let discoverd_url = watch::Sender::new(None);
-        let parts = Parts {
+        let parts = HostComponents {
             database: database.clone(),
             runtime,
             volumes: volumes.clone(),
-            layers: Arc::new(Layers::new(client.clone())),
+            layers: Arc::new(LayerFetcher::new(client.clone())),
             logs: logs.clone(),
             network: network_sender.subscribe(),
             discoverd: discoverd_url.subscribe(),
         };
         let host = Host::open(host_config(settings), parts).context("read the recorded jobs")?;
-        host.set_peers(Arc::new(DiscoverdPeers(client.clone())));
+        host.set_host_resolver(Arc::new(DiscoverdPeers(client.clone())));
         host.set_replacer(replacer);
         let discoverd = start_discoverd(settings, &host, sockets.discoverd).await?;
         let registrations = Registrations::start(&client, settings, &host, stop.clone());
@@ -127,7 +127,7 @@ impl Node {
 
     /// Waits until a client has shut discoverd down. The node cannot work without it.
     pub(super) async fn wait_until_discoverd_stops(&self) {
-        self.discoverd.ended().await;
+        self.discoverd.wait_until_stopped().await;
     }
 
     /// Stops everything but the jobs and closes all files, so that another node can open them.
@@ -135,7 +135,7 @@ impl Node {
         self.stop.cancel();
         // Dropping the registrations only stops the heartbeats.
         drop(self.registrations);
-        self.host.leave().await;
+        self.host.detach().await;
         let network = async {
             if let Ok(up) = self.network.await
                 && let Some(up) = up.lock().await.take()
@@ -158,7 +158,7 @@ impl Node {
         self.host.stop_jobs().await;
         self.registrations.lock().await.deregister().await;
         self.stop.cancel();
-        self.host.leave().await;
+        self.host.detach().await;
         let all = async { tokio::join!(self.discoverd.shutdown(), self.volumes.close()) };
         let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await; // the process ends anyway
         self.database.close();
@@ -210,7 +210,7 @@ async fn start_discoverd(
     );
     config.version = VERSION.to_owned();
     let host = Arc::clone(host);
-    config.trust = Trust::new(move |client| !host.is_apps(client));
+    config.trust = Trust::new(move |client| !host.is_app_address(client));
     if let Some(seconds) = settings.options.replace_voters_after {
         config.timing.replace_after = Duration::from_secs(seconds);
     }
@@ -233,7 +233,7 @@ fn host_config(settings: &Settings) -> HostConfig {
         partitions: settings.partitions.iter().map(|(name, _)| name.clone()).collect(),
         max_job_concurrency: settings.job_concurrency,
         init_log_level: settings.options.init_log_level.clone(),
-        auth_key: settings.auth_key.as_ref().map(|key| key.expose().clone()),
+        auth_key: settings.auth_key.clone(),
         restrict_privileges: !settings.options.privileged_apps,
         cgroup_version: cgroup_version(),
     }

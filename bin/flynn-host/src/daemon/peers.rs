@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use flynn_discoverd_client::Client;
-use flynn_host::Peers;
+use flynn_host::HostResolver;
 
 use super::discovery::HOST_SERVICE;
 
@@ -10,7 +10,7 @@ use super::discovery::HOST_SERVICE;
 pub(super) struct DiscoverdPeers(pub(super) Client);
 
 #[async_trait]
-impl Peers for DiscoverdPeers {
+impl HostResolver for DiscoverdPeers {
     async fn host_url(&self, id: &str) -> Result<Option<String>, String> {
         let hosts =
             self.0.instances(HOST_SERVICE).await.map_err(|err| format!("ask discoverd for host {id}: {err}"))?;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use flynn_handover::{end, pass};
+use flynn_handover::{pass, terminate};
 use flynn_host::Replacer;
 use flynn_types::host::{Command, HostStatus};
 use flynn_types::secret::Secret;
@@ -88,7 +88,7 @@ impl Successor {
                 }
                 Err(reason) => {
                     warn!(pid, reason, "the new daemon does not take over");
-                    Err(format!("{reason}; it {}", end(&mut self.child)))
+                    Err(format!("{reason}; it {}", terminate(&mut self.child)))
                 }
             }
         });

@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
 use anyhow::{Context as _, bail};
-use flynn_handover::Passed;
+use flynn_handover::InheritedFds;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::settings::{DISCOVERD_PORT, Settings};
@@ -70,7 +70,7 @@ pub(super) struct Inherited {
 /// Takes the inherited sockets. Returns `None` if this daemon replaces no other.
 pub(super) fn inherited() -> anyhow::Result<Option<Inherited>> {
     let Ok(names) = std::env::var(flynn_handover::NAMES) else { return Ok(None) };
-    let mut passed = Passed::new(&names);
+    let mut passed = InheritedFds::new(&names);
     let mut sockets = Sockets::default();
     let mut control = None;
     for (index, name) in passed.names().to_vec().into_iter().enumerate() {

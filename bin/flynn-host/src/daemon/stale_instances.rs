@@ -57,7 +57,7 @@ pub(super) async fn deregister(
 
 /// Returns service, instance id and job id of the instances whose job has exited on this host.
 fn find_stale(host: &Host, registry: &RegistryHandle) -> Vec<(String, String, JobId)> {
-    if !registry.is_filled() {
+    if !registry.has_synced() {
         return Vec::new();
     }
     let mut stale = Vec::new();

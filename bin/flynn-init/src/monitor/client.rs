@@ -1,4 +1,4 @@
-//! The job's attached client, whose streams outlive its connections (protocol: `flynn_types::host::lasting`).
+//! The job's attached client, whose streams outlive its connections (protocol: `flynn_types::host::resumable`).
 //!
 //! ```text
 //!  job ──pipes or terminal──► frames, kept until the client is done with them ──► daemon ──► client
@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use flynn_types::host::attach::{Frame, STREAM_STDIN, STREAM_STDOUT};
-use flynn_types::host::lasting::{Arrival, Link, Unsound, WINDOW};
+use flynn_types::host::resumable::{Arrival, Link, ProtocolError, WINDOW};
 use flynn_types::init::{InitState, ToInit};
 use rustix::event::PollFlags;
 use rustix::io::Errno;
@@ -109,7 +109,7 @@ impl Client {
     /// Whether the client has left, has received everything, or has timed out.
     fn is_finished(&self) -> bool {
         self.has_left
-            || (self.exit_queued && self.link.is_settled())
+            || (self.exit_queued && self.link.is_acknowledged())
             || self.disconnected_since.is_some_and(|since| since.elapsed() >= self.connect_timeout())
     }
 
@@ -193,7 +193,7 @@ impl Client {
         commands
     }
 
-    fn decode_frames(&mut self, commands: &mut Vec<Frame>) -> Result<(), Unsound> {
+    fn decode_frames(&mut self, commands: &mut Vec<Frame>) -> Result<(), ProtocolError> {
         while let Some(arrival) = self.link.arrival()? {
             match arrival {
                 Arrival::Leave => self.has_left = true,
@@ -203,10 +203,10 @@ impl Client {
                 Arrival::Frame(frame) => commands.push(frame),
             }
         }
-        self.has_connected |= self.link.is_met();
+        self.has_connected |= self.link.is_resumed();
         // A client that respects the window stays far below this limit.
         let waiting: usize = self.input.iter().map(|input| input.payload.len()).sum();
-        if waiting > 2 * WINDOW { Err(Unsound::Overrun) } else { Ok(()) }
+        if waiting > 2 * WINDOW { Err(ProtocolError::Overrun) } else { Ok(()) }
     }
 
     /// Writes as much input as the job accepts: to its terminal if it has one, else to its stdin.

@@ -102,7 +102,7 @@ impl Instance {
     /// Records the backends that the predecessor releases.
     pub(super) fn follow_predecessor(&mut self, control: Arc<Control>, predecessor: Arc<PredecessorRequests>) {
         self.sources.spawn(async move {
-            while let Some(backend) = control.released().await {
+            while let Some(backend) = control.next_released().await {
                 predecessor.mark_released(backend);
             }
             predecessor.mark_done();

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use flynn_handover::{Control, MeetingPoint, notify};
+use flynn_handover::{Control, HandoverListener, notify};
 use flynn_router::{PredecessorRequests, Sockets};
 use futures_util::StreamExt as _;
 use nix::sys::signal::Signal;
@@ -110,7 +110,8 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
     let inherited = inheritance(options, vars).await?;
     let (mut sockets, mut predecessor) = (inherited.sockets, inherited.predecessor);
     let meeting_point = || {
-        let open = |path: &PathBuf| MeetingPoint::open(path).with_context(|| format!("listen at {}", path.display()));
+        let open =
+            |path: &PathBuf| HandoverListener::open(path).with_context(|| format!("listen at {}", path.display()));
         options.handover.as_ref().map(open).transpose()
     };
     // Without a predecessor, listen now so that a successor waits for us. Otherwise the predecessor still owns the
@@ -128,7 +129,7 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
             () = signals.wait_for_shutdown() => return Ok(Exit::Done),
         };
         if let (Some(predecessor), Some(predecessor_requests)) = (predecessor.take(), predecessor_requests) {
-            let (control, notified) = predecessor.serving().await;
+            let (control, notified) = predecessor.notify_serving().await;
             if let Err(err) = notified {
                 warn!(err = &err as &dyn std::error::Error, "the predecessor exited during the handover");
             }
@@ -147,7 +148,7 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
             return Ok(Exit::Done);
         };
         if let Some(predecessor_control) = &predecessor_control {
-            let _ = predecessor_control.passed_on().await; // it may have exited
+            let _ = predecessor_control.notify_passed_on().await; // it may have exited
         }
         let spare_sockets = instance.serving.sockets().duplicates().unwrap_or_default();
         let handover = Handover {
@@ -176,7 +177,7 @@ pub(super) async fn run(options: &Options, vars: Vars<'_>, program: &Path) -> an
 async fn serve(
     instance: &Instance,
     signals: &mut Signals,
-    point: Option<&MeetingPoint>,
+    point: Option<&HandoverListener>,
     program: &Path,
 ) -> Option<Successor> {
     let stalled = instance.serving.stalled();
@@ -216,7 +217,7 @@ async fn serve(
 }
 
 /// Waits for the next process that connects to the handover socket.
-async fn accept_successor(point: Option<&MeetingPoint>) -> Successor {
+async fn accept_successor(point: Option<&HandoverListener>) -> Successor {
     let Some(point) = point else { return std::future::pending().await };
     loop {
         match point.accept().await {
@@ -256,10 +257,10 @@ impl Handover<'_> {
         let mut drained = pin!(instance.serving.drained().fuse());
         draining.spawn(instance.hand_over());
         info!("another process takes the connections");
-        if let Err(err) = control.yielded().await {
+        if let Err(err) = control.notify_yielded().await {
             warn!(err = &err as &dyn std::error::Error, "the process that takes over has ended");
         }
-        let mut abandoned = pin!(control.abandoned());
+        let mut abandoned = pin!(control.wait_until_abandoned());
         let mut release_spares_timer = pin!(tokio::time::sleep(drain));
         let mut force_close_timer = pin!(tokio::time::sleep(drain));
         let mut shutting_down = false;

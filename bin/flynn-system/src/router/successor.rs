@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use anyhow::Context as _;
-use flynn_handover::{Control, HandoverError, MeetingPoint, NAMES, Passed, Predecessor, end, offer, pass, take};
+use flynn_handover::{
+    Control, HandoverError, HandoverListener, InheritedFds, NAMES, Predecessor, offer, pass, take, terminate,
+};
 use flynn_router::Sockets;
 use tracing::{info, warn};
 
@@ -51,7 +53,7 @@ impl Successor {
     pub(super) async fn give_up(self) -> String {
         drop(self.control);
         let Some(mut child) = self.child else { return "is not ours".to_owned() };
-        let ended = flynn_tasks::blocking(move || end(&mut child)).await;
+        let ended = flynn_tasks::blocking(move || terminate(&mut child)).await;
         ended.unwrap_or_else(|err| format!("is lost: {err}"))
     }
 }
@@ -68,8 +70,10 @@ pub(super) struct Inheritance {
 pub(super) async fn inheritance(options: &Options, vars: Vars<'_>) -> anyhow::Result<Inheritance> {
     let passed = vars(NAMES).filter(|names| names == CONTROL);
     let control = match (&passed, &options.handover) {
-        (Some(names), _) => Some(Control::new(Passed::new(names).control(0)?)?),
-        (None, Some(path)) => MeetingPoint::connect(path).with_context(|| format!("connect to {}", path.display()))?,
+        (Some(names), _) => Some(Control::new(InheritedFds::new(names).control(0)?)?),
+        (None, Some(path)) => {
+            HandoverListener::connect(path).with_context(|| format!("connect to {}", path.display()))?
+        }
         (None, None) => None,
     };
     let is_child = passed.is_some();

@@ -38,7 +38,7 @@ impl Backend {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        flynn_handover::signal_to(self.child.id(), signal);
+        flynn_handover::send_signal(self.child.id(), signal);
     }
 
     /// Sets how it responds from now on.

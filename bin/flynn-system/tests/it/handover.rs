@@ -97,7 +97,7 @@ fn a_successor_that_dies_changes_nothing() {
     router.program.signal(Signal::USR2);
     until("the successor has the sockets", || (router.logged("took over the sockets") == 2).then_some(()));
     for child in descendants(router.program.pid()) {
-        flynn_handover::signal_to(child, Signal::KILL);
+        flynn_handover::send_signal(child, Signal::KILL);
     }
     until("the router serves alone again", || {
         let gave_up = router.logged("the successor does not take over") == 2;

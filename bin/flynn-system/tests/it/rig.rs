@@ -32,7 +32,7 @@ impl Drop for Program {
     fn drop(&mut self) {
         // A browser overwrites its environment, so find its children by parent.
         for pid in descendants(self.pid()) {
-            flynn_handover::signal_to(pid, Signal::KILL);
+            flynn_handover::send_signal(pid, Signal::KILL);
         }
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -43,7 +43,7 @@ impl Drop for Program {
             if left.is_empty() {
                 return;
             }
-            left.into_iter().for_each(|pid| flynn_handover::signal_to(pid, Signal::KILL));
+            left.into_iter().for_each(|pid| flynn_handover::send_signal(pid, Signal::KILL));
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -68,7 +68,7 @@ impl Program {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        flynn_handover::signal_to(self.pid(), signal);
+        flynn_handover::send_signal(self.pid(), signal);
     }
 
     /// Waits until the program exits and returns its status.

@@ -9,7 +9,7 @@ pub(super) const HELP: &str = "usage: flynn kill <job>...
 
 Stop jobs
 
-Jobs of a process type are started anew; to have fewer of them, use `flynn scale`.
+Jobs of a process type are restarted; to have fewer of them, use `flynn scale`.
 ";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {

@@ -165,13 +165,13 @@ mod tests {
 
     #[test]
     fn documented_command_lines_parse() {
-        let examples = flynn_documents::told("flynn");
+        let examples = flynn_documents::documented_commands("flynn");
         // Words in braces are filled in when the text is printed.
         let examples =
             examples.iter().filter(|example| !example.words.first().is_some_and(|word| word.starts_with('{')));
-        let invalid = examples.filter(|example| !accepts(&example.words, example.mentioned));
+        let invalid = examples.filter(|example| !accepts(&example.words, example.is_partial));
         let invalid: Vec<_> =
-            invalid.map(|example| format!("{}: flynn {}", example.place, example.words.join(" "))).collect();
+            invalid.map(|example| format!("{}: flynn {}", example.location, example.words.join(" "))).collect();
         assert!(invalid.is_empty(), "these lines are refused:\n{}", invalid.join("\n"));
     }
 
@@ -192,7 +192,8 @@ mod tests {
 
     #[test]
     fn every_command_is_shown_with_what_it_prints_in_a_real_cluster() {
-        let shown = flynn_documents::CLIENT.into_iter().flat_map(|(_, page)| flynn_documents::shown(page));
+        let shown =
+            flynn_documents::CLIENT_PAGES.into_iter().flat_map(|(_, page)| flynn_documents::console_examples(page));
         let mut typed = std::collections::BTreeSet::new();
         for words in shown.flat_map(|shown| flynn_documents::calls("flynn", &shown.command)) {
             let program = help::program_usage().read(&words, Order::OptionsFirst).expect("a command line");

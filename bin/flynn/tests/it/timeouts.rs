@@ -91,7 +91,7 @@ async fn respond(mut stream: TcpStream, behaviour: Behaviour, number: usize) {
 
 /// Returns every `flynn` command line in the command reference.
 fn all_calls() -> BTreeSet<Vec<String>> {
-    let shown = flynn_documents::CLIENT.into_iter().flat_map(|(_, page)| flynn_documents::shown(page));
+    let shown = flynn_documents::CLIENT_PAGES.into_iter().flat_map(|(_, page)| flynn_documents::console_examples(page));
     let calls = shown.flat_map(|shown| flynn_documents::calls("flynn", &shown.command));
     calls.filter(|words| !words.iter().any(|word| word.contains("$("))).collect()
 }

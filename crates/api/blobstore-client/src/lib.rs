@@ -25,7 +25,7 @@ pub const DISCOVERED: &str = "http://blobstore.discoverd";
 /// Requests are retried for longer than a database failover takes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Files are read in chunks of this size.
-const PIECE: usize = 256 << 10;
+const CHUNK_SIZE: usize = 256 << 10;
 
 /// Why a file could not be written.
 #[derive(Debug, thiserror::Error)]
@@ -46,8 +46,8 @@ impl Blobstore {
     /// Creates a client for `base`, such as [`DISCOVERED`]. If `key` is a comma-separated list, the first one is used.
     pub fn new(base: &str, key: Option<&str>) -> Self {
         let http = Client::new(base)
-            .with_connect_patience(RETRY_TIMEOUT)
-            .with_retry_patience(RETRY_TIMEOUT)
+            .with_connect_retry_timeout(RETRY_TIMEOUT)
+            .with_retry_timeout(RETRY_TIMEOUT)
             .with_timeout(RETRY_TIMEOUT);
         let key = key.and_then(|keys| keys.split(',').map(str::trim).find(|key| !key.is_empty()));
         Self { http: key.map_or_else(|| http.clone(), |key| http.clone().with_basic_auth(key)) }
@@ -96,7 +96,7 @@ impl Blobstore {
             let content = content.clone();
             async { Ok::<_, ClientError>(futures_util::stream::iter([Ok(content)])) }
         };
-        self.put_again(name, headers, content).await
+        self.put_with_retries(name, headers, content).await
     }
 
     /// Creates or replaces a file with a local one.
@@ -104,9 +104,9 @@ impl Blobstore {
         let open = || async {
             let opened = tokio::fs::File::open(path).await;
             let file = opened.map_err(|source| PutError::Read { path: path.display().to_string(), source })?;
-            Ok::<_, PutError>(ReaderStream::with_capacity(file, PIECE))
+            Ok::<_, PutError>(ReaderStream::with_capacity(file, CHUNK_SIZE))
         };
-        self.put_again(name, &headers(), open).await
+        self.put_with_retries(name, &headers(), open).await
     }
 
     /// Creates or replaces a file from a stream, without retries. A stream error leaves the file unchanged.
@@ -118,7 +118,7 @@ impl Blobstore {
         self.http.upload(Method::PUT, &escaped(name), &headers(), content).await.map(drop)
     }
 
-    async fn put_again<S, F, E>(&self, name: &str, headers: &HeaderMap, content: impl Fn() -> F) -> Result<(), E>
+    async fn put_with_retries<S, F, E>(&self, name: &str, headers: &HeaderMap, content: impl Fn() -> F) -> Result<(), E>
     where
         S: Stream<Item = io::Result<Bytes>> + Send + 'static,
         F: Future<Output = Result<S, E>>,

@@ -3,7 +3,8 @@
 
 use flynn_http_client::{ClientError, path_segment};
 use flynn_types::acme::{
-    AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, Bound, ExternalAccount, ManagedCertificate,
+    AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, ExternalAccount, ManagedCertificate,
+    WithExternalAccount,
 };
 use futures_util::{Stream, StreamExt as _};
 use http::Method;
@@ -27,7 +28,10 @@ impl Client {
     }
 
     /// Stores the ACME settings together with the external account binding.
-    pub async fn set_bound_acme_config(&self, config: &Bound<AcmeConfig>) -> Result<AcmeConfig, ClientError> {
+    pub async fn set_bound_acme_config(
+        &self,
+        config: &WithExternalAccount<AcmeConfig>,
+    ) -> Result<AcmeConfig, ClientError> {
         self.http.send_json(Method::PUT, "/acme/config", config).await
     }
 

@@ -105,8 +105,8 @@ impl Client {
     }
 
     /// Reports why a scale request is still pending.
-    pub async fn explain_scale(&self, told: &ScaleRequestEvent) -> Result<(), ClientError> {
-        self.http.put_json(Method::PUT, &scale_path(&told.request), told).await
+    pub async fn explain_scale(&self, event: &ScaleRequestEvent) -> Result<(), ClientError> {
+        self.http.put_json(Method::PUT, &scale_path(&event.request), event).await
     }
 
     /// Stops all jobs of a release and deletes its formation. `false` if there was none.

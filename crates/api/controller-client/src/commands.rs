@@ -8,7 +8,7 @@ use flynn_http_client::{Attachment, ClientError, Download, Follow, Hijacked, pat
 use flynn_types::controller::{
     App, Deployment, DomainMigration, Event, Formation, NewJob, Provider, Release, Resource, ResourceReq, Sink, Volume,
 };
-use flynn_types::host::lasting;
+use flynn_types::host::resumable;
 use flynn_types::image::Artifact;
 use flynn_types::router::Route;
 use http::{HeaderMap, Method};
@@ -24,13 +24,13 @@ const START_TIMEOUT: Duration = Duration::from_secs(660);
 /// Timeout of one attempt to reattach to a job.
 const REATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts to start a job when the response is lost.
-const STARTS: u32 = 5;
+const START_ATTEMPTS: u32 = 5;
 
 /// A followed log is reopened after this much silence, because a proxy may have dropped the connection.
 const LOG_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The path of something that belongs to an app.
-fn of_app(app: &str, rest: &[&str]) -> String {
+fn app_path(app: &str, rest: &[&str]) -> String {
     let segments = rest.iter().map(|segment| format!("/{}", path_segment(segment)));
     format!("/apps/{}{}", path_segment(app), segments.collect::<String>())
 }
@@ -48,12 +48,12 @@ impl Client {
 
     /// Updates the fields in `changes`: `strategy`, `meta` as a whole, `deploy_timeout`.
     pub async fn update_app(&self, app: &str, changes: &Value) -> Result<App, ClientError> {
-        self.http.send_json(Method::POST, &of_app(app, &[]), changes).await
+        self.http.send_json(Method::POST, &app_path(app, &[]), changes).await
     }
 
     /// Queues the deletion of an app. An event reports the result.
     pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
-        self.http.send(Method::DELETE, &of_app(app, &[])).await
+        self.http.send(Method::DELETE, &app_path(app, &[])).await
     }
 
     /// The current release of an app; `None` if it has none.
@@ -73,59 +73,68 @@ impl Client {
 
     /// Returns the formation of a release, or `None` if it was never scaled.
     pub async fn counts(&self, app: &str, release: &str) -> Result<Option<Formation>, ClientError> {
-        optional(self.http.get_json(&of_app(app, &["formations", release])).await)
+        optional(self.http.get_json(&app_path(app, &["formations", release])).await)
     }
 
     /// Deployments of an app, newest first.
     pub async fn deployments(&self, app: &str) -> Result<Vec<Deployment>, ClientError> {
-        self.http.get_json(&of_app(app, &["deployments"])).await
+        self.http.get_json(&app_path(app, &["deployments"])).await
     }
 
     /// Runs a one-off job and attaches to it. If the cluster supports `flynn-attach/1`, the streams survive lost
     /// connections and restarts.
-    pub async fn join_job(&self, app: &str, job: &NewJob) -> Result<Attachment<Hijacked>, ClientError> {
-        let connection = self.start_joined(app, job).await?;
-        let id = connection.header(lasting::JOB_HEADER).filter(|_| connection.speaks(lasting::PROTOCOL));
+    pub async fn run_attached(&self, app: &str, job: &NewJob) -> Result<Attachment<Hijacked>, ClientError> {
+        let connection = self.start_attached(app, job).await?;
+        let id = connection.header(resumable::JOB_HEADER).filter(|_| connection.speaks(resumable::PROTOCOL));
         let Some(id) = id else { return Ok(Attachment::plain(connection)) };
-        let (http, path) = (self.http.clone().with_timeout(REATTACH_TIMEOUT), of_app(app, &["jobs", id, "attach"]));
+        let (http, path) = (self.http.clone().with_timeout(REATTACH_TIMEOUT), app_path(app, &["jobs", id, "attach"]));
         let again = move || -> Pin<Box<dyn Future<Output = Result<Hijacked, ClientError>> + Send>> {
             let (http, path) = (http.clone(), path.clone());
-            Box::pin(async move { http.upgrade(&path, &(), lasting::PROTOCOL).await })
+            Box::pin(async move { http.upgrade(&path, &(), resumable::PROTOCOL).await })
         };
         Ok(Attachment::lasting(connection, again))
     }
 
+    #[deprecated = "renamed to `run_attached`"]
+    pub async fn join_job(&self, app: &str, job: &NewJob) -> Result<Attachment<Hijacked>, ClientError> {
+        self.run_attached(app, job).await
+    }
+
     /// Retrying is safe: a resumable job waits for its client, so a job whose response was lost never runs its command.
-    async fn start_joined(&self, app: &str, job: &NewJob) -> Result<Hijacked, ClientError> {
+    async fn start_attached(&self, app: &str, job: &NewJob) -> Result<Hijacked, ClientError> {
         let http = self.http.clone().with_timeout(START_TIMEOUT);
-        let path = of_app(app, &["jobs"]);
+        let path = app_path(app, &["jobs"]);
         let mut starts = 1;
         loop {
-            match http.upgrade(&path, job, lasting::OFFER).await {
-                Err(ClientError::Broken { .. }) if starts < STARTS && self.has_lasting_jobs().await => starts += 1,
+            match http.upgrade(&path, job, resumable::OFFER).await {
+                Err(ClientError::Broken { .. })
+                    if starts < START_ATTEMPTS && self.supports_resumable_attach().await =>
+                {
+                    starts += 1
+                }
                 started => return started,
             }
         }
     }
 
-    async fn has_lasting_jobs(&self) -> bool {
+    async fn supports_resumable_attach(&self) -> bool {
         let api = self.http.get_json::<Value>("/openapi.json").await;
         api.is_ok_and(|api| !api["paths"]["/apps/{app}/jobs/{job}/attach"].is_null())
     }
 
     pub async fn kill_job(&self, app: &str, job: &str) -> Result<(), ClientError> {
-        self.http.send(Method::DELETE, &of_app(app, &["jobs", job])).await
+        self.http.send(Method::DELETE, &app_path(app, &["jobs", job])).await
     }
 
     /// The log of an app, a JSON object for each message. `query` has the parameters, encoded.
     pub async fn log(&self, app: &str, query: &str) -> Result<Download, ClientError> {
         let http = self.http.clone().with_stall_limit(LOG_IDLE_TIMEOUT);
-        http.open(&format!("{}?{query}", of_app(app, &["log"])), &HeaderMap::new()).await
+        http.open(&format!("{}?{query}", app_path(app, &["log"])), &HeaderMap::new()).await
     }
 
     /// A route by its kind (`http` or `tcp`) and id; `None` if there is none.
     pub async fn route(&self, app: &str, kind: &str, id: &str) -> Result<Option<Route>, ClientError> {
-        optional(self.http.get_json(&of_app(app, &["routes", kind, id])).await)
+        optional(self.http.get_json(&app_path(app, &["routes", kind, id])).await)
     }
 
     /// Replaces a route. A certificate that `route` does not mention stays.
@@ -136,7 +145,7 @@ impl Client {
         id: &str,
         route: &(impl Serialize + Sync),
     ) -> Result<Route, ClientError> {
-        self.http.send_json(Method::PUT, &of_app(app, &["routes", kind, id]), route).await
+        self.http.send_json(Method::PUT, &app_path(app, &["routes", kind, id]), route).await
     }
 
     pub async fn providers(&self) -> Result<Vec<Provider>, ClientError> {
@@ -144,23 +153,23 @@ impl Client {
     }
 
     /// Provisions a resource.
-    pub async fn create_resource(&self, provider: &str, wanted: &ResourceReq) -> Result<Resource, ClientError> {
+    pub async fn create_resource(&self, provider: &str, request: &ResourceReq) -> Result<Resource, ClientError> {
         let path = format!("/providers/{}/resources", path_segment(provider));
-        self.http.send_json(Method::POST, &path, wanted).await
+        self.http.send_json(Method::POST, &path, request).await
     }
 
     pub async fn app_volumes(&self, app: &str) -> Result<Vec<Volume>, ClientError> {
-        self.http.get_json(&of_app(app, &["volumes"])).await
+        self.http.get_json(&app_path(app, &["volumes"])).await
     }
 
     pub async fn app_volume(&self, app: &str, id: &str) -> Result<Volume, ClientError> {
-        self.http.get_json(&of_app(app, &["volumes", id])).await
+        self.http.get_json(&app_path(app, &["volumes", id])).await
     }
 
     /// Prevents new jobs from using a volume.
     pub async fn decommission_volume(&self, app: &str, id: &str) -> Result<Volume, ClientError> {
         let body = BTreeMap::from([("id", id), ("host_id", ""), ("type", ""), ("state", "")]);
-        self.http.send_json(Method::PUT, &of_app(app, &["volumes", id, "decommission"]), &body).await
+        self.http.send_json(Method::PUT, &app_path(app, &["volumes", id, "decommission"]), &body).await
     }
 
     pub async fn create_sink(&self, sink: &Sink) -> Result<Sink, ClientError> {

@@ -23,11 +23,11 @@ pub enum DeployError {
 
 impl Client {
     /// Deploys a release and waits for the result, without a timeout. `on_event` receives each event.
-    pub async fn deploy_to_the_end(
+    pub async fn deploy_and_wait(
         &self,
         app: &str,
         release: &str,
-        mut shown: impl FnMut(&DeploymentEvent),
+        mut on_event: impl FnMut(&DeploymentEvent),
     ) -> Result<(), DeployError> {
         let deployment = self.deploy(app, release).await?;
         // The first release of an app has nothing to replace.
@@ -42,7 +42,7 @@ impl Client {
                 Ok(Followed::Opened) => {}
                 Ok(Followed::Item(event)) => {
                     let Some(event) = event_data::<DeploymentEvent>(&event) else { continue };
-                    shown(&event);
+                    on_event(&event);
                     if let Some(ended) = outcome(event.status, event.error) {
                         return ended;
                     }
@@ -51,6 +51,16 @@ impl Client {
                 Err(err) => return self.watch(id, err).await,
             }
         }
+    }
+
+    #[deprecated = "renamed to `deploy_and_wait`"]
+    pub async fn deploy_to_the_end(
+        &self,
+        app: &str,
+        release: &str,
+        on_event: impl FnMut(&DeploymentEvent),
+    ) -> Result<(), DeployError> {
+        self.deploy_and_wait(app, release, on_event).await
     }
 
     async fn watch(&self, deployment: &str, err: ClientError) -> Result<(), DeployError> {

@@ -30,18 +30,23 @@ impl Endpoint {
 
     /// Picks a controller, other than `last` if possible. Waits until there is one. Returns `None` if the list's sender
     /// is dropped.
-    pub async fn choose(known: &mut Endpoints, last: Option<&Self>) -> Option<Self> {
-        let known = known.wait_for(|endpoints| !endpoints.is_empty()).await.ok()?;
-        let others: Vec<&Self> = known.iter().filter(|endpoint| Some(*endpoint) != last).collect();
-        others.choose(&mut rand::rng()).copied().or(known.first()).cloned()
+    pub async fn choose(endpoints: &mut Endpoints, last: Option<&Self>) -> Option<Self> {
+        let endpoints = endpoints.wait_for(|endpoints| !endpoints.is_empty()).await.ok()?;
+        let others: Vec<&Self> = endpoints.iter().filter(|endpoint| Some(*endpoint) != last).collect();
+        others.choose(&mut rand::rng()).copied().or(endpoints.first()).cloned()
     }
 
     /// Waits until this controller is removed from the list. An empty list does not count, because discovery may be
     /// down.
-    pub async fn gone(&self, known: &mut Endpoints) {
-        if known.wait_for(|known| !known.is_empty() && !known.contains(self)).await.is_err() {
+    pub async fn wait_until_removed(&self, endpoints: &mut Endpoints) {
+        if endpoints.wait_for(|endpoints| !endpoints.is_empty() && !endpoints.contains(self)).await.is_err() {
             std::future::pending().await
         }
+    }
+
+    #[deprecated = "renamed to `wait_until_removed`"]
+    pub async fn gone(&self, endpoints: &mut Endpoints) {
+        self.wait_until_removed(endpoints).await
     }
 }
 
@@ -60,14 +65,14 @@ mod tests {
     async fn another_controller_is_chosen_if_there_is_one() {
         let [one, two] = ["http://a", "http://b"].map(|url| Endpoint::new(url, "secret"));
         assert!(!format!("{one:?}").contains("secret"));
-        let (told, mut known) = watch::channel(vec![one.clone()]);
-        assert_eq!(Endpoint::choose(&mut known, Some(&one)).await, Some(one.clone()));
-        told.send_replace(vec![one.clone(), two.clone()]);
+        let (sender, mut endpoints) = watch::channel(vec![one.clone()]);
+        assert_eq!(Endpoint::choose(&mut endpoints, Some(&one)).await, Some(one.clone()));
+        sender.send_replace(vec![one.clone(), two.clone()]);
         for _ in 0..20 {
-            assert_eq!(Endpoint::choose(&mut known, Some(&one)).await, Some(two.clone()));
+            assert_eq!(Endpoint::choose(&mut endpoints, Some(&one)).await, Some(two.clone()));
         }
-        told.send_replace(Vec::new());
-        drop(told);
-        assert_eq!(Endpoint::choose(&mut known, None).await, None, "nobody tells any more");
+        sender.send_replace(Vec::new());
+        drop(sender);
+        assert_eq!(Endpoint::choose(&mut endpoints, None).await, None, "nobody tells any more");
     }
 }

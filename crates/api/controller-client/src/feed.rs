@@ -68,7 +68,7 @@ impl Listed for Sink {
 
 /// An event of a [`Feed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fed<T> {
+pub enum FeedEvent<T> {
     Item(T),
     /// The list is complete. Sent again after each reconnect.
     Current,
@@ -93,7 +93,7 @@ impl<T: Listed> Feed<T> {
     }
 
     /// Returns the next item, reconnecting for as long as the controller is unreachable. Cancel safe.
-    pub async fn next(&mut self) -> Fed<T> {
+    pub async fn next(&mut self) -> FeedEvent<T> {
         loop {
             let Some(items) = &mut self.items else {
                 let path = format!("{}?since={}", self.path, self.since);
@@ -107,14 +107,14 @@ impl<T: Listed> Feed<T> {
                 Some(Ok(item)) => {
                     self.backoff.reset();
                     match read::<T>(&item) {
-                        Ok(Fed::Item(item)) => {
+                        Ok(FeedEvent::Item(item)) => {
                             self.since = self.since.max(item.updated_at());
-                            return Fed::Item(item);
+                            return FeedEvent::Item(item);
                         }
-                        Ok(Fed::Current) => return Fed::Current,
+                        Ok(FeedEvent::Current) => return FeedEvent::Current,
                         // Skip it, or it would block all later items.
                         Err(err) => {
-                            warn!(path = self.path, %err, item = item.get(), "an object makes no sense and is left out")
+                            warn!(path = self.path, %err, item = item.get(), "skipping an invalid object")
                         }
                     }
                 }
@@ -131,11 +131,11 @@ impl<T: Listed> Feed<T> {
     }
 }
 
-fn read<T: Listed>(item: &RawValue) -> serde_json::Result<Fed<T>> {
+fn read<T: Listed>(item: &RawValue) -> serde_json::Result<FeedEvent<T>> {
     if T::ends_list(&serde_json::from_str(item.get())?) {
-        return Ok(Fed::Current);
+        return Ok(FeedEvent::Current);
     }
-    serde_json::from_str(item.get()).map(Fed::Item)
+    serde_json::from_str(item.get()).map(FeedEvent::Item)
 }
 
 #[cfg(test)]
@@ -160,12 +160,12 @@ mod tests {
 
     /// A controller that closes each stream after the list, and records the requests.
     async fn controller() -> (String, Arc<Mutex<Vec<String>>>) {
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let record = asked.clone();
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let record = requests.clone();
         let answer = move |Query(query): Query<std::collections::BTreeMap<String, String>>| {
-            let mut asked = record.lock().unwrap();
-            asked.push(query["since"].clone());
-            let items = match asked.len() {
+            let mut requests = record.lock().unwrap();
+            requests.push(query["since"].clone());
+            let items = match requests.len() {
                 1 => vec![formation(2), formation(1), ExpandedFormation::default()],
                 _ => vec![formation(3), ExpandedFormation::default()],
             };
@@ -177,26 +177,31 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move { axum::serve(listener, app).await });
-        (base, asked)
+        (base, requests)
     }
 
     #[tokio::test]
-    async fn a_feed_that_breaks_goes_on_after_the_latest_item() {
-        let (base, asked) = controller().await;
+    async fn a_broken_feed_resumes_after_the_latest_item() {
+        let (base, requests) = controller().await;
         let mut feed = Client::new(&base, "key").formations();
-        let expected =
-            [Fed::Item(formation(2)), Fed::Item(formation(1)), Fed::Current, Fed::Item(formation(3)), Fed::Current];
+        let expected = [
+            FeedEvent::Item(formation(2)),
+            FeedEvent::Item(formation(1)),
+            FeedEvent::Current,
+            FeedEvent::Item(formation(3)),
+            FeedEvent::Current,
+        ];
         for expected in expected {
             assert_eq!(feed.next().await, expected);
         }
-        assert_eq!(asked.lock().unwrap()[..2], ["0001-01-01T00:00:00Z", "2026-01-01T00:00:02Z"]);
+        assert_eq!(requests.lock().unwrap()[..2], ["0001-01-01T00:00:00Z", "2026-01-01T00:00:02Z"]);
     }
 
     #[test]
-    fn the_end_of_a_list_is_told_from_objects_and_from_nonsense() {
+    fn the_end_marker_differs_from_valid_and_invalid_objects() {
         let read_volume = |text: &str| {
             let raw: Box<RawValue> = serde_json::from_str(text).unwrap();
-            read::<Volume>(&raw).map(|fed| matches!(fed, Fed::Current))
+            read::<Volume>(&raw).map(|fed| matches!(fed, FeedEvent::Current))
         };
         // The controller's end marker has neither a valid type nor a valid state.
         assert!(read_volume(r#"{"id":"","host_id":"","type":"","state":""}"#).unwrap());

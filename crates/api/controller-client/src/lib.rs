@@ -14,13 +14,17 @@ mod commands;
 mod deployment;
 mod endpoints;
 mod feed;
-mod last_words;
+mod last_output;
 mod manage;
 mod routes;
 
 pub use client::Client;
 pub use deployment::{DeployError, event_data};
 pub use endpoints::{Endpoint, Endpoints};
-pub use feed::{Fed, Feed, Head, Listed};
+pub use feed::{Feed, FeedEvent, Head, Listed};
 pub use flynn_http_client::ClientError;
 pub use routes::{RouteChange, RouteEvent, UnreadableRoute};
+
+/// The released name of [`FeedEvent`]. A type alias would break `use Fed::Item`.
+#[doc(hidden)]
+pub use feed::FeedEvent as Fed;

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_route_that_means_nothing_is_named() {
+    fn an_invalid_route_is_named() {
         let read = |text| route(text, None);
         assert_eq!(read(r#"{"id":"a","type":"http","service":"s"}"#).unwrap().service, "s");
         let err = read(r#"{"id":"b","type":"quic"}"#).unwrap_err();

@@ -54,7 +54,7 @@ pub struct Client {
     servers: Arc<[flynn_http_client::Client]>,
     /// The server that responded last.
     preferred: Arc<AtomicUsize>,
-    patience: Duration,
+    retry_timeout: Duration,
 }
 
 impl Client {
@@ -78,14 +78,19 @@ impl Client {
         if servers.is_empty() {
             return Err(DiscoverdError::Url(list.to_owned()));
         }
-        Ok(Self { servers: servers.into(), preferred: Arc::default(), patience: RETRY_TIMEOUT })
+        Ok(Self { servers: servers.into(), preferred: Arc::default(), retry_timeout: RETRY_TIMEOUT })
     }
 
     /// Sets how long a request is retried.
     #[must_use]
-    pub fn with_patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn with_retry_timeout(mut self, retry_timeout: Duration) -> Self {
+        self.retry_timeout = retry_timeout;
         self
+    }
+
+    #[deprecated = "renamed to `with_retry_timeout`"]
+    pub fn with_patience(self, retry_timeout: Duration) -> Self {
+        self.with_retry_timeout(retry_timeout)
     }
 
     /// Sets the timeout for one server. The default is 5 s.
@@ -96,11 +101,11 @@ impl Client {
     }
 
     /// Tries all servers in turn until one answers or refuses.
-    async fn ask<T, F>(&self, request: impl Fn(flynn_http_client::Client) -> F) -> Result<T, DiscoverdError>
+    async fn try_servers<T, F>(&self, request: impl Fn(flynn_http_client::Client) -> F) -> Result<T, DiscoverdError>
     where
         F: Future<Output = Result<T, ClientError>> + Send,
     {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.retry_timeout;
         loop {
             let first = self.preferred.load(Ordering::Relaxed);
             let mut errors = Vec::new();
@@ -123,15 +128,15 @@ impl Client {
     }
 
     async fn get<T: DeserializeOwned + Send>(&self, path: &str) -> Result<T, DiscoverdError> {
-        self.ask(|server| async move { server.get_json(path).await }).await
+        self.try_servers(|server| async move { server.get_json(path).await }).await
     }
 
     async fn put<B: Serialize + Sync>(&self, path: &str, body: &B) -> Result<(), DiscoverdError> {
-        self.ask(|server| async move { server.put_json(Method::PUT, path, body).await }).await
+        self.try_servers(|server| async move { server.put_json(Method::PUT, path, body).await }).await
     }
 
     async fn send(&self, method: &Method, path: &str) -> Result<(), DiscoverdError> {
-        self.ask(|server| async move { server.send(method.clone(), path).await }).await
+        self.try_servers(|server| async move { server.send(method.clone(), path).await }).await
     }
 
     /// Instances of a service, oldest first; empty when there is none.
@@ -164,7 +169,7 @@ impl Client {
         let lost = AtomicBool::new(false);
         let (path, lost) = (&path, &lost);
         let written = self
-            .ask(|server| async move {
+            .try_servers(|server| async move {
                 let written = server.send_json(Method::PUT, path, meta).await;
                 // The same holds for 503: a deposed leader cannot know whether its last entries commit.
                 if written.as_ref().is_err_and(|err| err.is_retryable() && !matches!(err, ClientError::Connect { .. }))
@@ -250,7 +255,7 @@ impl Client {
     ) -> Result<impl Stream<Item = Result<Event, ClientError>> + Send + Unpin + use<>, DiscoverdError> {
         let path = of(service);
         let path = &path;
-        self.ask(|server| async move { server.events::<Event>(path).await }).await
+        self.try_servers(|server| async move { server.events::<Event>(path).await }).await
     }
 
     pub async fn ping(&self) -> Result<(), DiscoverdError> {

@@ -12,8 +12,8 @@
 mod client;
 mod document;
 mod instance;
-mod names;
 mod registration;
+mod resolver;
 mod view;
 mod watch;
 

@@ -36,8 +36,9 @@ impl Client {
     pub fn register(&self, service: &str, instance: Instance) -> Registration {
         let stop = CancellationToken::new();
         let (instance, changes) = watch::channel(instance);
-        let (told, registered) = watch::channel(false);
-        let task = tokio::spawn(beat(self.clone(), service.to_owned(), changes, told, stop.clone()));
+        let (is_registered, registered) = watch::channel(false);
+        let task =
+            tokio::spawn(send_heartbeats(self.clone(), service.to_owned(), changes, is_registered, stop.clone()));
         Registration {
             client: self.clone(),
             service: service.to_owned(),
@@ -89,15 +90,15 @@ impl Registration {
     }
 }
 
-async fn beat(
+async fn send_heartbeats(
     client: Client,
     service: String,
     mut changes: watch::Receiver<Instance>,
-    told: watch::Sender<bool>,
+    is_registered: watch::Sender<bool>,
     stop: CancellationToken,
 ) {
     // Try each server once: this loop retries anyway, and a hung server must not let the instance expire.
-    let client = client.with_request_timeout(HEARTBEAT_TIMEOUT).with_patience(Duration::ZERO);
+    let client = client.with_request_timeout(HEARTBEAT_TIMEOUT).with_retry_timeout(Duration::ZERO);
     let mut last: Option<Arc<Instance>> = None;
     let (mut failing, mut created) = (false, false);
     loop {
@@ -111,7 +112,7 @@ async fn beat(
                 if std::mem::take(&mut failing) {
                     info!(service, addr = instance.addr, "instance is registered again");
                 }
-                told.send_replace(true);
+                is_registered.send_replace(true);
                 INTERVAL
             }
             Err(err) => {
@@ -130,7 +131,7 @@ async fn beat(
                         "heartbeat failed, trying again"
                     );
                 }
-                told.send_replace(false);
+                is_registered.send_replace(false);
                 INTERVAL_FAILING
             }
         };

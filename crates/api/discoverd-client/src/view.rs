@@ -41,18 +41,18 @@ impl View {
         for instance in found {
             match self.instances.get(&instance.id) {
                 None => events.push(event(EventKind::Up, Some(instance))),
-                Some(known) if known != instance => events.push(event(EventKind::Update, Some(instance))),
+                Some(current) if current != instance => events.push(event(EventKind::Update, Some(instance))),
                 Some(_) => {}
             }
         }
-        let gone = self.instances.values().filter(|known| !new.instances.contains_key(&known.id));
-        events.extend(gone.map(|instance| event(EventKind::Down, Some(instance))));
+        let removed = self.instances.values().filter(|current| !new.instances.contains_key(&current.id));
+        events.extend(removed.map(|instance| event(EventKind::Down, Some(instance))));
         let id = |leader: &Option<Instance>| leader.as_ref().map(|leader| leader.id.clone());
         if id(&self.leader) != id(&new.leader) {
             events.push(event(EventKind::Leader, new.leader.as_ref()));
         }
         if let Some(meta) = &new.meta
-            && self.meta.as_ref().map(|known| known.index) != Some(meta.index)
+            && self.meta.as_ref().map(|current| current.index) != Some(meta.index)
         {
             events.push(Event { service_meta: Some(meta.clone()), ..event(EventKind::ServiceMeta, None) });
         }

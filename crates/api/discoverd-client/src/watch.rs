@@ -46,7 +46,7 @@ impl Client {
 
     /// Watches a service's leader.
     pub fn watch_leader(&self, service: &str) -> LeaderWatch {
-        LeaderWatch { watch: self.watch(service), told: None }
+        LeaderWatch { watch: self.watch(service), reported: None }
     }
 }
 
@@ -119,7 +119,7 @@ async fn replay(client: &Client, service: &str) -> Result<(View, Connection), St
 pub struct LeaderWatch {
     watch: Watch,
     /// The leader that was reported last; `None` before the first replay.
-    told: Option<Option<Instance>>,
+    reported: Option<Option<Instance>>,
 }
 
 impl LeaderWatch {
@@ -127,10 +127,10 @@ impl LeaderWatch {
     pub async fn next(&mut self) -> Option<Instance> {
         loop {
             let event = self.watch.next().await;
-            let known = matches!(event.kind, EventKind::Leader | EventKind::Current);
+            let is_settled = matches!(event.kind, EventKind::Leader | EventKind::Current);
             let leader = &self.watch.view().leader;
-            if known && self.told.as_ref() != Some(leader) {
-                self.told = Some(leader.clone());
+            if is_settled && self.reported.as_ref() != Some(leader) {
+                self.reported = Some(leader.clone());
                 return leader.clone();
             }
         }

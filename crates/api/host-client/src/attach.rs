@@ -3,7 +3,7 @@
 use bytes::{Buf as _, BytesMut};
 use flynn_http_client::{ClientError, Hijacked};
 use flynn_types::host::attach::{Frame, InvalidFrame, PROTOCOL};
-use flynn_types::host::{AttachRequest, lasting};
+use flynn_types::host::{AttachRequest, resumable};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 
@@ -54,7 +54,7 @@ impl Client {
         &self,
         request: &AttachRequest,
     ) -> Result<(AttachSender, AttachReceiver), ClientError> {
-        self.attach_by(request, lasting::OFFER).await
+        self.attach_by(request, resumable::OFFER).await
     }
 
     async fn attach_by(
@@ -63,11 +63,11 @@ impl Client {
         protocol: &'static str,
     ) -> Result<(AttachSender, AttachReceiver), ClientError> {
         let connection = self.http.upgrade("/attach", request, protocol).await?;
-        let lasts = connection.speaks(lasting::PROTOCOL);
+        let lasts = connection.speaks(resumable::PROTOCOL);
         let (read, write) = tokio::io::split(connection);
-        let (attached, told) = watch::channel(false);
+        let (attached, is_attached) = watch::channel(false);
         let receiver = AttachReceiver { stream: read, buffer: BytesMut::new(), attached, lasts };
-        Ok((AttachSender { stream: write, attached: told }, receiver))
+        Ok((AttachSender { stream: write, attached: is_attached }, receiver))
     }
 
     /// Attaches to a job that exists; returns when that is done.
@@ -89,8 +89,13 @@ impl Client {
 
 impl AttachReceiver {
     /// Whether the connection uses `flynn-attach/1`.
-    pub fn lasts(&self) -> bool {
+    pub fn is_resumable(&self) -> bool {
         self.lasts
+    }
+
+    #[deprecated = "renamed to `is_resumable`"]
+    pub fn lasts(&self) -> bool {
+        self.is_resumable()
     }
 
     /// Returns the raw connection, including buffered bytes.

@@ -38,9 +38,14 @@ impl Client {
 
     /// Retries connecting for this long while nothing listens, for example while the daemon starts. Off by default.
     #[must_use]
-    pub fn with_connect_patience(mut self, patience: Duration) -> Self {
-        self.http = self.http.with_connect_patience(patience);
+    pub fn with_connect_retry_timeout(mut self, timeout: Duration) -> Self {
+        self.http = self.http.with_connect_retry_timeout(timeout);
         self
+    }
+
+    #[deprecated = "renamed to `with_connect_retry_timeout`"]
+    pub fn with_connect_patience(self, timeout: Duration) -> Self {
+        self.with_connect_retry_timeout(timeout)
     }
 
     /// Sends a header with every request.

@@ -10,7 +10,7 @@
 
 mod attach;
 mod client;
-mod join;
+mod run_attached;
 
 pub use attach::{AttachError, AttachReceiver, AttachSender};
 pub use client::Client;

@@ -76,7 +76,7 @@ pub struct Receiver(Client);
 impl Receiver {
     /// `url` is the value of [`BUILD_URL`](flynn_types::build::BUILD_URL).
     pub fn new(url: &str) -> Self {
-        Self(Client::new(url).with_connect_patience(Duration::from_secs(10)).with_stall_limit(STALL_TIMEOUT))
+        Self(Client::new(url).with_connect_retry_timeout(Duration::from_secs(10)).with_stall_limit(STALL_TIMEOUT))
     }
 
     /// Runs `work`. Returns `None` if the receiver cancels the build or becomes unreachable first.

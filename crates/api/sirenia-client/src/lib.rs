@@ -76,13 +76,13 @@ impl Client {
         key: Option<&IdKey>,
         limit: Duration,
     ) -> Result<(), PeerError> {
-        let wanted = |synced: &Instance| match key {
+        let is_downstream = |synced: &Instance| match key {
             Some(key) => key.same(synced, downstream),
             None => synced.id == downstream.id,
         };
         self.wait(limit, |status| {
             let database = status.database.as_ref();
-            database.and_then(|database| database.synced_downstream.as_ref()).is_some_and(wanted)
+            database.and_then(|database| database.synced_downstream.as_ref()).is_some_and(is_downstream)
         })
         .await
     }

@@ -18,7 +18,7 @@ use crate::ArchiveError;
 pub const APPS: &str = "flynn.json";
 
 /// Apps that are described if the cluster has them.
-pub const DESCRIBED: [&str; 6] = ["postgres", "controller", "discoverd", "flannel", "mariadb", "mongodb"];
+pub const SYSTEM_APPS: [&str; 6] = ["postgres", "controller", "discoverd", "flannel", "mariadb", "mongodb"];
 /// The first this many of them exist in every cluster.
 pub const REQUIRED: usize = 2;
 
@@ -73,7 +73,7 @@ pub const DUMPS: [Dump; 3] = [
 ];
 
 /// Returns the name of a backup, used for its file and its top-level directory.
-pub fn folder(now: DateTime<Utc>) -> String {
+pub fn directory_name(now: DateTime<Utc>) -> String {
     format!("flynn-backup-{}", now.format("%Y-%m-%d_%H%M%S"))
 }
 
@@ -111,7 +111,7 @@ impl Dump {
 
     /// Like [`Dump::job`], for callers that need the length first and have no disk space. The job spools the dump to
     /// its own volume, then writes the length, a newline and the dump.
-    pub fn kept_job<N: Ord + Borrow<str>>(&self, apps: &BTreeMap<N, ExpandedFormation>) -> Option<NewJob> {
+    pub fn spooled_job<N: Ord + Borrow<str>>(&self, apps: &BTreeMap<N, ExpandedFormation>) -> Option<NewJob> {
         let command = format!("{} >/data/dump; stat --format=%s /data/dump; cat /data/dump", self.command);
         let args = ["bash", "-c", &format!("set -eo pipefail; {command}")].map(str::to_owned).to_vec();
         Some(NewJob { args, data: true, ..self.job(apps)? })

@@ -1,18 +1,19 @@
-//! The protocol between the client and the restore job. The job's stdin carries a line with an [`Order`], the dump, and
-//! then a line with [`AGREED`] or EOF. Its stdout carries a line with the [`Plan`] and finally [`FINISHED`], whose
+//! The protocol between the client and the restore job. The job's stdin carries a line with a [`RestoreRequest`], the dump, and
+//! then a line with [`CONFIRMED`] or EOF. Its stdout carries a line with the [`Plan`] and finally [`FINISHED`], whose
 //! absence is the only sign that the job was interrupted.
 
+use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 /// The confirmation that lets the job start.
-pub const AGREED: &str = "yes";
+pub const CONFIRMED: &str = "yes";
 
 /// The job's last line, also if some apps could not be restored.
 pub const FINISHED: &str = "finished";
 
 /// The parameters of a restore.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Order {
+pub struct RestoreRequest {
     /// Length of the compressed dump that follows, in bytes.
     pub dump: u64,
     /// Name of the controller's database in the dump.
@@ -20,19 +21,19 @@ pub struct Order {
     /// Domain of the cluster that wrote the backup.
     pub domain: String,
     /// Key of the controller of this cluster.
-    pub key: String,
+    pub key: Secret,
 }
 
 /// The apps of a restore, in the order in which they are restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    pub apps: Vec<Planned>,
+    pub apps: Vec<PlannedApp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Planned {
+pub struct PlannedApp {
     pub name: String,
-    pub fate: Fate,
+    pub fate: RestoreAction,
     /// How many databases come with it.
     pub databases: usize,
 }
@@ -40,7 +41,7 @@ pub struct Planned {
 /// The effect of a restore on one app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fate {
+pub enum RestoreAction {
     /// There is no app of this name.
     Created,
     /// The app of this name gets the releases, settings and data of the backup.

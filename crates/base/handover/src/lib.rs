@@ -1,6 +1,6 @@
 //! A process hands its sockets to the one that replaces it.
 //!
-//! There are two ways. [`pass`] gives named descriptors to a child, which receives them with [`Passed`]. [`offer`] and
+//! There are two ways. [`pass`] gives named descriptors to a child, which receives them with [`InheritedFds`]. [`offer`] and
 //! [`take`] move any number of sockets over a [`Control`] connection, also between unrelated processes. [`notify`]
 //! reports to systemd.
 //!
@@ -16,8 +16,8 @@ mod process;
 mod protocol;
 
 pub use control::{Control, MAX_DESCRIPTORS};
-pub use listener::MeetingPoint;
+pub use listener::HandoverListener;
 pub use notify::notify;
-pub use passed::{FIRST_DESCRIPTOR, NAMES, Passed, pass};
-pub use process::{end, signal_to};
+pub use passed::{FIRST_DESCRIPTOR, InheritedFds, NAMES, pass};
+pub use process::{send_signal, terminate};
 pub use protocol::{HandoverError, Predecessor, offer, take};

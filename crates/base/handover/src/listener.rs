@@ -15,9 +15,9 @@ const BACKLOG: i32 = 4;
 
 /// A socket at a path, open to its owner and to root.
 #[derive(Debug)]
-pub struct MeetingPoint(UnixListener);
+pub struct HandoverListener(UnixListener);
 
-impl MeetingPoint {
+impl HandoverListener {
     /// Listens at `path`, atomically replacing any previous listener.
     ///
     /// # Errors
@@ -73,16 +73,16 @@ mod tests {
     async fn the_latest_listener_gets_the_connections() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
-        assert!(MeetingPoint::connect(&path).unwrap().is_none());
-        let first = MeetingPoint::open(&path).unwrap();
-        let _connection = MeetingPoint::connect(&path).unwrap().expect("a process listens");
+        assert!(HandoverListener::connect(&path).unwrap().is_none());
+        let first = HandoverListener::open(&path).unwrap();
+        let _connection = HandoverListener::connect(&path).unwrap().expect("a process listens");
         first.accept().await.unwrap();
-        let second = MeetingPoint::open(&path).unwrap();
-        let connection = MeetingPoint::connect(&path).unwrap().expect("a process listens");
+        let second = HandoverListener::open(&path).unwrap();
+        let connection = HandoverListener::connect(&path).unwrap().expect("a process listens");
         connection.send(b"hello", &[]).await.unwrap();
         assert_eq!(second.accept().await.unwrap().receive().await.unwrap().unwrap().0, b"hello");
         drop((first, second));
-        assert!(MeetingPoint::connect(&path).unwrap().is_none(), "its process is gone, only the file is left");
+        assert!(HandoverListener::connect(&path).unwrap().is_none(), "its process is gone, only the file is left");
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

@@ -32,12 +32,12 @@ pub fn pass(command: &mut Command, descriptors: Vec<(&str, OwnedFd)>) -> io::Res
 }
 
 /// Descriptors that this process inherited.
-pub struct Passed {
+pub struct InheritedFds {
     names: Vec<String>,
     descriptors: ListenFd,
 }
 
-impl Passed {
+impl InheritedFds {
     /// Takes the value of the environment variable [`NAMES`].
     pub fn new(names: &str) -> Self {
         Self { names: names.split(',').map(str::to_owned).collect(), descriptors: ListenFd::from_env() }

@@ -10,18 +10,18 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Sends a signal to a process. Does nothing if it has exited.
-pub fn signal_to(pid: u32, signal: Signal) {
+pub fn send_signal(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         let _ = kill_process(pid, signal); // it may have exited meanwhile
     }
 }
 
 /// Sends SIGTERM, and SIGKILL after ten seconds. Blocks until the child exits, and describes its exit status.
-pub fn end(child: &mut Child) -> String {
+pub fn terminate(child: &mut Child) -> String {
     if let Ok(Some(status)) = child.try_wait() {
         return describe(status);
     }
-    signal_to(child.id(), Signal::TERM);
+    send_signal(child.id(), Signal::TERM);
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while Instant::now() < deadline {
         match child.try_wait() {

@@ -48,7 +48,7 @@ pub enum HandoverError {
 /// Offers the old process's sockets and waits until the new process serves. The new one may bind more sockets
 /// meanwhile, so the old one must not bind any until this returns.
 ///
-/// Afterwards, stop accepting connections and call [`Control::yielded`].
+/// Afterwards, stop accepting connections and call [`Control::notify_yielded`].
 ///
 /// # Errors
 /// Fails if the new process exits or times out. Nothing has changed then.
@@ -68,7 +68,7 @@ impl Control {
     ///
     /// # Errors
     /// Fails if the new process has exited.
-    pub async fn yielded(&self) -> Result<(), HandoverError> {
+    pub async fn notify_yielded(&self) -> Result<(), HandoverError> {
         Ok(self.send(YOURS, &[]).await?)
     }
 
@@ -76,7 +76,7 @@ impl Control {
     ///
     /// # Errors
     /// Fails if the old process has exited.
-    pub async fn passed_on(&self) -> Result<(), HandoverError> {
+    pub async fn notify_passed_on(&self) -> Result<(), HandoverError> {
         Ok(self.send(PASSED_ON, &[]).await?)
     }
 
@@ -98,7 +98,7 @@ impl Control {
     }
 
     /// Waits for the next resource that the old process releases. Returns `None` once it is done or has exited.
-    pub async fn released(&self) -> Option<String> {
+    pub async fn next_released(&self) -> Option<String> {
         while let Ok(Some((message, _))) = self.receive().await {
             if message == DONE {
                 break;
@@ -111,7 +111,7 @@ impl Control {
     }
 
     /// Waits until the new process exits without having passed the sockets on, which leaves them unserved.
-    pub async fn abandoned(&self) {
+    pub async fn wait_until_abandoned(&self) {
         while let Ok(Some((message, _))) = self.receive().await {
             if message == PASSED_ON {
                 std::future::pending::<()>().await;
@@ -147,7 +147,7 @@ impl Predecessor {
     ///
     /// # Errors
     /// Fails if the old process has exited meanwhile. This one serves either way.
-    pub async fn serving(self) -> (Control, Result<(), HandoverError>) {
+    pub async fn notify_serving(self) -> (Control, Result<(), HandoverError>) {
         let result = async {
             self.0.send(SERVING, &[]).await?;
             expect(&self.0, "yours", YOURS, RESPONSE_TIMEOUT).await
@@ -200,10 +200,10 @@ mod tests {
         let old_process = tokio::spawn(async move {
             offer(&old, &sockets).await.unwrap();
             drop(sockets);
-            old.yielded().await.unwrap();
+            old.notify_yielded().await.unwrap();
         });
         let (received, predecessor) = take(new).await.unwrap();
-        let (_control, result) = predecessor.serving().await;
+        let (_control, result) = predecessor.notify_serving().await;
         result.unwrap();
         old_process.await.unwrap();
         assert_eq!(received.len(), 2 * MAX_DESCRIPTORS + 1);
@@ -218,12 +218,12 @@ mod tests {
         let (old, new) = pair();
         for name in ["10.0.0.1:80 job", ""] {
             old.release(name).await.unwrap();
-            assert_eq!(new.released().await.as_deref(), Some(name));
+            assert_eq!(new.next_released().await.as_deref(), Some(name));
         }
         old.done().await.unwrap();
-        assert_eq!(new.released().await, None);
+        assert_eq!(new.next_released().await, None);
         drop(old);
-        assert_eq!(new.released().await, None);
+        assert_eq!(new.next_released().await, None);
     }
 
     #[tokio::test]

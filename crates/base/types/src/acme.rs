@@ -234,12 +234,15 @@ impl std::fmt::Debug for ExternalAccount {
 /// construct them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}WithExternalAccount", description = "Includes the external account binding.")]
-pub struct Bound<T> {
+pub struct WithExternalAccount<T> {
     #[serde(flatten)]
     pub object: T,
     #[serde(flatten)]
     pub external_account: ExternalAccount,
 }
+
+#[deprecated(note = "renamed to `WithExternalAccount`")]
+pub type Bound<T> = WithExternalAccount<T>;
 
 #[cfg(test)]
 mod tests {

@@ -12,6 +12,7 @@ use flynn_controller_client::Client;
 use flynn_discoverd_client::Client as Discoverd;
 use flynn_http::ServerOptions;
 use flynn_types::discoverd::Instance;
+use flynn_types::secret::Secret;
 use serde_json::json;
 use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
@@ -44,7 +45,7 @@ pub struct Config {
     /// The URL of the blob store, such as `http://blobstore.discoverd`.
     pub blobstore: String,
     /// The key for deleting files, if the blob store requires one.
-    pub blobstore_key: Option<String>,
+    pub blobstore_key: Option<Secret>,
     /// The maximum number of concurrent jobs.
     pub slots: usize,
     /// Reported by the health endpoint.
@@ -69,10 +70,10 @@ pub enum ServeError {
 }
 
 /// Returns a client that retries connecting, because the blob store starts after the workers after a power cut.
-fn blobstore_client(url: &str, key: Option<&str>) -> flynn_http::Client {
+fn blobstore_client(url: &str, key: Option<&Secret>) -> flynn_http::Client {
     let client =
-        flynn_http::Client::new(url).with_connect_patience(BLOBSTORE_TIMEOUT).with_timeout(BLOBSTORE_TIMEOUT * 2);
-    key.into_iter().fold(client, |client, key| client.with_basic_auth(key))
+        flynn_http::Client::new(url).with_connect_retry_timeout(BLOBSTORE_TIMEOUT).with_timeout(BLOBSTORE_TIMEOUT * 2);
+    key.into_iter().fold(client, |client, key| client.with_basic_auth(key.expose()))
 }
 
 /// Runs jobs until `shutdown` is cancelled, then waits until the running jobs finish or can be handed over.
@@ -101,7 +102,7 @@ pub async fn serve(
             let context = Arc::new(Context {
                 pool: pool.clone(),
                 controller: config.controller,
-                blobstore: blobstore_client(&config.blobstore, config.blobstore_key.as_deref()),
+                blobstore: blobstore_client(&config.blobstore, config.blobstore_key.as_ref()),
                 notifications: NotifyListener::start(pool.clone()),
                 discovery: discoverd,
             });

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use flynn_sirenia::FenceFailure;
 use flynn_types::error::with_causes;
+use flynn_types::secret::Secret;
 use flynn_types::sirenia::{Config, DatabaseInfo, IdKey, PeerId, Role, Tunables};
 use parking_lot::Mutex;
 use sqlx::postgres::PgConnectOptions;
@@ -48,7 +49,7 @@ pub struct Settings {
     pub listen: IpAddr,
     pub port: u16,
     /// Password of the role `flynn`.
-    pub password: String,
+    pub password: Secret,
     /// The account that runs the server, if not the user of this process.
     pub account: Option<Account>,
 }

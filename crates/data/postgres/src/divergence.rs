@@ -27,11 +27,11 @@ pub(crate) fn decide_attach(local: Option<&History>, upstream: &History, oldest:
         }
         let (local, upstream) = (local.position(), upstream.position());
         AttachDecision::Wait(format!(
-            "{reason}, and it ends at {upstream}, which is not further than the own end {local}"
+            "{reason}, and it ends at {upstream}, which is not further than this peer's end {local}"
         ))
     };
     if local.system != upstream.system {
-        return replace("the upstream's database is not a copy of the own one");
+        return replace("the upstream's database is not a copy of this peer's");
     }
     let generation = local.position().generation;
     if generation > 0 && !upstream.generations.contains_key(&generation) {

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
-use flynn_sirenia::InHistory;
+use flynn_sirenia::GenerationOffset;
 
 /// A byte in the log (`%X/%08X` of file and offset).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lsn(pub u64);
 
 /// How far a peer's log reaches, and in which generation it ends.
-pub type WalPosition = InHistory<Lsn>;
+pub type WalPosition = GenerationOffset<Lsn>;
 
 /// The text is not a valid position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

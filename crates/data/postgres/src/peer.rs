@@ -8,7 +8,7 @@ use std::time::Duration;
 use flynn_discoverd_client::{Client, DiscoverdError};
 use flynn_http::ServerOptions;
 use flynn_sirenia::driver::PeerFailed;
-use flynn_sirenia::{Me, Peer, Service, State, Volume, VolumeError, VolumeFiles, World, api};
+use flynn_sirenia::{Backends, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::IdKey;
 use tokio::net::TcpListener;
@@ -79,11 +79,14 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     instance.meta.insert(ID_KEY.to_owned(), files.id().0.clone());
     info!(id = %files.id(), address = instance.addr, service = config.service, "starting a peer");
     let service = Arc::new(Service::join(&config.discovery, &config.service, instance).await?);
-    let me = Me { id: files.id().clone(), key: key.clone(), singleton: config.singleton };
+    let me = LocalPeer { id: files.id().clone(), key: key.clone(), singleton: config.singleton };
     let volume = Volume { generation: files.generation(), has_data: database.has_data() };
-    let world =
-        World::<WalPosition> { discovery: service.clone(), database: database.clone(), memory: Arc::new(files) };
-    let mut peer = Peer::start(State::new(me, volume), service.views(), world);
+    let backends = Backends::<WalPosition> {
+        discovery: service.clone(),
+        database: database.clone(),
+        generations: Arc::new(files),
+    };
+    let mut peer = Peer::start(State::new(me, volume), service.views(), backends);
     let handle = peer.handle();
     let api = api::Api {
         peer: handle.clone(),
@@ -116,7 +119,7 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
 
 /// Waits until the peer stops and returns the reason. A peer stopped through its API keeps serving it for `linger`.
 async fn wait_until_stopped(peer: &mut Peer, linger: Duration) -> RunError {
-    match peer.ended().await {
+    match peer.wait_until_exited().await {
         Ok(()) => {
             tokio::time::sleep(linger).await;
             RunError::Left

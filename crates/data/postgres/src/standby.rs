@@ -287,7 +287,7 @@ impl Postgres {
         Ok(Upstream {
             host: host.to_owned(),
             port,
-            password: self.settings.password.as_str().into(),
+            password: self.settings.password.clone(),
             slot: slot_name(&self.key.peer(upstream), &self.id),
         })
     }

@@ -44,7 +44,7 @@ pub trait Database<P>: Send + Sync + 'static {
     ///
     /// * A primary accepts no client writes before [`Database::open`]. It refuses the role if its log ends before the
     ///   `init_wal` of `config.state`. Its first log record in a generation is the generation's number (see
-    ///   [`crate::InHistory`]). From the start, it acknowledges a commit only when the downstream has it on disk. It
+    ///   [`crate::GenerationOffset`]). From the start, it acknowledges a commit only when the downstream has it on disk. It
     ///   recognizes the downstream by identity, not by address.
     /// * A standby that has data starts even while its upstream is unreachable. It replicates only from the named
     ///   upstream: the server at that address must identify itself as that peer. It replaces its data only with a
@@ -80,16 +80,20 @@ pub trait GenerationStore: Send + Sync + 'static {
 }
 
 /// The interfaces through which a peer does I/O.
-pub struct World<P> {
+pub struct Backends<P> {
     pub discovery: Arc<dyn Discovery>,
     pub database: Arc<dyn Database<P>>,
-    pub memory: Arc<dyn GenerationStore>,
+    pub generations: Arc<dyn GenerationStore>,
 }
 
 // Not derived, because that would require `P: Clone`.
-impl<P> Clone for World<P> {
+impl<P> Clone for Backends<P> {
     fn clone(&self) -> Self {
-        Self { discovery: self.discovery.clone(), database: self.database.clone(), memory: self.memory.clone() }
+        Self {
+            discovery: self.discovery.clone(),
+            database: self.database.clone(),
+            generations: self.generations.clone(),
+        }
     }
 }
 
@@ -138,12 +142,13 @@ pub struct Handle {
 
 impl Peer {
     /// Starts a peer whose database is stopped.
-    pub fn start<P: Position>(state: State, views: impl Views, world: World<P>) -> Self {
+    pub fn start<P: Position>(state: State, views: impl Views, backends: Backends<P>) -> Self {
         let (commands, inbox) = mpsc::channel(4); // one operator at a time; more wait
         let (publisher, snapshot) = watch::channel(PeerSnapshot::default());
         let stop = CancellationToken::new();
         let span = tracing::info_span!("peer", id = %state.me().id);
-        let driver = Driver { state, effects: EffectRunner::new(world), publisher, retry_pending: None, failed: None };
+        let driver =
+            Driver { state, effects: EffectRunner::new(backends), publisher, retry_pending: None, failed: None };
         let task = tokio::spawn(driver.run(views, inbox, stop.clone()).instrument(span));
         Self { commands, snapshot, task, _stop: stop.drop_guard() }
     }
@@ -153,7 +158,7 @@ impl Peer {
     }
 
     /// Waits until the peer exits: after [`Handle::stop`], or on a fatal error. Cancel safe.
-    pub async fn ended(&mut self) -> Result<(), PeerFailed> {
+    pub async fn wait_until_exited(&mut self) -> Result<(), PeerFailed> {
         (&mut self.task).await.unwrap_or(Err(PeerFailed::Task))
     }
 }

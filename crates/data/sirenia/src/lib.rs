@@ -41,13 +41,13 @@ mod volume;
 
 use std::time::Duration;
 
-pub use driver::{Database, Discovery, GenerationStore, Handle, Peer, Views, World};
+pub use driver::{Backends, Database, Discovery, GenerationStore, Handle, Peer, Views};
 pub use event::{Effect, Event, FenceFailure, Ticket, View, WriteFailure};
 pub use health::{Unhealthy, health};
 pub use machine::next;
-pub use position::{InHistory, Position};
+pub use position::{GenerationOffset, Position};
 pub use service::{Service, ServiceViews};
-pub use state::{Me, State, Volume};
+pub use state::{LocalPeer, State, Volume};
 pub use volume::{VolumeError, VolumeFiles};
 
 /// The delay before a failed operation is retried.

@@ -7,7 +7,7 @@ use std::str::FromStr;
 ///
 /// The order must be that of *histories*: if `a >= b`, the log that ends at `a` has every commit that was acknowledged
 /// in the log that ends at `b`. Offsets alone do not give that, because a replaced primary may have written more than
-/// its successor; see [`InHistory`].
+/// its successor; see [`GenerationOffset`].
 pub trait Position: Clone + Ord + Debug + Default + Display + FromStr<Err: Display> + Send + Sync + 'static {}
 
 impl<T: Clone + Ord + Debug + Default + Display + FromStr<Err: Display> + Send + Sync + 'static> Position for T {}
@@ -22,13 +22,13 @@ impl<T: Clone + Ord + Debug + Default + Display + FromStr<Err: Display> + Send +
 /// Written `<offset>` in generation 0, which is what peers of the Go implementation wrote, and else
 /// `<generation>@<offset>`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct InHistory<L> {
+pub struct GenerationOffset<L> {
     // The order of the fields is the order of positions.
     pub generation: u64,
     pub offset: L,
 }
 
-impl<L: Display> Display for InHistory<L> {
+impl<L: Display> Display for GenerationOffset<L> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.generation > 0 {
             write!(f, "{}@", self.generation)?;
@@ -37,7 +37,7 @@ impl<L: Display> Display for InHistory<L> {
     }
 }
 
-impl<L: FromStr> FromStr for InHistory<L> {
+impl<L: FromStr> FromStr for GenerationOffset<L> {
     type Err = L::Err;
 
     fn from_str(text: &str) -> Result<Self, L::Err> {
@@ -53,13 +53,13 @@ mod tests {
 
     #[test]
     fn a_later_generation_is_ahead_of_any_offset_of_an_earlier_one() {
-        let at = |generation, offset: u64| InHistory { generation, offset };
-        assert!(at(2, 5) > at(1, 900) && at(2, 6) > at(2, 5) && at(0, 1) > InHistory::default());
+        let at = |generation, offset: u64| GenerationOffset { generation, offset };
+        assert!(at(2, 5) > at(1, 900) && at(2, 6) > at(2, 5) && at(0, 1) > GenerationOffset::default());
         for (position, text) in [(at(0, 7), "7"), (at(12, 7), "12@7")] {
             assert_eq!((position.to_string().as_str(), text.parse()), (text, Ok(position)));
         }
         for wrong in ["", "x", "1@", "@5", "1@2@3", "-1@5"] {
-            assert!(wrong.parse::<InHistory<u64>>().is_err(), "{wrong:?}");
+            assert!(wrong.parse::<GenerationOffset<u64>>().is_err(), "{wrong:?}");
         }
     }
 }

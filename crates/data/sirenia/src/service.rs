@@ -29,7 +29,7 @@ impl Service {
     pub async fn join(client: &Client, name: &str, instance: Instance) -> Result<Self, DiscoverdError> {
         client.add_service(name, &ServiceConfig { leader_type: LeaderType::Manual }).await?;
         let registration = Mutex::new(Some(client.register(name, instance)));
-        let client = client.clone().with_patience(WRITE_TIMEOUT);
+        let client = client.clone().with_retry_timeout(WRITE_TIMEOUT);
         Ok(Self { client, name: name.to_owned(), registration })
     }
 

@@ -9,7 +9,7 @@ use crate::{Ticket, View};
 
 /// The identity and mode of this peer.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Me {
+pub struct LocalPeer {
     pub id: PeerId,
     /// The metadata key that holds an instance's peer id.
     pub key: IdKey,
@@ -29,7 +29,7 @@ pub struct Volume {
 /// A peer's state machine between two events.
 #[derive(Clone, Debug, PartialEq)]
 pub struct State {
-    pub(crate) me: Me,
+    pub(crate) me: LocalPeer,
     pub(crate) volume: Volume,
     /// `None` until the first view arrives.
     pub(crate) view: Option<View>,
@@ -142,7 +142,7 @@ pub(crate) enum WaitReason {
 
 impl State {
     /// A peer that just started, its database stopped.
-    pub fn new(me: Me, volume: Volume) -> Self {
+    pub fn new(me: LocalPeer, volume: Volume) -> Self {
         Self {
             me,
             volume,
@@ -162,7 +162,7 @@ impl State {
         }
     }
 
-    pub fn me(&self) -> &Me {
+    pub fn me(&self) -> &LocalPeer {
         &self.me
     }
 

@@ -40,7 +40,7 @@ pub struct Config {
     /// Address of the controller.
     pub controller: String,
     /// For temporary files. Needs twice the size of the largest layer.
-    pub folder: PathBuf,
+    pub work_dir: PathBuf,
     /// Shown in the status.
     pub version: String,
 }
@@ -57,7 +57,7 @@ struct Shared {
 /// Fails if the listener fails.
 pub async fn serve(config: Config, listener: TcpListener, shutdown: CancellationToken) -> io::Result<()> {
     info!(address = %listener.local_addr()?, "listening");
-    let layers = Layers::new(config.blobstore.clone(), config.folder.clone());
+    let layers = Layers::new(config.blobstore.clone(), config.work_dir.clone());
     let shared = Arc::new(Shared { controller: Client::new(&config.controller), layers, config });
     let router = Router::new()
         .route("/layer/{id}", get(find).post(receive))

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::build::log_store;
 use crate::config::Config;
 use crate::deploy::next_release;
-use crate::deploy_request::Delivery;
+use crate::deploy_request::DeployRequest;
 use crate::git;
 use crate::git::export_commit::{GitLocation, Origin};
 use crate::git::push_lock::PushLock;
@@ -76,13 +76,13 @@ async fn rebuild_and_deploy(
     let meta = release.map(|release| release.meta).unwrap_or_default();
     let dir = tempfile::tempdir().map_err(|err| describe(&err))?;
     let request = match origin(&meta) {
-        Some(origin) => Delivery::of_origin(config, &app.id, &origin, "", dir.path()).await,
+        Some(origin) => DeployRequest::from_origin(config, &app.id, &origin, "", dir.path()).await,
         None => {
             let revision = meta.get(release_meta::COMMIT).map_or("HEAD", String::as_str);
             let commit = ["rev-parse", "--verify", "--quiet", &format!("{revision}^{{commit}}")];
             let commit = git::output(copy.dir(), &commit).await;
             let commit = commit.map_err(|_| format!("nothing was pushed to {} yet", app.name))?;
-            Delivery::from_commit(config, &app.id, &commit, &GitLocation::in_dir(copy.dir()), dir.path()).await
+            DeployRequest::from_commit(config, &app.id, &commit, &GitLocation::in_dir(copy.dir()), dir.path()).await
         }
     };
     receive(config, &request.map_err(|err| describe(&err))?, out, cancelled).await.map_err(|err| describe(&err))

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use flynn_blobstore_client::Blobstore;
 use flynn_controller_client::Client;
+use flynn_types::id::ReleaseId;
+use flynn_types::secret::Secret;
 
 use crate::build::stack_images::Stacks;
 use crate::git::export_commit::Ssh;
@@ -19,16 +21,16 @@ pub struct Config {
     /// The address at which build jobs reach this process.
     pub ip: IpAddr,
     /// This process's own release, which build jobs use while their app has none.
-    pub release_id: String,
+    pub release_id: ReleaseId,
     /// The default memory limit of builds, in bytes.
     pub build_memory: Option<i64>,
     /// For code that is fetched by SSH.
-    pub ssh_client_key: String,
+    pub ssh_client_key: Secret,
     pub ssh_client_hosts: String,
 }
 
 impl Config {
     pub(crate) fn ssh(&self) -> Ssh<'_> {
-        Ssh { key: &self.ssh_client_key, hosts: &self.ssh_client_hosts }
+        Ssh { key: self.ssh_client_key.expose(), hosts: &self.ssh_client_hosts }
     }
 }

@@ -10,7 +10,7 @@ use crate::git::export_commit::{self, GitLocation, Origin, SourceError};
 
 /// A request to build and deploy source code.
 #[derive(Clone, Debug)]
-pub struct Delivery {
+pub struct DeployRequest {
     /// Id or name.
     pub app: String,
     /// Identifies this version of the code.
@@ -20,7 +20,7 @@ pub struct Delivery {
     pub source: PathBuf,
 }
 
-impl Delivery {
+impl DeployRequest {
     /// Exports a pushed commit into `dir`.
     pub(crate) async fn from_commit(
         config: &Config,
@@ -36,7 +36,7 @@ impl Delivery {
     }
 
     /// Fetches a remote commit and exports it into `dir`. `job` is the id of the fetching job.
-    pub async fn of_origin(
+    pub async fn from_origin(
         config: &Config,
         app: &str,
         origin: &Origin,

@@ -29,7 +29,7 @@ pub enum ReceiveError {
     Build(i32),
     #[error("the build ended without a result")]
     NoResult,
-    #[error("the build was stopped: nobody waits for it any more")]
+    #[error("the build was stopped: the client disconnected")]
     Cancelled,
     #[error("the release command failed with exit status {0}: the app is unchanged")]
     ReleasePhase(i32),

@@ -40,7 +40,7 @@ pub struct ServerConfig {
     /// Other instances of this service, if there may be any.
     pub peers: Option<Peers>,
     /// For copies of repositories.
-    pub folder: PathBuf,
+    pub work_dir: PathBuf,
     /// The binary to install as git's `pre-receive` hook.
     pub program: PathBuf,
     /// Shown in the status.
@@ -67,10 +67,10 @@ struct Shared {
 
 /// Serves until `shutdown` is cancelled.
 pub async fn serve(config: ServerConfig, listener: TcpListener, shutdown: CancellationToken) -> Result<(), ServeError> {
-    let hooks = config.folder.join("hooks");
+    let hooks = config.work_dir.join("hooks");
     install_hook(&hooks, &config.program).map_err(|err| ServeError::Hook(hooks.clone(), err))?;
     info!(address = %listener.local_addr()?, "listening");
-    let repositories = Arc::new(RepositoryStore::new(config.receiver.blobstore.clone(), config.folder));
+    let repositories = Arc::new(RepositoryStore::new(config.receiver.blobstore.clone(), config.work_dir));
     let store = Arc::clone(&repositories);
     let _evicting = AbortOnDropHandle::new(tokio::spawn(async move { store.evict_periodically().await }));
     let shared = Shared {

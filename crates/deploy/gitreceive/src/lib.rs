@@ -30,7 +30,7 @@ pub use config::Config;
 pub use deploy::next_release::Changes;
 pub use deploy::process_type_checks::WebTypeRemoved;
 pub use deploy::rollout::DeployError;
-pub use deploy_request::Delivery;
+pub use deploy_request::DeployRequest;
 pub use error::ReceiveError;
 pub use git::GitError;
 pub use git::export_commit::{Origin, SourceError};

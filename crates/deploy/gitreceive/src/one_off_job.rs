@@ -33,7 +33,7 @@ pub(crate) async fn run(
     idle_timeout: Duration,
     out: &Output,
 ) -> Result<i32, JobError> {
-    let mut job = controller.join_job(app, job).await.map_err(JobError::Start)?;
+    let mut job = controller.run_attached(app, job).await.map_err(JobError::Start)?;
     let result = follow(&mut job, idle_timeout, out).await;
     job.leave().await;
     result
@@ -51,8 +51,8 @@ where
             Attached::Frame(Frame::Error(reason)) => return Err(JobError::Host(reason)),
             Attached::Frame(Frame::Success | Frame::Waiting | Frame::Signal(_) | Frame::Resize { .. })
             | Attached::Room => {}
-            Attached::Away => out.say("-----> The connection to the job is lost; trying to get it back..."),
-            Attached::Back => out.say("-----> The job is there again"),
+            Attached::Away => out.print_line("-----> The connection to the job is lost; trying to get it back..."),
+            Attached::Back => out.print_line("-----> The job is there again"),
         }
         job.finish(job.received());
     }

@@ -18,7 +18,7 @@ use crate::build::{dockerfile, log_store, slug};
 use crate::config::Config;
 use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
 use crate::deploy::{process_type_checks, rollout};
-use crate::deploy_request::Delivery;
+use crate::deploy_request::DeployRequest;
 use crate::error::{ReceiveError, controller_error};
 use crate::one_off_job;
 use crate::progress_output::Output;
@@ -29,7 +29,7 @@ const RELEASE_COMMAND_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Builds, deploys and stores the log. `cancelled` stops the build, but not the deployment.
 pub async fn receive(
     config: &Config,
-    request: &Delivery,
+    request: &DeployRequest,
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), ReceiveError> {
@@ -47,7 +47,7 @@ pub async fn receive(
 async fn build_and_deploy(
     config: &Config,
     app: &App,
-    request: &Delivery,
+    request: &DeployRequest,
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), ReceiveError> {
@@ -57,9 +57,9 @@ async fn build_and_deploy(
     let env = next_release::env(previous.as_ref(), &request.changes);
     let contents = SourceScan::of(&request.source).await.map_err(DockerfileError::Read)?;
     let start = Instant::now();
-    out.say(&format!("-----> Building {}...", app.name));
+    out.print_line(&format!("-----> Building {}...", app.name));
     if let Some(warning) = contents.warning() {
-        out.say(&warning);
+        out.print_line(&warning);
     }
     let dockerfile = choose_builder::dockerfile(contents, previous.as_ref(), &env)?;
     let context = BuildContext { config, app, previous: previous.as_ref(), request, out };
@@ -69,28 +69,28 @@ async fn build_and_deploy(
     };
     let built = start.elapsed();
 
-    out.say("-----> Creating release...");
+    out.print_line("-----> Creating release...");
     // The app's environment or limits may have changed during the build.
     rollout::wait_for_other_deployments(controller, app, out).await?;
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
     let next = next_release::next(app, previous.as_ref(), &request.changes, &stack.name, &result, artifacts);
     let running = rollout::counts(controller, app, previous.as_ref()).await?;
     for warning in process_type_checks::check_removed(running.as_ref().unwrap_or(&Processes::new()), &next)? {
-        out.say(&warning);
+        out.print_line(&warning);
     }
     let next = controller.create_release(&next).await.map_err(controller_error("create the release"))?;
     run_release_command(config, app, &next, out).await?;
     rollout::deploy(controller, app, running.is_none(), &next, out, cancelled).await?;
-    out.say("=====> Application deployed");
+    out.print_line("=====> Application deployed");
     let times = format!("build {}, deployment {}", seconds(built), seconds(start.elapsed() - built));
     let running = running.unwrap_or_else(|| [(WEB.to_owned(), 1)].into());
     let serves_web = next.processes.contains_key(WEB) && running.get(WEB).is_some_and(|count| *count > 0);
     match if serves_web { app_url(controller, app).await } else { None } {
-        Some(url) => out.say(&format!("       {url} ({times})")),
-        None => out.say(&format!("       {times}")),
+        Some(url) => out.print_line(&format!("       {url} ({times})")),
+        None => out.print_line(&format!("       {times}")),
     }
     if let Some(hint) = process_type_checks::idle_hint(&running, &next) {
-        out.say(&hint);
+        out.print_line(&hint);
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ fn seconds(time: Duration) -> String {
 /// Runs the release phase, such as database migrations, before the deployment.
 async fn run_release_command(config: &Config, app: &App, release: &Release, out: &Output) -> Result<(), ReceiveError> {
     let Some(process) = release.processes.get(RELEASE_PHASE) else { return Ok(()) };
-    out.say("-----> Running the release command...");
+    out.print_line("-----> Running the release command...");
     let job = NewJob {
         release_id: release.id.clone(),
         release_env: true,

@@ -50,7 +50,7 @@ impl Output {
     }
 
     /// Prints `text` on its own line.
-    pub fn say(&self, text: &str) {
+    pub fn print_line(&self, text: &str) {
         let mut sink = self.0.lock();
         let newline = if sink.at_start { "" } else { "\n" };
         sink.write(format!("{newline}{text}\n").as_bytes());
@@ -127,7 +127,7 @@ mod tests {
         let out = Output::for_git(memory.clone());
         out.copy(b"one\ntw");
         out.copy(b"o");
-        out.say("three");
+        out.print_line("three");
         let start = "\x1b[1G\x1b[K";
         let expected = format!("{start}one\n{start}two\n{start}three\n");
         assert_eq!(String::from_utf8(memory.0.lock().clone()).unwrap(), expected);
@@ -136,11 +136,11 @@ mod tests {
     #[test]
     fn a_long_transcript_keeps_its_head_and_tail() {
         let out = Output::plain(std::io::sink());
-        out.say("the first line");
+        out.print_line("the first line");
         let chunk = [b'.'; 10_000];
         (0..1000).for_each(|_| out.copy(&chunk));
         assert!(out.transcript().len() < 2 * MAX_RETAINED + 100);
-        out.say("the reason");
+        out.print_line("the reason");
         let transcript = String::from_utf8(out.transcript()).unwrap();
         assert!(transcript.starts_with("the first line\n"));
         assert!(transcript.ends_with("\nthe reason\n"));

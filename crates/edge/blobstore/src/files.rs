@@ -62,11 +62,11 @@ pub(crate) enum UploadedBlob<'a> {
 
 /// Decides whether a migration keeps the source blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Old {
+pub enum OldBlobPolicy {
     /// It stays until the next `cleanup`.
-    Kept,
+    Keep,
     /// It is removed.
-    Removed,
+    Remove,
 }
 
 /// A blob outside of the database that no file refers to.
@@ -246,7 +246,7 @@ pub(crate) async fn record_move(
     file: &File,
     checksum: &Checksum,
     to: UploadedBlob<'_>,
-    old: Old,
+    old: OldBlobPolicy,
     grace: Duration,
 ) -> Result<Option<Vec<Orphan>>, sqlx::Error> {
     let (backend, oid, object) = match to {
@@ -265,7 +265,7 @@ pub(crate) async fn record_move(
     if update.execute(&mut *connection).await?.rows_affected() == 0 {
         return Ok(None);
     }
-    if let (Some(BlobLocation::LargeObject(oid)), Old::Removed) = (file.location(), old) {
+    if let (Some(BlobLocation::LargeObject(oid)), OldBlobPolicy::Remove) = (file.location(), old) {
         sqlx::query("SELECT lo_unlink($1)").bind(oid).execute(connection).await?;
         return Ok(Some(Vec::new()));
     }
@@ -275,9 +275,10 @@ pub(crate) async fn record_move(
          RETURNING file_id, backend, external_id",
     );
     let insert = insert.bind(&file.name).bind(&file.content_type).bind(file.size).bind(&file.backend);
-    let insert = insert.bind(file.file_oid).bind(file.external_id).bind(old == Old::Kept).bind(grace.as_secs_f64());
+    let insert =
+        insert.bind(file.file_oid).bind(file.external_id).bind(old == OldBlobPolicy::Keep).bind(grace.as_secs_f64());
     let left: Row = insert.fetch_one(connection).await?;
-    Ok(Some(if old == Old::Removed && grace.is_zero() { external_orphans(vec![left]) } else { Vec::new() }))
+    Ok(Some(if old == OldBlobPolicy::Remove && grace.is_zero() { external_orphans(vec![left]) } else { Vec::new() }))
 }
 
 /// Deletes a file and all files below it. Returns the orphaned blobs.
@@ -304,10 +305,10 @@ pub(crate) async fn list(connection: &mut PgConnection, directory: &str) -> Resu
 }
 
 /// Returns the next removable blobs outside of the database, after the row `after`. Includes those that a migration
-/// kept if `old` is [`Old::Removed`].
+/// kept if `old` is [`OldBlobPolicy::Remove`].
 pub(crate) async fn orphans(
     connection: &mut PgConnection,
-    old: Old,
+    old: OldBlobPolicy,
     after: Uuid,
     limit: i64,
 ) -> Result<Vec<Orphan>, sqlx::Error> {
@@ -319,7 +320,7 @@ pub(crate) async fn orphans(
            AND external_id NOT IN (SELECT external_id FROM files WHERE deleted_at IS NULL AND external_id IS NOT NULL)
          ORDER BY file_id LIMIT $4",
     );
-    let query = query.bind(after).bind(POSTGRES).bind(old == Old::Removed).bind(limit);
+    let query = query.bind(after).bind(POSTGRES).bind(old == OldBlobPolicy::Remove).bind(limit);
     Ok(external_orphans(query.fetch_all(connection).await?))
 }
 

@@ -31,7 +31,7 @@ mod store;
 pub use backend::BackendError;
 pub use backend::settings::{Settings, SettingsError};
 pub use backup::{BackupError, database_with_files, dump_with_files};
-pub use files::Old;
+pub use files::OldBlobPolicy;
 pub use keys::Keys;
 pub use migrate::{Migration, Report, clean_up, migrate};
 pub use schema::SchemaError;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::error::Error;
-use crate::files::Old;
+use crate::files::OldBlobPolicy;
 use crate::serve::{Config, ServeError, open};
 use crate::store::Store;
 
@@ -31,7 +31,7 @@ pub struct Migration {
     /// Only files whose names start with this are moved.
     pub prefix: String,
     /// Whether the source blobs are kept.
-    pub old: Old,
+    pub old: OldBlobPolicy,
 }
 
 /// Receives progress, one line at a time.
@@ -100,7 +100,8 @@ async fn move_in_background(store: &Store) -> Result<PassSummary, Error> {
     // Held to the end of this pass.
     let Some(_lock) = store.lock_moves().await? else { return Ok(PassSummary::default()) };
     info!(count, to, "moving files to the default backend");
-    let migration = Migration { concurrency: BACKGROUND_CONCURRENCY, prefix: String::new(), old: Old::Removed };
+    let migration =
+        Migration { concurrency: BACKGROUND_CONCURRENCY, prefix: String::new(), old: OldBlobPolicy::Remove };
     let pass = move_all(store, &migration, WhenUnavailable::Stop, &|line| debug!("{line}")).await?;
     info!(moved = pass.moved, to, "moved files to the default backend");
     Ok(pass)
@@ -163,7 +164,7 @@ pub async fn clean_up(
     shutdown: &CancellationToken,
 ) -> Result<Option<u64>, ServeError> {
     let Some(store) = open(config, shutdown).await? else { return Ok(None) };
-    let cleaned = shutdown.run_until_cancelled(store.clean_up(Old::Removed, concurrency)).await;
+    let cleaned = shutdown.run_until_cancelled(store.clean_up(OldBlobPolicy::Remove, concurrency)).await;
     store.close().await;
     let Some((removed_count, failed_count)) = cleaned.transpose().map_err(|err| ServeError::Contents(Box::new(err)))?
     else {

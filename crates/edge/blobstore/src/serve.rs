@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use crate::backend::settings::Settings;
 use crate::backend::volumes::{Member, Volumes};
 use crate::backend::{BackendError, Backends};
-use crate::files::Old;
+use crate::files::OldBlobPolicy;
 use crate::keys::Keys;
 use crate::migrate::migrate_periodically;
 use crate::schema::{SchemaError, migrate_schema};
@@ -146,7 +146,7 @@ async fn clean_up(store: &Store) {
             let reason = flynn_types::error::with_causes(&err);
             warn!(reason, "settings of backends cannot be kept up to date now");
         }
-        match store.clean_up(Old::Kept, 1).await {
+        match store.clean_up(OldBlobPolicy::Keep, 1).await {
             Ok((0, _)) => {}
             Ok((contents, _)) => info!(contents, "removed orphaned blobs"),
             Err(err) => {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! [`Router`] applies the changes that [`source`]s send, and [`Serving`] listens. Decisions are pure: [`table`] finds
-//! routes and [`load_balancer`] chooses backends; [`cookie`] and [`proxy_protocol`] are codecs.
+//! routes and [`load_balancer`] chooses backends; [`sticky_cookie`] and [`proxy_protocol`] are codecs.
 //!
 //! **Invariant:** a request never waits for a source: it sees the last snapshot, however old.
 //! **Invariant:** bodies are streamed, never buffered; a request is retried only if none of its body was read.
@@ -21,7 +21,6 @@ mod accept_loop;
 mod admin_api;
 mod backend;
 mod chunked_encoding;
-pub mod cookie;
 mod custom_503_page;
 mod event_stream;
 #[cfg(fuzzing)]
@@ -43,6 +42,7 @@ mod settings;
 mod shared_state;
 mod snapshot_builder;
 pub mod source;
+pub mod sticky_cookie;
 pub mod table;
 mod tcp_proxy;
 mod tls;
@@ -51,11 +51,11 @@ mod watchdog;
 mod worker_context;
 mod worker_thread;
 
-pub use cookie::{CookieKey, InvalidCookieKey};
 pub use custom_503_page::{Page, PageError};
 pub use lifecycle::{ListenError, Router, Serving};
 pub use listening_sockets::Sockets;
 pub use predecessor_requests::PredecessorRequests;
 pub use settings::{HttpPort, Limits, Settings};
+pub use sticky_cookie::{CookieKey, InvalidCookieKey};
 pub use tls::{DefaultCertificate, InvalidCertificate};
 pub use validated_route::InvalidRoute;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::cookie::CookieKey;
 use crate::custom_503_page::Page;
+use crate::sticky_cookie::CookieKey;
 use crate::tls::DefaultCertificate;
 
 /// Timeouts and size limits.

@@ -190,7 +190,7 @@ impl Container {
     }
 
     /// Returns a socket for the job's attached client, replacing the previous one. The caller relays bytes in both
-    /// directions; the client and the monitor speak `flynn_types::host::lasting` over it.
+    /// directions; the client and the monitor speak `flynn_types::host::resumable` over it.
     pub async fn take_client(&self) -> Result<OwnedFd, CallError> {
         self.take_one(Stream::Client).await
     }

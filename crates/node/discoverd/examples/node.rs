@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = tokio::net::TcpListener::bind(addr).await?;
     let node = Discoverd::start(Config::new(host, addr, store, peers), vec![listener]).await?;
     tokio::select! {
-        () = node.ended() => {}
+        () = node.wait_until_stopped() => {}
         _ = tokio::signal::ctrl_c() => {}
     }
     node.shutdown().await;

@@ -376,7 +376,7 @@ impl RegistryHandle {
     }
 
     /// False until this node has received the cluster's state once.
-    pub fn is_filled(&self) -> bool {
+    pub fn has_synced(&self) -> bool {
         self.replica.with(|s| s.last_applied.is_some())
     }
 }

@@ -138,7 +138,7 @@ impl Discoverd {
     }
 
     /// Waits until the node has stopped, by [`Self::shutdown`] or because a client sent `POST /shutdown`.
-    pub async fn ended(&self) {
+    pub async fn wait_until_stopped(&self) {
         self.stopped.cancelled().await;
     }
 

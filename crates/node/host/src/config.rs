@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use flynn_types::id::HostId;
+use flynn_types::secret::Secret;
 
 /// The host's configuration, from the daemon's flags.
 #[derive(Clone, Debug)]
@@ -32,7 +33,7 @@ pub struct HostConfig {
     pub max_job_concurrency: usize,
     pub init_log_level: String,
     /// Key that requests must carry; `None` leaves the API open.
-    pub auth_key: Option<String>,
+    pub auth_key: Option<Secret>,
     /// Whether host networking and the host's process namespace are for system jobs only.
     pub restrict_privileges: bool,
     /// 1 or 2.

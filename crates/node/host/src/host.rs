@@ -36,7 +36,7 @@ use crate::webhooks;
 const MAX_JOBS: usize = 1015;
 
 /// The components that the daemon creates for a host.
-pub struct Parts {
+pub struct HostComponents {
     pub database: Database,
     pub runtime: Runtime,
     pub volumes: VolumeManager,
@@ -58,7 +58,7 @@ pub trait Replacer: Send + Sync {
 
 /// Locates other hosts, to fetch snapshots from them.
 #[async_trait]
-pub trait Peers: Send + Sync {
+pub trait HostResolver: Send + Sync {
     /// Base URL of a host's API, by host id; `None` when no such host is registered.
     async fn host_url(&self, id: &str) -> Result<Option<String>, String>;
 }
@@ -76,25 +76,25 @@ pub struct Host {
     /// This host's instance metadata in discoverd.
     metadata: watch::Sender<BTreeMap<String, String>>,
     replacer: OnceLock<Arc<dyn Replacer>>,
-    peers: OnceLock<Arc<dyn Peers>>,
+    host_resolver: OnceLock<Arc<dyn HostResolver>>,
 }
 
 impl Host {
     /// Reads the recorded jobs and settings; starts nothing yet.
-    pub fn open(config: HostConfig, parts: Parts) -> Result<Arc<Self>, StoreError> {
-        let settings = SettingsStore::open(parts.database.clone())?;
-        let registry = JobRegistry::open(parts.database, config.id.as_str(), Utc::now())?;
+    pub fn open(config: HostConfig, components: HostComponents) -> Result<Arc<Self>, StoreError> {
+        let settings = SettingsStore::open(components.database.clone())?;
+        let registry = JobRegistry::open(components.database, config.id.as_str(), Utc::now())?;
 
         let runner = Runner {
             registry,
             attach_gate: AttachGate::default(),
             handles: JobHandles::default(),
-            runtime: parts.runtime,
-            volumes: parts.volumes,
-            layer_source: parts.layers,
-            logs: parts.logs,
-            network: parts.network,
-            discoverd_url: parts.discoverd,
+            runtime: components.runtime,
+            volumes: components.volumes,
+            layer_source: components.layers,
+            logs: components.logs,
+            network: components.network,
+            discoverd_url: components.discoverd,
             config: config.clone(),
             start_queue: StartQueue::new(config.max_job_concurrency),
             tasks: TaskTracker::new(),
@@ -112,7 +112,7 @@ impl Host {
             discoverd: Mutex::default(),
             metadata: watch::Sender::new(BTreeMap::new()),
             replacer: OnceLock::new(),
-            peers: OnceLock::new(),
+            host_resolver: OnceLock::new(),
             config,
         };
         host.publish_metadata();
@@ -126,7 +126,7 @@ impl Host {
     }
 
     /// Whether `ip` is the address of a local container that does not belong to a system app.
-    pub fn is_apps(&self, ip: IpAddr) -> bool {
+    pub fn is_app_address(&self, ip: IpAddr) -> bool {
         let is_local = |network: &Arc<Network>| matches!(ip, IpAddr::V4(ip) if network.contains(ip));
         // Before the network is up, any address may belong to a container that the previous daemon started.
         self.runner.network.borrow().as_ref().is_none_or(is_local) && !self.runner.registry.is_system_address(ip)
@@ -211,8 +211,8 @@ impl Host {
         let _ = self.replacer.set(replacer); // set once, at start
     }
 
-    pub fn set_peers(&self, peers: Arc<dyn Peers>) {
-        let _ = self.peers.set(peers); // set once, at start
+    pub fn set_host_resolver(&self, host_resolver: Arc<dyn HostResolver>) {
+        let _ = self.host_resolver.set(host_resolver); // set once, at start
     }
 
     /// Metadata of this host's instance in the service `flynn-host`.
@@ -274,7 +274,7 @@ impl Host {
     }
 
     /// Detaches from all containers, which keep running, and flushes logs and state.
-    pub async fn leave(&self) {
+    pub async fn detach(&self) {
         self.runner.shutdown.cancel();
         self.runner.tasks.close();
         if tokio::time::timeout(Duration::from_secs(10), self.runner.tasks.wait()).await.is_err() {
@@ -321,7 +321,7 @@ impl Host {
     }
 
     pub(crate) fn auth_key(&self) -> Option<&str> {
-        self.config.auth_key.as_deref()
+        self.config.auth_key.as_ref().map(|key| key.expose().as_str())
     }
 
     pub(crate) fn auth_failures(&self) -> &AuthFailureLimiter {
@@ -340,7 +340,7 @@ impl Host {
         self.replacer.get()
     }
 
-    pub(crate) fn peers(&self) -> Option<&Arc<dyn Peers>> {
-        self.peers.get()
+    pub(crate) fn host_resolver(&self) -> Option<&Arc<dyn HostResolver>> {
+        self.host_resolver.get()
     }
 }

@@ -17,11 +17,11 @@ const DISCOVERD_ZONE: &str = ".discoverd";
 
 /// Opens `http://` and `file://` addresses. Host names of services are resolved through discoverd, since the node's own
 /// resolver does not know them.
-pub struct Layers {
+pub struct LayerFetcher {
     discoverd: Discoverd,
 }
 
-impl Layers {
+impl LayerFetcher {
     pub fn new(discoverd: Discoverd) -> Self {
         Self { discoverd }
     }
@@ -50,7 +50,7 @@ impl Layers {
 }
 
 #[async_trait]
-impl LayerSource for Layers {
+impl LayerSource for LayerFetcher {
     async fn open(&self, url: &str, offset: u64) -> io::Result<LayerBody> {
         if url.starts_with("file:") {
             return FileSource.open(url, offset).await;

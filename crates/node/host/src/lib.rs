@@ -1,6 +1,6 @@
 //! The node: jobs and their state, and the host API.
 //!
-//! [`Host`] is the entry point: the daemon gives it its [`Parts`], serves [`Host::router`], and calls
+//! [`Host`] is the entry point: the daemon gives it its [`HostComponents`], serves [`Host::router`], and calls
 //! [`Host::restore`]. Containers, volumes, logs and network have crates of their own.
 //!
 //! **Invariant:** a job that was accepted is on disk, and its task is started by this daemon or by a later one.
@@ -23,8 +23,8 @@ mod store;
 mod webhooks;
 
 pub use config::HostConfig;
-pub use host::{Host, Parts, Peers, Replacer};
+pub use host::{Host, HostComponents, HostResolver, Replacer};
 pub use jobs::NetworkSlot;
-pub use layers::Layers;
+pub use layers::LayerFetcher;
 pub use settings::Settings;
 pub use store::{Database, StoreError};

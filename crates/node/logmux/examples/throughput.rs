@@ -65,7 +65,7 @@ async fn run(dir: &Path, megabytes: usize, sink: bool, follower: bool) -> f64 {
     if follower {
         assert_eq!(lines.count().await, expected, "every line is read once");
     }
-    log.finished().await;
+    log.wait_until_finished().await;
     while sink && mux.sinks().first().is_none_or(|sink| sink.state.lag_messages > 0) {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }

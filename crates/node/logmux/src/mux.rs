@@ -140,7 +140,7 @@ impl LogMux {
 
     /// Prepares for a job that restarts under the same id with a new spool. Its earlier output stays in the log, and
     /// the new spool is read from its start.
-    pub async fn forget_job(&self, job: &JobLogInfo) -> io::Result<()> {
+    pub async fn reset_job(&self, job: &JobLogInfo) -> io::Result<()> {
         let writer = Arc::clone(&self.core.writer);
         let app = app_key(job.job.meta(metadata::APP)).to_owned();
         let job_id = job.job_id.clone();
@@ -282,7 +282,7 @@ impl JobLog {
 
     /// Waits until the job's streams have closed and all output is in the log. Never returns if the mux shuts down
     /// first.
-    pub async fn finished(&self) {
+    pub async fn wait_until_finished(&self) {
         if self.done.clone().wait_for(|done| *done).await.is_err() {
             std::future::pending::<()>().await;
         }

@@ -51,7 +51,7 @@ impl Network {
 
     /// Removes the interfaces and pinned namespaces of jobs that are not in `live`, which a killed daemon may leave
     /// behind. Returns how many it removed. A pin belongs to the job that its parent directory is named after.
-    pub async fn leftovers(&self, live: &BTreeSet<JobId>) -> usize {
+    pub async fn remove_leftovers(&self, live: &BTreeSet<JobId>) -> usize {
         match self.try_remove_leftovers(live).await {
             Ok(removed) => {
                 if removed > 0 {

@@ -143,7 +143,9 @@ fn images(steps: &[Step]) -> Map<String, Value> {
 /// A restore that was interrupted must not end as a new cluster.
 pub(crate) fn refuse_unfinished_restore(state: &State) -> Result<()> {
     match state.planned::<Progress>(RESTORE_STEP)? {
-        Some(_) if !state.is_done(RESTORE_STEP) => Err(failure("a restore was begun here: go on with --from-backup")),
+        Some(_) if !state.is_done(RESTORE_STEP) => {
+            Err(failure("a restore was interrupted here: resume it with --from-backup"))
+        }
         _ => Ok(()),
     }
 }

@@ -37,8 +37,8 @@ impl Cluster {
     /// Waits until `options.min_hosts` hosts respond.
     pub(crate) async fn wait_for_hosts(options: &Options) -> Result<Self> {
         let clients = options.hosts.iter().map(|url| {
-            let client =
-                HostClient::new(url, options.host_key.as_deref()).with_context(|| format!("use host {url}"))?;
+            let client = HostClient::new(url, options.host_key.as_ref().map(|key| key.expose().as_str()))
+                .with_context(|| format!("use host {url}"))?;
             Ok((url.clone(), client))
         });
         let clients = clients.collect::<Result<Vec<_>>>()?;

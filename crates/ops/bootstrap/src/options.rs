@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use flynn_types::secret::Secret;
+
 use crate::error::Error;
 
 /// The settings of a bootstrap.
@@ -11,7 +13,7 @@ pub struct Options {
     /// Addresses of the hosts' APIs, such as `http://10.0.0.1:1113`.
     pub hosts: Vec<String>,
     /// The key of the host API, if the hosts require one.
-    pub host_key: Option<String>,
+    pub host_key: Option<Secret>,
     /// The number of hosts that must be online before the first step.
     pub min_hosts: usize,
     /// How long to wait for them.

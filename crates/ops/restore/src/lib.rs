@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use flynn_archive::restore::{AGREED, FINISHED, Fate, Order};
+use flynn_archive::restore::{CONFIRMED, FINISHED, RestoreAction, RestoreRequest};
 use flynn_controller_client::Client;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
@@ -58,7 +58,7 @@ pub struct Config {
     /// The program whose subcommands `controller` and `blobstore` serve the old cluster's databases.
     pub program: PathBuf,
     /// An empty directory with room for all databases of the backup, and a copy of the largest.
-    pub folder: PathBuf,
+    pub work_dir: PathBuf,
     /// URL of the cluster's controller.
     pub controller: String,
 }
@@ -71,21 +71,21 @@ pub struct Config {
 pub async fn run(config: &Config) -> Result<bool> {
     let mut input = BufReader::new(tokio::io::stdin());
     let order = read_line(&mut input).await?.ok_or_else(|| failure("there is no order on standard input"))?;
-    let order: Order = serde_json::from_str(&order).with_context(|| "read the order".into())?;
-    let server = scratch::Server::start(&config.folder).await?;
+    let order: RestoreRequest = serde_json::from_str(&order).with_context(|| "read the order".into())?;
+    let server = scratch::Server::start(&config.work_dir).await?;
     server.load((&mut input).take(order.dump)).await?;
     let saved = saved::Backup::open(config, &server, &order).await?;
     let cluster = Cluster::find(config, &order).await?;
     let plan = plan::plan(&saved.apps, &cluster.client.apps().await.with_context(|| "list the cluster's apps".into())?);
     send_line(&serde_json::to_string(&plan).with_context(|| "write the plan".into())?)?;
-    if read_line(&mut input).await?.is_none_or(|reply| reply.trim() != AGREED) {
+    if read_line(&mut input).await?.is_none_or(|reply| reply.trim() != CONFIRMED) {
         send_line(FINISHED)?;
         return Ok(true);
     }
     let restore = app::Restore::new(&saved, &server, &cluster)?;
     restore.copy_shared_files().await;
     let mut complete = true;
-    for planned in plan.apps.iter().filter(|app| app.fate != Fate::LeftOut) {
+    for planned in plan.apps.iter().filter(|app| app.fate != RestoreAction::LeftOut) {
         let Some(app) = saved.apps.iter().find(|app| app.app.name == planned.name) else { continue };
         match restore.app(app).await {
             Ok(done) => report(&format!("{}: {done}", planned.name)),
@@ -126,8 +126,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    async fn find(config: &Config, order: &Order) -> Result<Self> {
-        let client = Client::new(&config.controller, &order.key);
+    async fn find(config: &Config, order: &RestoreRequest) -> Result<Self> {
+        let client = Client::new(&config.controller, order.key.expose());
         let mut env = BTreeMap::new();
         for app in client.apps().await.with_context(|| "list the cluster's apps".into())? {
             if app.is_system() && !app.release_id.is_empty() {

@@ -1,6 +1,6 @@
 //! Decides whether each app of a backup is created, replaced or skipped.
 
-use flynn_archive::restore::{Fate, Plan, Planned};
+use flynn_archive::restore::{Plan, PlannedApp, RestoreAction};
 use flynn_types::controller::App;
 
 use crate::UNFINISHED;
@@ -9,12 +9,12 @@ use crate::saved::SavedApp;
 /// Compares the saved apps with those of the cluster. Apps that are not in the backup stay as they are.
 pub(crate) fn plan(saved: &[SavedApp], current: &[App]) -> Plan {
     let fate = |name: &str| match current.iter().find(|app| app.name == name) {
-        None => Fate::Created,
-        Some(app) if app.is_system() => Fate::LeftOut,
-        Some(app) if app.meta.contains_key(UNFINISHED) => Fate::Finished,
-        Some(_) => Fate::Replaced,
+        None => RestoreAction::Created,
+        Some(app) if app.is_system() => RestoreAction::LeftOut,
+        Some(app) if app.meta.contains_key(UNFINISHED) => RestoreAction::Finished,
+        Some(_) => RestoreAction::Replaced,
     };
-    let apps = saved.iter().map(|saved| Planned {
+    let apps = saved.iter().map(|saved| PlannedApp {
         name: saved.app.name.clone(),
         fate: fate(&saved.app.name),
         databases: saved.databases().count(),
@@ -40,6 +40,9 @@ mod tests {
         let saved =
             ["half", "new", "shop", "status"].map(|name| SavedApp { app: app(name, &[]), ..SavedApp::default() });
         let fates: Vec<_> = plan(&saved, &current).apps.into_iter().map(|app| app.fate).collect();
-        assert_eq!(fates, [Fate::Finished, Fate::Created, Fate::Replaced, Fate::LeftOut]);
+        assert_eq!(
+            fates,
+            [RestoreAction::Finished, RestoreAction::Created, RestoreAction::Replaced, RestoreAction::LeftOut]
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_archive::restore::Order;
+use flynn_archive::restore::RestoreRequest;
 use flynn_blobstore_client::Blobstore;
 use flynn_controller_client::Client;
 use flynn_types::controller::{App, Formation, Release, Resource};
@@ -55,7 +55,7 @@ pub(crate) struct SavedFiles {
 }
 
 impl Backup {
-    pub(crate) async fn open(config: &Config, server: &Server, order: &Order) -> Result<Self> {
+    pub(crate) async fn open(config: &Config, server: &Server, order: &RestoreRequest) -> Result<Self> {
         let environment = server.environment(&order.database);
         let controller = Service::start(&config.program, "controller", "AUTH_KEY", server.dir(), environment).await?;
         let client = Client::new(&controller.url, controller.key.expose());

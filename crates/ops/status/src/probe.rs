@@ -74,7 +74,7 @@ async fn probe_instance(component: Component, instance: Instance) -> Option<Stat
         let encoded = base64::prelude::BASE64_STANDARD.encode(format!(":{key}"));
         request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
     }
-    let client = Client::new(&base).with_timeout(STATUS_TIMEOUT).with_connect_patience(Duration::ZERO);
+    let client = Client::new(&base).with_timeout(STATUS_TIMEOUT).with_connect_retry_timeout(Duration::ZERO);
     let response = client.send_as_is(request.body(Bytes::new()).ok()?, MAX_RESPONSE_SIZE).await;
     let response =
         response.inspect_err(|err| debug!(component = component.name, %err, "component is unreachable")).ok()?;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use flynn_documents::{IdMap, blocks, shown, with_output};
+use flynn_documents::{IdMap, blocks, console_examples, with_output};
 use flynn_scenarios::{Platform, User, busybox_file};
 
 /// If this environment variable is `write`, the pages are updated with the actual output.
@@ -48,7 +48,7 @@ pub(crate) fn commands_print_what_is_shown(user: &User<'_>, dir: &Path, name: &s
     let mut ids = IdMap::default();
     let mut mismatches = Vec::new();
     let mut new = Vec::new();
-    for example in shown(page) {
+    for example in console_examples(page) {
         let command = ids.to_actual(&example.command);
         let is_read_only = READ_ONLY_PREFIXES.iter().any(|prefix| command.starts_with(prefix));
         let started_at = Instant::now();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use flynn_harness::{ClusterOptions, Host, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
-use flynn_test_buckets::{Bucket, Language};
+use flynn_test_buckets::{Bucket, CloudProvider};
 
 use crate::users_push_code::{Repository, assert_contains};
 
@@ -43,15 +43,15 @@ fn relay(client: &TcpStream, server: &TcpStream) -> io::Result<()> {
 /// Returns the guide's settings for a bucket, plus the endpoint of the test server.
 fn backend_settings(bucket: &Bucket, store: SocketAddr) -> String {
     let (name, (id, secret)) = (&bucket.name, bucket.keys());
-    match bucket.language {
-        Language::S3 => format!(
+    match bucket.provider {
+        CloudProvider::S3 => format!(
             "BACKEND=s3 S3_BUCKET={name} S3_REGION=us-east-1 AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={secret} \
              S3_ENDPOINT=http://{store}"
         ),
-        Language::Gcs => {
+        CloudProvider::Gcs => {
             format!("BACKEND=gcs GCS_BUCKET={name} GCS_CREDENTIALS='{secret}' GCS_ENDPOINT=http://{store}")
         }
-        Language::Azure => format!(
+        CloudProvider::Azure => format!(
             "BACKEND=azure AZURE_CONTAINER={name} AZURE_STORAGE_ACCOUNT={id} AZURE_STORAGE_KEY={secret} \
              AZURE_ENDPOINT=http://{store}/{id}"
         ),
@@ -70,7 +70,7 @@ fn users_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
     };
     site.run("flynn create site");
     deploy("on a volume");
-    let buckets = Language::ALL.map(|language| Bucket::make(language, "guide"));
+    let buckets = CloudProvider::ALL.map(|provider| Bucket::create(provider, "guide"));
     let stores = buckets.each_ref().map(|bucket| forward_port(&platform.cluster.host(0), 0, bucket.port()));
 
     let wrong = backend_settings(&buckets[0], stores[0]).replace("guide-s3", "nowhere");
@@ -84,7 +84,7 @@ fn users_deploy_while_an_operator_changes_the_backend_of_the_blob_store() {
         assert!(
             site.run("git clone -q $(git remote get-url flynn) ../copy; ls ../copy; rm -r ../copy").contains("index")
         );
-        deploy(&format!("in {:?}", bucket.language));
+        deploy(&format!("in {:?}", bucket.provider));
         assert!(bucket.objects() > 0, "{bucket:?}");
     }
     site.run("flynn -a blobstore env set BACKEND=postgres");

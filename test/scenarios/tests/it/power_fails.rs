@@ -19,7 +19,7 @@ const DOCUMENT: &str = "before-the-power-cut";
 
 /// Writes the document from inside a host, as a client there would.
 fn write(host: Host<'_>, all: &[Host<'_>], expected: u64, value: u64) -> anyhow::Result<Revision<u64>> {
-    let client = registers::client_on(host, all).with_patience(Duration::from_secs(10));
+    let client = registers::client_on(host, all).with_retry_timeout(Duration::from_secs(10));
     host.in_network(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use flynn_harness::wait_until;
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User, seeded_rng};
-use flynn_types::host::lasting::WINDOW;
+use flynn_types::host::resumable::WINDOW;
 
 use crate::platforms_survive::{Victim, kill};
 

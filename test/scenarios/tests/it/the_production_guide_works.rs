@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use flynn_documents::blocks;
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
-use flynn_test_buckets::{Bucket, Language};
+use flynn_test_buckets::{Bucket, CloudProvider};
 
 use crate::files_move_to_buckets::forward_port;
 use crate::firewalls_allow_deployments::FIREWALL_RULES;
@@ -41,13 +41,15 @@ fn cron_command() -> String {
 fn with_store(command: &str, bucket: &Bucket, store: SocketAddr) -> String {
     let (id, secret) = bucket.keys();
     let command = command.replace("my-flynn-blobstore", &bucket.name);
-    match bucket.language {
-        Language::S3 => {
+    match bucket.provider {
+        CloudProvider::S3 => {
             let keyed = command.replacen("=...", &format!("={id}"), 1).replacen("=...", &format!("={secret}"), 1);
             format!("{keyed} S3_ENDPOINT=http://{store}")
         }
-        Language::Gcs => format!("{} GCS_ENDPOINT=http://{store}", command.replace("'...'", &format!("'{secret}'"))),
-        Language::Azure => {
+        CloudProvider::Gcs => {
+            format!("{} GCS_ENDPOINT=http://{store}", command.replace("'...'", &format!("'{secret}'")))
+        }
+        CloudProvider::Azure => {
             let keyed = command.replacen("=...", &format!("={id}"), 1).replacen("=...", &format!("={secret}"), 1);
             format!("{keyed} AZURE_ENDPOINT=http://{store}/{id}")
         }
@@ -72,7 +74,7 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
     app.run("flynn create my-app; flynn resource add postgres; flynn pg psql -- -c 'CREATE TABLE orders (id int)'");
     deploy("first");
 
-    let buckets = Language::ALL.map(|language| Bucket::make(language, "production"));
+    let buckets = CloudProvider::ALL.map(|provider| Bucket::create(provider, "production"));
     let stores =
         [0, 1, 2].map(|number| forward_port(&platform.cluster.host(0), STORE_PORTS[number], buckets[number].port()));
     let mut backends = buckets.iter().zip(stores);
@@ -83,7 +85,7 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
         if command.starts_with("flynn -a blobstore env set") {
             let (bucket, store) = backends.next().expect("three backends");
             app.run(&with_store(&command, bucket, store));
-            deploy(&format!("in {:?}", bucket.language));
+            deploy(&format!("in {:?}", bucket.provider));
         } else if command.starts_with("flynn cluster restore") {
             app.run("cd /; flynn create made-later");
             app.run(&format!("{command} -y"));

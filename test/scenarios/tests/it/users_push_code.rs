@@ -282,7 +282,7 @@ fn a_build_ends_with_its_push(platform: &Platform, site: &Repository<'_>) {
         let log = site.run("flynn build log");
         if log.contains("hanging") { Ok(log) } else { Err(log) }
     });
-    assert_contains(&log.unwrap(), &["nobody waits for it any more"]);
+    assert_contains(&log.unwrap(), &["the client disconnected"]);
     // git clients wait forever if a truncated response looks complete.
     let output =
         site.push_until("hanging", "pkill -9 -f '[g]it receive-pack'; set +e; timeout 30 tail -f /dev/null --pid=$pid");

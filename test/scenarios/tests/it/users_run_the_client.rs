@@ -42,7 +42,7 @@ fn users_follow_the_documentation_and_work_with_their_apps() {
     let [shop, guide] = ["shop", "guide"].map(|name| platform.cluster.dir().join(name));
     prepare(&platform, &user, &shop);
     platform.blobstore_request(&PUT, "/kept").unwrap();
-    let [(manual_name, manual), (extras_name, extras)] = flynn_documents::CLIENT;
+    let [(manual_name, manual), (extras_name, extras)] = flynn_documents::CLIENT_PAGES;
     let mut wrong = commands_print_what_is_shown(&user, &shop, manual_name, manual);
     let backup = shop.join("cluster.tar");
     let routes = user.flynn(["-a", "shop2", "route"]).unwrap();
@@ -261,8 +261,8 @@ fn a_backup_becomes_a_cluster(backup: &Path, routes: &CommandOutput) {
     let state = platform.cluster.dir().join("bootstrap.json");
     std::fs::write(&state, r#"{"version": 1, "steps": {"restore-postgres": {"plan": "Loading"}}}"#).unwrap();
     for (words, reason) in [
-        (&[][..], "a restore was begun here: go on with --from-backup"),
-        (&["--from-backup", backup], "a restore ended while it loaded the databases, and cannot go on"),
+        (&[][..], "a restore was interrupted here: resume it with --from-backup"),
+        (&["--from-backup", backup], "a restore was interrupted while loading the databases and cannot resume"),
     ] {
         let (succeeded, stderr) = bootstrap(words);
         assert!(!succeeded && stderr.contains(reason), "{stderr}");

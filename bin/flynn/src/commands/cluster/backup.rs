@@ -21,7 +21,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let controller = context.controller().await?;
     let target = Target::open(arguments.value("--file"))?;
     output::message("Creating cluster backup...");
-    let mut archive = Writer::new(target.writer(true)?, &backup::folder(Utc::now()))?;
+    let mut archive = Writer::new(target.writer(true)?, &backup::directory_name(Utc::now()))?;
     let apps = apps(&controller).await?;
     archive.json(backup::APPS, &apps)?;
     for dump in &DUMPS {
@@ -45,7 +45,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
 /// Returns the system apps that a restore needs before the database is up.
 async fn apps(controller: &Client) -> Result<BTreeMap<&'static str, ExpandedFormation>, Failure> {
     let mut apps = BTreeMap::new();
-    for (at, name) in backup::DESCRIBED.into_iter().enumerate() {
+    for (at, name) in backup::SYSTEM_APPS.into_iter().enumerate() {
         let to_error = |what: &str, reason: String| Failure::new(format!("error getting {name} app {what}: {reason}"));
         let app = controller.app(name).await.map_err(|err| to_error("details", err.to_string()))?;
         let Some(app) = app else {

@@ -8,7 +8,7 @@ use std::sync::{Arc, mpsc};
 
 use flynn_archive::Archive;
 use flynn_archive::backup::{self, DUMPS};
-use flynn_archive::restore::{AGREED, FINISHED, Fate, Order, Plan};
+use flynn_archive::restore::{CONFIRMED, FINISHED, Plan, RestoreAction, RestoreRequest};
 use flynn_controller_client::Client;
 use flynn_types::controller::{ExpandedFormation, NewJob, Release};
 use parking_lot::Mutex;
@@ -139,16 +139,16 @@ impl Backup {
         Ok(())
     }
 
-    async fn order(&self, controller: &Client) -> Result<Order, Failure> {
+    async fn order(&self, controller: &Client) -> Result<RestoreRequest, Failure> {
         let database = self.controller.get("PGDATABASE").ok_or_else(|| missing("the controller's database"))?;
         // A user who logs in with OAuth has no key locally, so it is read from the controller's release.
         let release = controller.current_release("controller").await?;
         let key = release.env.get("AUTH_KEY").and_then(|keys| keys.split(',').next()).unwrap_or_default();
-        Ok(Order {
+        Ok(RestoreRequest {
             dump: self.archive.member(DUMPS[0].member).map_or(0, |dump| dump.length()),
             database: database.clone(),
             domain: self.domain().to_owned(),
-            key: key.to_owned(),
+            key: key.into(),
         })
     }
 }
@@ -220,7 +220,7 @@ struct ConfirmationReader {
 impl Read for ConfirmationReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.rest.is_empty() && self.confirmation.recv().unwrap_or(false) {
-            self.rest = format!("{AGREED}\n").into_bytes();
+            self.rest = format!("{CONFIRMED}\n").into_bytes();
         }
         let length = buffer.len().min(self.rest.len());
         buffer[..length].copy_from_slice(&self.rest[..length]);
@@ -239,10 +239,10 @@ fn describe_plan(plan: &Plan) -> String {
             _ => " and its databases",
         };
         let description = match app.fate {
-            Fate::Created => "is new here".to_owned(),
-            Fate::Replaced => format!("REPLACES the app{data}"),
-            Fate::Finished => format!("REPLACES the app{data}, which an earlier restore has left unfinished"),
-            Fate::LeftOut => "is left out: the cluster itself has an app of this name".to_owned(),
+            RestoreAction::Created => "is new here".to_owned(),
+            RestoreAction::Replaced => format!("REPLACES the app{data}"),
+            RestoreAction::Finished => format!("REPLACES the app{data}, which an earlier restore has left unfinished"),
+            RestoreAction::LeftOut => "is left out: the cluster itself has an app of this name".to_owned(),
         };
         text.push_str(&format!("  {} {description}\n", app.name));
     }

@@ -36,7 +36,7 @@ pub(super) async fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let found = source::find(name).await?;
     let settings = &found.image.config.config;
     if settings.entrypoint().args.is_empty() {
-        let text = "the image does not say what it runs";
+        let text = "the image has no command";
         return Err(Failure::new(text).hint("its Dockerfile needs a CMD or an ENTRYPOINT"));
     }
     let layers = futures_util::stream::iter(&found.image.layers);

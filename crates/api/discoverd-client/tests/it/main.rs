@@ -19,7 +19,7 @@ fn instance(n: u8, version: &str) -> Instance {
     Instance::new("tcp", &format!("10.0.0.{n}:80"), BTreeMap::from([("version".into(), version.into())]))
 }
 
-fn told(event: &Event) -> String {
+fn summary(event: &Event) -> String {
     let what = event.instance.as_ref().map(|instance| instance.addr.as_str());
     let what = what.or(event.service_meta.as_ref().and_then(|meta| meta.data.as_ref()).map(|data| data.get()));
     format!("{} {}", event.kind, what.unwrap_or("-"))
@@ -33,7 +33,7 @@ async fn round(watch: &mut Watch) -> Vec<String> {
         if event.kind == EventKind::Current {
             return events;
         }
-        events.push(told(&event));
+        events.push(summary(&event));
     }
 }
 
@@ -47,7 +47,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn a_watch_survives_restarts_and_tells_exactly_what_changed_meanwhile() {
+async fn a_watch_survives_restarts_and_reports_exactly_the_missed_changes() {
     let mini = Mini::new();
     let server = mini.start(None).await;
     let address = server.address;
@@ -75,7 +75,7 @@ async fn a_watch_survives_restarts_and_tells_exactly_what_changed_meanwhile() {
         }
     };
     let server = mini.start(Some(address)).await;
-    let begin = told(&tokio::time::timeout(limit(), hurried).await.unwrap());
+    let begin = summary(&tokio::time::timeout(limit(), hurried).await.unwrap());
     assert_eq!(begin, "update 10.0.0.2:80");
     assert_eq!(round(&mut watch).await, ["up 10.0.0.4:80", "down 10.0.0.1:80", "leader 10.0.0.2:80"]);
 
@@ -85,17 +85,17 @@ async fn a_watch_survives_restarts_and_tells_exactly_what_changed_meanwhile() {
         mini.remove("web", &instance(n, "1").id);
     }
     let _server = mini.start(Some(address)).await;
-    let mut gone = round(&mut watch).await;
-    assert_eq!(gone.pop().unwrap(), "leader -");
-    gone.sort();
-    assert_eq!(gone, ["down 10.0.0.2:80", "down 10.0.0.3:80", "down 10.0.0.4:80"]);
+    let mut removed = round(&mut watch).await;
+    assert_eq!(removed.pop().unwrap(), "leader -");
+    removed.sort();
+    assert_eq!(removed, ["down 10.0.0.2:80", "down 10.0.0.3:80", "down 10.0.0.4:80"]);
     // And live again.
     mini.put("web", &instance(9, "1"));
-    assert_eq!(told(&watch.next().await), "up 10.0.0.9:80");
+    assert_eq!(summary(&watch.next().await), "up 10.0.0.9:80");
 }
 
 #[tokio::test]
-async fn leaders_are_told_once_each() {
+async fn each_leader_is_reported_once() {
     let mini = Mini::new();
     let server = mini.start(None).await;
     let mut leaders = client(&[server.address]).watch_leader("web");
@@ -127,7 +127,7 @@ async fn servers_that_are_dead_or_hang_cost_time_but_no_result() {
     let begin = std::time::Instant::now();
     assert!(client.instances("web").await.unwrap().is_empty());
     assert!(begin.elapsed() < Duration::from_millis(200));
-    let alone = Client::from_list(&dead_address.to_string()).unwrap().with_patience(Duration::from_millis(300));
+    let alone = Client::from_list(&dead_address.to_string()).unwrap().with_retry_timeout(Duration::from_millis(300));
     assert!(
         matches!(alone.services().await, Err(DiscoverdError::Unreachable(reason)) if reason.contains("connect to"))
     );

@@ -110,9 +110,9 @@ impl Mini {
         let instance = Instance { index: old.map_or(index, |old| old.index), ..instance.clone() };
         found.instances.insert(instance.id.clone(), instance.clone());
         let now = found.leader();
-        self.tell(service, kind, Some(instance), None);
+        self.broadcast(service, kind, Some(instance), None);
         if now.as_ref().map(|now| &now.id) != leader.as_ref() {
-            self.tell(service, EventKind::Leader, now, None);
+            self.broadcast(service, EventKind::Leader, now, None);
         }
     }
 
@@ -120,15 +120,15 @@ impl Mini {
         let mut data = self.data.lock().unwrap();
         let Some(found) = data.services.get_mut(service) else { return };
         let leader = found.leader().map(|leader| leader.id);
-        let Some(gone) = found.instances.remove(id) else { return };
+        let Some(removed) = found.instances.remove(id) else { return };
         let now = found.leader();
-        self.tell(service, EventKind::Down, Some(gone), None);
+        self.broadcast(service, EventKind::Down, Some(removed), None);
         if now.as_ref().map(|now| &now.id) != leader.as_ref() {
-            self.tell(service, EventKind::Leader, now, None);
+            self.broadcast(service, EventKind::Leader, now, None);
         }
     }
 
-    fn tell(&self, service: &str, kind: EventKind, instance: Option<Instance>, service_meta: Option<ServiceMeta>) {
+    fn broadcast(&self, service: &str, kind: EventKind, instance: Option<Instance>, service_meta: Option<ServiceMeta>) {
         let _ = self.events.send(Event { service: service.to_owned(), kind, instance, service_meta });
     }
 }
@@ -232,7 +232,7 @@ async fn set_meta(State(mini): State<Mini>, Path(service): Path<String>, Json(me
         }
         let written = ServiceMeta { index, ..meta };
         found.meta = Some(written.clone());
-        mini.tell(&service, EventKind::ServiceMeta, None, Some(written.clone()));
+        mini.broadcast(&service, EventKind::ServiceMeta, None, Some(written.clone()));
         let swallowed = data.swallow > 0;
         data.swallow = data.swallow.saturating_sub(1);
         (written, swallowed)

@@ -30,13 +30,13 @@ async fn start(router: Router) -> Client {
 
 #[tokio::test]
 async fn every_call_asks_for_its_endpoint_and_ids_stay_in_their_segment() {
-    let asked = Arc::new(Mutex::new(Vec::new()));
+    let requests = Arc::new(Mutex::new(Vec::new()));
     let record = {
-        let asked = Arc::clone(&asked);
+        let requests = Arc::clone(&requests);
         move |request: Request| {
             let key = request.headers().get("authorization").map(|value| value.to_str().unwrap().to_owned());
             assert_eq!(key.as_deref(), Some("Basic OmtleQ=="));
-            asked.lock().unwrap().push(format!("{} {}", request.method(), request.uri()));
+            requests.lock().unwrap().push(format!("{} {}", request.method(), request.uri()));
             async { axum::Json(serde_json::json!({})) }
         }
     };
@@ -78,7 +78,7 @@ async fn every_call_asks_for_its_endpoint_and_ids_stay_in_their_segment() {
     let _ = client.webhooks().await;
     let _ = client.add_webhook(&webhook).await;
     let _ = client.remove_webhook(id).await;
-    let wanted = [
+    let expected = [
         "GET /host/jobs?active=true",
         "GET /host/jobs",
         "GET /host/jobs/..%2Fstatus",
@@ -112,7 +112,7 @@ async fn every_call_asks_for_its_endpoint_and_ids_stay_in_their_segment() {
         "POST /host/webhooks",
         "DELETE /host/webhooks/a%2Fb",
     ];
-    assert_eq!(*asked.lock().unwrap(), wanted);
+    assert_eq!(*requests.lock().unwrap(), expected);
     assert!(Client::new("10.0.0.1:1113", None).is_err());
 }
 

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use flynn_types::host::attach::Frame;
-use flynn_types::host::lasting::{ABSENCE, Arrival, Link, Unsound};
+use flynn_types::host::resumable::{Arrival, Link, ProtocolError, REATTACH_TIMEOUT};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::Instant;
 use tracing::debug;
@@ -44,7 +44,7 @@ pub enum Detached {
     #[error("the connection broke: {0}")]
     Broken(#[source] io::Error),
     #[error(transparent)]
-    Unsound(#[from] Unsound),
+    Unsound(#[from] ProtocolError),
     /// The job no longer exists, or was unreachable for too long.
     #[error("{0}")]
     Gone(#[source] ClientError),
@@ -142,7 +142,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
                 Ok(_) => {}
                 Err(err) => self.reconnect(err.into())?,
             }
-            if self.link.is_met() && self.lost_since.take().is_some() {
+            if self.link.is_resumed() && self.lost_since.take().is_some() {
                 self.backoff.reset();
                 if std::mem::take(&mut self.is_outage_reported) {
                     return Ok(Attached::Back);
@@ -186,7 +186,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Attachment<S> {
             Detached::Gone(err) => err.is_retryable(),
             Detached::Ended | Detached::Broken(_) | Detached::Unsound(_) => true,
         };
-        let Some(open) = self.open.as_ref().filter(|_| is_transient && since.elapsed() < ABSENCE) else {
+        let Some(open) = self.open.as_ref().filter(|_| is_transient && since.elapsed() < REATTACH_TIMEOUT) else {
             return Err(reason);
         };
         debug!(%reason, "the connection to the job is lost, opening another");

@@ -167,17 +167,27 @@ impl Client {
 
     /// Retries connecting for this long, with back-off, for example while a daemon starts. Counts towards the timeout.
     #[must_use]
-    pub fn with_connect_patience(mut self, period: Duration) -> Self {
+    pub fn with_connect_retry_timeout(mut self, period: Duration) -> Self {
         self.connect_retry_period = period;
         self
+    }
+
+    #[deprecated = "renamed to `with_connect_retry_timeout`"]
+    pub fn with_connect_patience(self, period: Duration) -> Self {
+        self.with_connect_retry_timeout(period)
     }
 
     /// Retries every 100 ms for this long after retryable error responses, and after truncated responses to read-only
     /// requests.
     #[must_use]
-    pub fn with_retry_patience(mut self, period: Duration) -> Self {
+    pub fn with_retry_timeout(mut self, period: Duration) -> Self {
         self.retry_period = period;
         self
+    }
+
+    #[deprecated = "renamed to `with_retry_timeout`"]
+    pub fn with_retry_patience(self, period: Duration) -> Self {
+        self.with_retry_timeout(period)
     }
 
     pub fn base(&self) -> &str {

@@ -128,7 +128,7 @@ async fn connect_retries_wait_for_a_starting_server() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
-    let client = Client::new(&format!("http://{address}")).with_connect_patience(Duration::from_secs(20));
+    let client = Client::new(&format!("http://{address}")).with_connect_retry_timeout(Duration::from_secs(20));
     let request = tokio::spawn(async move { client.get_json::<u8>("/").await });
     let without_retries = Client::new(&format!("http://{address}")).get_json::<u8>("/").await;
     assert!(matches!(without_retries, Err(ClientError::Connect { .. })));

@@ -46,7 +46,7 @@ async fn servers_are_trusted_by_their_certificates_alone() {
     let pin = <[u8; 32]>::from(Sha256::digest(&certificate));
     let pinned = async |pin: [u8; 32]| {
         let client = Client::with_pin(&format!("https://any.localhost:{port}"), pin);
-        client.with_connect_patience(Duration::from_secs(25)).get_json::<u8>("/").await
+        client.with_connect_retry_timeout(Duration::from_secs(25)).get_json::<u8>("/").await
     };
     assert_eq!(pinned(pin).await.unwrap(), 7);
     let begin = std::time::Instant::now();

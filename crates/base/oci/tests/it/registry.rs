@@ -37,7 +37,7 @@ impl Registry {
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(directory.path().join("config.yml")).stdout(Stdio::null()).stderr(Stdio::null());
         let child = command.spawn().expect("docker-registry is installed by script/setup");
-        let client = Client::new(&format!("http://{address}")).with_connect_patience(Duration::from_secs(30));
+        let client = Client::new(&format!("http://{address}")).with_connect_retry_timeout(Duration::from_secs(30));
         let registry = Self { address, client, child, _directory: directory };
         // Only this request waits for it to listen.
         let _ = registry.client.get_text("/").await;

@@ -16,7 +16,7 @@ const FLYNN: &str = "flynn";
 
 /// The inputs for building a job of a release.
 #[derive(Clone, Copy, Debug)]
-pub struct JobOf<'a> {
+pub struct JobTemplate<'a> {
     pub app: &'a App,
     pub release: &'a Release,
     /// The release's artifacts, in order.
@@ -25,7 +25,10 @@ pub struct JobOf<'a> {
     pub kind: &'a str,
 }
 
-impl JobOf<'_> {
+#[deprecated(note = "renamed to `JobTemplate`")]
+pub type JobOf<'a> = JobTemplate<'a>;
+
+impl JobTemplate<'_> {
     /// The job `uuid` at `host`, with these volumes; `None` if the release has no such process type.
     pub fn at(&self, host: &HostId, uuid: Uuid, volumes: Vec<VolumeBinding>) -> Option<Job> {
         let process = self.release.processes.get(self.kind)?;

@@ -4,7 +4,7 @@ pub mod attach;
 mod config;
 mod event;
 mod job;
-pub mod lasting;
+pub mod resumable;
 mod sink;
 mod stats;
 mod status;
@@ -19,6 +19,11 @@ pub use stats::*;
 pub use status::*;
 pub use volume::*;
 pub use webhook::*;
+
+#[deprecated(note = "renamed to `resumable`")]
+pub mod lasting {
+    pub use super::resumable::{ProtocolError as Unsound, REATTACH_TIMEOUT as ABSENCE, *};
+}
 
 /// Leaves a field out when it holds nothing.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

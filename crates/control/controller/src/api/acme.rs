@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, Bound};
+use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, WithExternalAccount};
 use flynn_types::controller::EventType;
 use flynn_types::error::{ApiError, ErrorCode};
 
@@ -29,7 +29,7 @@ pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/acme/config", "The ACME configuration", read_config)
         .put("/acme/config", "Set the ACME configuration", set_config)
-        .request::<Bound<AcmeConfig>>()
+        .request::<WithExternalAccount<AcmeConfig>>()
         .put("/acme/lease", "Acquire or renew the lease for ordering certificates", acquire_lease)
         .request::<AcmeLease>()
         .delete("/acme/lease/{holder}", "Release the lease for ordering certificates", release_lease)
@@ -53,19 +53,19 @@ fn number(Query(parameters): &Parameters, name: &str) -> Result<i64> {
 }
 
 /// Leaves out the account's key, which only the router that orders certificates gets.
-async fn read_config(State(api): State<ApiState>) -> Result<Json<Bound<AcmeConfig>>> {
+async fn read_config(State(api): State<ApiState>) -> Result<Json<WithExternalAccount<AcmeConfig>>> {
     Ok(Json(without_keys(store::acme::config(&mut *api.sql().await?).await?)))
 }
 
-fn without_keys(mut config: Bound<AcmeConfig>) -> Bound<AcmeConfig> {
+fn without_keys(mut config: WithExternalAccount<AcmeConfig>) -> WithExternalAccount<AcmeConfig> {
     config.external_account.eab_hmac_key.clear();
-    Bound { object: config.object.without_key(), ..config }
+    WithExternalAccount { object: config.object.without_key(), ..config }
 }
 
 async fn set_config(
     State(api): State<ApiState>,
-    Input(input): Input<Bound<AcmeConfig>>,
-) -> Result<Json<Bound<AcmeConfig>>> {
+    Input(input): Input<WithExternalAccount<AcmeConfig>>,
+) -> Result<Json<WithExternalAccount<AcmeConfig>>> {
     if input.object.enabled && !input.object.terms_of_service_agreed {
         return Err(invalid("terms_of_service_agreed", "terms of service must be agreed to when enabling ACME"));
     }
@@ -108,7 +108,10 @@ async fn begin_fenced(api: &ApiState, parameters: &Parameters) -> Result<Change>
     if store::acme::is_current_term(change.sql(), term).await? { Ok(change) } else { Err(superseded()) }
 }
 
-async fn read_account(State(api): State<ApiState>, parameters: Parameters) -> Result<Json<Bound<AcmeAccount>>> {
+async fn read_account(
+    State(api): State<ApiState>,
+    parameters: Parameters,
+) -> Result<Json<WithExternalAccount<AcmeAccount>>> {
     let mut change = begin_fenced(&api, &parameters).await?;
     Ok(Json(store::acme::account(change.sql()).await?))
 }

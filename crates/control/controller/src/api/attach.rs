@@ -6,7 +6,7 @@ use axum::response::Response;
 use bytes::{Buf as _, BytesMut};
 use flynn_host_client::{AttachReceiver, AttachSender};
 use flynn_types::host::attach::{Frame, PROTOCOL};
-use flynn_types::host::lasting;
+use flynn_types::host::resumable;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -19,16 +19,17 @@ pub(super) type Connection = (AttachSender, AttachReceiver);
 
 /// Returns a 101 response, and relays between client and job until either side disconnects.
 pub(super) fn upgrade_and_relay(api: &ApiState, job: &str, connection: Connection, upgrade: OnUpgrade) -> Response {
-    let is_resumable = connection.1.lasts();
+    let is_resumable = connection.1.is_resumable();
     let shutdown = api.shutdown.clone();
     api.tasks.spawn(async move { shutdown.run_until_cancelled(relay(upgrade, connection)).await });
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static(if is_resumable { lasting::PROTOCOL } else { PROTOCOL }));
+    headers
+        .insert(header::UPGRADE, HeaderValue::from_static(if is_resumable { resumable::PROTOCOL } else { PROTOCOL }));
     if let Some(job) = HeaderValue::from_str(job).ok().filter(|_| is_resumable) {
-        headers.insert(lasting::JOB_HEADER, job);
+        headers.insert(resumable::JOB_HEADER, job);
     }
     response
 }
@@ -39,7 +40,7 @@ async fn relay(upgrade: OnUpgrade, connection: Connection) {
         Ok(client) => TokioIo::new(client),
         Err(err) => return debug!(%err, "client disconnected before it was attached"),
     };
-    if receiver.lasts() {
+    if receiver.is_resumable() {
         // Only the client and the job's monitor interpret this protocol.
         let ended = flynn_http::join(client, receiver.into_connection(sender)).await;
         return debug!(?ended, "the connection between a client and its job has ended");

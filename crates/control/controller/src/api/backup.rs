@@ -46,7 +46,7 @@ async fn backup(State(api): State<ApiState>, headers: HeaderMap) -> Result<Respo
     }
     let apps = apps(&api).await?;
     let record = record(&api, &ClusterBackup::default()).await?;
-    let folder = backup::folder(Utc::now());
+    let folder = backup::directory_name(Utc::now());
     let name = format!("attachment; filename=\"{folder}.tar\"");
     let (chunks, body) = mpsc::channel(BUFFERED_CHUNKS);
     // A separate task records the result even if the client disconnects.
@@ -68,7 +68,7 @@ async fn record(api: &ApiState, backup: &ClusterBackup) -> Result<ClusterBackup>
 async fn apps(api: &ApiState) -> Result<BTreeMap<&'static str, ExpandedFormation>> {
     let mut sql = api.sql().await?;
     let mut apps = BTreeMap::new();
-    for (at, name) in backup::DESCRIBED.into_iter().enumerate() {
+    for (at, name) in backup::SYSTEM_APPS.into_iter().enumerate() {
         let described = async {
             let app = store::app::get(&mut sql, name).await?;
             let app_id = app.uuid()?;
@@ -127,7 +127,7 @@ fn write(
     let mut archive = Writer::new(&mut out, folder)?;
     archive.json(backup::APPS, apps)?;
     for dump in &DUMPS {
-        let Some(job) = dump.kept_job(apps) else { continue };
+        let Some(job) = dump.spooled_job(apps) else { continue };
         let failed = |reason: String| io::Error::other(format!("error dumping {} database: {reason}", dump.what));
         let receiver = runtime.block_on(job::run_for_output(api, dump.app, job));
         let receiver = receiver.map_err(|err| failed(err.to_string()))?;

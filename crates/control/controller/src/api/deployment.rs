@@ -81,7 +81,7 @@ async fn cancel(State(api): State<ApiState>, Path(id): Path<String>) -> Result<J
     let deployment = store::deployment::get(change.sql(), id).await?;
     if deployment.finished_at.is_some() {
         let status = deployment.status.unwrap_or_default().as_str();
-        return Err(ApiError::conflict(format!("deployment {id} is over already: it is {status}")).into());
+        return Err(ApiError::conflict(format!("deployment {id} has already finished: it is {status}")).into());
     }
     if app.release_id == deployment.new_release_id {
         let text =

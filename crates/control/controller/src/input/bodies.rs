@@ -1,7 +1,7 @@
 //! Limits and rules for each request body.
 //! A test in `api::openapi` fails if these fields differ from those of the wire types.
 
-use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, Bound, ManagedCertificate};
+use flynn_types::acme::{AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, ManagedCertificate, WithExternalAccount};
 use flynn_types::controller::{
     App, DomainMigration, Formation, Job, NewJob, Provider, Release, Resource, ResourceReq, ScaleRequestEvent, Sink,
     Strategy, Volume,
@@ -227,7 +227,7 @@ bodies! {
         ("certificate", Kind::Object(ManagedCertificate::FIELDS)), ("notes", Kind::Any), ("challenge", Kind::Any),
         ("revision", I64), ("deleted", BOOL),
     ];
-    Bound<AcmeConfig>: [], [
+    WithExternalAccount<AcmeConfig>: [], [
         ("enabled", BOOL), ("contact_email", SHORT), ("directory_url", Kind::Text(512)),
         ("terms_of_service_agreed", BOOL), ("account_key", LONG), ("has_account_key", BOOL), ("eab_kid", SHORT),
         ("eab_hmac_key", LONG), ("created_at", TIME), ("updated_at", TIME),

@@ -1,6 +1,6 @@
 //! `acme_config` and `acme_lease`.
 
-use flynn_types::acme::{AcmeAccount, AcmeConfig, Bound, ExternalAccount};
+use flynn_types::acme::{AcmeAccount, AcmeConfig, ExternalAccount, WithExternalAccount};
 use flynn_types::time::GoTime;
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row as _};
@@ -15,7 +15,7 @@ fn external_account(row: &PgRow) -> Result<ExternalAccount> {
 }
 
 /// Returns the configuration, including its keys.
-pub(crate) async fn config(sql: &mut PgConnection) -> Result<Bound<AcmeConfig>> {
+pub(crate) async fn config(sql: &mut PgConnection) -> Result<WithExternalAccount<AcmeConfig>> {
     let row = sqlx::query("SELECT * FROM acme_config WHERE id = 1").fetch_one(sql).await?;
     let account_key: String = row.or_default("account_key")?;
     let config = AcmeConfig {
@@ -28,11 +28,11 @@ pub(crate) async fn config(sql: &mut PgConnection) -> Result<Bound<AcmeConfig>> 
         created_at: row.time("created_at")?.unwrap_or(GoTime::UNSET),
         updated_at: row.time("updated_at")?.unwrap_or(GoTime::UNSET),
     };
-    Ok(Bound { object: config, external_account: external_account(&row)? })
+    Ok(WithExternalAccount { object: config, external_account: external_account(&row)? })
 }
 
 /// An empty key keeps the stored one. A different key or external account resets the account's registration.
-pub(crate) async fn set_config(sql: &mut PgConnection, new: &Bound<AcmeConfig>) -> Result<()> {
+pub(crate) async fn set_config(sql: &mut PgConnection, new: &WithExternalAccount<AcmeConfig>) -> Result<()> {
     let update = sqlx::query(
         "UPDATE acme_config SET enabled = $1, contact_email = $2, directory_url = $3, terms_of_service_agreed = $4,
             account_key = coalesce(nullif($5, ''), account_key),
@@ -42,7 +42,7 @@ pub(crate) async fn set_config(sql: &mut PgConnection, new: &Bound<AcmeConfig>) 
             updated_at = now()
          WHERE id = 1",
     );
-    let Bound { object: new, external_account: external } = new;
+    let WithExternalAccount { object: new, external_account: external } = new;
     let update = update.bind(new.enabled).bind(&new.contact_email).bind(&new.directory_url);
     let update = update.bind(new.terms_of_service_agreed).bind(&new.account_key);
     update.bind(&external.eab_kid).bind(&external.eab_hmac_key).execute(sql).await?;
@@ -50,7 +50,7 @@ pub(crate) async fn set_config(sql: &mut PgConnection, new: &Bound<AcmeConfig>) 
 }
 
 /// Returns the account, which may not be registered yet.
-pub(crate) async fn account(sql: &mut PgConnection) -> Result<Bound<AcmeAccount>> {
+pub(crate) async fn account(sql: &mut PgConnection) -> Result<WithExternalAccount<AcmeAccount>> {
     let row = sqlx::query("SELECT * FROM acme_config WHERE id = 1").fetch_one(sql).await?;
     let account = AcmeAccount {
         key: row.or_default("account_key")?,
@@ -58,7 +58,7 @@ pub(crate) async fn account(sql: &mut PgConnection) -> Result<Bound<AcmeAccount>
         url: row.or_default("account_url")?,
         email: row.or_default("account_email")?,
     };
-    Ok(Bound { object: account, external_account: external_account(&row)? })
+    Ok(WithExternalAccount { object: account, external_account: external_account(&row)? })
 }
 
 /// The external account stays as it was configured.

@@ -1,7 +1,8 @@
 //! Automatic certificates: the API that clients know, and what routers share.
 
 use flynn_types::acme::{
-    AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, Bound, ManagedCertificate, ManagedCertificateStatus,
+    AcmeAccount, AcmeConfig, AcmeLease, AcmeRecord, AcmeRecords, ManagedCertificate, ManagedCertificateStatus,
+    WithExternalAccount,
 };
 use flynn_types::controller::{Event, EventType};
 use flynn_types::router::Route;
@@ -216,7 +217,8 @@ async fn only_the_lease_holder_gets_the_external_account_key() {
     assert!(payload.contains(r#""eab_kid":"one""#) && !payload.contains("c2VjcmV0"), "{payload}");
     let term = controller.acquire_lease(&uuid::Uuid::new_v4().to_string()).await.json::<AcmeLease>().term;
     let account = async || {
-        let account = controller.get(&format!("/acme/account?term={term}")).await.json::<Bound<AcmeAccount>>();
+        let account =
+            controller.get(&format!("/acme/account?term={term}")).await.json::<WithExternalAccount<AcmeAccount>>();
         let external = account.external_account;
         (external.eab_kid.unwrap_or_default(), external.eab_hmac_key, account.object.url)
     };

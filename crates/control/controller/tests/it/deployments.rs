@@ -94,7 +94,7 @@ async fn a_deployment_can_be_cancelled_until_its_release_is_current() {
     let first = controller.release(&app, &["web"]).await;
     let done: Deployment = deploy(&first.id).await.json();
     let cancel = async |id: &str| controller.delete(&format!("/deployments/{id}")).await;
-    cancel(&done.id).await.error(409, &format!("deployment {} is over already: it is complete", done.id));
+    cancel(&done.id).await.error(409, &format!("deployment {} has already finished: it is complete", done.id));
     for unknown_id in ["x", "00000000-0000-4000-8000-000000000000"] {
         cancel(unknown_id).await.not_found();
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::http::{Method, StatusCode};
-use flynn_test_postgres::{Database, Limits, OwnServer};
+use flynn_test_postgres::{Database, DedicatedServer, Limits};
 use flynn_types::controller::{App, Event};
 use flynn_types::error::ApiError;
 use serde_json::json;
@@ -64,7 +64,7 @@ async fn assert_consistent(controller: &Controller, acknowledged: &BTreeSet<Stri
 
 #[tokio::test]
 async fn the_public_health_check_fails_while_the_database_is_down() {
-    let mut server = OwnServer::start(Limits::default()).await;
+    let mut server = DedicatedServer::start(Limits::default()).await;
     let controller = controller(server.options()).await;
     let wait_for_status = async |status: u16| {
         let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
@@ -82,7 +82,7 @@ async fn the_public_health_check_fails_while_the_database_is_down() {
 
 #[tokio::test]
 async fn a_server_that_is_killed_under_writes_loses_none_that_was_acknowledged() {
-    let mut server = OwnServer::start(Limits::default()).await;
+    let mut server = DedicatedServer::start(Limits::default()).await;
     let controller = Arc::new(controller(server.options()).await);
     let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
     let stop = CancellationToken::new();
@@ -131,7 +131,7 @@ async fn a_server_that_is_killed_under_writes_loses_none_that_was_acknowledged()
 
 #[tokio::test]
 async fn a_full_disk_is_reported_and_writes_resume_when_there_is_space() {
-    let mut server = OwnServer::start(Limits { disk_mb: Some(160), ..Limits::default() }).await;
+    let mut server = DedicatedServer::start(Limits { disk_mb: Some(160), ..Limits::default() }).await;
     let controller = controller(server.options()).await;
     server.fill_disk().await;
     let mut acknowledged = BTreeSet::from(["first".to_owned()]);
@@ -156,7 +156,7 @@ async fn a_full_disk_is_reported_and_writes_resume_when_there_is_space() {
 
 #[tokio::test]
 async fn running_out_of_connections_is_a_retryable_error() {
-    let server = OwnServer::start(Limits { connections: 12, ..Limits::default() }).await;
+    let server = DedicatedServer::start(Limits { connections: 12, ..Limits::default() }).await;
     let controller = controller(server.options()).await;
     let mut others = vec![PgConnection::connect_with(&server.options()).await.unwrap()];
     let deadline = Instant::now() + flynn_test_support::timeout::seconds(60);
@@ -178,7 +178,7 @@ async fn running_out_of_connections_is_a_retryable_error() {
 }
 
 /// Makes the whole server read-only or writable.
-async fn read_only(server: &OwnServer, on: bool) {
+async fn read_only(server: &DedicatedServer, on: bool) {
     let options = server.options().options([("default_transaction_read_only", "off")]);
     let mut sql = PgConnection::connect_with(&options).await.unwrap();
     let statement = format!("ALTER SYSTEM SET default_transaction_read_only = {}", if on { "on" } else { "off" });
@@ -188,7 +188,7 @@ async fn read_only(server: &OwnServer, on: bool) {
 
 #[tokio::test]
 async fn a_read_only_server_causes_a_retryable_error() {
-    let server = OwnServer::start(Limits::default()).await;
+    let server = DedicatedServer::start(Limits::default()).await;
     let controller = controller(server.options()).await;
     read_only(&server, true).await;
     let responses = futures_util::future::join_all((0..5).map(|number| {
@@ -252,7 +252,7 @@ impl BlackholeProxy {
 
 #[tokio::test]
 async fn a_database_that_stops_responding_is_noticed() {
-    let server = OwnServer::start(Limits::default()).await;
+    let server = DedicatedServer::start(Limits::default()).await;
     let proxy = BlackholeProxy::to(server.socket()).await;
     let options = PgConnectOptions::new_without_pgpass().host("127.0.0.1").port(proxy.port);
     let options = options.username("flynn").database("postgres").ssl_mode(sqlx::postgres::PgSslMode::Disable);
@@ -290,7 +290,7 @@ async fn a_database_that_stops_responding_is_noticed() {
 
 #[tokio::test]
 async fn an_idle_api_holds_few_connections() {
-    let server = OwnServer::start(Limits::default()).await;
+    let server = DedicatedServer::start(Limits::default()).await;
     let controller = controller(server.options()).await;
     let _stream = controller.stream::<Event>("/events").await;
     futures_util::future::join_all((0..40).map(|_| controller.get("/apps"))).await;

@@ -15,7 +15,7 @@ use flynn_discoverd_client::Client as DiscoverdClient;
 use flynn_types::controller::Job;
 use flynn_types::discoverd::{Instance, ServiceConfig};
 use flynn_types::host::attach::{Frame, PROTOCOL};
-use flynn_types::host::{ActiveJob, lasting};
+use flynn_types::host::{ActiveJob, resumable};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -40,7 +40,7 @@ impl Cluster {
             Config { register: false, ..Config::new("h1", address, directory.path().join("raft.redb"), Vec::new()) };
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = DiscoverdClient::from_list(&format!("http://{address}")).unwrap();
-        let client = client.with_patience(flynn_test_support::timeout::seconds(30));
+        let client = client.with_retry_timeout(flynn_test_support::timeout::seconds(30));
         client.add_service("flynn-host", &ServiceConfig::default()).await.unwrap();
         Self { discoverd, client, _directory: directory }
     }
@@ -135,7 +135,7 @@ async fn stop(State(host): State<TestHost>, Path(id): Path<String>) -> Response 
 
 /// Waits until the job exists, then echoes data frames until the input ends. Echoes raw bytes for `flynn-attach/1`.
 async fn attach(State(host): State<TestHost>, mut request: Request) -> Response {
-    let is_resumable = request.headers()[header::UPGRADE].to_str().unwrap().contains(lasting::PROTOCOL);
+    let is_resumable = request.headers()[header::UPGRADE].to_str().unwrap().contains(resumable::PROTOCOL);
     let upgrade = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let mut stream = TokioIo::new(upgrade.await.unwrap());
@@ -162,7 +162,7 @@ async fn attach(State(host): State<TestHost>, mut request: Request) -> Response 
         }
         stream.write_all(&Frame::Exit(7).encode()).await.unwrap();
     });
-    let protocol = if is_resumable { lasting::PROTOCOL } else { PROTOCOL };
+    let protocol = if is_resumable { resumable::PROTOCOL } else { PROTOCOL };
     (StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "upgrade"), (header::UPGRADE, protocol)]).into_response()
 }
 
@@ -266,15 +266,15 @@ async fn a_client_reattaches_to_its_own_job() {
         stream.read_exact(&mut echoed).await.unwrap();
         assert_eq!(echoed, *payload);
     };
-    let stream = client.upgrade("/apps/shop/jobs", &new_job, lasting::OFFER).await.unwrap();
-    assert!(stream.speaks(lasting::PROTOCOL));
-    let id = stream.header(lasting::JOB_HEADER).unwrap().to_owned();
-    assert_eq!(host.observed.borrow().jobs[0].config.client_absence, Some(lasting::ABSENCE));
+    let stream = client.upgrade("/apps/shop/jobs", &new_job, resumable::OFFER).await.unwrap();
+    assert!(stream.speaks(resumable::PROTOCOL));
+    let id = stream.header(resumable::JOB_HEADER).unwrap().to_owned();
+    assert_eq!(host.observed.borrow().jobs[0].config.client_absence, Some(resumable::REATTACH_TIMEOUT));
     assert_echoes(stream).await;
-    let again = client.upgrade(&format!("/apps/shop/jobs/{id}/attach"), &(), lasting::PROTOCOL).await.unwrap();
+    let again = client.upgrade(&format!("/apps/shop/jobs/{id}/attach"), &(), resumable::PROTOCOL).await.unwrap();
     assert_echoes(again).await;
     controller.app("other").await;
-    let foreign = client.upgrade(&format!("/apps/other/jobs/{id}/attach"), &(), lasting::PROTOCOL).await;
+    let foreign = client.upgrade(&format!("/apps/other/jobs/{id}/attach"), &(), resumable::PROTOCOL).await;
     assert!(foreign.err().unwrap().is_not_found());
 
     // While the host is unreachable the client may retry, until the scheduler marks the job as down.
@@ -288,8 +288,8 @@ async fn a_client_reattaches_to_its_own_job() {
         let record = json!({ "uuid": id.split_once('-').unwrap().1, "id": id, "host_id": "host1", "app": app.id,
             "release": new_job["release"], "state": state });
         controller.put("/apps/shop/jobs/x", &record).await.json::<Job>();
-        let client = client.clone().with_retry_patience(Duration::ZERO);
-        let again = client.upgrade(&format!("/apps/shop/jobs/{id}/attach"), &(), lasting::PROTOCOL).await;
+        let client = client.clone().with_retry_timeout(Duration::ZERO);
+        let again = client.upgrade(&format!("/apps/shop/jobs/{id}/attach"), &(), resumable::PROTOCOL).await;
         let err = again.err().unwrap();
         assert_eq!((err.to_string().as_str(), err.is_retryable()), (reason, retry));
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use flynn_controller_client::{Client, ClientError, Fed};
+use flynn_controller_client::{Client, ClientError, FeedEvent};
 use tracing::debug;
 
 use super::Inbox;
@@ -21,8 +21,8 @@ pub(super) fn follow(inbox: &Inbox, client: &Client, clock: Clock) {
     inbox.spawn(async move {
         loop {
             let event = match formations.next().await {
-                Fed::Item(formation) => Event::Formation(Box::new(formation)),
-                Fed::Current => Event::FormationsCurrent,
+                FeedEvent::Item(formation) => Event::Formation(Box::new(formation)),
+                FeedEvent::Current => Event::FormationsCurrent,
             };
             sender.put(event).await;
         }
@@ -32,8 +32,8 @@ pub(super) fn follow(inbox: &Inbox, client: &Client, clock: Clock) {
     inbox.spawn(async move {
         loop {
             let event = match volumes.next().await {
-                Fed::Item(volume) => Event::Volume(Box::new(volume)),
-                Fed::Current => Event::VolumesCurrent,
+                FeedEvent::Item(volume) => Event::Volume(Box::new(volume)),
+                FeedEvent::Current => Event::VolumesCurrent,
             };
             sender.put(event).await;
         }
@@ -65,9 +65,9 @@ fn follow_sinks(inbox: &Inbox, client: &Client) {
         let mut first = Some(Vec::new());
         loop {
             match (sinks.next().await, &mut first) {
-                (Fed::Item(sink), Some(list)) => list.push(sink),
-                (Fed::Item(sink), None) => sender.put(Event::Sink(sink)).await,
-                (Fed::Current, list) => {
+                (FeedEvent::Item(sink), Some(list)) => list.push(sink),
+                (FeedEvent::Item(sink), None) => sender.put(Event::Sink(sink)).await,
+                (FeedEvent::Current, list) => {
                     if let Some(list) = list.take() {
                         sender.put(Event::Sinks(list)).await;
                     }

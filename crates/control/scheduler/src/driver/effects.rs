@@ -44,7 +44,7 @@ impl Effects {
         Self {
             inbox: inbox.clone(),
             clock,
-            key: config.host_auth_key.clone().map(Secret::new),
+            key: config.host_auth_key.clone(),
             controller: config.controller.clone(),
             leading: None,
             writes: Arc::new(Semaphore::new(MAX_CONCURRENT_WRITES)),
@@ -326,7 +326,7 @@ impl Effects {
         let request = request.to_owned();
         let explanation = async move {
             if let Some(job) = job {
-                for line in client.last_words(&event.request.app_id, job.as_str()).await {
+                for line in client.last_output(&event.request.app_id, job.as_str()).await {
                     event.error.push('\n');
                     event.error.push_str(&line);
                 }

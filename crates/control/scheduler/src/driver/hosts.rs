@@ -22,7 +22,7 @@ pub(super) struct Streams {
 
 impl Streams {
     pub(super) fn new(inbox: &Inbox, config: &Config) -> Self {
-        Self { inbox: inbox.clone(), key: config.host_auth_key.clone().map(Secret::new), open: BTreeMap::new() }
+        Self { inbox: inbox.clone(), key: config.host_auth_key.clone(), open: BTreeMap::new() }
     }
 
     /// Opens and closes streams, so that there is one for each host at its present address.

@@ -46,7 +46,7 @@ pub struct Config {
     pub discoverd: flynn_discoverd_client::Client,
     pub controller: flynn_controller_client::Client,
     /// The key of the host API, if hosts require one.
-    pub host_auth_key: Option<String>,
+    pub host_auth_key: Option<Secret>,
     /// This scheduler in discovery.
     pub instance: Instance,
     /// The job that runs it.

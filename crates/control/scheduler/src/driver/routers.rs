@@ -27,8 +27,7 @@ type Events = Pin<Box<dyn Stream<Item = Result<StreamEvent, ClientError>> + Send
 
 /// Follows all routers.
 pub(super) fn watch(inbox: &Inbox, config: &Config) {
-    let connector =
-        Connector { discoverd: config.discoverd.clone(), key: config.host_auth_key.clone().map(Secret::new) };
+    let connector = Connector { discoverd: config.discoverd.clone(), key: config.host_auth_key.clone() };
     let inbox = inbox.clone();
     let mut watch = config.discoverd.watch(ROUTER_SERVICE);
     inbox.clone().spawn(async move {

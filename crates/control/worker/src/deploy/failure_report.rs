@@ -31,7 +31,7 @@ async fn describe_failed_job(driver: &Driver, down: &DownJob) -> Vec<String> {
         details.push(format!("job {job} exited with status {status}"));
     }
     let app = driver.deployment.app.to_string();
-    details.extend(driver.controller.last_words(&app, job.as_str()).await);
+    details.extend(driver.controller.last_output(&app, job.as_str()).await);
     details
 }
 

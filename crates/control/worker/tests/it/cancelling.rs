@@ -119,6 +119,6 @@ async fn a_queued_deployment_can_be_cancelled() {
     assert!(scheduler.done(&held.deployment).iter().all(|done| !done.contains("down old")), "nothing was touched");
     let late = cluster.http.send(http::Method::DELETE, &format!("/deployments/{}", held.deployment.id)).await;
     let refused = late.expect_err("it is over").to_string();
-    assert!(refused.contains("is over already: it is failed"), "{refused}");
+    assert!(refused.contains("has already finished: it is failed"), "{refused}");
     cluster.get::<Vec<Value>>("/apps").await;
 }

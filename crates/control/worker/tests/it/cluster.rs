@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use flynn_controller_client::{Client as ControllerClient, Fed};
+use flynn_controller_client::{Client as ControllerClient, FeedEvent};
 use flynn_discoverd_client::Client as Discovery;
 use flynn_http::{Client, ClientError};
 use flynn_test_postgres::Database;
@@ -90,7 +90,7 @@ impl Cluster {
         let serving =
             flynn_controller::serve(config, database.options(), listener, registration, CancellationToken::new());
         let serving = AbortOnDropHandle::new(tokio::spawn(async move { serving.await.expect("serve") }));
-        let http = Client::new(&url).with_basic_auth(KEY).with_connect_patience(Duration::from_secs(5));
+        let http = Client::new(&url).with_basic_auth(KEY).with_connect_retry_timeout(Duration::from_secs(5));
         let deleted = Arc::default();
         let (files, blobstore) = start_blobstore("127.0.0.1:0", Arc::clone(&deleted)).await;
         Self { database, http, url, files, deleted, discovery, _serving: [serving, blobstore] }
@@ -254,7 +254,7 @@ impl Worker {
         let config = flynn_worker::Config {
             controller: cluster.controller(),
             blobstore: cluster.files.clone(),
-            blobstore_key: Some(FILES_KEY.to_owned()),
+            blobstore_key: Some(FILES_KEY.into()),
             slots: flynn_worker::SLOTS,
             version: "test".to_owned(),
         };
@@ -372,7 +372,7 @@ impl SchedulerTask {
         let mut feed = self.controller.formations();
         let mut handled = BTreeSet::new();
         loop {
-            let Fed::Item(formation) = feed.next().await else { continue };
+            let FeedEvent::Item(formation) = feed.next().await else { continue };
             self.permits.acquire().await.expect("it is never closed").forget();
             // Events may be late or repeated, so read the current formation.
             let app = formation.app.expect("an app").id;

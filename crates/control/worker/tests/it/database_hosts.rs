@@ -10,7 +10,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::routing::{post, put};
 use axum::{Json, Router};
-use flynn_controller_client::{Client as Controller, Fed};
+use flynn_controller_client::{Client as Controller, FeedEvent};
 use flynn_discoverd::{Config, Discoverd};
 use flynn_discoverd_client::Client as Discovery;
 use flynn_postgres::{Account, PeerConfig, RunError, Settings, run};
@@ -123,7 +123,7 @@ impl Machines {
                 volume: volume.to_owned(),
                 listen: ip,
                 port: 5432,
-                password: PASSWORD.to_owned(),
+                password: PASSWORD.into(),
                 account: Account::of_server().expect("the account of the server"),
             },
             service: KIND.to_owned(),
@@ -247,7 +247,7 @@ impl Hosts {
         let _reporting = AbortOnDropHandle::new(tokio::spawn(report(controller.clone(), inbox)));
         let mut feed = controller.formations();
         loop {
-            let Fed::Item(formation) = feed.next().await else { continue };
+            let FeedEvent::Item(formation) = feed.next().await else { continue };
             let (Some(app), Some(release)) = (formation.app, formation.release) else { continue };
             if app.id != self.app {
                 continue;

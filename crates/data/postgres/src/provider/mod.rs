@@ -29,7 +29,7 @@ pub struct ProviderConfig {
     /// The peers' service name in discoverd.
     pub service: String,
     /// Password of the role `flynn`.
-    pub password: String,
+    pub password: Secret,
     pub discovery: Client,
     /// The instance to register for this process.
     pub instance: Instance,
@@ -59,8 +59,8 @@ pub async fn run(config: ProviderConfig, listener: TcpListener, shutdown: Cancel
     let name = format!("{}-api", config.service);
     let database = Arc::new(Database {
         service: config.service,
-        password: config.password.into(),
-        discovery: config.discovery.clone().with_patience(LEADER_TIMEOUT),
+        password: config.password,
+        discovery: config.discovery.clone().with_retry_timeout(LEADER_TIMEOUT),
     });
     let serving =
         flynn_http::serve(listener, api::router(database.clone()), shutdown.clone(), ServerOptions::default());

@@ -36,7 +36,7 @@ async fn database(last: u8) -> TestDatabase {
         volume: volume.path().join("data"),
         listen: address(last).into(),
         port: 5432,
-        password: PASSWORD.to_owned(),
+        password: PASSWORD.into(),
         account: Account::of_server().unwrap(),
     };
     let database = Postgres::open(settings, PeerId(format!("peer{last}")), IdKey(KEY.to_owned())).await.unwrap();

@@ -37,7 +37,7 @@ async fn apps_get_databases_of_their_own() {
     let addr = listener.local_addr().unwrap();
     let config = ProviderConfig {
         service: SERVICE.to_owned(),
-        password: PASSWORD.to_owned(),
+        password: PASSWORD.into(),
         discovery: cluster.client.clone(),
         instance: Instance::new("http", &addr.to_string(), Default::default()),
     };

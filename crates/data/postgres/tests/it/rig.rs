@@ -103,7 +103,7 @@ impl Cluster {
             volume: volume.clone(),
             listen: ip,
             port: 5432,
-            password: PASSWORD.to_owned(),
+            password: PASSWORD.into(),
             account: Account::of_server().unwrap(),
         };
         let instance = Instance::new("tcp", &format!("{ip}:5432"), Default::default());

@@ -9,7 +9,7 @@ use flynn_types::sirenia::{Config, Role};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::{GenerationStore, World};
+use super::{Backends, GenerationStore};
 use crate::{Effect, Event, FenceFailure, Position, RETRY_DELAY};
 
 /// Client writes are blocked for as long as fencing takes.
@@ -18,7 +18,7 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(30);
 type Operation<P> = Pin<Box<dyn Future<Output = Event<P>> + Send>>;
 
 pub(super) struct EffectRunner<P> {
-    world: World<P>,
+    backends: Backends<P>,
     /// The operation in flight. A new one cancels it.
     operation: Option<Operation<P>>,
     /// The configuration that is being applied, or was applied last.
@@ -30,8 +30,8 @@ pub(super) struct EffectRunner<P> {
 }
 
 impl<P: Position> EffectRunner<P> {
-    pub(super) fn new(world: World<P>) -> Self {
-        Self { world, operation: None, config: None, opening: None, synced: false, timer: None }
+    pub(super) fn new(backends: Backends<P>) -> Self {
+        Self { backends, operation: None, config: None, opening: None, synced: false, timer: None }
     }
 
     pub(super) fn config(&self) -> Option<&Config> {
@@ -46,10 +46,10 @@ impl<P: Position> EffectRunner<P> {
     /// Starts an effect, and awaits it if later effects depend on it. Returns the reason if the peer must exit.
     pub(super) async fn start(&mut self, effect: Effect<P>) -> Option<&'static str> {
         match effect {
-            Effect::SaveGeneration(generation) => save_generation(self.world.memory.clone(), generation).await,
+            Effect::SaveGeneration(generation) => save_generation(self.backends.generations.clone(), generation).await,
             Effect::Fence { ticket, at_least } => {
                 self.cancel_all();
-                let database = self.world.database.clone();
+                let database = self.backends.database.clone();
                 self.operation = Some(Box::pin(async move {
                     let fence = tokio::time::timeout(FENCE_TIMEOUT, database.fence(&at_least)).await;
                     let timed_out =
@@ -58,7 +58,7 @@ impl<P: Position> EffectRunner<P> {
                 }));
             }
             Effect::Write { ticket, index, cluster, leader } => {
-                let discovery = self.world.discovery.clone();
+                let discovery = self.backends.discovery.clone();
                 self.operation =
                     Some(Box::pin(
                         async move { Event::Written(ticket, discovery.write(index, &cluster, &leader).await) },
@@ -67,12 +67,12 @@ impl<P: Position> EffectRunner<P> {
             Effect::Configure { ticket, config } => {
                 self.cancel_all();
                 self.config = Some((*config).clone());
-                let database = self.world.database.clone();
+                let database = self.backends.database.clone();
                 self.operation =
                     Some(Box::pin(async move { Event::Configured(ticket, database.configure(&config).await) }));
             }
             Effect::Retry => self.timer = Some(Instant::now() + RETRY_DELAY),
-            Effect::Deregister => self.world.discovery.deregister().await,
+            Effect::Deregister => self.backends.discovery.deregister().await,
             Effect::Fail(reason) => return Some(reason),
         }
         None
@@ -110,7 +110,7 @@ impl<P: Position> EffectRunner<P> {
         if !config.role.runs() || (config.downstream.is_none() && !is_primary) {
             return None;
         }
-        let database = self.world.database.clone();
+        let database = self.backends.database.clone();
         Some(Box::pin(async move {
             loop {
                 let caught_up = match &config.downstream {

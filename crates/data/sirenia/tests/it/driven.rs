@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use flynn_sirenia::driver::PeerFailed;
-use flynn_sirenia::{Discovery, Handle, Me, Peer, State, View, Views, Volume, World, WriteFailure};
+use flynn_sirenia::{Backends, Discovery, Handle, LocalPeer, Peer, State, View, Views, Volume, WriteFailure};
 use flynn_types::sirenia::{ClusterState, IdKey, PeerId, Role};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -84,18 +84,18 @@ impl Rig {
 
     fn start(&mut self, number: usize, singleton: bool) -> Handle {
         self.heartbeats.lock().unwrap()[number] = true;
-        let me = Me { id: PeerId(name(number)), key: IdKey(KEY.into()), singleton };
+        let me = LocalPeer { id: PeerId(name(number)), key: IdKey(KEY.into()), singleton };
         let volume = Volume {
             generation: self.volumes[number].generation.load(Ordering::SeqCst),
             has_data: !self.databases.lock().unwrap().of(number).log.is_empty(),
         };
         let node = Node { number, discovery: self.discovery.clone(), heartbeats: self.heartbeats.clone() };
-        let world = World::<LogPosition> {
+        let backends = Backends::<LogPosition> {
             discovery: Arc::new(node),
             database: Arc::new(PeerDatabase { all: self.databases.clone(), number }),
-            memory: self.volumes[number].clone(),
+            generations: self.volumes[number].clone(),
         };
-        let peer = Peer::start(State::new(me, volume), PolledViews(self.discovery.clone(), View::default()), world);
+        let peer = Peer::start(State::new(me, volume), PolledViews(self.discovery.clone(), View::default()), backends);
         let handle = peer.handle();
         self.peers[number] = Some(peer);
         handle
@@ -176,7 +176,7 @@ async fn a_peer_that_is_stopped_leaves_its_place_at_once() {
     handle.stop().await;
     assert_eq!((rig.mode(0), rig.heartbeats.lock().unwrap()[0]), (Mode::Off, false));
     handle.stop().await; // safe to repeat
-    assert_eq!(rig.peers[0].as_mut().unwrap().ended().await, Ok(()));
+    assert_eq!(rig.peers[0].as_mut().unwrap().wait_until_exited().await, Ok(()));
     rig.wait_until("the sync has taken over", |rig| rig.databases.lock().unwrap().of(1).writable).await;
     assert_eq!(rig.databases.lock().unwrap().lost(1), [0; 0]);
 }
@@ -203,7 +203,7 @@ async fn a_peer_of_the_wrong_mode_ends_and_says_why() {
     rig.kill(1);
     rig.start(1, true);
     let mut peer = rig.peers[1].take().unwrap();
-    let ended = peer.ended().await;
+    let ended = peer.wait_until_exited().await;
     let reason = "configured for singleton mode but cluster found in normal mode";
     assert_eq!(ended, Err(PeerFailed::Setup(reason)));
 }

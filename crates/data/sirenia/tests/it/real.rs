@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use flynn_discoverd::{Config, Discoverd};
 use flynn_http::ServerOptions;
-use flynn_sirenia::{Me, Peer, Service, State, Volume, VolumeFiles, World, api};
+use flynn_sirenia::{Backends, LocalPeer, Peer, Service, State, Volume, VolumeFiles, api};
 use flynn_sirenia_client::{Client, PeerError};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{IdKey, PeerId, Role, Tunables};
@@ -79,15 +79,15 @@ impl Cluster {
         let service = Service::join(&self.client, SERVICE, instance.clone()).await.unwrap();
         // Peers are of different age, so that the first one is known.
         self.client.wait_for_instances(SERVICE, number + 1, timeout()).await.unwrap();
-        let me = Me { id: PeerId(name(number)), key: key(), singleton: false };
+        let me = LocalPeer { id: PeerId(name(number)), key: key(), singleton: false };
         let views = service.views();
         let database = Arc::new(PeerDatabase { all: self.databases.clone(), number });
-        let world = World::<LogPosition> {
+        let backends = Backends::<LogPosition> {
             discovery: Arc::new(service),
             database: database.clone(),
-            memory: Arc::new(VolumeFiles::open(directory.path()).await.unwrap()),
+            generations: Arc::new(VolumeFiles::open(directory.path()).await.unwrap()),
         };
-        let peer = Peer::start(State::new(me, Volume::default()), views, world);
+        let peer = Peer::start(State::new(me, Volume::default()), views, backends);
         let api = api::Api {
             peer: peer.handle(),
             database,

@@ -1,6 +1,6 @@
 //! One peer, `node1`, among others that are only names: cluster states are written as `g3 P=1 S=2 A=[4] D=[3] W=20`.
 
-use flynn_sirenia::{Effect, Event, FenceFailure, Me, State, View, Volume, WriteFailure, next};
+use flynn_sirenia::{Effect, Event, FenceFailure, LocalPeer, State, View, Volume, WriteFailure, next};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Config, Freeze, IdKey, PeerId, Role};
 
@@ -90,7 +90,7 @@ impl Rig {
     }
 
     pub(crate) fn with(singleton: bool, volume: Volume) -> Self {
-        let me = Me { id: PeerId("node1".into()), key: IdKey(KEY.into()), singleton };
+        let me = LocalPeer { id: PeerId("node1".into()), key: IdKey(KEY.into()), singleton };
         Self {
             state: State::new(me, volume),
             peers: Vec::new(),

@@ -30,7 +30,7 @@ fn escaped(text: &str) -> String {
 
 /// Pulls a base image with the app's registry login.
 pub(crate) async fn fetch(context: &BuildContext<'_>, name: &str) -> Result<Image, DockerfileError> {
-    context.out.say(&format!("-----> Fetching {name}..."));
+    context.out.print_line(&format!("-----> Fetching {name}..."));
     let image: Reference = name.parse().map_err(|err: InvalidReference| DockerfileError::Invalid(err.to_string()))?;
     // The login is in the builder process type's environment, which no job receives, not even the build's.
     let builder = context.previous.and_then(|release| release.processes.get(BUILDER));

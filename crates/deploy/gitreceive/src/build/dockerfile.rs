@@ -155,7 +155,7 @@ impl DockerfileBuild<'_> {
         if skipped > 0 {
             self.context
                 .out
-                .say(&format!("-----> {skipped} of {} steps were done by an earlier build", stage_plan.steps));
+                .print_line(&format!("-----> {skipped} of {} steps were done by an earlier build", stage_plan.steps));
         }
         if !is_done {
             stage.sources = self.file.remaining_sources(&stage, done);

@@ -11,7 +11,7 @@ use flynn_types::resource::{ResourceType, Resources};
 use crate::build::job_callback_api::{BuildJobApi, StageJob};
 use crate::config::Config;
 use crate::deploy::next_release::BUILDER;
-use crate::deploy_request::Delivery;
+use crate::deploy_request::DeployRequest;
 use crate::error::ReceiveError;
 use crate::one_off_job;
 use crate::progress_output::Output;
@@ -26,7 +26,7 @@ pub(crate) struct BuildContext<'a> {
     pub(crate) config: &'a Config,
     pub(crate) app: &'a App,
     pub(crate) previous: Option<&'a Release>,
-    pub(crate) request: &'a Delivery,
+    pub(crate) request: &'a DeployRequest,
     pub(crate) out: &'a Output,
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(
     let BuildContext { config, app, previous, request, out } = context;
     let api = BuildJobApi::open(config, order, stage_job, &request.source).await.map_err(ReceiveError::Listen)?;
     let job = NewJob {
-        release_id: previous.map_or_else(|| config.release_id.clone(), |release| release.id.clone()),
+        release_id: previous.map_or_else(|| config.release_id.to_string(), |release| release.id.clone()),
         env: BTreeMap::from([(BUILD_URL.to_owned(), api.url.expose().clone())]),
         meta: BTreeMap::from([(metadata::TYPE.to_owned(), BUILDER.to_owned())]),
         resources: resources(config.build_memory, *previous),

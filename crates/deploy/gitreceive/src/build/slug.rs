@@ -28,18 +28,18 @@ pub(crate) async fn build(
         stack: stack.name.clone(),
         buildpack_url: env.get("BUILDPACK_URL").cloned().unwrap_or_default(),
         env,
-        ssh_client_key: config.ssh_client_key.clone(),
+        ssh_client_key: config.ssh_client_key.expose().clone(),
         ssh_client_hosts: config.ssh_client_hosts.clone(),
         layers: last_layers(config, *previous).await?,
     };
     let job = NewJob {
-        artifact_ids: vec![stack.builder.clone()],
+        artifact_ids: vec![stack.builder.to_string()],
         args: ["/usr/bin/flynn-system", "build"].map(str::to_owned).into(),
         ..NewJob::default()
     };
     let result = run(context, order, None, job).await?.ok_or(ReceiveError::NoResult)?;
     let slug = create_artifact(config, &result).await?;
-    Ok((result, vec![stack.runner.clone(), slug]))
+    Ok((result, vec![stack.runner.to_string(), slug]))
 }
 
 /// Returns the layers of the app's current slug, if they are in this blob store.

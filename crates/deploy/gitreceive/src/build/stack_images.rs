@@ -1,6 +1,7 @@
 //! Stacks: the base images in which slugs are built and run.
 
 use flynn_types::controller::Release;
+use flynn_types::id::ArtifactId;
 
 /// The stack of apps that name none, and of those that name an older one.
 pub const DEFAULT: &str = "heroku-24";
@@ -15,8 +16,8 @@ const LEGACY_STACKS: [&str; 4] = ["heroku-22", "heroku-20", "heroku-18", "cedar-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stack {
     pub name: String,
-    pub builder: String,
-    pub runner: String,
+    pub builder: ArtifactId,
+    pub runner: ArtifactId,
 }
 
 /// The available stacks; there is only one.

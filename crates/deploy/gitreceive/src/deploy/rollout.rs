@@ -36,7 +36,7 @@ pub enum DeployError {
     /// The timeout in seconds, and the likely reason.
     #[error("the first web job was not up within {0} s: {1}")]
     Timeout(u64, String),
-    #[error("the first web job was stopped: it does not respond, and nobody waits for it any more")]
+    #[error("the first web job was stopped: it does not respond, and the client disconnected")]
     Abandoned,
 }
 
@@ -60,7 +60,7 @@ pub(crate) async fn wait_for_other_deployments(
             return Ok(());
         }
         if !std::mem::replace(&mut is_reported, true) {
-            out.say("-----> Waiting for the end of another deployment...");
+            out.print_line("-----> Waiting for the end of another deployment...");
         }
         tokio::time::sleep(DEPLOYMENT_INTERVAL).await;
     }
@@ -87,23 +87,23 @@ pub(crate) async fn deploy(
     out: &Output,
     cancelled: &CancellationToken,
 ) -> Result<(), DeployError> {
-    out.say("-----> Deploying release...");
+    out.print_line("-----> Deploying release...");
     let show = |event: &DeploymentEvent| {
         if let Some(state) = event.job_state {
-            out.say(&format!("       {} {}", event.job_type, state.as_str()));
+            out.print_line(&format!("       {} {}", event.job_type, state.as_str()));
         }
     };
-    controller.deploy_to_the_end(&app.id, &next.id, show).await.map_err(|err| match err {
+    controller.deploy_and_wait(&app.id, &next.id, show).await.map_err(|err| match err {
         flynn_controller_client::DeployError::Request(err) => controller_error("deploy the release")(err),
         flynn_controller_client::DeployError::Failed(reason) => DeployError::Failed(reason),
     })?;
     if !is_first || !next.processes.contains_key(WEB) {
         return Ok(());
     }
-    out.say("=====> Scaling initial release to web=1");
+    out.print_line("=====> Scaling initial release to web=1");
     let started = start_web(controller, app, next, out, cancelled).await;
     if started.is_err() {
-        out.say("-----> WARN: scaling initial release down to web=0 due to error");
+        out.print_line("-----> WARN: scaling initial release down to web=0 due to error");
         controller.delete_formation(&app.id, &next.id).await.map_err(controller_error("stop the web job"))?;
     }
     started
@@ -125,7 +125,7 @@ async fn start_web(
         ..ScaleRequest::default()
     };
     controller.scale(&request).await.map_err(controller_error("ask for a web job"))?;
-    out.say("-----> Waiting for initial web job to start...");
+    out.print_line("-----> Waiting for initial web job to start...");
     let timeout = if app.deploy_timeout > 0 { app.deploy_timeout } else { DEFAULT_TIMEOUT_SECS };
     let timeout = Duration::from_secs(u64::try_from(timeout).unwrap_or_default());
     let mut events = controller.events(&format!("app_id={}&object_types=job", app.id), Some(newest));
@@ -159,7 +159,7 @@ async fn start_web(
     };
     let waited = tokio::time::timeout(timeout, waiting).await;
     waited.unwrap_or_else(|_| Err(DeployError::Timeout(timeout.as_secs(), starting.reason())))?;
-    out.say("=====> Initial web job started");
+    out.print_line("=====> Initial web job started");
     Ok(())
 }
 
@@ -181,7 +181,7 @@ impl StartingJob<'_> {
         let warnings = job_startup_warnings::of_job(self.controller, &self.app.id, &self.job).await.unwrap_or_default();
         for warning in warnings {
             if !self.warnings.contains(&warning) {
-                out.say(&format!(" !     {warning}"));
+                out.print_line(&format!(" !     {warning}"));
                 self.warnings.push(warning);
             }
         }
@@ -196,12 +196,12 @@ impl StartingJob<'_> {
 /// Prints a failed job's error, exit status and last log lines.
 async fn print_failure(controller: &Client, app: &App, job: &Job, out: &Output) {
     if let Some(reason) = &job.host_error {
-        out.say(&format!(" !     {reason}"));
+        out.print_line(&format!(" !     {reason}"));
     }
     if let Some(status) = job.exit_status {
-        out.say(&format!(" !     The web job ended with exit status {status}. Its last lines:"));
+        out.print_line(&format!(" !     The web job ended with exit status {status}. Its last lines:"));
     }
     for line in controller.log_lines(&app.id, &job.id, LAST_LINES).await.unwrap_or_default() {
-        out.say(&format!("       {line}"));
+        out.print_line(&format!("       {line}"));
     }
 }

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::Config;
-use crate::deploy_request::Delivery;
+use crate::deploy_request::DeployRequest;
 use crate::error::ReceiveError;
 use crate::git::export_commit::{GitLocation, SourceError};
 use crate::git::ref_updates::{self, Decision, Refusal, Update};
@@ -67,14 +67,14 @@ pub async fn pre_receive(
     check(&updates).await?;
     let Decision::Deploy { branch, commit, stored } = decision else { return Ok(()) };
     if !stored.is_empty() {
-        out.say(&format!("-----> Deploying {branch}; {} is stored only", stored.join(", ")));
+        out.print_line(&format!("-----> Deploying {branch}; {} is stored only", stored.join(", ")));
     }
 
     let cancelled = CancellationToken::new();
     let connection = UnixStream::connect(cancel_socket).await.map_err(HookError::CancelSocket)?;
     let _watching = AbortOnDropHandle::new(tokio::spawn(cancel_on_disconnect(connection, cancelled.clone())));
     let dir = tempfile::tempdir().map_err(HookError::Input)?;
-    let request = Delivery::from_commit(config, &app, &commit, &GitLocation::in_hook(vars), dir.path()).await?;
+    let request = DeployRequest::from_commit(config, &app, &commit, &GitLocation::in_hook(vars), dir.path()).await?;
     Ok(receive(config, &request, out, &cancelled).await?)
 }
 

@@ -206,7 +206,7 @@ async fn follow(shared: Arc<Shared>) {
         let mut watched = shared.endpoints.clone();
         let result = tokio::select! {
             result = shared.follow(&client, || backoff.reset()) => result,
-            () = endpoint.gone(&mut watched) => Ok(()),
+            () = endpoint.wait_until_removed(&mut watched) => Ok(()),
         };
         match result {
             Ok(()) => debug!(url = endpoint.url, "the controller's certificate stream closed"),

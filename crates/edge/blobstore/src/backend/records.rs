@@ -142,7 +142,7 @@ pub(crate) async fn forget_unused(connection: &mut PgConnection) -> Result<(), s
              AND NOT EXISTS (SELECT FROM files WHERE backend = backends.name) RETURNING name",
     );
     for name in delete.bind(RETENTION_HOURS).fetch_all(connection).await? {
-        tracing::info!(name, "forgot the settings of a backend that has no contents");
+        tracing::info!(name, "deleted the settings of an unused backend");
     }
     Ok(())
 }

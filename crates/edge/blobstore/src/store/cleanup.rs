@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Store;
 use crate::error::Error;
-use crate::files::{self, Old, Orphan};
+use crate::files::{self, OldBlobPolicy, Orphan};
 
 /// Rows that are read at once.
 const PAGE_SIZE: i64 = 500;
@@ -34,7 +34,7 @@ impl Store {
     /// Removes the blobs of deleted, replaced and migrated files and of failed uploads, `concurrency` at a time. `old`
     /// decides about blobs that a migration kept on purpose. Safe to interrupt, repeat and run concurrently. Returns
     /// how many blobs were removed and how many could not be.
-    pub(crate) async fn clean_up(&self, old: Old, concurrency: usize) -> Result<(u64, u64), Error> {
+    pub(crate) async fn clean_up(&self, old: OldBlobPolicy, concurrency: usize) -> Result<(u64, u64), Error> {
         let mut removed_count = 0;
         let mut failed_count = 0;
         let mut after = Uuid::nil();
@@ -63,7 +63,7 @@ impl Store {
             failed_count += removals.iter().filter(|removed| !**removed).count() as u64;
         }
         let mut connection = flynn_database::acquire(&self.pool).await?;
-        if old == Old::Removed {
+        if old == OldBlobPolicy::Remove {
             loop {
                 match files::unlink_kept(&mut connection, UNLINK_BATCH_SIZE).await? {
                     0 => break,

@@ -13,7 +13,7 @@ use crate::backend::{Backend, CHUNK_SIZE, Writer, large_object};
 use crate::conditions::{Validators, may_replace};
 use crate::digest::{Digest, HashAlgorithm};
 use crate::error::Error;
-use crate::files::{self, Checksum, File, Old, UploadedBlob};
+use crate::files::{self, Checksum, File, OldBlobPolicy, UploadedBlob};
 use crate::incoming::{BackgroundHasher, ChunkedBody, Hasher, position};
 
 /// A blob that is being written.
@@ -63,7 +63,7 @@ pub(crate) enum Operation<'a> {
     /// The blob extends this file.
     Append(&'a File),
     /// The blob is a copy of this file in another backend.
-    Move(&'a File, Old),
+    Move(&'a File, OldBlobPolicy),
 }
 
 impl Store {

@@ -5,7 +5,7 @@ use sqlx::{Connection as _, PgConnection};
 use super::Store;
 use super::draft::Operation;
 use crate::error::Error;
-use crate::files::{self, File, Old};
+use crate::files::{self, File, OldBlobPolicy};
 
 /// Attempts to move a file that keeps changing.
 const MAX_ATTEMPTS: u32 = 5;
@@ -44,7 +44,7 @@ impl Store {
 
     /// Moves a file's blob to the default backend, without affecting concurrent reads, writes and deletes. The file
     /// switches to the new blob only after that was read back and verified.
-    pub(crate) async fn relocate(&self, name: &str, old: Old) -> Result<(), Error> {
+    pub(crate) async fn relocate(&self, name: &str, old: OldBlobPolicy) -> Result<(), Error> {
         for _ in 0..MAX_ATTEMPTS {
             match self.relocate_once(name, old).await {
                 Err(Error::Changed) => {}
@@ -56,7 +56,7 @@ impl Store {
         Err(Error::Changed)
     }
 
-    async fn relocate_once(&self, name: &str, old: Old) -> Result<(), Error> {
+    async fn relocate_once(&self, name: &str, old: OldBlobPolicy) -> Result<(), Error> {
         let mut opened = self.open_direct(name).await?;
         let file = opened.file.clone();
         if file.backend == self.default_backend() {

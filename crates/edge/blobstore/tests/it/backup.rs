@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use flynn_blobstore::{BackupError, dump_with_files};
-use flynn_test_postgres::{Database, Limits, OwnServer};
+use flynn_test_postgres::{Database, DedicatedServer, Limits};
 use sqlx::raw_sql;
 use tokio::process::Command;
 
@@ -11,7 +11,7 @@ use crate::moves::run_migration;
 use crate::rig::{Blobstore, config, files_below, in_directory, random};
 
 /// Creates a database and its owner, as the database provider does for an app.
-async fn database(server: &OwnServer) -> Database {
+async fn database(server: &DedicatedServer) -> Database {
     let mut connection = Database::at(server.options()).connect().await;
     raw_sql("CREATE ROLE store LOGIN").execute(&mut connection).await.unwrap();
     raw_sql("CREATE DATABASE files OWNER store").execute(&mut connection).await.unwrap();
@@ -19,14 +19,14 @@ async fn database(server: &OwnServer) -> Database {
 }
 
 /// Returns a command whose PostgreSQL client connects to this server.
-fn program(server: &OwnServer, words: &[&str]) -> Command {
+fn program(server: &DedicatedServer, words: &[&str]) -> Command {
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).env("PGHOST", server.socket().parent().unwrap()).env("PGUSER", "flynn");
     command.env("PGDATABASE", "postgres");
     command
 }
 
-async fn run_backup(server: &OwnServer, script: &str) -> (Result<(), BackupError>, Vec<u8>) {
+async fn run_backup(server: &DedicatedServer, script: &str) -> (Result<(), BackupError>, Vec<u8>) {
     let (files, mut dump) = (server.options().database("files"), Vec::new());
     let result = dump_with_files(program(server, &["sh", "-ec", script]), &files, &mut dump).await;
     (result, dump)
@@ -42,7 +42,7 @@ async fn wait_for_file(path: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_has_all_files_of_the_moment_of_its_dump() {
-    let [old, new] = [OwnServer::start(Limits::default()).await, OwnServer::start(Limits::default()).await];
+    let [old, new] = [DedicatedServer::start(Limits::default()).await, DedicatedServer::start(Limits::default()).await];
     let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let [first, second, third] = directories.each_ref().map(|directory| directory.path());
     let store = database(&old).await;
@@ -99,14 +99,14 @@ async fn a_restored_cluster_has_all_files_of_the_moment_of_its_dump() {
         assert_eq!((blobstore.head("/large").await.header("etag"), blobstore.get("/later").await.status), (&*tag, 404));
     };
     has_all().await;
-    assert_eq!(run_migration(&config(&restored, settings), flynn_blobstore::Old::Removed, "").await.0, 0);
+    assert_eq!(run_migration(&config(&restored, settings), flynn_blobstore::OldBlobPolicy::Remove, "").await.0, 0);
     has_all().await;
     assert_eq!(files_below(&third.join("volume/contents")), 4, "they are on the volumes of the new cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_lacks_a_file_fails() {
-    let server = OwnServer::start(Limits::default()).await;
+    let server = DedicatedServer::start(Limits::default()).await;
     let (store, directory) = (database(&server).await, tempfile::tempdir().unwrap());
     let blobstore = Blobstore::start_with(store, in_directory("volumes", directory.path())).await;
     blobstore.put("/f", "0123456789", &[]).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use bytes::Bytes;
 use flynn_blobstore::Settings;
-use flynn_test_buckets::{Bucket, Language};
+use flynn_test_buckets::{Bucket, CloudProvider};
 use flynn_test_postgres::Database;
 use futures_util::future::join_all;
 use http::Method;
@@ -18,15 +18,15 @@ use crate::rig::{Blobstore, Response, etag, random, variables};
 
 /// A bucket of each kind for a test.
 pub(crate) async fn each(test: &'static str) -> Vec<Bucket> {
-    let make = move || Language::ALL.map(|language| Bucket::make(language, test)).into();
+    let make = move || CloudProvider::ALL.map(|provider| Bucket::create(provider, test)).into();
     flynn_tasks::blocking(make).await.expect("no panic")
 }
 
 /// Returns settings as in the production guide. `port` belongs to the bucket's server or a proxy for it.
 pub(crate) fn settings(bucket: &Bucket, port: u16, default: &str) -> Settings {
     let (endpoint, (name, secret)) = (bucket.endpoint(port), bucket.keys());
-    let vars = match bucket.language {
-        Language::S3 => vec![
+    let vars = match bucket.provider {
+        CloudProvider::S3 => vec![
             ("BACKEND", "s3"),
             ("S3_BUCKET", &*bucket.name),
             ("S3_REGION", "eu-west-1"),
@@ -34,13 +34,13 @@ pub(crate) fn settings(bucket: &Bucket, port: u16, default: &str) -> Settings {
             ("AWS_ACCESS_KEY_ID", name),
             ("AWS_SECRET_ACCESS_KEY", secret),
         ],
-        Language::Gcs => vec![
+        CloudProvider::Gcs => vec![
             ("BACKEND", "gcs"),
             ("GCS_BUCKET", &*bucket.name),
             ("GCS_ENDPOINT", &*endpoint),
             ("GCS_CREDENTIALS", secret),
         ],
-        Language::Azure => vec![
+        CloudProvider::Azure => vec![
             ("BACKEND", "azure"),
             ("AZURE_CONTAINER", &*bucket.name),
             ("AZURE_ENDPOINT", &*endpoint),
@@ -53,7 +53,7 @@ pub(crate) fn settings(bucket: &Bucket, port: u16, default: &str) -> Settings {
 
 /// Name of the only backend of [`settings`].
 pub(crate) fn backend(bucket: &Bucket) -> String {
-    format!("{:?}", bucket.language).to_lowercase()
+    format!("{:?}", bucket.provider).to_lowercase()
 }
 
 async fn start(bucket: &Bucket) -> Blobstore {
@@ -237,7 +237,7 @@ fn instance_role_settings(bucket: &Bucket, metadata: u16) -> Settings {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_instance_role_provides_credentials() {
-    let bucket = flynn_tasks::blocking(|| Bucket::make(Language::S3, "role")).await.unwrap();
+    let bucket = flynn_tasks::blocking(|| Bucket::create(CloudProvider::S3, "role")).await.unwrap();
     let blobstore =
         Blobstore::start_with(Database::empty().await, instance_role_settings(&bucket, Bucket::metadata_port())).await;
     blobstore.put("/f", "x", &[]).await;
@@ -254,7 +254,7 @@ async fn the_instance_role_provides_credentials() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_minio_bucket_is_created() {
-    let bucket = flynn_tasks::blocking(|| Bucket::make(Language::S3, "made")).await.unwrap();
+    let bucket = flynn_tasks::blocking(|| Bucket::create(CloudProvider::S3, "made")).await.unwrap();
     bucket.remove();
     let minio = variables(&[
         (

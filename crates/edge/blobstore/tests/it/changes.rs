@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flynn_blobstore::Settings;
-use flynn_test_buckets::{Bucket, Language};
+use flynn_test_buckets::{Bucket, CloudProvider};
 use flynn_test_postgres::Database;
 use tokio::time::Instant;
 
@@ -101,7 +101,7 @@ async fn records(database: &Database) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_bucket_of_the_same_store_takes_over() {
     let database = Database::empty().await;
-    let make = |test| flynn_tasks::blocking(move || Bucket::make(Language::S3, test));
+    let make = |test| flynn_tasks::blocking(move || Bucket::create(CloudProvider::S3, test));
     let (first, second) = (make("first").await.unwrap(), make("second").await.unwrap());
     let start = async |bucket: &Bucket| {
         Blobstore::start_with(database.clone(), with_fast_migration(settings(bucket, bucket.port(), "s3"))).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use flynn_test_postgres::{Database, Limits, OwnServer};
+use flynn_test_postgres::{Database, DedicatedServer, Limits};
 use futures_util::future::join_all;
 use http::Method;
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ pub(crate) fn upload() -> (mpsc::Sender<io::Result<Bytes>>, Body) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_are_retryable_while_the_database_is_unreachable() {
-    let (mut server, directory) = (OwnServer::start(Limits::default()).await, tempfile::tempdir().unwrap());
+    let (mut server, directory) = (DedicatedServer::start(Limits::default()).await, tempfile::tempdir().unwrap());
     let database = Database::at(server.options());
     let local = Blobstore::start_with(database.clone(), settings(directory.path(), "local")).await;
     let postgres = Blobstore::start_with(database.clone(), settings(directory.path(), "postgres")).await;
@@ -76,7 +76,7 @@ async fn requests_are_retryable_while_the_database_is_unreachable() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_database_refuses_new_contents_and_keeps_the_old_ones() {
-    let mut server = OwnServer::start(Limits { disk_mb: Some(200), ..Limits::default() }).await;
+    let mut server = DedicatedServer::start(Limits { disk_mb: Some(200), ..Limits::default() }).await;
     let blobstore = Blobstore::start_on(Database::at(server.options())).await;
     blobstore.put("/f", "old", &[]).await;
     server.fill_disk().await;

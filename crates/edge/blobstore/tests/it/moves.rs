@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
-use flynn_blobstore::{Config, Migration, Old, Settings, clean_up, migrate};
+use flynn_blobstore::{Config, Migration, OldBlobPolicy, Settings, clean_up, migrate};
 use flynn_test_buckets::Bucket;
 use flynn_test_postgres::Database;
 use futures_util::future::join_all;
@@ -34,7 +34,7 @@ fn all_backends(directory: &Path, buckets: &[Bucket], default: &str) -> Settings
 }
 
 /// Moves files to the default backend. Returns the number of errors and the progress lines.
-pub(crate) async fn run_migration(config: &Config, old: Old, prefix: &str) -> (usize, Vec<String>) {
+pub(crate) async fn run_migration(config: &Config, old: OldBlobPolicy, prefix: &str) -> (usize, Vec<String>) {
     let (lines, migration) = (Mutex::new(Vec::new()), Migration { concurrency: 3, prefix: prefix.to_owned(), old });
     let report = |line: &str| lines.lock().push(line.to_owned());
     let errors = migrate(config, &migration, &report, &CancellationToken::new()).await.expect("it runs");
@@ -101,7 +101,7 @@ async fn files_move_from_backend_to_backend_while_all_is_used() {
         let users = (0..2).map(|client| tokio::spawn(use_files(Arc::clone(&blobstore), client, stop.clone())));
         let users: Vec<_> = users.collect();
         let reader = tokio::spawn(read_files(Arc::clone(&blobstore), Arc::clone(&files), stop.clone()));
-        let (errors, lines) = run_migration(&config, Old::Removed, "").await;
+        let (errors, lines) = run_migration(&config, OldBlobPolicy::Remove, "").await;
         stop.cancel();
         assert!(join_all(users).await.into_iter().all(|rounds| rounds.unwrap() > 0));
         reader.await.unwrap();
@@ -117,7 +117,7 @@ async fn files_move_from_backend_to_backend_while_all_is_used() {
             (again.header("etag"), again.header("last-modified")),
             (head.header("etag"), head.header("last-modified"))
         );
-        assert_eq!(run_migration(&config, Old::Removed, "").await, (0, vec![]), "nothing is elsewhere");
+        assert_eq!(run_migration(&config, OldBlobPolicy::Remove, "").await, (0, vec![]), "nothing is elsewhere");
         from = to;
     }
     // Ten minutes later, all signed URLs of the old blobs have expired.
@@ -143,11 +143,11 @@ async fn without_delete_old_blobs_stay_until_cleanup() {
         blobstore.put(path, path.to_owned(), &[]).await;
     }
     let counts = async || (blobstore.contents().await, files_below(directory.path()));
-    assert_eq!(run_migration(&config(&database, local.clone()), Old::Kept, "/a/").await.0, 0);
+    assert_eq!(run_migration(&config(&database, local.clone()), OldBlobPolicy::Keep, "/a/").await.0, 0);
     assert_eq!(counts().await, (3, 2), "only what begins so has moved");
-    assert_eq!(run_migration(&config(&database, local.clone()), Old::Kept, "").await.0, 0);
+    assert_eq!(run_migration(&config(&database, local.clone()), OldBlobPolicy::Keep, "").await.0, 0);
     assert_eq!(counts().await, (3, 3));
-    assert_eq!(run_migration(&config(&database, postgres.clone()), Old::Kept, "/b").await.0, 0);
+    assert_eq!(run_migration(&config(&database, postgres.clone()), OldBlobPolicy::Keep, "/b").await.0, 0);
     assert_eq!(counts().await, (4, 3));
     // Replacing or deleting a file removes its current blob, but not those that migrations kept.
     blobstore.put("/a/1", "new", &[]).await;
@@ -165,7 +165,10 @@ async fn a_file_keeps_its_etag_when_it_is_migrated() {
     blobstore.put("/f", "0123456789", &[]).await;
     let tag = blobstore.head("/f").await.header("etag").to_owned();
     for to in ["postgres", "local", "postgres"] {
-        assert_eq!(run_migration(&config(&database, settings(directory.path(), to)), Old::Removed, "").await.0, 0);
+        assert_eq!(
+            run_migration(&config(&database, settings(directory.path(), to)), OldBlobPolicy::Remove, "").await.0,
+            0
+        );
         let response = blobstore.get_with("/f", &[("if-match", &tag)]).await;
         assert_eq!((response.text(), response.header("etag")), ("0123456789", &*tag), "{to}");
     }
@@ -183,7 +186,7 @@ async fn a_damaged_blob_is_reported_and_not_migrated() {
     std::fs::write(&content, "01234x6789").unwrap();
     blobstore.put("/sound", "sound", &[]).await;
     let (errors, lines) =
-        run_migration(&config(&database, settings(directory.path(), "postgres")), Old::Removed, "").await;
+        run_migration(&config(&database, settings(directory.path(), "postgres")), OldBlobPolicy::Remove, "").await;
     assert_eq!(errors, 1);
     let error = "Error moving /damaged: the content of /damaged is not what was recorded";
     assert!(lines.iter().any(|line| line == error), "{lines:?}");

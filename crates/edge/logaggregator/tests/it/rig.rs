@@ -176,7 +176,7 @@ impl TestDiscoverd {
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = DiscoverdClient::from_list(&format!("http://{address}")).unwrap();
         Self {
-            client: client.with_patience(flynn_test_support::timeout::seconds(30)),
+            client: client.with_retry_timeout(flynn_test_support::timeout::seconds(30)),
             _discoverd: discoverd,
             _directory: directory,
         }

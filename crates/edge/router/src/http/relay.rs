@@ -11,7 +11,6 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
 use crate::backend::{BackendBody, Tunnel, Upload};
-use crate::cookie;
 use crate::guard::RequestGuard;
 use crate::headers::{rewrite_response, wants_upgrade};
 use crate::http::access_log::{AccessLogEntry, RequestRecord};
@@ -21,6 +20,7 @@ use crate::http::response_body::{Relayed, ResponseBody};
 use crate::http::retry_loop::RetryLoop;
 use crate::http::rewrite_request::{rewrite_head, strip_for_http2};
 use crate::http::tunnel::{Traffic, copy_both_ways};
+use crate::sticky_cookie;
 use crate::validated_route::{BackendProtocol, HttpRoute};
 use crate::worker_context::Worker;
 
@@ -39,7 +39,7 @@ pub(super) async fn relay(
     let client_upgrade = upgrade.then(|| hyper::upgrade::on(&mut request));
     let log_entry = context.log_entry(route, &request);
     let pinned = match route.sticky {
-        true => cookie::find(request.headers()).and_then(|value| settings.cookie_key.open(value)),
+        true => sticky_cookie::find(request.headers()).and_then(|value| settings.cookie_key.open(value)),
         false => None,
     };
     let (mut head, incoming) = request.into_parts();
@@ -68,7 +68,7 @@ pub(super) async fn relay(
     *response.version_mut() = Version::HTTP_11;
     rewrite_response(response.headers_mut());
     if let Some(address) = pinned_to {
-        response.headers_mut().append(SET_COOKIE, cookie::set_cookie(&settings.cookie_key.seal(address)));
+        response.headers_mut().append(SET_COOKIE, sticky_cookie::set_cookie(&settings.cookie_key.seal(address)));
     }
     record.status = response.status();
     record.record_location(response.headers().get(LOCATION));

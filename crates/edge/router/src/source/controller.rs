@@ -91,7 +91,7 @@ impl Follower {
             let mut watched = self.endpoints.clone();
             let reason = tokio::select! {
                 reason = self.session(&endpoint, &mut on_progress) => reason,
-                () = endpoint.gone(&mut watched) => SessionEnd::Deregistered,
+                () = endpoint.wait_until_removed(&mut watched) => SessionEnd::Deregistered,
             };
             controller_status.mark_disconnected();
             let delay = match &reason {

@@ -227,7 +227,7 @@ async fn after_shutdown_open_connections_are_refused_and_new_ones_not_accepted()
         }
     })
     .await;
-    tokio::time::timeout(limit(), node.discoverd.ended()).await.unwrap();
+    tokio::time::timeout(limit(), node.discoverd.wait_until_stopped()).await.unwrap();
     node.discoverd.shutdown().await;
     connection.abort();
 }

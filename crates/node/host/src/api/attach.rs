@@ -7,7 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use flynn_types::host::attach::PROTOCOL;
-use flynn_types::host::{AttachRequest, lasting};
+use flynn_types::host::{AttachRequest, resumable};
 use hyper_util::rt::TokioIo;
 use tracing::debug;
 
@@ -20,7 +20,7 @@ pub(super) async fn attach(State(host): State<Arc<Host>>, mut request: Request) 
     let Some(protocols) = request.headers().get(header::UPGRADE) else {
         return (StatusCode::BAD_REQUEST, format!("upgrade to {PROTOCOL} required")).into_response();
     };
-    let resumable = protocols.to_str().is_ok_and(|protocols| protocols.contains(lasting::PROTOCOL));
+    let resumable = protocols.to_str().is_ok_and(|protocols| protocols.contains(resumable::PROTOCOL));
     let upgrade = hyper::upgrade::on(&mut request);
     let body = axum::body::to_bytes(request.into_body(), MAX_BODY).await.unwrap_or_default();
     let Ok(attach_request) = serde_json::from_slice::<AttachRequest>(&body) else {
@@ -41,7 +41,7 @@ pub(super) async fn attach(State(host): State<Arc<Host>>, mut request: Request) 
     Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(header::CONNECTION, "upgrade")
-        .header(header::UPGRADE, if resumable { lasting::PROTOCOL } else { PROTOCOL })
+        .header(header::UPGRADE, if resumable { resumable::PROTOCOL } else { PROTOCOL })
         .body(Body::empty())
         .unwrap_or_else(|err| (StatusCode::INTERNAL_SERVER_ERROR, err.to_string()).into_response())
 }

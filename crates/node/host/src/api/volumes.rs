@@ -97,8 +97,9 @@ pub(super) async fn pull_snapshot(
 ) -> Result<JsonResponse<VolumeInfo>, Failure> {
     let volumes = &host.runner().volumes;
     let haves = volumes.haves(&id).map_err(failure)?;
-    let peers = host.peers().ok_or_else(|| ApiError::unavailable("cluster client is not configured"))?;
-    let url = peers.host_url(&from.host_id).await.map_err(ApiError::unavailable)?;
+    let host_resolver =
+        host.host_resolver().ok_or_else(|| ApiError::unavailable("cluster client is not configured"))?;
+    let url = host_resolver.host_url(&from.host_id).await.map_err(ApiError::unavailable)?;
     let url =
         url.ok_or_else(|| ApiError::object_not_found(format!("no host with id {:?} is registered", from.host_id)))?;
     let mut client = Client::new(&url);

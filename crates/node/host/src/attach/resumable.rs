@@ -1,5 +1,5 @@
 //! Resumable attach, whose streams survive reconnects. The daemon relays frames between the client and the job's
-//! monitor (`flynn_types::host::lasting`).
+//! monitor (`flynn_types::host::resumable`).
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

@@ -21,7 +21,7 @@ const RETRIES: u32 = 20;
 /// Waits until an ended job's output is in its log, for a limited time.
 pub(super) async fn wait_until_logged(id: &JobId, log: Option<&JobLog>) {
     if let Some(log) = log
-        && tokio::time::timeout(LOG_FLUSH_TIMEOUT, log.finished()).await.is_err()
+        && tokio::time::timeout(LOG_FLUSH_TIMEOUT, log.wait_until_finished()).await.is_err()
     {
         warn!(job_id = %id, "the job's last output could not be logged in time and is dropped");
     }

@@ -78,7 +78,7 @@ impl Runner {
                 let start = async move {
                     runner.release(&id).await;
                     let info = runner.log_info(&id, &job);
-                    while let Err(err) = runner.logs.forget_job(&info).await {
+                    while let Err(err) = runner.logs.reset_job(&info).await {
                         warn!(job_id = %id, err = with_causes(&err), "cannot reset the job's log for a restart, retrying");
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
@@ -153,7 +153,7 @@ impl Runner {
     async fn remove_orphans(self: &Arc<Self>, recorded: BTreeSet<JobId>) {
         let network = self.network.borrow().clone();
         if let Some(network) = network {
-            network.leftovers(&recorded).await;
+            network.remove_leftovers(&recorded).await;
         }
         let jobs: Vec<JobId> = recorded.iter().cloned().collect();
         if let Err(err) = self.volumes.clean_leftovers(&jobs).await {

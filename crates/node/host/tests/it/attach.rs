@@ -54,7 +54,7 @@ async fn a_waiting_client_receives_the_error_of_a_failed_job() {
     assert_eq!(waiting.rest().await, error(NO_PARTITION));
     let mut late = Attached::new(&host, "host1-1", attach::FLAG_STDOUT).await;
     assert_eq!(late.rest().await, error(NO_PARTITION));
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -79,7 +79,7 @@ async fn an_ended_job_returns_its_log_and_refuses_input() {
     ] {
         assert_eq!(Attached::new(&host, id, flags).await.rest().await, bytes, "{id} {flags}");
     }
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn invalid_attach_requests_are_refused() {
     assert_eq!(host.raw("POST", "/attach", &[], b"{}").await.status, 400);
     let mut invalid = Attached::new(&host, "../etc", 1).await;
     assert_eq!(invalid.rest().await[0], 2);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ async fn waiting_clients_may_send_early_or_disconnect() {
     host.client.add_job(&invalid).await.unwrap();
     assert_eq!(writer.rest().await, error(NO_PARTITION));
     // Every session belongs to a task that the host waits for.
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -124,6 +124,6 @@ async fn shutdown_disconnects_waiting_clients() {
     let host = TestHost::start(&dir).await;
     let mut waiting = Attached::new(&host, "host1-1", attach::FLAG_STDOUT).await;
     assert_eq!(waiting.0.read_u8().await.unwrap(), 1);
-    host.leave().await;
+    host.detach().await;
     assert_eq!(waiting.rest().await, b"");
 }

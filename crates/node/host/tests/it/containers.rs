@@ -102,7 +102,7 @@ async fn a_client_that_attaches_before_the_start_misses_no_output() {
     let ended = host.wait_until_ended("host1-1").await;
     assert_eq!((ended.status, ended.exit_status, ended.pid), (JobStatus::Crashed, Some(7), None));
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn an_exec_failure_fails_the_job_with_its_reason() {
     let error = host.wait_until_ended("host1-1").await.error.unwrap();
     assert!(error.contains("nope") && error.contains("not found"), "{error}");
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn input_and_eof_reach_the_job() {
     assert_eq!(last, Frame::Exit(0));
     host.wait_for_job("host1-1", |_| !fixture.dir.join("run/container/host1-1").exists()).await;
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -184,7 +184,7 @@ async fn signals_reach_the_job_and_a_stop_ends_it_without_a_crash() {
         host.wait_for_job(id, |_| !fixture.dir.join("run/container").join(id).exists()).await;
     }
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }
 
 /// Children of a container's init.
@@ -217,7 +217,7 @@ async fn a_job_outlives_its_daemon_with_process_output_and_exit() {
     host.wait_for_job("host1-1", |job| has_trap(job.pid.unwrap(), 10)).await;
     host.client.add_job(&fixture.job("host1-2", "trap 'exit 9' USR1; while true; do sleep 0.05; done")).await.unwrap();
     let second = host.wait_for_job("host1-2", |job| job.pid.is_some_and(|pid| has_trap(pid, 10))).await;
-    host.leave().await;
+    host.detach().await;
     // This job exits while no daemon is running.
     let shell = rustix::process::Pid::from_raw(children(second.pid.unwrap())[0]).unwrap();
     rustix::process::kill_process(shell, rustix::process::Signal::USR1).unwrap();
@@ -234,5 +234,5 @@ async fn a_job_outlives_its_daemon_with_process_output_and_exit() {
         host.wait_for_job(id, |_| !fixture.dir.join("run/container").join(id).exists()).await;
     }
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }

@@ -45,7 +45,7 @@ async fn invalid_bodies_get_the_errors_that_clients_expect() {
     }
     assert_eq!(host.get("/host/status").await.status, 200);
     assert_eq!(host.get("/host/jobs").await.json(), json!({}));
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn ids_cannot_escape_their_directories() {
     let failed = host.wait_until_ended("host1-1").await;
     assert!(failed.error.unwrap().contains("invalid layer id"));
     assert_eq!(host.volumes.list().len(), 0);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -83,5 +83,5 @@ async fn unknown_paths_and_methods_get_text_responses() {
     let no_mounts = host.json("PUT", "/host/jobs/host1-1", &json!({})).await;
     assert_eq!(no_mounts.error(), (400, "validation_error".into(), "mountspecs must be set".into()));
     assert_eq!(no_mounts.json()["detail"], json!({ "field": "mountspecs" }));
-    host.leave().await;
+    host.detach().await;
 }

@@ -35,7 +35,7 @@ async fn an_accepted_job_is_published_and_listed_before_it_runs() {
         host.get("/host/jobs/host1-2").await.error(),
         (404, "object_not_found".into(), "host: unknown job".into())
     );
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn a_job_that_cannot_run_as_asked_fails_and_says_why() {
     assert!(failed.ended_at.is_set());
     let again = host.json("PUT", "/host/jobs/host1-1", &serde_json::to_value(job("")).unwrap()).await;
     assert_eq!(again.error().2, "job already exists", "also when it has ended");
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn a_starting_job_is_stopped_at_once() {
     assert_eq!(again.error(), (409, "conflict".into(), "host: job is already stopped".into()));
     let unknown = host.raw("DELETE", "/host/jobs/host1-2", &[], b"").await;
     assert_eq!(unknown.error(), (404, "object_not_found".into(), "host: unknown job".into()));
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn signals_need_a_running_job_and_a_number() {
         let (actual, _, text) = host.raw("PUT", path, &[], b"").await.error();
         assert_eq!((actual, text.as_str()), (status, message), "{path}");
     }
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn a_volume_belongs_to_one_active_job() {
     host.client.stop_job("host1-1").await.unwrap();
     host.wait_until_ended("host1-1").await;
     assert_eq!(host.json("PUT", "/host/jobs/host1-2", &second).await.status, 200);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -150,7 +150,7 @@ async fn only_the_newest_ended_jobs_are_listed_and_older_ones_are_still_found() 
     assert_eq!(again.error().2, "job already exists", "no record is overwritten");
     let stopped = host.raw("DELETE", "/host/jobs/host1-0", &[], b"").await;
     assert_eq!(stopped.error().2, "host: job is already stopped");
-    host.leave().await;
+    host.detach().await;
 }
 
 /// A layer source that waits for a permit, then fails.
@@ -195,7 +195,7 @@ async fn jobs_that_a_busy_host_accepted_start_one_after_the_other() {
         let failed = host.wait_until_ended(&format!("host1-{n}")).await;
         assert!(failed.error.unwrap().starts_with("error getting squashfs layer from http://somewhere/layer: "));
     }
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -218,7 +218,7 @@ async fn a_host_with_a_full_start_queue_returns_429() {
     host.client.stop_job("host1-500").await.unwrap();
     host.wait_until_ended("host1-500").await;
     host.client.add_job(&blocked_job("host1-more")).await.unwrap();
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -230,7 +230,7 @@ async fn privileges_are_for_system_jobs_where_that_is_the_policy() {
     assert_eq!(refused.error().2, "host_network only allowed for system jobs");
     ordinary.metadata.insert("flynn-system-app".into(), "true".into());
     assert_eq!(host.json("PUT", "/host/jobs/host1-1", &serde_json::to_value(&ordinary).unwrap()).await.status, 200);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -244,5 +244,5 @@ async fn a_host_that_shuts_down_takes_no_jobs() {
     assert_eq!(host.host.metadata().borrow()["shutdown"], "true");
     host.host.stop_jobs().await;
     assert_eq!(host.wait_until_ended("host1-1").await.status, JobStatus::Done);
-    host.leave().await;
+    host.detach().await;
 }

@@ -102,7 +102,7 @@ async fn a_layer_that_does_not_match_its_mountspec_is_not_stored() {
         assert!(!error.contains('\n'), "{error}");
     }
     assert!(host.volumes.list().is_empty(), "{:?}", host.volumes.list());
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn layer_downloads_follow_redirects() {
     let error = failure(&host, "host1-2", spec(&bytes, &format!("{base}/moved"))).await;
     assert!(error.contains("/nonexistent/supervisor"), "{error}");
     assert_eq!(count.load(Ordering::SeqCst), 1);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -142,5 +142,5 @@ async fn jobs_share_one_download_and_stored_layers_need_no_network() {
     let removed = host.client.collect_garbage().await.unwrap();
     assert_eq!(removed.len(), 1);
     assert!(dir.mounts().is_empty(), "{:?}", dir.mounts());
-    host.leave().await;
+    host.detach().await;
 }

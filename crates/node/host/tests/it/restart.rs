@@ -27,13 +27,13 @@ async fn an_accepted_job_keeps_waiting_after_a_restart() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     host.client.add_job(&waiting_job("host1-1")).await.unwrap();
-    host.leave().await;
+    host.detach().await;
     let host = TestHost::start(&dir).await;
     let job = host.wait_for_job("host1-1", |job| job.waiting_for.is_some()).await;
     assert_eq!(job.status, JobStatus::Starting);
     host.client.stop_job("host1-1").await.unwrap();
     assert_eq!(host.wait_until_ended("host1-1").await.status, JobStatus::Done);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn a_lost_job_fails_without_affecting_others() {
     let dir = Dir::new();
     let host = TestHost::start(&dir).await;
     host.client.add_job(&waiting_job("host1-1")).await.unwrap();
-    host.leave().await;
+    host.detach().await;
     record_running(&dir.join("state.redb"), "host1-lost", |_| {});
     record_running(&dir.join("state.redb"), "host1-stopped", |job| job.force_stop = true);
     let host = TestHost::start(&dir).await;
@@ -51,13 +51,13 @@ async fn a_lost_job_fails_without_affecting_others() {
     let stopped = host.wait_until_ended("host1-stopped").await;
     assert_eq!((stopped.status, stopped.exit_status), (JobStatus::Done, Some(0)));
     assert_eq!(host.client.job("host1-1").await.unwrap().status, JobStatus::Starting);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
 async fn a_job_that_exited_without_a_daemon_keeps_its_exit_status() {
     let dir = Dir::new();
-    TestHost::start(&dir).await.leave().await;
+    TestHost::start(&dir).await.detach().await;
     for (id, status, oom_kills) in [("host1-seven", 7, 0), ("host1-oom", 137, 1)] {
         record_running(&dir.join("state.redb"), id, |_| {});
         let run_dir = dir.join("run/container").join(id);
@@ -79,13 +79,13 @@ async fn a_job_that_exited_without_a_daemon_keeps_its_exit_status() {
     for id in ["host1-seven", "host1-oom"] {
         host.wait_for_job(id, |_| !dir.join("run/container").join(id).exists()).await;
     }
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
 async fn orphaned_run_directories_are_removed() {
     let dir = Dir::new();
-    TestHost::start(&dir).await.leave().await;
+    TestHost::start(&dir).await.detach().await;
     let stray = dir.join("run/container/host1-stray");
     std::fs::create_dir_all(&stray).unwrap();
     std::fs::write(stray.join(files::NETNS), "").unwrap();
@@ -101,7 +101,7 @@ async fn orphaned_run_directories_are_removed() {
     tokio::time::timeout(crate::support::test_timeout(), removed).await.unwrap();
     assert!(dir.mounts().is_empty(), "{:?}", dir.mounts());
     assert!(unrelated.exists(), "what cannot be a job's is not ours");
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -114,7 +114,7 @@ async fn a_job_to_be_resurrected_starts_again_as_a_copy_with_its_volumes() {
             .await
             .unwrap();
     }
-    host.leave().await;
+    host.detach().await;
     let with_volume = |job: &mut ActiveJob, volume: &str| {
         let binding = VolumeBinding {
             volume: volume.into(),
@@ -146,18 +146,18 @@ async fn a_job_to_be_resurrected_starts_again_as_a_copy_with_its_volumes() {
     assert!(host.volumes.get("temporary").is_some());
     host.client.stop_job(id).await.unwrap();
     host.wait_for_job(id, |_| host.volumes.get("temporary").is_none()).await;
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
 async fn resurrection_can_be_disabled() {
     let dir = Dir::new();
-    TestHost::start(&dir).await.leave().await;
+    TestHost::start(&dir).await.detach().await;
     record_running(&dir.join("state.redb"), "host1-old", |job| job.job.resurrect = true);
     let host = TestHost::start_with(&dir, Options { resurrect: false, ..Options::default() }).await;
     assert_eq!(host.wait_until_ended("host1-old").await.status, JobStatus::Failed);
     assert!(host.client.jobs(true).await.unwrap().is_empty());
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -201,11 +201,11 @@ async fn a_host_refuses_jobs_on_a_full_disk_and_recovers() {
     tokio::time::timeout(crate::support::test_timeout(), retried).await.unwrap();
     host.client.stop_job("host1-1").await.unwrap();
     assert_eq!(host.wait_until_ended("host1-1").await.status, JobStatus::Done);
-    host.leave().await;
+    host.detach().await;
     let host = TestHost::start_with(&dir, options()).await;
     assert_eq!(host.client.job("host1-1").await.unwrap().status, JobStatus::Done);
     assert_eq!(host.client.job("host1-after").await.unwrap().status, JobStatus::Starting);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -219,5 +219,5 @@ async fn a_job_without_a_command_fails() {
         host.wait_until_ended("host1-1").await.error.unwrap(),
         "host: no command given: the job's args are empty"
     );
-    host.leave().await;
+    host.detach().await;
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use flynn_http::{Attached, Attachment, ClientError};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{Frame, STREAM_STDERR, STREAM_STDIN, STREAM_STDOUT};
-use flynn_types::host::{Job, JobStatus, lasting};
+use flynn_types::host::{Job, JobStatus, resumable};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -27,7 +27,7 @@ async fn open(address: SocketAddr, id: &str) -> Result<TcpStream, ClientError> {
     let body = json!({ "job_id": id }).to_string();
     let head = format!(
         "POST /attach HTTP/1.1\r\nhost: test\r\nconnection: upgrade\r\nupgrade: {}\r\ncontent-length: {}\r\n\r\n{body}",
-        lasting::OFFER,
+        resumable::OFFER,
         body.len()
     );
     stream.write_all(head.as_bytes()).await.map_err(broken)?;
@@ -154,7 +154,7 @@ async fn streams_resume_wherever_their_connections_are_cut() {
     let fixture = Fixture::new();
     let host = fixture.host().await;
     // More than the flow control window.
-    let input: Vec<u8> = (0..lasting::WINDOW + 1_000_001).map(|index| (index / 7 % 251) as u8).collect();
+    let input: Vec<u8> = (0..resumable::WINDOW + 1_000_001).map(|index| (index / 7 % 251) as u8).collect();
     for (id, script, stdout, stderr) in [
         ("host1-echo", "cat; echo end >&2; exit 7", &input[..], "end\n"),
         // Without output, acknowledgements must be sent on their own.
@@ -175,7 +175,7 @@ async fn streams_resume_wherever_their_connections_are_cut() {
         host.wait_for_job(id, |_| !fixture.dir.join("run/container").join(id).exists()).await;
     }
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -189,7 +189,7 @@ async fn a_client_learns_how_its_job_ended_while_no_daemon_was_there() {
     let first = Frame::Data { stream: STREAM_STDOUT, payload: b"first\n".to_vec() };
     assert_eq!(tokio::time::timeout(test_timeout(), job.next()).await.unwrap().unwrap(), Attached::Frame(first));
     let running = host.wait_for_job("host1-1", |job| job.pid.is_some_and(|pid| has_trap(pid, 10))).await;
-    host.leave().await;
+    host.detach().await;
     let shell = rustix::process::Pid::from_raw(children(running.pid.unwrap())[0]).unwrap();
     rustix::process::kill_process(shell, rustix::process::Signal::USR1).unwrap();
 
@@ -208,7 +208,7 @@ async fn a_client_learns_how_its_job_ended_while_no_daemon_was_there() {
     };
     assert_eq!(missing.to_string(), "host: the job has ended with status 5, and what was left of its output is gone");
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -230,5 +230,5 @@ async fn a_job_needs_its_client_to_start_but_not_to_continue() {
         host.wait_for_job(id, |_| !fixture.dir.join("run/container").join(id).exists()).await;
     }
     fixture.assert_no_leftovers();
-    host.leave().await;
+    host.detach().await;
 }

@@ -28,11 +28,11 @@ async fn tags_are_merged_and_survive_the_daemon() {
     assert_eq!((metadata["tag:foo"].as_str(), metadata["id"].as_str()), ("bar", "host1"));
     assert!(!metadata.contains_key("tag:disk"));
     assert_eq!(host.json("POST", "/host/tags", &json!({"": "x"})).await.status, 400);
-    host.leave().await;
+    host.detach().await;
 
     let host = TestHost::start_with(&dir, options()).await;
     assert_eq!(host.get("/host/status").await.json()["tags"], expected);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn a_draining_host_refuses_jobs_also_after_a_restart() {
         assert_eq!((drained.status, &drained.json()["draining"]), (200, &json!(true)));
     }
     assert_eq!(host.host.metadata().borrow()["drain"], "true");
-    host.leave().await;
+    host.detach().await;
 
     let host = TestHost::start(&dir).await;
     let body = serde_json::to_value(waiting_job("")).unwrap();
@@ -58,7 +58,7 @@ async fn a_draining_host_refuses_jobs_also_after_a_restart() {
     }
     assert_eq!(host.json("PUT", "/host/jobs/host1-2", &body).await.status, 200);
     assert!(!host.host.metadata().borrow().contains_key("drain"));
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -89,7 +89,7 @@ async fn with_a_key_only_the_status_is_open() {
         (429, "ratelimited", &json!(true))
     );
     assert_eq!(host.client.jobs(false).await.unwrap().len(), 0, "a client with the key is never limited");
-    host.leave().await;
+    host.detach().await;
 }
 
 /// Starts a server that collects POSTed events.
@@ -126,7 +126,7 @@ async fn webhooks_report_job_and_daemon_events_without_secrets() {
     for code in ["H10", "H14", "H15"] {
         next(code).await;
     }
-    host.leave().await;
+    host.detach().await;
     next("D11").await;
 
     let host = TestHost::start(&dir).await;
@@ -136,7 +136,7 @@ async fn webhooks_report_job_and_daemon_events_without_secrets() {
         assert_eq!(host.raw("DELETE", &format!("/host/webhooks/{id}"), &[], b"").await.status, 200);
     }
     assert_eq!(host.get("/host/webhooks").await.json(), json!([]));
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn ports_in_use_are_reported() {
     assert_eq!(reply.json()["detail"]["ports"], taken);
     assert_eq!(check(json!([])).await.text(), "{}");
     assert_eq!(check(json!([{"port": 1, "proto": "sctp"}])).await.status, 400);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -169,7 +169,7 @@ async fn sinks_keep_their_configuration_byte_for_byte() {
     let unknown = host.json("PUT", "/sinks/t", &json!({"kind": "carrier pigeon"})).await;
     assert_eq!(unknown.error(), (400, "validation_error".into(), "unknown sink kind: \"carrier pigeon\"".into()));
     assert!(host.get("/sinks").await.text().contains(config));
-    host.leave().await;
+    host.detach().await;
 
     let host = TestHost::start(&dir).await;
     assert!(host.get("/sinks").await.text().contains(config));
@@ -177,7 +177,7 @@ async fn sinks_keep_their_configuration_byte_for_byte() {
     let missing = host.raw("DELETE", "/sinks/s", &[], b"").await;
     assert_eq!(missing.error(), (404, "object_not_found".into(), "sink with that id couldn't be found".into()));
     assert_eq!(host.get("/sinks").await.json(), json!([]));
-    host.leave().await;
+    host.detach().await;
 }
 
 /// Succeeds once, then fails.
@@ -207,7 +207,7 @@ async fn a_replacement_returns_the_new_pid_or_the_error() {
     let failed = host.json("POST", "/host/update", &command).await;
     assert_eq!(failed.error(), (500, "unknown_error".into(), "the new daemon ended before it served".into()));
     assert_eq!(host.json("POST", "/host/update", &json!({})).await.status, 400);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -226,5 +226,5 @@ async fn status_and_statistics_describe_the_host() {
     assert!(stats.memory_total_bytes > 0 && stats.disk_total_bytes > 0);
     assert_eq!(host.get("/host/jobs-stats").await.json()["jobs"], json!([]));
     assert_eq!(host.get("/host/jobs/host1-1/stats").await.error().0, 404);
-    host.leave().await;
+    host.detach().await;
 }

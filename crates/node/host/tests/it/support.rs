@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use flynn_container::{Runtime, RuntimeConfig};
-use flynn_host::{Database, Host, HostConfig, Layers, Parts};
+use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher};
 use flynn_http::ServerOptions;
 use flynn_logmux::{LogMux, MuxConfig};
 use flynn_types::host::{ActiveJob, Job, JobEvent, JobEventKind, Mountspec};
@@ -166,11 +166,11 @@ impl TestHost {
         let network = watch::Sender::new(None);
         let discoverd = watch::Sender::new(None);
         let discovery = flynn_discoverd_client::Client::from_list("http://127.0.0.1:9").unwrap();
-        let parts = Parts {
+        let components = HostComponents {
             database: database.clone(),
             runtime: Runtime::new(runtime).unwrap(),
             volumes: volumes.clone(),
-            layers: options.layers.unwrap_or_else(|| Arc::new(Layers::new(discovery))),
+            layers: options.layers.unwrap_or_else(|| Arc::new(LayerFetcher::new(discovery))),
             logs,
             network: network.subscribe(),
             discoverd: discoverd.subscribe(),
@@ -189,12 +189,12 @@ impl TestHost {
             partitions: ["system", "background", "user"].map(str::to_owned).into(),
             max_job_concurrency: options.max_job_concurrency,
             init_log_level: "info".into(),
-            auth_key: options.auth_key.clone(),
+            auth_key: options.auth_key.clone().map(Into::into),
             restrict_privileges: options.restrict_privileges,
             cgroup_version: 2,
         };
         std::fs::write(dir.join("resolv.conf"), "nameserver 127.0.0.1\n").unwrap();
-        let host = Host::open(config, parts).unwrap();
+        let host = Host::open(config, components).unwrap();
         host.restore(options.resurrect).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -215,10 +215,10 @@ impl TestHost {
     }
 
     /// Shuts this daemon down. Its jobs keep running.
-    pub(crate) async fn leave(self) {
+    pub(crate) async fn detach(self) {
         self.stop.cancel();
         self.serving.await.unwrap().unwrap();
-        self.host.leave().await;
+        self.host.detach().await;
         self.volumes.close().await;
         self.database.close();
     }

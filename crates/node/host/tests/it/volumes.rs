@@ -1,7 +1,7 @@
 //! Volumes over the API, and from one host to another.
 
 use async_trait::async_trait;
-use flynn_host::Peers;
+use flynn_host::HostResolver;
 use flynn_types::host::{PullCoordinate, SNAPSHOT_STREAM_MIME, VolumeEventKind};
 use futures_util::StreamExt as _;
 use serde_json::json;
@@ -12,7 +12,7 @@ use crate::support::{Dir, Options, TestHost};
 struct OneHost(String);
 
 #[async_trait]
-impl Peers for OneHost {
+impl HostResolver for OneHost {
     async fn host_url(&self, id: &str) -> Result<Option<String>, String> {
         Ok((id == "host1").then(|| self.0.clone()))
     }
@@ -46,7 +46,7 @@ async fn a_volume_is_created_listed_and_destroyed() {
     }
     let [create, destroy] = [VolumeEventKind::Create, VolumeEventKind::Destroy];
     assert_eq!(seen, [create, create, create, destroy, destroy]);
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn invalid_storage_requests_get_specific_errors() {
         let (actual, _, text) = host.json("POST", "/storage/providers", &spec).await.error();
         assert_eq!((actual, text.as_str()), (status, message));
     }
-    host.leave().await;
+    host.detach().await;
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn a_snapshot_moves_between_hosts_and_later_ones_are_smaller() {
     let target_dir = Dir::new();
     let source = TestHost::start(&source_dir).await;
     let target = TestHost::start_with(&target_dir, Options { id: "host2", ..Options::default() }).await;
-    target.host.set_peers(Arc::new(OneHost(format!("http://{}", source.address))));
+    target.host.set_host_resolver(Arc::new(OneHost(format!("http://{}", source.address))));
     for host in [&source, &target] {
         host.json("POST", "/storage/providers/default/volumes", &json!({"id": "v"})).await;
     }
@@ -125,6 +125,6 @@ async fn a_snapshot_moves_between_hosts_and_later_ones_are_smaller() {
         let reply = target.json("POST", "/storage/volumes/v/pull_snapshot", &from).await;
         assert_eq!(reply.error().0, status, "{host_id} {snapshot_id} {reply:?}");
     }
-    source.leave().await;
-    target.leave().await;
+    source.detach().await;
+    target.detach().await;
 }

@@ -46,7 +46,7 @@ async fn daemon() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     for log in logs {
-        log.finished().await;
+        log.wait_until_finished().await;
     }
     mux.shutdown().await;
     std::fs::write(dir.join("finished"), b"").unwrap();

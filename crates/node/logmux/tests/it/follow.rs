@@ -17,7 +17,7 @@ async fn lines_are_logged_as_syslog_frames() {
     spool.write(3, b"init\n");
     spool.write(1, b"two\n\nlast without newline");
     spool.close();
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     let line = |stream, text: &str| (stream, "web.host1-a".to_owned(), text.to_owned());
     assert_eq!(
         host.logged(APP),
@@ -47,7 +47,7 @@ async fn long_lines_are_split() {
     let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
     spool.write(1, &[vec![b'x'; 25_000], b"\n".to_vec(), vec![b'y'; 10_000], b"\nz\n".to_vec()].concat());
     spool.close();
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     let lengths: Vec<usize> = texts(&host).iter().map(String::len).collect();
     assert_eq!(lengths, [10_000, 10_000, 5_000, 10_000, 1]);
 }
@@ -78,7 +78,7 @@ async fn a_line_that_is_finished_under_the_next_daemon_appears_once_and_whole() 
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
         spool.write(1, b"last\n");
         spool.close();
-        with_timeout("all output", log.finished()).await;
+        with_timeout("all output", log.wait_until_finished()).await;
         let texts = texts(&host);
         assert_eq!(texts.len(), 3003);
         assert_eq!(
@@ -97,7 +97,7 @@ async fn following_a_completed_job_again_adds_nothing() {
     for _ in 0..3 {
         let mux = host.mux().await;
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
-        with_timeout("all output", log.finished()).await;
+        with_timeout("all output", log.wait_until_finished()).await;
         assert_eq!(texts(&host), ["one", "two"]);
         mux.shutdown().await;
     }
@@ -117,8 +117,8 @@ async fn a_restarted_job_is_followed_from_the_start_of_its_new_spool() {
         std::fs::remove_dir_all(host.job("host1-a", APP).run_dir).unwrap();
 
         let mut mux = host.mux().await;
-        mux.forget_job(&host.job("host1-a", APP)).await.unwrap();
-        mux.forget_job(&host.job("host1-b", "another")).await.unwrap();
+        mux.reset_job(&host.job("host1-a", APP)).await.unwrap();
+        mux.reset_job(&host.job("host1-b", "another")).await.unwrap();
         if restarted {
             mux.shutdown().await;
             mux = host.mux().await;
@@ -127,7 +127,7 @@ async fn a_restarted_job_is_followed_from_the_start_of_its_new_spool() {
         let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
         spool.write(1, b"three\n");
         spool.close();
-        with_timeout("all output", log.finished()).await;
+        with_timeout("all output", log.wait_until_finished()).await;
         assert_eq!(texts(&host), ["one", "two", "three"]);
         mux.shutdown().await;
     }
@@ -145,7 +145,7 @@ async fn output_that_was_dropped_is_counted_in_the_log() {
     spool.delete_before(half);
     spool.close();
     let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     let logged = host.logged(APP);
     let (stream, _, notice) = &logged[0];
     let bytes: u64 = notice.split(' ').nth(1).unwrap().parse().unwrap();
@@ -173,7 +173,7 @@ async fn jobs_of_an_app_share_a_log_and_a_second_daemon_is_kept_out() {
     assert!(refused.to_string().starts_with("another daemon writes the logs"), "{refused}");
     for (spool, log) in spools.iter().zip(&logs) {
         spool.close();
-        with_timeout("all output", log.finished()).await;
+        with_timeout("all output", log.wait_until_finished()).await;
     }
     for job in 0..10 {
         let process = format!("web.host1-{job}");
@@ -199,7 +199,7 @@ async fn a_follower_that_takes_over_from_another_logs_nothing_twice() {
         }
     }
     spool.close();
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     let numbers: Vec<String> = texts(&host).iter().map(|text| text.split(' ').next().unwrap().to_owned()).collect();
     assert!(numbers == (0..3000).map(|i| i.to_string()).collect::<Vec<_>>(), "{} lines", numbers.len());
 }

@@ -46,10 +46,13 @@ async fn logging_resumes_when_the_disk_has_space_again() {
         }
         spool.close();
         // The follower keeps retrying, and the log stays intact.
-        assert!(tokio::time::timeout(std::time::Duration::from_millis(700), log.finished()).await.is_err(), "{full}");
+        assert!(
+            tokio::time::timeout(std::time::Duration::from_millis(700), log.wait_until_finished()).await.is_err(),
+            "{full}"
+        );
         assert!(host.logged(APP).len() < 501, "{full}");
         std::fs::remove_file(&ballast).unwrap();
-        with_timeout("all output", log.finished()).await;
+        with_timeout("all output", log.wait_until_finished()).await;
         let texts: Vec<String> = host.logged(APP).into_iter().map(|(_, _, text)| text).collect();
         assert!(texts == expected, "{full}: {} lines", texts.len());
         mux.shutdown().await;

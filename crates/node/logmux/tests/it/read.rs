@@ -28,7 +28,7 @@ async fn history_is_filtered_and_ends() {
     one.close();
     two.close();
     for log in &logs {
-        with_timeout("all output", log.finished()).await;
+        with_timeout("all output", log.wait_until_finished()).await;
     }
     let job = |id: &str| StreamOptions { job: Some(id.parse().unwrap()), ..StreamOptions::default() };
     assert_eq!(all(mux.stream(APP, StreamOptions::default())).await.len(), 300);
@@ -70,7 +70,7 @@ async fn attached_clients_get_every_line_once_up_to_the_end() {
     let past = mux.attach(&id, "", true, false);
     spool.write(3, b"three");
     spool.close();
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     let ended = mux.attach(&id, "", false, true);
     let mut found = Vec::new();
     for stream in [early, late, live, past, ended] {
@@ -102,7 +102,7 @@ async fn an_app_can_be_followed_before_it_logs_and_slow_readers_block_nothing() 
         spool.write(1, format!("{i}\n").as_bytes());
     }
     spool.close();
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     for stream in [&mut quick, &mut slow] {
         for i in 0..20_000 {
             let line = with_timeout("a line", stream.next()).await.unwrap().unwrap();

@@ -33,7 +33,7 @@ async fn followers_miss_nothing_while_files_are_rotated() {
         read += 1;
     }
     assert_eq!(read, 10_000);
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     let mut names: Vec<String> = std::fs::read_dir(host.dir.path().join("log"))
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -55,7 +55,7 @@ async fn old_logs_are_deleted() {
     let log = mux.follow_job(host.job("host1-a", APP), spool.progress());
     spool.write(1, b"old\n");
     spool.close();
-    with_timeout("all output", log.finished()).await;
+    with_timeout("all output", log.wait_until_finished()).await;
     mux.shutdown().await;
     let path = host.dir.path().join("log").join("flynn-host.log");
     std::fs::write(&path, b"not ours").unwrap();

@@ -122,7 +122,8 @@ fn leftovers_of_jobs_that_are_gone_are_removed() {
     let (a, b) = (one.container("a"), one.container("b"));
     let network = one.network();
     let live = BTreeSet::from([a.job.clone()]);
-    let removed = one.run(async move { (network.leftovers(&live).await, network.leftovers(&live).await) });
+    let removed =
+        one.run(async move { (network.remove_leftovers(&live).await, network.remove_leftovers(&live).await) });
     assert_eq!(removed, (2, 0), "interface and pin, once");
     assert!(exists(&one.pin(&a.job)) && !exists(&one.pin(&b.job)));
     let echo = Echo::start(&one.namespace, one.network().gateway());

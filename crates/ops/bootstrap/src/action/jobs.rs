@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use flynn_types::controller::{App, JobOf, Processes, Provider, Release, volume_meta};
+use flynn_types::controller::{App, JobTemplate, Processes, Provider, Release, volume_meta};
 use flynn_types::host::{ActiveJob, JobStatus, VolumeBinding, VolumeInfo, VolumeType, metadata};
 use flynn_types::id::JobId;
 use flynn_types::image::Artifact;
@@ -204,7 +204,7 @@ async fn start(app_state: &AppState, planned: &PlannedJob, host: &Host) -> Resul
     for volume in &planned.volumes {
         create_volume(app_state, planned, volume, host).await?;
     }
-    let template = JobOf {
+    let template = JobTemplate {
         app: &app_state.app,
         release: &app_state.release,
         artifacts: &app_state.artifacts,

@@ -61,7 +61,7 @@ impl Restore {
         }
         if context.planned()? == Some(Progress::Loading) {
             // The earlier load may still be running, and two loads would mix their data.
-            let text = "a restore ended while it loaded the databases, and cannot go on: clean the hosts \
+            let text = "a restore was interrupted while loading the databases and cannot resume: clean the hosts \
                         (`flynn-host daemon --clean-up`), remove the state file, and start again";
             return Err(failure(text));
         }

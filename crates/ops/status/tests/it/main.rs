@@ -32,7 +32,7 @@ impl Cluster {
         let discoverd = Discoverd::start(config, vec![listener]).await.unwrap();
         let client = Client::from_list(&format!("http://{address}")).unwrap();
         Self {
-            client: client.with_patience(flynn_test_support::timeout::seconds(30)),
+            client: client.with_retry_timeout(flynn_test_support::timeout::seconds(30)),
             _discoverd: discoverd,
             _dir: dir,
         }

@@ -8,7 +8,7 @@ use axum::response::Response;
 use flynn_host_client::AttachError;
 use flynn_types::controller::{App, JobState};
 use flynn_types::error::ApiError;
-use flynn_types::host::{AttachRequest, lasting};
+use flynn_types::host::{AttachRequest, resumable};
 
 use super::{host_error, host_of};
 use crate::api::attach;
@@ -26,8 +26,8 @@ pub(super) async fn reattach(
     mut request: Request,
 ) -> Result<Response> {
     let protocols = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok());
-    if !protocols.is_some_and(|protocols| protocols.contains(lasting::PROTOCOL)) {
-        return Err(invalid("", format!("only with Upgrade: {}", lasting::PROTOCOL)));
+    if !protocols.is_some_and(|protocols| protocols.contains(resumable::PROTOCOL)) {
+        return Err(invalid("", format!("only with Upgrade: {}", resumable::PROTOCOL)));
     }
     let upgrade = hyper::upgrade::on(&mut request);
     // The upgraded connection starts after the body, so the body has to be read.

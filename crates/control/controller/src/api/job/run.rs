@@ -11,7 +11,7 @@ use flynn_tasks::Backoff;
 use flynn_types::controller::{App, Job, NewJob, Release};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{FLAG_STDERR, FLAG_STDIN, FLAG_STDOUT, FLAG_STREAM, Frame, PROTOCOL, STREAM_STDIN};
-use flynn_types::host::{AttachRequest, VolumeBinding, VolumeInfo, VolumeType, lasting};
+use flynn_types::host::{AttachRequest, VolumeBinding, VolumeInfo, VolumeType, resumable};
 use flynn_types::image::Artifact;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -49,7 +49,7 @@ impl AttachMode {
     fn of(request: &Request) -> Self {
         let protocols =
             request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if protocols.contains(lasting::PROTOCOL) {
+        if protocols.contains(resumable::PROTOCOL) {
             Self::Resumable
         } else if protocols.contains(PROTOCOL) {
             Self::Plain
@@ -147,8 +147,8 @@ impl JobPlan {
         let attached = mode != AttachMode::Detached;
         let mut job = container::job(&id, &self.app, &self.release, &self.artifacts, &self.new, attached);
         let mut connection = if attached { Some(self.attach(&host.client, &id, mode).await?) } else { None };
-        let has_client = connection.as_ref().is_some_and(|(_, receiver)| receiver.lasts());
-        job.config.client_absence = has_client.then_some(lasting::ABSENCE);
+        let has_client = connection.as_ref().is_some_and(|(_, receiver)| receiver.is_resumable());
+        job.config.client_absence = has_client.then_some(resumable::REATTACH_TIMEOUT);
         let data = self.new.data.then(|| "/data".to_owned());
         for target in data.into_iter().chain(self.new.volumes.iter().map(|volume| volume.path.clone())) {
             let info = VolumeInfo { kind: VolumeType::Data, ..VolumeInfo::default() };

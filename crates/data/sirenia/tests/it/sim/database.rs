@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use flynn_sirenia::{FenceFailure, InHistory};
+use flynn_sirenia::{FenceFailure, GenerationOffset};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{Config, Role};
 
 use super::Mutation;
 use crate::rig::KEY;
 
-pub(crate) type LogPosition = InHistory<u64>;
+pub(crate) type LogPosition = GenerationOffset<u64>;
 
 /// A log record. The first record of each generation is its primary's marker, with commit 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

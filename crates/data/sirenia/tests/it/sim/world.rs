@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use flynn_sirenia::{Effect, Event, Me, RETRY_DELAY, State, Ticket, Volume, WriteFailure, next};
+use flynn_sirenia::{Effect, Event, LocalPeer, RETRY_DELAY, State, Ticket, Volume, WriteFailure, next};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{ClusterState, Config, Freeze, IdKey, PeerId};
 use rand::rngs::StdRng;
@@ -464,8 +464,8 @@ impl Peer {
         }
     }
 
-    fn me(number: usize) -> Me {
-        Me { id: PeerId(name(number)), key: IdKey(KEY.into()), singleton: false }
+    fn me(number: usize) -> LocalPeer {
+        LocalPeer { id: PeerId(name(number)), key: IdKey(KEY.into()), singleton: false }
     }
 
     fn instance(&self, number: usize) -> Instance {

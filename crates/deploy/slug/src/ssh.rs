@@ -7,11 +7,11 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use flynn_receiver_client::FileError;
 use flynn_types::build::BuildOrder;
 
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::{BuildError, user};
 
 /// Writes the key where the user's `ssh` looks for it, which is outside of the app's directory.
-pub(crate) fn prepare(order: &BuildOrder, dirs: &Folders) -> Result<(), BuildError> {
+pub(crate) fn prepare(order: &BuildOrder, dirs: &BuildDirs) -> Result<(), BuildError> {
     if order.ssh_client_key.is_empty() && order.ssh_client_hosts.is_empty() {
         return Ok(());
     }

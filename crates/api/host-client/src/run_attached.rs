@@ -6,7 +6,7 @@ use std::time::Duration;
 use flynn_http_client::{Attachment, ClientError, Hijacked};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{FLAG_STDERR, FLAG_STDIN, FLAG_STDOUT, FLAG_STREAM};
-use flynn_types::host::{AttachRequest, Job, lasting};
+use flynn_types::host::{AttachRequest, Job, resumable};
 
 use crate::{AttachError, Client};
 
@@ -16,7 +16,7 @@ const REATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 impl Client {
     /// Starts a job and attaches to it, with the size of the caller's terminal if there is one. If the host supports
     /// `flynn-attach/1`, the streams survive lost connections and daemon restarts.
-    pub async fn join_job(
+    pub async fn run_attached(
         &self,
         mut job: Job,
         (height, width): (u16, u16),
@@ -25,24 +25,29 @@ impl Client {
         let request = AttachRequest { job_id: job.id.clone(), flags, height, width };
         // Attach first, so that no output is lost.
         let (sender, mut receiver) = self.attach_for_client(&request).await?;
-        let lasts = receiver.lasts();
-        job.config.client_absence = lasts.then_some(lasting::ABSENCE);
+        let is_resumable = receiver.is_resumable();
+        job.config.client_absence = is_resumable.then_some(resumable::REATTACH_TIMEOUT);
         self.add_job(&job).await?;
         receiver.attached().await?;
         let connection = receiver.into_connection(sender);
-        if !lasts {
+        if !is_resumable {
             return Ok(Attachment::plain(connection));
         }
         // The client sends its current terminal size after it reconnects.
         let (client, request) = (self.clone(), AttachRequest { height: 0, width: 0, ..request });
         let again = move || -> Pin<Box<dyn Future<Output = Result<Hijacked, ClientError>> + Send>> {
             let (client, request) = (client.clone(), request.clone());
-            Box::pin(async move { client.rejoin(&request).await })
+            Box::pin(async move { client.reattach(&request).await })
         };
         Ok(Attachment::lasting(connection, again))
     }
 
-    async fn rejoin(&self, request: &AttachRequest) -> Result<Hijacked, ClientError> {
+    #[deprecated = "renamed to `run_attached`"]
+    pub async fn join_job(&self, job: Job, size: (u16, u16)) -> Result<Attachment<Hijacked>, AttachError> {
+        self.run_attached(job, size).await
+    }
+
+    async fn reattach(&self, request: &AttachRequest) -> Result<Hijacked, ClientError> {
         let found = async {
             let (sender, mut receiver) = self.attach_for_client(request).await?;
             receiver.attached().await?;

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use tokio::process::Command;
 use tokio_util::io::ReaderStream;
 
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::files::{self, TreeSummary, unpack};
 use crate::{BuildError, output, user};
 
@@ -19,7 +19,7 @@ use crate::{BuildError, output, user};
 const MAX_CACHE_SIZE: u64 = 4 << 30;
 
 /// Unpacks the last build's cache and returns its summary.
-pub(crate) async fn fetch(receiver: &Receiver, dirs: &Folders) -> TreeSummary {
+pub(crate) async fn fetch(receiver: &Receiver, dirs: &BuildDirs) -> TreeSummary {
     let dir = dirs.cache();
     let fetched = match receiver.open("/cache", "fetch the build cache").await {
         Ok(Some(download)) => unpack(user::command("tar", &dir), download).await.map_err(|err| with_causes(&err)),
@@ -37,7 +37,7 @@ pub(crate) async fn fetch(receiver: &Receiver, dirs: &Folders) -> TreeSummary {
 }
 
 /// Uploads the cache if it differs from `before`.
-pub(crate) async fn save(receiver: &Receiver, dirs: &Folders, before: TreeSummary) {
+pub(crate) async fn save(receiver: &Receiver, dirs: &BuildDirs, before: TreeSummary) {
     let dir = dirs.cache();
     match files::summarize(&dir) {
         Ok(current) if current == before => {}

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use flynn_receiver_client::FileError;
 
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::{BuildError, output};
 
 /// In the app's root. The tools that read other files handle encodings themselves.
@@ -15,7 +15,7 @@ const FILES: [&str; 7] =
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
 /// Rewrites these files as plain UTF-8 where they are not: shell scripts read them, too.
-pub(crate) fn normalize(dirs: &Folders) -> Result<(), BuildError> {
+pub(crate) fn normalize(dirs: &BuildDirs) -> Result<(), BuildError> {
     for name in FILES {
         let path = dirs.app.join(name);
         // Do not follow symlinks: the app's may point anywhere.

@@ -8,7 +8,7 @@ use flynn_receiver_client::FileError;
 use flynn_types::build::{FOLDER, NewLayer};
 use flynn_types::image::{ImageEntrypoint, ImageLayer};
 
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::{BuildError, files, output, user};
 
 /// The app's directory at run time.
@@ -46,7 +46,7 @@ pub(crate) fn entrypoint() -> ImageEntrypoint {
 
 /// Packs the app and the account files, and returns the layers, bottom first. All files get the newest source file's
 /// time, so that equal code gives an equal layer and changed code invalidates browser caches.
-pub(crate) fn pack(dirs: &Folders, time: u64, previous: &[ImageLayer]) -> Result<Vec<Layer>, BuildError> {
+pub(crate) fn pack(dirs: &BuildDirs, time: u64, previous: &[ImageLayer]) -> Result<Vec<Layer>, BuildError> {
     let etc = dirs.slug_etc();
     let app = &dirs.app;
     std::fs::create_dir_all(&etc).map_err(FileError::at("make", &etc))?;

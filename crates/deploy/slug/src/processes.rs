@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use flynn_slugrunner::ProcessConfig;
-
+use crate::procfile::ProcessConfig;
 use crate::{BuildError, output};
 
 /// Limits the warnings about invalid Procfile lines.

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 
 use flynn_receiver_client::{FileError, ReceiverError};
-use flynn_slugrunner::ProcessConfigError;
+
+use crate::procfile::ProcessConfigError;
 
 /// Why a build failed.
 #[derive(Debug, thiserror::Error)]

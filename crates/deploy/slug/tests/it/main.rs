@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use flynn_slugbuilder::{BuildError, Folders, build};
+use flynn_slug::{BuildDirs, BuildError, build};
 use flynn_types::build::{BuildOrder, BuildResult};
 use receiver::Receiver;
 
@@ -48,14 +48,14 @@ impl Fixture {
     }
 
     /// Fresh directories of a job.
-    fn dirs(&self) -> Folders {
+    fn dirs(&self) -> BuildDirs {
         let _ = std::fs::remove_dir_all(self.path("job"));
         std::fs::create_dir_all(self.path("job/tmp")).unwrap();
         let buildpacks = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../buildpacks");
         // The build user may be unable to read the checkout.
         let copied = Command::new("cp").arg("-rT").arg(buildpacks).arg(self.path("buildpacks")).status().unwrap();
         assert!(copied.success());
-        Folders {
+        BuildDirs {
             app: self.path("job/app"),
             work: self.path("job/tmp"),
             buildpacks: self.path("buildpacks"),

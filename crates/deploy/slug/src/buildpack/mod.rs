@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use flynn_receiver_client::FileError;
 use flynn_types::build::BuildOrder;
 
-use crate::dirs::{Folders, name};
+use crate::dirs::{BuildDirs, name};
 use crate::hook::Hooks;
 use crate::{BuildError, output, user};
 
@@ -30,7 +30,7 @@ struct Buildpack {
 ///
 /// `BUILDPACK_URL` takes precedence, then the list in `.buildpacks`, then the first built-in buildpack that detects the
 /// app.
-pub(crate) fn run(order: &BuildOrder, dirs: &Folders, hooks: &mut Hooks) -> Result<String, BuildError> {
+pub(crate) fn run(order: &BuildOrder, dirs: &BuildDirs, hooks: &mut Hooks) -> Result<String, BuildError> {
     let built_in = BuiltIn::list(&dirs.buildpacks)?;
     let named = if order.buildpack_url.is_empty() {
         read_buildpacks_file(&dirs.app)?
@@ -73,7 +73,7 @@ fn read_buildpacks_file(app: &Path) -> Result<Vec<String>, BuildError> {
 }
 
 /// Runs `bin/detect`. Returns the name that it prints, or `None` if the buildpack does not apply.
-fn run_detect(dir: &Path, dirs: &Folders, hooks: &Hooks) -> Result<Option<String>, BuildError> {
+fn run_detect(dir: &Path, dirs: &BuildDirs, hooks: &Hooks) -> Result<Option<String>, BuildError> {
     let detect = hooks.command(dir.join("bin/detect"), [&dirs.app]);
     let stdout = hooks.capture(hook_name("detect", dir), detect)?;
     Ok(stdout.map(|text| {
@@ -87,7 +87,7 @@ fn hook_name(hook: &str, dir: &Path) -> String {
 }
 
 impl Buildpack {
-    fn compile_and_release(&self, dirs: &Folders, hooks: &mut Hooks) -> Result<(), BuildError> {
+    fn compile_and_release(&self, dirs: &BuildDirs, hooks: &mut Hooks) -> Result<(), BuildError> {
         let cache = dirs.cache();
         let env = dirs.env();
         let arguments = [&dirs.app, &cache, &env].map(OsStr::new);
@@ -101,7 +101,7 @@ impl Buildpack {
     }
 
     /// Saves the output of `bin/release` to `.release`, which `/runner/init` reads.
-    fn release(&self, dirs: &Folders, hooks: &Hooks) -> Result<(), BuildError> {
+    fn release(&self, dirs: &BuildDirs, hooks: &Hooks) -> Result<(), BuildError> {
         let path = dirs.app.join(".release");
         // Recreate the file, because the app or an earlier buildpack may have put a symlink there.
         let _ = std::fs::remove_file(&path);

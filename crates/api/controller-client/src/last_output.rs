@@ -17,7 +17,7 @@ const DELAY: Duration = Duration::from_millis(500);
 impl Client {
     /// Returns the last lines of a job's output under a heading. Returns nothing if there are none or they are
     /// unavailable.
-    pub async fn last_words(&self, app: &str, job: &str) -> Vec<String> {
+    pub async fn last_output(&self, app: &str, job: &str) -> Vec<String> {
         let lines = async {
             match self.log_lines(app, job, LINES).await {
                 Ok(lines) if lines.is_empty() => {
@@ -38,7 +38,12 @@ impl Client {
         if lines.is_empty() {
             return lines;
         }
-        let shown = lines.iter().map(|line| format!("  {}", line.chars().take(LINE_LENGTH).collect::<String>()));
-        std::iter::once(format!("the last lines of job {job}:")).chain(shown).collect()
+        let on_event = lines.iter().map(|line| format!("  {}", line.chars().take(LINE_LENGTH).collect::<String>()));
+        std::iter::once(format!("the last lines of job {job}:")).chain(on_event).collect()
+    }
+
+    #[deprecated = "renamed to `last_output`"]
+    pub async fn last_words(&self, app: &str, job: &str) -> Vec<String> {
+        self.last_output(app, job).await
     }
 }

@@ -16,7 +16,7 @@ impl Client {
     /// Each new connection looks the service up through the API, so no DNS server is needed. Other names use the
     /// system's resolver.
     pub fn http(&self, base: &str) -> flynn_http_client::Client {
-        let discoverd = self.clone().with_patience(Duration::ZERO); // whoever sends the request knows when to try again
+        let discoverd = self.clone().with_retry_timeout(Duration::ZERO); // whoever sends the request knows when to try again
         flynn_http_client::Client::with_lookup(base, move |name| {
             let (name, discoverd) = (name.strip_suffix(DOMAIN)?.to_owned(), discoverd.clone());
             Some(Box::pin(async move { discoverd.addresses(&name).await }))

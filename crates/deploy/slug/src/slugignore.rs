@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use flynn_receiver_client::FileError;
 
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::hook::Hooks;
 use crate::{BuildError, output};
 
 /// Deletes the files that `.slugignore` matches.
-pub(crate) fn remove(hooks: &Hooks, dirs: &Folders) -> Result<(), BuildError> {
+pub(crate) fn remove(hooks: &Hooks, dirs: &BuildDirs) -> Result<(), BuildError> {
     if !dirs.app.join(".slugignore").is_file() {
         return Ok(());
     }

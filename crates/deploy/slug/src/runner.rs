@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use crate::{ProcessConfig, ProcessConfigError};
+use crate::procfile::{ProcessConfig, ProcessConfigError};
 
 /// Sources the profile scripts, which may change any shell state, then executes the command. Their output goes to
 /// stderr. If one fails, the job prints its name and exits.

@@ -34,7 +34,7 @@ pub const WINDOW: usize = 4 << 20;
 const OVERHEAD: usize = 64;
 
 /// How long the client of a one-off job may be disconnected before the job continues without it, or is stopped.
-pub const ABSENCE: Duration = Duration::from_secs(300);
+pub const REATTACH_TIMEOUT: Duration = Duration::from_secs(300);
 
 const RESUME: u8 = 7;
 const DONE: u8 = 8;
@@ -42,7 +42,7 @@ const LEAVE: u8 = 9;
 
 /// A protocol violation, which makes the connection unusable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unsound {
+pub enum ProtocolError {
     #[error(transparent)]
     Frame(#[from] InvalidFrame),
     #[error("the peer reports an impossible frame count of {0}")]
@@ -113,7 +113,7 @@ impl Link {
     }
 
     /// Whether the peer has completed the handshake on this connection.
-    pub fn is_met(&self) -> bool {
+    pub fn is_resumed(&self) -> bool {
         self.resumed
     }
 
@@ -123,8 +123,18 @@ impl Link {
     }
 
     /// Whether the peer has acknowledged every frame.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_acknowledged(&self) -> bool {
         self.unacked.is_empty()
+    }
+
+    #[deprecated(note = "renamed to `is_resumed`")]
+    pub fn is_met(&self) -> bool {
+        self.is_resumed()
+    }
+
+    #[deprecated(note = "renamed to `is_acknowledged`")]
+    pub fn is_settled(&self) -> bool {
+        self.is_acknowledged()
     }
 
     pub fn send(&mut self, frame: &Frame) {
@@ -216,7 +226,7 @@ impl Link {
     ///
     /// # Errors
     /// Fails if the peer violates the protocol. The link can continue on a new connection.
-    pub fn arrival(&mut self) -> Result<Option<Arrival>, Unsound> {
+    pub fn arrival(&mut self) -> Result<Option<Arrival>, ProtocolError> {
         loop {
             let input = self.input.get(self.read..).unwrap_or_default();
             let kind = input.first().copied().filter(|_| !self.plain).unwrap_or_default();
@@ -256,15 +266,15 @@ impl Link {
         self.done = frames;
     }
 
-    fn resume(&mut self, received: u64) -> Result<(), Unsound> {
+    fn resume(&mut self, received: u64) -> Result<(), ProtocolError> {
         let arrived = self.index(received, self.unacked.len()).filter(|_| !self.resumed);
-        self.sent = arrived.ok_or(Unsound::Count(received))?;
+        self.sent = arrived.ok_or(ProtocolError::Count(received))?;
         self.resumed = true;
         Ok(())
     }
 
-    fn acknowledge(&mut self, done: u64) -> Result<(), Unsound> {
-        let frames = self.index(done, self.sent).ok_or(Unsound::Count(done))?;
+    fn acknowledge(&mut self, done: u64) -> Result<(), ProtocolError> {
+        let frames = self.index(done, self.sent).ok_or(ProtocolError::Count(done))?;
         self.drop_acked(frames);
         Ok(())
     }
@@ -378,7 +388,7 @@ mod tests {
             }
             prop_assert_eq!(&one.sent_frames, &other.received_frames);
             prop_assert_eq!(&other.sent_frames, &one.received_frames);
-            prop_assert!(one.link.is_settled() && other.link.is_settled());
+            prop_assert!(one.link.is_acknowledged() && other.link.is_acknowledged());
         }
     }
 
@@ -431,7 +441,7 @@ mod tests {
             link.send_data(1, b"a");
             link.connect();
             link.arrived(&messages.concat());
-            assert_eq!(link.arrival(), Err(Unsound::Count(wrong)), "{messages:?}");
+            assert_eq!(link.arrival(), Err(ProtocolError::Count(wrong)), "{messages:?}");
         }
     }
 
@@ -442,8 +452,8 @@ mod tests {
         link.finish(0);
         assert_eq!(link.output(), Frame::Signal(2).encode());
         link.wrote(5);
-        assert!(!link.has_output() && link.is_settled());
+        assert!(!link.has_output() && link.is_acknowledged());
         link.arrived(&[RESUME]);
-        assert_eq!(link.arrival(), Err(Unsound::Frame(InvalidFrame::Type(RESUME))));
+        assert_eq!(link.arrival(), Err(ProtocolError::Frame(InvalidFrame::Type(RESUME))));
     }
 }

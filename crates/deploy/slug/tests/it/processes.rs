@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use flynn_slugbuilder::BuildError;
+use flynn_slug::BuildError;
 
 use crate::{Fixture, types};
 

@@ -6,27 +6,27 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use flynn_receiver_client::{FileError, Receiver, ReceiverError};
-use flynn_slugrunner::ProcessConfig;
 use flynn_tasks::blocking;
 use flynn_types::build::{BuildOrder, BuildResult};
 use flynn_types::image::ImageLayer;
 
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::files::{self, UnpackError, unpack};
 use crate::hook::Hooks;
-use crate::slug::Layer;
-use crate::{BuildError, buildpack, cache, encoding, output, processes, slug, slugignore, ssh, user};
+use crate::layers::Layer;
+use crate::procfile::ProcessConfig;
+use crate::{BuildError, buildpack, cache, encoding, layers, output, processes, slugignore, ssh, user};
 
 /// Builds the slug that the receiver at `url` orders. Prints progress to stdout.
 ///
 /// # Errors
 /// Fails if a step or a transfer fails. The receiver sees only the job's exit status.
-pub async fn build(url: &str, dirs: &Folders) -> Result<(), BuildError> {
+pub async fn build(url: &str, dirs: &BuildDirs) -> Result<(), BuildError> {
     let receiver = Receiver::new(url);
     receiver.run_until_cancelled(steps(&receiver, dirs)).await.unwrap_or(Err(BuildError::Cancelled))
 }
 
-async fn steps(receiver: &Receiver, dirs: &Folders) -> Result<(), BuildError> {
+async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> {
     let order: BuildOrder = receiver.get_json("/order", "fetch the build order").await?;
     // World-writable, because it is also `TMPDIR`.
     let shared = std::fs::Permissions::from_mode(0o1777);
@@ -48,21 +48,21 @@ async fn steps(receiver: &Receiver, dirs: &Folders) -> Result<(), BuildError> {
     .map_err(BuildError::Thread)??;
     let slug = async {
         let dirs = dirs.clone();
-        let packed = blocking(move || slug::pack(&dirs, time, &order.layers)).await;
+        let packed = blocking(move || layers::pack(&dirs, time, &order.layers)).await;
         upload(receiver, packed.map_err(BuildError::Thread)??).await
     };
     let (layers, ()) = tokio::join!(slug, cache::save(receiver, dirs, old_cache));
     let result = BuildResult {
         process_types: process_config.process_types,
         layers: layers?,
-        entrypoint: slug::entrypoint(),
+        entrypoint: layers::entrypoint(),
         ..BuildResult::default()
     };
     Ok(receiver.post_json("/result", &result, "report the result").await?)
 }
 
 /// Unpacks as the build user, so that the tar's owners and paths can do no harm.
-async fn fetch_source(receiver: &Receiver, dirs: &Folders) -> Result<(), BuildError> {
+async fn fetch_source(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> {
     const OPERATION: &str = "fetch the code";
     let source = receiver.open("/source", OPERATION).await?.ok_or(BuildError::NoCode)?;
     match unpack(user::command("tar", &dirs.app), source).await {
@@ -98,7 +98,7 @@ fn write_env(env: &BTreeMap<String, String>, dir: &Path) -> Result<(), BuildErro
 }
 
 /// Runs the buildpacks. Returns the process types, and the source's modification time in seconds since 1970.
-fn compile(order: &BuildOrder, dirs: &Folders) -> Result<(ProcessConfig, u64), BuildError> {
+fn compile(order: &BuildOrder, dirs: &BuildDirs) -> Result<(ProcessConfig, u64), BuildError> {
     let time = files::touch_all(&dirs.app).map_err(FileError::at("inspect", &dirs.app))?;
     let mut hooks = Hooks::new(order, dirs, time);
     encoding::normalize(dirs)?;

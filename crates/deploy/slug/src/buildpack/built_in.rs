@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use flynn_receiver_client::FileError;
 
 use super::{Buildpack, run_detect};
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::hook::Hooks;
 use crate::{BuildError, output};
 
@@ -36,7 +36,7 @@ impl BuiltIn {
 }
 
 /// Returns the first buildpack that detects the app.
-pub(super) fn choose(all: &[BuiltIn], dirs: &Folders, hooks: &Hooks) -> Result<Buildpack, BuildError> {
+pub(super) fn choose(all: &[BuiltIn], dirs: &BuildDirs, hooks: &Hooks) -> Result<Buildpack, BuildError> {
     for built_in in all {
         if let Some(detected) = run_detect(&built_in.dir, dirs, hooks)? {
             output::title(format_args!("{detected} app detected"));

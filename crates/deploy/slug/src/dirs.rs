@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 /// Directories of one build.
 #[derive(Clone, Debug)]
-pub struct Folders {
+pub struct BuildDirs {
     /// The app's code. The path is the same at run time, so that absolute paths stay valid.
     pub app: PathBuf,
     /// The parent of all scratch directories, on a disk with enough space.
@@ -15,14 +15,14 @@ pub struct Folders {
     pub etc: PathBuf,
 }
 
-impl Default for Folders {
+impl Default for BuildDirs {
     /// The layout of the stack's images.
     fn default() -> Self {
         Self { app: "/app".into(), work: "/tmp".into(), buildpacks: "/builder/buildpacks".into(), etc: "/etc".into() }
     }
 }
 
-impl Folders {
+impl BuildDirs {
     /// The buildpacks' `CACHE_DIR`, which persists between builds.
     pub(crate) fn cache(&self) -> PathBuf {
         self.work.join("cache")

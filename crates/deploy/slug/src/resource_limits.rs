@@ -19,7 +19,7 @@ const DISK: &str = "The build has filled its disk: `flynn limit set slugbuilder 
 const MIN_FREE_SPACE: u64 = 1 << 20;
 
 /// Returns a message for each resource limit that this job hit.
-pub fn shortages() -> Vec<&'static str> {
+pub fn exceeded_limits() -> Vec<&'static str> {
     let disk =
         rustix::fs::statvfs("/").is_ok_and(|disk| disk.f_bavail * disk.f_frsize < MIN_FREE_SPACE || disk.f_favail == 0);
     exceeded_cgroup_limits(Path::new(CGROUPS)).chain(disk.then_some(DISK)).collect()

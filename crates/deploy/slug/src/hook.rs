@@ -11,7 +11,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use flynn_types::build::{BUILD_URL, BuildOrder};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::dirs::Folders;
+use crate::dirs::BuildDirs;
 use crate::output::Printer;
 use crate::{BuildError, user};
 
@@ -29,7 +29,7 @@ pub(crate) struct Hooks {
 impl Hooks {
     /// Adds the variables that buildpacks expect to the job's environment, where operators may configure package
     /// registries and certificates. `time` is the source's modification time in seconds since 1970.
-    pub(crate) fn new(order: &BuildOrder, dirs: &Folders, time: u64) -> Self {
+    pub(crate) fn new(order: &BuildOrder, dirs: &BuildDirs, time: u64) -> Self {
         let mut env: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name != BUILD_URL).collect();
         // Cloud Foundry's name of an equivalent stack, which buildpacks of that kind ask for.
         let cf_stack = if order.stack == "cedar-14" { "cflinuxfs2" } else { "cflinuxfs4" };
