@@ -37,8 +37,8 @@ fn is_code(word: &str) -> bool {
 #[test]
 fn durations_say_what_kind_they_are() {
     let kinds = "TIMEOUT INTERVAL PERIOD BACKOFF DELAY TTL DEADLINE THRESHOLD WINDOW AGE DURATION LIFETIME MARGIN";
-    // Units, the clock of a test, and a released name of `flynn-types`.
-    let exceptions = ["SECOND", "HOUR", "DAY", "NOW", "ABSENCE"];
+    // Units, and the clock of a test.
+    let exceptions = ["SECOND", "HOUR", "DAY", "NOW"];
     refuse(&format!("the name of a duration ends in one of {kinds}:"), |line| {
         let name = declared(line, "const").filter(|name| line.contains("Duration =") && !exceptions.contains(name));
         name.is_some_and(|name| !kinds.split(' ').any(|kind| name.rsplit('_').next() == Some(kind)))

@@ -74,7 +74,7 @@ impl JobId {
         &self.0
     }
 
-    /// What makes it unique, where that is a UUID.
+    /// Returns the part after the host, if it is a UUID.
     pub fn uuid(&self) -> Option<uuid::Uuid> {
         self.0.split_once('-')?.1.parse().ok()
     }
@@ -87,7 +87,7 @@ impl JobId {
         }
     }
 
-    /// What the job's container is called: the part after the first dash (the whole id if there is none), at most 64
+    /// Returns the container's host name: the part after the first dash (the whole id if there is none), at most 64
     /// characters, the limit of the kernel's host names.
     pub fn hostname(&self) -> &str {
         let name = match self.0.split_once('-') {

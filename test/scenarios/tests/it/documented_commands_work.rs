@@ -11,9 +11,11 @@ use flynn_scenarios::{Platform, User, busybox_file};
 const DOCUMENTS_VAR: &str = "FLYNN_DOCUMENTS";
 
 /// The guides for app developers, in reading order.
-const GUIDES: [(&str, &str); 2] = [
+const GUIDES: [(&str, &str); 4] = [
+    ("docs/first-app.md", include_str!("../../../../docs/first-app.md")),
     ("docs/cli.md", include_str!("../../../../docs/cli.md")),
     ("docs/deploy.md", include_str!("../../../../docs/deploy.md")),
+    ("docs/configure.md", include_str!("../../../../docs/configure.md")),
 ];
 
 /// Prefixes of the lines to skip. The test already has a client and a cluster, but no login server, cron or external
@@ -81,8 +83,7 @@ pub(crate) fn commands_print_what_is_shown(user: &User<'_>, dir: &Path, name: &s
 /// Runs the guides' commands in order. Returns the failed ones with their output.
 pub(crate) fn guides_can_be_followed(user: &User<'_>, dir: &Path) -> Vec<String> {
     std::fs::create_dir_all(dir).unwrap();
-    let code = "git init -q -b main; echo read >index.html; mkdir .profile.d; echo 'echo noise' >.profile.d/noise.sh
-        git add .; git commit -qm begun";
+    let code = "mkdir .profile.d; echo 'echo noise' >.profile.d/noise.sh";
     run_line(user, dir, code).unwrap();
     let (mut typed, mut failures) = (Vec::new(), Vec::new());
     for (page, text) in GUIDES {
