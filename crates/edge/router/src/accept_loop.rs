@@ -50,13 +50,16 @@ where
         Err(err) => return warn!(%err, port, "cannot listen"),
     };
     let shared = &worker.shared;
-    loop {
-        let accepted = tokio::select! {
+    // The drain is checked inside each attempt: one failed accept must not abandon the rest of the queue.
+    let next_connection = || async {
+        tokio::select! {
             biased;
-            () = shared.wait_until_handed_over() => return,
-            accepted = flynn_tasks::accept(port, || accept(worker, &listener)) => accepted,
-            () = shared.draining.cancelled() => return,
-        };
+            () = shared.wait_until_handed_over() => Ok(None),
+            accepted = accept(worker, &listener) => accepted.map(Some),
+            () = shared.draining.cancelled() => Ok(None),
+        }
+    };
+    while let Some(accepted) = flynn_tasks::accept(port, next_connection).await {
         worker.heartbeat.set_activity(Activity::Accepting);
         drop(tokio::task::spawn_local(worker.tasks.track_future(client(accepted))));
     }
