@@ -137,7 +137,14 @@ impl Drop for PendingFile {
 /// nothing.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+    if !cfg!(unix) {
+        return Ok(());
+    }
+    match File::open(directory).and_then(|directory| directory.sync_all()) {
+        // Backups often go to network shares that cannot sync a directory, or to directories that are write-only.
+        Err(err) if matches!(err.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::PermissionDenied) => Ok(()),
+        result => result,
+    }
 }
 
 #[cfg(test)]
@@ -167,6 +174,14 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn saving_works_on_a_file_system_that_cannot_sync_directories() {
+        assert!(File::open("/proc").unwrap().sync_all().is_err());
+        sync_parent(Path::new("/proc/version")).unwrap();
+        assert!(sync_parent(Path::new("/proc/missing/file")).is_err());
     }
 
     #[test]
