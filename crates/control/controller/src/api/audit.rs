@@ -18,8 +18,6 @@ const MAX_BODY: usize = 1_000_000;
 const REDACTED: &str = "[redacted]";
 /// The value of an environment variable is redacted if its name contains one of these.
 const SECRET_VARIABLES: [&str; 5] = ["key", "token", "pass", "secret", "url"];
-/// Fields that are always redacted.
-const SECRET_FIELDS: [&str; 3] = ["key", "tls_key", "account_key"];
 
 /// Handles the request and logs it.
 pub(super) async fn log_request(identity: Identity, request: Request, next: Next) -> Response {
@@ -67,7 +65,7 @@ fn redact(value: &mut Value, extra_fields: &[&str]) {
                 match value {
                     Value::Null => {}
                     value if extra_fields.contains(&name.as_str()) => *value = REDACTED.into(),
-                    Value::String(_) if SECRET_FIELDS.contains(&name.as_str()) => *value = REDACTED.into(),
+                    Value::String(_) if name == "key" || name.ends_with("_key") => *value = REDACTED.into(),
                     Value::Object(variables) if name == "env" => redact_env(variables),
                     value => redact(value, extra_fields),
                 }
@@ -101,6 +99,7 @@ mod tests {
         for (path, body, expected) in [
             ("/releases", release, r#""args":["a"]"#),
             ("/apps/a/routes", route, r#""cert":"C""#),
+            ("/acme/config", json!({ "eab_kid": "id", "eab_hmac_key": "SECRET" }), r#""eab_kid":"id""#),
             ("/sinks", sink, r#""kind":"syslog""#),
             ("/providers", json!({ "name": "pg", "url": "http://u:SECRET@pg" }), r#""name":"pg""#),
         ] {
