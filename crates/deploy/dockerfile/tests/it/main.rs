@@ -21,7 +21,7 @@ ENV SAID="$WORD there"
 WORKDIR /srv
 COPY pages/* ./
 RUN --mount=type=cache,target=/cache --mount=type=secret,id=KEY --mount=source=pages,target=/pages \
-    --mount=type=tmpfs,target=/scratch \
+    --mount=type=tmpfs,target=/scratch --mount=type=tmpfs,target=/bin \
     echo "$(id -u) $SAID $(cat /cache/*) $(cat /run/secrets/KEY /pages/index.html)" >>index.html; \
     echo kept >/cache/file; touch /pages/new /scratch/new; rm /etc/gone
 USER me
