@@ -145,6 +145,12 @@ async fn update(
         sticky: input.sticky,
         path: input.path.clone(),
         disable_keep_alives: input.disable_keep_alives,
+        maintenance: input.maintenance,
+        max_body_bytes: input.max_body_bytes,
+        backend_protocol: input.backend_protocol.clone(),
+        proxy_protocol: input.proxy_protocol.clone(),
+        https_redirect: input.https_redirect,
+        hsts: input.hsts,
         ..old.clone()
     };
     rules::check_names(&mut route, Some(&old))?;

@@ -14,6 +14,7 @@ const MIGRATIONS: [(i64, &str); 7] = [
     (1010, include_str!("../../migrations/1010_acme.sql")),
     (1011, include_str!("../../migrations/1011_acme_config_events.sql")),
     (1012, include_str!("../../migrations/1012_acme_external_account.sql")),
+    (1013, include_str!("../../migrations/1013_route_options.sql")),
 ];
 
 /// Why a database cannot be used.

@@ -2,8 +2,10 @@
 
 use flynn_types::router::{Certificate, Route, RouteKind};
 use flynn_types::time::GoTime;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use sqlx::postgres::PgRow;
+use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
@@ -15,13 +17,13 @@ const SELECT: &str = "SELECT * FROM (
         SELECT 'http' AS type, r.id, parent_ref, service, port, leader, drain_backends, domain, sticky, path,
             disable_keep_alives, managed_certificate_domain, r.created_at, r.updated_at, r.deleted_at,
             c.id AS certificate_id, c.cert, c.key, c.created_at AS certificate_created_at,
-            c.updated_at AS certificate_updated_at
+            c.updated_at AS certificate_updated_at, options
         FROM http_routes r
         LEFT JOIN route_certificates l ON l.http_route_id = r.id
         LEFT JOIN certificates c ON c.id = l.certificate_id
         UNION ALL
         SELECT 'tcp', id, parent_ref, service, port, leader, drain_backends, '', false, '', false, NULL, created_at,
-            updated_at, deleted_at, NULL, NULL, NULL, NULL, NULL
+            updated_at, deleted_at, NULL, NULL, NULL, NULL, NULL, options
         FROM tcp_routes
     ) routes WHERE deleted_at IS NULL";
 
@@ -55,8 +57,22 @@ fn route(row: &PgRow) -> sqlx::Result<Route> {
         drain_backends: row.try_get("drain_backends")?,
         disable_keep_alives: row.try_get("disable_keep_alives")?,
         managed_certificate_domain: row.or_default("managed_certificate_domain")?,
-        ..Route::default()
+        ..row.try_get::<Json<Route>, _>("options")?.0
     })
+}
+
+/// Returns the value of the column `options`: the fields that have no column of their own.
+fn options(route: &Route) -> Value {
+    match route.kind {
+        RouteKind::Http => json!({
+            "maintenance": route.maintenance,
+            "max_body_bytes": route.max_body_bytes,
+            "backend_protocol": route.backend_protocol,
+            "https_redirect": route.https_redirect,
+            "hsts": route.hsts,
+        }),
+        RouteKind::Tcp => json!({ "proxy_protocol": route.proxy_protocol }),
+    }
 }
 
 /// Returns the routes of one app or of all apps, newest first.
@@ -147,11 +163,11 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Route) -> Result<Uuid> 
     let insert = match new.kind {
         RouteKind::Http => sqlx::query(
             "INSERT INTO http_routes (id, parent_ref, service, port, leader, drain_backends, domain, sticky, path,
-                disable_keep_alives) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)",
+                disable_keep_alives, options) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)",
         ),
         RouteKind::Tcp => sqlx::query(
-            "INSERT INTO tcp_routes (id, parent_ref, service, port, leader, drain_backends)
-             VALUES ($1, $2, $3, $4, $5, $6)",
+            "INSERT INTO tcp_routes (id, parent_ref, service, port, leader, drain_backends, options)
+             VALUES ($1, $2, $3, $4, $5, $6, $7)",
         ),
     };
     let mut insert = insert.bind(id).bind(&new.parent_ref).bind(&new.service).bind(i32::from(new.port));
@@ -159,7 +175,7 @@ pub(crate) async fn insert(sql: &mut PgConnection, new: &Route) -> Result<Uuid> 
     if new.kind == RouteKind::Http {
         insert = insert.bind(&new.domain).bind(new.sticky).bind(&new.path).bind(new.disable_keep_alives);
     }
-    insert.execute(sql).await?;
+    insert.bind(options(new)).execute(sql).await?;
     Ok(id)
 }
 
@@ -168,18 +184,19 @@ pub(crate) async fn update(sql: &mut PgConnection, id: Uuid, changed: &Route) ->
     let update = match changed.kind {
         RouteKind::Http => sqlx::query(
             "UPDATE http_routes SET service = $2, port = $3, leader = $4, drain_backends = $5, sticky = $6, path = $7,
-                disable_keep_alives = $8 WHERE id = $1",
+                disable_keep_alives = $8, options = $9 WHERE id = $1",
         ),
-        RouteKind::Tcp => {
-            sqlx::query("UPDATE tcp_routes SET service = $2, port = $3, leader = $4, drain_backends = $5 WHERE id = $1")
-        }
+        RouteKind::Tcp => sqlx::query(
+            "UPDATE tcp_routes SET service = $2, port = $3, leader = $4, drain_backends = $5, options = $6
+             WHERE id = $1",
+        ),
     };
     let mut update = update.bind(id).bind(&changed.service).bind(i32::from(changed.port)).bind(changed.leader);
     update = update.bind(changed.drain_backends);
     if changed.kind == RouteKind::Http {
         update = update.bind(changed.sticky).bind(&changed.path).bind(changed.disable_keep_alives);
     }
-    update.execute(sql).await?;
+    update.bind(options(changed)).execute(sql).await?;
     Ok(())
 }
 

@@ -245,3 +245,36 @@ async fn invalid_json_is_refused_and_malformed_ids_are_not_found() {
         controller.delete(&path).await.not_found();
     }
 }
+
+#[tokio::test]
+async fn options_that_a_user_sets_on_a_route_are_listed_for_the_routers() {
+    let (controller, _) = controller().await;
+    let http_options = json!({ "https_redirect": true, "hsts": { "max_age": 60, "preload": true }, "maintenance": true,
+        "max_body_bytes": 5_000_000_000u64, "backend_protocol": "h2c" });
+    let tcp = json!({ "type": "tcp", "service": "mail" });
+    for (plain, options) in [(http("a.org", "/"), http_options), (tcp, json!({ "proxy_protocol": "v2" }))] {
+        let options = options.as_object().unwrap();
+        let mut with_options = plain.clone();
+        with_options.as_object_mut().unwrap().extend(options.clone());
+        let assert_listed_as = async |expected: &Value| {
+            let routes: Value = controller.get("/routes").await.json();
+            options.keys().for_each(|name| assert_eq!(routes[0][name], expected[name], "{name}"));
+        };
+        let created: Route = controller.route(&with_options).await.json();
+        assert_listed_as(&with_options).await;
+        for replacement in [&plain, &with_options] {
+            let _: Route = controller.put(&path(&created), replacement).await.json();
+            assert_listed_as(replacement).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_route_with_a_mistyped_protocol_is_refused() {
+    let (controller, _) = controller().await;
+    for field in ["backend_protocol", "proxy_protocol"] {
+        let mut route = http("a.org", "/");
+        route[field] = "h3".into();
+        assert_eq!(controller.route(&route).await.status, 400, "{field}");
+    }
+}

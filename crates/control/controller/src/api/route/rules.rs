@@ -54,6 +54,13 @@ pub(super) fn normalize(route: &mut Route) -> Result<()> {
     if route.service.len() > 255 || route.domain.len() > 255 {
         return Err(invalid_route(route, "service and domain have at most 255 characters"));
     }
+    // Routers skip a route with a protocol that they do not know, so a typo would take the site down.
+    if !["", "http1", "h2c"].contains(&route.backend_protocol.as_str()) {
+        return Err(invalid("backend_protocol", "must be http1 or h2c"));
+    }
+    if !["", "v1", "v2"].contains(&route.proxy_protocol.as_str()) {
+        return Err(invalid("proxy_protocol", "must be v1 or v2"));
+    }
     if route.kind == RouteKind::Tcp {
         (route.sticky, route.disable_keep_alives) = (false, false);
         return Ok(());
