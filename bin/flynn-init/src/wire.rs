@@ -24,11 +24,11 @@ pub(crate) struct Peer {
     socket: OwnedFd,
     input: Vec<u8>,
     fds: VecDeque<OwnedFd>,
-    output: VecDeque<Outgoing>,
+    output: VecDeque<QueuedFrame>,
 }
 
 #[derive(Debug)]
-struct Outgoing {
+struct QueuedFrame {
     bytes: Vec<u8>,
     sent: usize,
     fds: Vec<OwnedFd>,
@@ -102,7 +102,7 @@ impl Peer {
         let len = u32::try_from(json.len()).map_err(io::Error::other)?;
         let mut bytes = len.to_be_bytes().to_vec();
         bytes.extend(json);
-        self.output.push_back(Outgoing { bytes, sent: 0, fds });
+        self.output.push_back(QueuedFrame { bytes, sent: 0, fds });
         Ok(())
     }
 

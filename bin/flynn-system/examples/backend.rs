@@ -2,7 +2,7 @@
 //! echoes POST bodies and WebSocket messages. `GET /-/MODE` switches the mode: `good`, `slow` or `garbage`. Arguments:
 //! the name, and a port.
 
-#![expect(clippy::print_stdout, reason = "tells its port to the test that started it")]
+#![expect(clippy::print_stdout, reason = "prints its port to the test that started it")]
 
 use std::cell::Cell;
 use std::io;

@@ -47,7 +47,8 @@ fn durations_say_what_kind_they_are() {
 
 #[test]
 fn types_say_what_they_hold() {
-    let vague = "Asked Found Heard Kept Known Look Made Patience Place Said Seen Taken Told Turn Wanted";
+    let vague = "Asked Awaited Found Heard Held Kept Known Look Made Many Patience Place Said Seen Taken Todo Told \
+        Turn Usable Wanted";
     refuse("name the thing (BuildCache, PushLock), not what happened to it:", |line| {
         let mut names = ["struct", "enum", "type", "trait"].into_iter().filter_map(|keyword| declared(line, keyword));
         names.any(|name| vague.split(' ').any(|word| word == name))

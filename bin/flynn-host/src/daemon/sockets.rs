@@ -62,13 +62,13 @@ impl Sockets {
 
 /// The sockets that a new daemon inherits from its predecessor.
 #[derive(Debug)]
-pub(super) struct Inherited {
+pub(super) struct InheritedSockets {
     pub(super) sockets: Sockets,
     pub(super) control: UnixStream,
 }
 
 /// Takes the inherited sockets. Returns `None` if this daemon replaces no other.
-pub(super) fn inherited() -> anyhow::Result<Option<Inherited>> {
+pub(super) fn inherited() -> anyhow::Result<Option<InheritedSockets>> {
     let Ok(names) = std::env::var(flynn_handover::NAMES) else { return Ok(None) };
     let mut passed = InheritedFds::new(&names);
     let mut sockets = Sockets::default();
@@ -81,7 +81,7 @@ pub(super) fn inherited() -> anyhow::Result<Option<Inherited>> {
             other => bail!("unknown descriptor {other:?} was passed"),
         }
     }
-    Ok(Some(Inherited { sockets, control: control.context("no control socket was passed")? }))
+    Ok(Some(InheritedSockets { sockets, control: control.context("no control socket was passed")? }))
 }
 
 /// Listens with `SO_REUSEADDR` and a backlog that is long enough to bridge a replacement.

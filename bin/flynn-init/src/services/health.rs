@@ -75,7 +75,7 @@ mod tests {
         for (name, threshold, results, expected) in [
             ("never up", 2, "----", "...."),
             ("first success is enough", 2, "--+", "..U"),
-            ("one failure is none", 2, "+-+-+", "U...."),
+            ("one failure is tolerated", 2, "+-+-+", "U...."),
             ("two failures in a row", 2, "+--", "U.D"),
             ("two successes bring it back", 2, "+--+-++", "U.D...U"),
             ("threshold of one", 1, "+-+", "UDU"),

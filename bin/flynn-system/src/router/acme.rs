@@ -56,7 +56,7 @@ pub(crate) struct AcmeOptions {
 
 /// Where certificates are stored, and how they are ordered.
 #[derive(Debug)]
-pub(crate) enum Automatic {
+pub(crate) enum AcmeStorage {
     FileSystem {
         folder: PathBuf,
         external_account: Option<ExternalAccount>,
@@ -76,7 +76,7 @@ impl AcmeOptions {
         vars: &impl Fn(&str) -> Option<String>,
         router: &flynn_router::Settings,
         in_cluster: bool,
-    ) -> anyhow::Result<Option<Automatic>> {
+    ) -> anyhow::Result<Option<AcmeStorage>> {
         let folder = self.acme_folder.clone().or_else(|| vars("ACME_FOLDER").map(PathBuf::from));
         if folder.is_none() && !in_cluster {
             return Ok(None);
@@ -90,7 +90,7 @@ impl AcmeOptions {
         let challenges = challenges(preferred, router);
         let settings =
             Settings { directory: LETS_ENCRYPT.to_owned(), email: None, roots, challenges, timing: Timing::default() };
-        let Some(folder) = folder else { return Ok(Some(Automatic::Controller { settings })) };
+        let Some(folder) = folder else { return Ok(Some(AcmeStorage::Controller { settings })) };
         if !self.acme_agree_tos && vars("ACME_AGREE_TOS").is_none_or(|text| text != "true") {
             bail!(
                 "automatic certificates need your consent to the authority's terms: --acme-agree-tos, or ACME_AGREE_TOS=true"
@@ -103,7 +103,7 @@ impl AcmeOptions {
             bail!("ACME_DIRECTORY is {directory:?}, it must begin with https://");
         }
         let external_account = self.external_account(vars)?;
-        Ok(Some(Automatic::FileSystem {
+        Ok(Some(AcmeStorage::FileSystem {
             folder,
             external_account,
             settings: Settings { directory, email, ..settings },
@@ -160,20 +160,20 @@ impl Certificates {
     /// Opens the store and sends its certificates to the router. Call this before loading routes, so that the first
     /// connection finds them. `cache_dir` is the disk cache of the controller store.
     pub(crate) async fn open(
-        automatic: Automatic,
+        automatic: AcmeStorage,
         endpoints: Option<&Endpoints>,
         cache_dir: Option<PathBuf>,
         router: &Router,
     ) -> anyhow::Result<Self> {
         let mut this = match automatic {
-            Automatic::FileSystem { folder, external_account, settings } => {
+            AcmeStorage::FileSystem { folder, external_account, settings } => {
                 let store = FileSystemStore::open(folder).await.context("open the folder of automatic certificates")?;
                 let store = store.with_external_account(external_account);
                 let contents = store.read().await.context("read the automatic certificates")?;
                 let view = Arc::new(View::of(&contents));
                 Self { store: Arc::new(store), controller: None, settings, view }
             }
-            Automatic::Controller { settings } => {
+            AcmeStorage::Controller { settings } => {
                 let endpoints = endpoints.context("automatic certificates are kept by a controller")?.clone();
                 let store =
                     ControllerStore::start(endpoints, cache_dir).await.context("open the automatic certificates")?;
@@ -190,7 +190,7 @@ impl Certificates {
         if let Some(controller) = &self.controller {
             self.view = Arc::new(controller.view());
         }
-        let view = Change::Automatic(Arc::clone(&self.view));
+        let view = Change::Acme(Arc::clone(&self.view));
         router.changes().send(view).await.context("load the automatic certificates")
     }
 
@@ -259,7 +259,7 @@ mod tests {
     /// Parses these arguments and environment variables for a router with these default ports.
     fn automatic(arguments: &[&str], variables: &[(&str, &str)], tls: &[bool]) -> anyhow::Result<Option<Settings>> {
         Ok(parse(arguments, variables, tls, false)?.map(|automatic| match automatic {
-            Automatic::FileSystem { folder, settings, .. } if folder.as_os_str() == "/acme" => settings,
+            AcmeStorage::FileSystem { folder, settings, .. } if folder.as_os_str() == "/acme" => settings,
             other => panic!("{other:?}"),
         }))
     }
@@ -269,7 +269,7 @@ mod tests {
         variables: &[(&str, &str)],
         tls: &[bool],
         in_cluster: bool,
-    ) -> anyhow::Result<Option<Automatic>> {
+    ) -> anyhow::Result<Option<AcmeStorage>> {
         let options = Command::try_parse_from(["router"].iter().chain(arguments))?.options;
         let port = |tls: &bool| flynn_router::HttpPort { port: 0, tls: *tls, default: true };
         let router = flynn_router::Settings {
@@ -308,8 +308,8 @@ mod tests {
     #[test]
     fn in_a_cluster_the_controller_keeps_them_unless_there_is_a_folder() {
         let cluster = |variables| parse(&[], variables, &[false, true], true).expect("no mistake");
-        assert!(matches!(cluster(&[]), Some(Automatic::Controller { settings }) if settings.challenges.len() == 2));
-        assert!(matches!(cluster(&ALL), Some(Automatic::FileSystem { .. })));
+        assert!(matches!(cluster(&[]), Some(AcmeStorage::Controller { settings }) if settings.challenges.len() == 2));
+        assert!(matches!(cluster(&ALL), Some(AcmeStorage::FileSystem { .. })));
     }
 
     #[test]
@@ -346,7 +346,7 @@ mod tests {
         let account = [("ACME_EAB_KID", "kid"), ("ACME_EAB_HMAC_KEY", "c2VjcmV0LWtleQ==")];
         let bound = parse(&options, &account, &[true], false).expect("no mistake");
         assert!(
-            matches!(bound, Some(Automatic::FileSystem { external_account: Some(account), .. }) if account.kid == "kid")
+            matches!(bound, Some(AcmeStorage::FileSystem { external_account: Some(account), .. }) if account.kid == "kid")
         );
         let wrong = [("ACME_EAB_KID", "kid"), ("ACME_EAB_HMAC_KEY", "no key!")];
         let err = parse(&options, &wrong, &[true], false).expect_err("a mistake");

@@ -8,7 +8,7 @@ use flynn_acme::Engine;
 use flynn_discoverd_client::{Client, Registration};
 use flynn_handover::Control;
 use flynn_router::source::discoverd;
-use flynn_router::{Page, PredecessorRequests, Router, Serving, Settings, Sockets};
+use flynn_router::{Page, PredecessorRequests, Router, RunningRouter, Settings, Sockets};
 use flynn_telemetry::Metrics;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
@@ -20,7 +20,7 @@ use super::{Options, Vars, registration, route_source};
 const BACKENDS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Instance {
-    pub(super) serving: Serving,
+    pub(super) serving: RunningRouter,
     sources: JoinSet<()>,
     /// Orders automatic certificates.
     engine: Option<Engine>,

@@ -214,7 +214,7 @@ mod tests {
             assert!(error(&[(name, value)]).contains(name), "{name}={value}");
         }
         assert!(error(&[("TLSCERT", "x"), ("TLSKEY", "y")]).contains("TLSCERT and TLSKEY"));
-        assert!(settings(&[], &[("TLSCERT", "x")]).expect("half a pair is none").default_certificate.is_none());
+        assert!(settings(&[], &[("TLSCERT", "x")]).expect("half a pair is ignored").default_certificate.is_none());
     }
 
     #[test]

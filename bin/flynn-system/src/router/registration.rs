@@ -3,12 +3,16 @@
 use std::net::{IpAddr, SocketAddr};
 
 use flynn_discoverd_client::{Client, Registration, own_instance};
-use flynn_router::Serving;
+use flynn_router::RunningRouter;
 use tracing::warn;
 
 /// Registers the API and the first HTTP port, or the first HTTPS port without one. Heartbeats continue until the
 /// registrations are dropped.
-pub(super) fn register(client: &Client, serving: &Serving, vars: impl Fn(&str) -> Option<String>) -> Vec<Registration> {
+pub(super) fn register(
+    client: &Client,
+    serving: &RunningRouter,
+    vars: impl Fn(&str) -> Option<String>,
+) -> Vec<Registration> {
     let ip: Option<IpAddr> = ["EXTERNAL_IP", "LISTEN_IP"].into_iter().find_map(|name| vars(name)?.parse().ok());
     let Some(ip) = ip else {
         warn!("cannot register in discoverd: set EXTERNAL_IP or LISTEN_IP");

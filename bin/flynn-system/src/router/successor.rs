@@ -59,7 +59,7 @@ impl Successor {
 }
 
 /// The sockets that a process inherits, and where they came from.
-pub(super) struct Inheritance {
+pub(super) struct InheritedSockets {
     pub(super) sockets: Vec<OwnedFd>,
     pub(super) predecessor: Option<Predecessor>,
     /// Whether the predecessor is this process's parent, which then supervises it.
@@ -67,7 +67,7 @@ pub(super) struct Inheritance {
 }
 
 /// Takes the sockets of a running router. If that fails, starts without them, because the ports can be shared.
-pub(super) async fn inheritance(options: &Options, vars: Vars<'_>) -> anyhow::Result<Inheritance> {
+pub(super) async fn inheritance(options: &Options, vars: Vars<'_>) -> anyhow::Result<InheritedSockets> {
     let passed = vars(NAMES).filter(|names| names == CONTROL);
     let control = match (&passed, &options.handover) {
         (Some(names), _) => Some(Control::new(InheritedFds::new(names).control(0)?)?),
@@ -77,15 +77,17 @@ pub(super) async fn inheritance(options: &Options, vars: Vars<'_>) -> anyhow::Re
         (None, None) => None,
     };
     let is_child = passed.is_some();
-    let Some(control) = control else { return Ok(Inheritance { sockets: Vec::new(), predecessor: None, is_child }) };
+    let Some(control) = control else {
+        return Ok(InheritedSockets { sockets: Vec::new(), predecessor: None, is_child });
+    };
     match take(control).await {
         Ok((sockets, predecessor)) => {
             info!(sockets = sockets.len(), "took over the sockets of the former process");
-            Ok(Inheritance { sockets, predecessor: Some(predecessor), is_child })
+            Ok(InheritedSockets { sockets, predecessor: Some(predecessor), is_child })
         }
         Err(err) => {
             warn!(err = &err as &dyn std::error::Error, "cannot take over the predecessor's sockets");
-            Ok(Inheritance { sockets: Vec::new(), predecessor: None, is_child })
+            Ok(InheritedSockets { sockets: Vec::new(), predecessor: None, is_child })
         }
     }
 }

@@ -29,7 +29,7 @@ impl Backend {
         let child = Command::new(&program).arg(name).stdout(Stdio::piped()).spawn();
         let mut child = child.unwrap_or_else(|err| panic!("{}: {err}", program.display()));
         let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut line).expect("it tells its port");
+        BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut line).expect("it prints its port");
         Self { child, port: line.trim().parse().expect("a port") }
     }
 

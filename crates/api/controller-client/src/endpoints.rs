@@ -73,6 +73,6 @@ mod tests {
         }
         sender.send_replace(Vec::new());
         drop(sender);
-        assert_eq!(Endpoint::choose(&mut endpoints, None).await, None, "nobody tells any more");
+        assert_eq!(Endpoint::choose(&mut endpoints, None).await, None, "the sender has closed");
     }
 }

@@ -140,7 +140,7 @@ async fn send_heartbeats(
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(pause) => {}
-            changed = changes.changed() => if changed.is_err() { return }, // told at once; or the owner is gone
+            changed = changes.changed() => if changed.is_err() { return }, // the registration was dropped
         }
     }
 }

@@ -91,7 +91,7 @@ mod tests {
                 before.apply(event);
             }
             prop_assert_eq!(&before, &after);
-            prop_assert_eq!(before.events_to(&after, "s").len(), 1, "nothing is told twice");
+            prop_assert_eq!(before.events_to(&after, "s").len(), 1, "nothing is reported twice");
         }
     }
 }

@@ -79,7 +79,7 @@ impl<W: Write> Writer<W> {
     pub fn stream(&mut self, name: &str, length: u64, contents: impl Read) -> io::Result<()> {
         let mut header = self.template.clone();
         header.set_size(length);
-        let mut contents = Hashing { inner: contents.take(length), hash: Sha256::new(), length: 0 };
+        let mut contents = HashingReader { inner: contents.take(length), hash: Sha256::new(), length: 0 };
         self.tar.append_data(&mut header, format!("{}/{name}", self.directory), &mut contents)?;
         if contents.length != length {
             return Err(io::Error::other(format!("{name} became shorter while it was written")));
@@ -98,13 +98,13 @@ impl<W: Write> Writer<W> {
     }
 }
 
-struct Hashing<R> {
+struct HashingReader<R> {
     inner: R,
     hash: Sha256,
     length: u64,
 }
 
-impl<R: Read> Read for Hashing<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.inner.read(buffer)?;
         self.hash.update(&buffer[..length]);

@@ -15,7 +15,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct RotatingFile {
     config: LogFile,
-    file: Option<Open>,
+    file: Option<OpenFile>,
     /// When the next failed open or rotation may be tried again.
     retry_at: Option<Instant>,
     /// Lines that were lost since the last one that was written, and why.
@@ -27,7 +27,7 @@ pub struct RotatingFile {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenFile {
     file: File,
     bytes: u64,
 }
@@ -130,13 +130,13 @@ impl RotatingFile {
     }
 }
 
-fn open(path: &Path) -> io::Result<Open> {
+fn open(path: &Path) -> io::Result<OpenFile> {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
     }
     let file = OpenOptions::new().append(true).create(true).open(path)?;
     let bytes = file.metadata()?.len();
-    Ok(Open { file, bytes })
+    Ok(OpenFile { file, bytes })
 }
 
 /// Increments the number of every file and drops the oldest.

@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use flynn_scheduler::event::{HostListing, HostRegistration, JobReport, Response, StartOutcome, WriteOutcome};
-use flynn_scheduler::world::{AdoptedJob, Phase, Quantities};
+use flynn_scheduler::world::{AdoptedJob, Phase, ResourceAmounts};
 use flynn_scheduler::{Action, Event, Time, World, plan};
 use flynn_types::controller::{App, ExpandedFormation, ProcessType, Release};
 use flynn_types::host::JobStatus;
@@ -49,7 +49,7 @@ fn empty(formations: &[usize]) -> World {
         world.apply(Event::HostUp(registration), NOW);
     }
     world.apply(Event::Leader { ours: true, term: 1 }, NOW);
-    let capacity = Some(Quantities { memory: 256 << 30, cpu: 64_000 });
+    let capacity = Some(ResourceAmounts { memory: 256 << 30, cpu: 64_000 });
     for number in 0..HOSTS {
         let host = format!("host{number}").parse().expect("it is valid");
         let listing = Some(Box::new(HostListing { capacity, ..HostListing::default() }));
@@ -77,7 +77,7 @@ fn report(world: &World, job: JobUuid, status: JobStatus) -> Event {
         started: NOW,
         exit_status: None,
         error: None,
-        requests: Quantities::default(),
+        requests: ResourceAmounts::default(),
         volumes: Vec::new(),
         adopted: AdoptedJob::default(),
     };

@@ -15,16 +15,16 @@ impl World {
     /// Records that the caller is performing `actions`. `now` must be the time of the plan.
     pub fn commit(&mut self, actions: &[Action], now: Time) {
         if self.can_schedule(now) {
-            self.todo.formations.clear();
-            self.todo.stopping.clear();
-            self.todo.orphans.clear();
+            self.dirty.formations.clear();
+            self.dirty.stopping.clear();
+            self.dirty.orphans.clear();
         }
-        let hosts = std::mem::take(&mut self.todo.hosts);
-        self.todo.fetches.clear();
-        self.todo.lookups.clear();
-        let unsaved = std::mem::take(&mut self.todo.unsaved);
-        self.todo.unsaved = unsaved.into_iter().filter(|job| self.has_unsaved_volume(*job)).collect();
-        self.todo.unsaved_volumes.clear();
+        let hosts = std::mem::take(&mut self.dirty.hosts);
+        self.dirty.fetches.clear();
+        self.dirty.lookups.clear();
+        let unsaved = std::mem::take(&mut self.dirty.unsaved);
+        self.dirty.unsaved = unsaved.into_iter().filter(|job| self.has_unsaved_volume(*job)).collect();
+        self.dirty.unsaved_volumes.clear();
         for action in actions {
             // Skip the ids that the plan drew from its copy of the generator.
             let drawn = match action {
@@ -52,7 +52,7 @@ impl World {
             Action::Deregister { job } => self.set_stop_step(*job, StopStep::Deregistering),
             Action::Terminate { job } => self.set_stop_step(*job, StopStep::Terminating),
             Action::TerminateStray { host, job } => {
-                self.todo.strays.insert((*host, *job), true);
+                self.dirty.strays.insert((*host, *job), true);
             }
             Action::LookUp { job } => self.jobs[*job].looked_up = true,
             Action::Save { job } => self.jobs[*job].save.in_flight = true,
@@ -141,7 +141,7 @@ impl World {
     fn mark_waiting(&mut self, uuid: JobUuid, reason: &Reason) {
         let Some(index) = self.uuids.get(&uuid).copied() else { return };
         self.jobs[index].waiting = Some(reason.clone());
-        self.todo.waiting.insert(index);
+        self.dirty.waiting.insert(index);
         self.touch(index);
     }
 

@@ -9,7 +9,7 @@ use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
 use flynn_types::router::StreamEvent;
 
 use crate::time::Time;
-use crate::world::{AdoptedJob, FormationKey, Mount, Quantities};
+use crate::world::{AdoptedJob, FormationKey, Mount, ResourceAmounts};
 
 /// An input from discovery, a router, the controller or a host.
 #[derive(Clone, Debug)]
@@ -167,7 +167,7 @@ pub struct HostListing {
     pub volumes: Vec<VolumeInfo>,
     pub sinks: Option<Vec<SinkInfo>>,
     /// Total memory and CPU, if the host reported them.
-    pub capacity: Option<Quantities>,
+    pub capacity: Option<ResourceAmounts>,
 }
 
 /// Outcome of a start.
@@ -224,7 +224,7 @@ pub struct JobReport {
     pub started: Time,
     pub exit_status: Option<i32>,
     pub error: Option<String>,
-    pub requests: Quantities,
+    pub requests: ResourceAmounts,
     pub volumes: Vec<Mount>,
     pub adopted: AdoptedJob,
 }
@@ -252,7 +252,7 @@ impl JobReport {
             started: Time::from_wire(active.started_at),
             exit_status: active.exit_status,
             error: active.error.clone(),
-            requests: Quantities::of(&job.resources),
+            requests: ResourceAmounts::of(&job.resources),
             volumes: job.config.volumes.iter().map(mount).collect(),
             adopted: AdoptedJob { args: job.config.args.clone(), meta },
         })

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use flynn_blobstore_client::Blobstore;
-use flynn_layer::{Accounts, Converted, Tar};
+use flynn_layer::{Accounts, ConvertedLayer, Tar};
 use flynn_tasks::blocking;
 use flynn_types::image::{ImageLayer, LAYER_TYPE};
 use futures_util::{Stream, StreamExt as _};
@@ -85,7 +85,7 @@ impl Layers {
     async fn convert(&self, id: &str, mut tar: Tar) -> Result<StoredLayer, Error> {
         let dir = tempfile::tempdir_in(&self.dir).map_err(Error::Disk)?;
         let out = dir.path().join("squashfs");
-        let Converted { sha512_256, length, accounts } = {
+        let ConvertedLayer { sha512_256, length, accounts } = {
             let _slot = self.conversions.acquire().await.map_err(|_| Error::ShuttingDown)?;
             let out = out.clone();
             blocking(move || tar.convert(&out)).await.map_err(|_| Error::ShuttingDown)??

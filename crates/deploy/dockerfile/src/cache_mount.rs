@@ -12,11 +12,11 @@ use crate::snapshot::Snapshot;
 #[derive(Debug)]
 pub(crate) struct Cache {
     path: PathBuf,
-    original: Original,
+    original: OriginalDirectory,
 }
 
 #[derive(Debug)]
-enum Original {
+enum OriginalDirectory {
     /// The directory was empty or missing. A symlink to the cache replaces it.
     Empty(Option<Metadata>),
     /// The directory has files, so it stays. The command's additions are removed afterwards.
@@ -32,7 +32,7 @@ impl Cache {
         };
         if metadata.is_some() && fs::read_dir(&path)?.next().is_some() {
             let files = Snapshot::list(&path, &BTreeSet::new())?;
-            return Ok(Self { path, original: Original::Full(files) });
+            return Ok(Self { path, original: OriginalDirectory::Full(files) });
         }
         fs::create_dir_all(cache)?;
         // The command may run as any user.
@@ -43,20 +43,20 @@ impl Cache {
             fs::create_dir_all(parent)?;
         }
         symlink(cache, &path)?;
-        Ok(Self { path, original: Original::Empty(metadata) })
+        Ok(Self { path, original: OriginalDirectory::Empty(metadata) })
     }
 
     /// Restores the directory. As with Docker, a missing one is left behind empty.
     pub(crate) fn close(self) -> io::Result<()> {
         match self.original {
-            Original::Empty(metadata) => {
+            OriginalDirectory::Empty(metadata) => {
                 fs::remove_file(&self.path)?;
                 fs::create_dir(&self.path)?;
                 let Some(metadata) = metadata else { return Ok(()) };
                 chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))?;
                 fs::set_permissions(&self.path, metadata.permissions())
             }
-            Original::Full(before) => {
+            OriginalDirectory::Full(before) => {
                 let now = Snapshot::list(&self.path, &BTreeSet::new())?;
                 now.new_since(&before).iter().rev().try_for_each(|path| {
                     let path = self.path.join(path);

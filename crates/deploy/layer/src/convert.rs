@@ -20,7 +20,7 @@ const OPAQUE: &str = "trusted.overlay.opaque";
 
 /// A converted layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Converted {
+pub struct ConvertedLayer {
     /// SHA-512/256 of the file, in lower-case hex.
     pub sha512_256: String,
     /// Bytes.
@@ -33,7 +33,7 @@ impl Tar {
     ///
     /// # Errors
     /// Fails if the tar is invalid or `mksquashfs` fails.
-    pub fn convert(&mut self, out: &Path) -> Result<Converted, LayerError> {
+    pub fn convert(&mut self, out: &Path) -> Result<ConvertedLayer, LayerError> {
         let listing = Listing::read(&mut self.read()?)?;
         let mut source = self.read()?;
         let mut accounts = Accounts::default();
@@ -51,7 +51,7 @@ impl Tar {
         let mut file = File::open(out).map_err(LayerError::Disk)?;
         let mut hash = Sha512_256::new();
         let length = io::copy(&mut file, &mut hash).map_err(LayerError::Disk)?;
-        Ok(Converted { sha512_256: hex::encode(hash.finalize()), length, accounts })
+        Ok(ConvertedLayer { sha512_256: hex::encode(hash.finalize()), length, accounts })
     }
 }
 

@@ -21,7 +21,7 @@ use std::io;
 
 pub use accounts::{Accounts, UnknownUser, User};
 pub use compression::decompressed;
-pub use convert::Converted;
+pub use convert::ConvertedLayer;
 pub use tar_file::Tar;
 
 /// Why a layer cannot be converted.

@@ -36,7 +36,7 @@ pub use challenge::{Challenge, ChallengeKind};
 pub use domain::{Domain, InvalidDomain};
 pub use engine::{Engine, Names, SettingsUpdates};
 pub use plan::{Action, next_action};
-pub use record::{CertificateRecord, Failure, Issued, KeyPem, OpenOrder, RenewalWindow};
+pub use record::{CertificateRecord, Failure, IssuedCertificate, KeyPem, OpenOrder, RenewalWindow};
 pub use settings::{LETS_ENCRYPT, Settings, Timing};
 pub use store::ExternalAccount;
 pub use view::View;

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::challenge::ChallengeKind;
 use crate::domain::Domain;
-use crate::record::{CertificateRecord, Failure, Issued, OpenOrder, RenewalWindow};
+use crate::record::{CertificateRecord, Failure, IssuedCertificate, OpenOrder, RenewalWindow};
 use crate::settings::{Settings, Timing};
 
 /// The next step for a domain.
@@ -67,7 +67,7 @@ fn challenge(managed: Option<&CertificateRecord>, settings: &Settings) -> Challe
 /// left. The window of a revoked certificate is in the past. Without a valid window, returns [`due_at`].
 pub fn renew_at(
     domain: &Domain,
-    issued: &Issued,
+    issued: &IssuedCertificate,
     window: Option<&RenewalWindow>,
     settings: &Settings,
 ) -> DateTime<Utc> {
@@ -81,7 +81,7 @@ pub fn renew_at(
 /// Returns the default renewal time: immediately if another certificate authority issued the certificate, otherwise
 /// when a third of its lifetime is left, at most [`Timing::renew_before`]. Jitter takes up to a tenth off that margin, to
 /// spread the renewals of certificates that were issued together.
-pub fn due_at(domain: &Domain, issued: &Issued, settings: &Settings) -> DateTime<Utc> {
+pub fn due_at(domain: &Domain, issued: &IssuedCertificate, settings: &Settings) -> DateTime<Utc> {
     if issued.directory != settings.directory {
         return issued.not_before;
     }

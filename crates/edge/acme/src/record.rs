@@ -21,7 +21,7 @@ pub struct CertificateRecord {
     pub id: String,
     pub domain: Domain,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub issued: Option<Issued>,
+    pub issued: Option<IssuedCertificate>,
     /// The renewal window that the certificate authority suggests, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<RenewalWindow>,
@@ -35,7 +35,7 @@ pub struct CertificateRecord {
 
 /// A certificate that was issued, with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// PEM, leaf first.
     pub chain: String,
     pub key: KeyPem,

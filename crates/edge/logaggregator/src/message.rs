@@ -8,7 +8,7 @@ use flynn_types::time::GoTime;
 use serde::Serialize;
 
 use crate::frames::MAX_MESSAGE_LEN;
-use crate::store::Missing;
+use crate::store::Gap;
 
 /// Where a process's line came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) enum Stream {
     Stderr,
     Init,
     /// A host's notice of missing output. Readers of all streams get it.
-    Missing,
+    Gap,
     Unknown,
 }
 
@@ -30,7 +30,7 @@ impl Stream {
         match self {
             Self::Stdout => "stdout",
             // Existing clients hide the init log by default.
-            Self::Stderr | Self::Missing => "stderr",
+            Self::Stderr | Self::Gap => "stderr",
             Self::Init => "init",
             Self::Unknown => "unknown",
         }
@@ -94,7 +94,7 @@ impl Message {
             Some(_) => return Err(ParseError::Malformed("no space follows its structured data")),
         }
         let is_missing = stream == Stream::Init && raw[text..].starts_with(MISSING_OUTPUT.as_bytes());
-        let stream = if is_missing { Stream::Missing } else { stream };
+        let stream = if is_missing { Stream::Gap } else { stream };
         Ok(Self { raw: raw.into(), micros, seq, stream, host, app, process, text: offset(text) })
     }
 
@@ -119,7 +119,7 @@ impl Message {
 
     /// Whether it is about the whole app.
     pub(crate) fn is_of_all_processes(&self) -> bool {
-        self.stream == Stream::Missing && self.field(&self.process) == ALL_PROCESSES
+        self.stream == Stream::Gap && self.field(&self.process) == ALL_PROCESSES
     }
 
     pub(crate) fn time(&self) -> GoTime {
@@ -171,7 +171,7 @@ struct JsonMessage<'a> {
 }
 
 /// Appends a notice of messages that a reader missed. It is an ordinary message, so that existing clients show it.
-pub(crate) fn write_missing(missing: Missing, out: &mut Vec<u8>) {
+pub(crate) fn write_missing(missing: Gap, out: &mut Vec<u8>) {
     let lines = missing.messages;
     let json = JsonMessage {
         host_id: "",
@@ -179,7 +179,7 @@ pub(crate) fn write_missing(missing: Missing, out: &mut Vec<u8>) {
         msg: &format!("flynn: {lines} lines are missing here: the app logged faster than they were read"),
         process_type: "",
         source: "flynn",
-        stream: Stream::Missing.name(),
+        stream: Stream::Gap.name(),
         timestamp: GoTime(DateTime::<Utc>::from_timestamp_micros(missing.micros)),
         missing: Some(lines),
     };

@@ -40,7 +40,7 @@ impl Filter {
         let is_of_stream = |names: &Vec<String>| names.iter().any(|name| name == message.stream.name());
         self.job.as_ref().is_none_or(|filter| filter == job)
             && self.process_type.as_ref().is_none_or(|filter| filter == process_type)
-            && (message.stream == Stream::Missing || self.streams.as_ref().is_none_or(is_of_stream))
+            && (message.stream == Stream::Gap || self.streams.as_ref().is_none_or(is_of_stream))
     }
 }
 

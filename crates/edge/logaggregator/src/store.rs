@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use self::channel::Channel;
 pub(crate) use self::channel::Key;
-pub(crate) use self::reader_state::Missing;
+pub(crate) use self::reader_state::Gap;
 use self::reader_state::ReaderState;
 use crate::message::Message;
 use crate::query::{History, Query};
@@ -41,7 +41,7 @@ pub(crate) enum ReadPosition {
 #[derive(Debug, Default)]
 pub(crate) struct ReadBatch {
     /// The messages that were evicted before these could be read.
-    pub(crate) missing: Option<Missing>,
+    pub(crate) missing: Option<Gap>,
     pub(crate) messages: Batch,
     /// Whether all messages that were buffered when the reader started have been read.
     pub(crate) is_live: bool,
@@ -150,7 +150,7 @@ impl Store {
         inner.last_reader_id += 1;
         let id = inner.last_reader_id;
         let state =
-            ReaderState { filter: query.filter.clone(), follow: query.follow, position, missing: Missing::default() };
+            ReaderState { filter: query.filter.clone(), follow: query.follow, position, missing: Gap::default() };
         inner.channels.entry(channel.into()).or_default().readers.insert(id, state);
         id
     }

@@ -41,7 +41,7 @@ impl Port {
 
 /// Accepts connections until the router drains, then empties the accept queue, which the kernel would otherwise reset.
 /// After a handover, queued connections are left to the new process.
-pub(crate) async fn accept_all<F>(worker: &Worker, listener: StdListener, port: u16, client: impl Fn(Accepted) -> F)
+pub(crate) async fn accept_all<F>(worker: &Worker, listener: StdListener, port: u16, client: impl Fn(ClientSocket) -> F)
 where
     F: Future<Output = ()> + 'static,
 {
@@ -66,18 +66,18 @@ where
 }
 
 /// A client's connection, whose slot is free again when this is dropped.
-pub(crate) struct Accepted {
+pub(crate) struct ClientSocket {
     pub(crate) stream: TcpStream,
     pub(crate) peer: SocketAddr,
     _slot: OwnedSemaphorePermit,
 }
 
-async fn accept(worker: &Worker, listener: &TcpListener) -> io::Result<Accepted> {
+async fn accept(worker: &Worker, listener: &TcpListener) -> io::Result<ClientSocket> {
     let slot = Arc::clone(&worker.slots).acquire_owned().await.map_err(io::Error::other)?;
     let (stream, peer) = listener.accept().await?;
     let _ = stream.set_nodelay(true); // a failure only adds latency
     let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL));
-    Ok(Accepted { stream, peer, _slot: slot })
+    Ok(ClientSocket { stream, peer, _slot: slot })
 }
 
 /// Serves the clients of an HTTP or HTTPS port.
@@ -95,8 +95,8 @@ pub(crate) async fn serve_port(
 }
 
 /// Serves one client connection and counts it in the metrics.
-async fn serve_client(worker: Rc<Worker>, accepted: Accepted, port: Port, acceptor: Option<Acceptor>) {
-    let Accepted { stream, peer, _slot } = accepted;
+async fn serve_client(worker: Rc<Worker>, accepted: ClientSocket, port: Port, acceptor: Option<Acceptor>) {
+    let ClientSocket { stream, peer, _slot } = accepted;
     let metrics = worker.shared.metrics.clone();
     metrics.connections.inc();
     if let Err(err) = negotiate_and_serve(&worker, stream, peer, port, acceptor).await {

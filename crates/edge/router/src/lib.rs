@@ -7,7 +7,7 @@
 //!        one thread and runtime per worker, from the listener's socket to the backend's
 //! ```
 //!
-//! [`Router`] applies the changes that [`source`]s send, and [`Serving`] listens. Decisions are pure: [`table`] finds
+//! [`Router`] applies the changes that [`source`]s send, and [`RunningRouter`] listens. Decisions are pure: [`table`] finds
 //! routes and [`load_balancer`] chooses backends; [`sticky_cookie`] and [`proxy_protocol`] are codecs.
 //!
 //! **Invariant:** a request never waits for a source: it sees the last snapshot, however old.
@@ -52,7 +52,7 @@ mod worker_context;
 mod worker_thread;
 
 pub use custom_503_page::{Page, PageError};
-pub use lifecycle::{ListenError, Router, Serving};
+pub use lifecycle::{ListenError, Router, RunningRouter};
 pub use listening_sockets::Sockets;
 pub use predecessor_requests::PredecessorRequests;
 pub use settings::{HttpPort, Limits, Settings};

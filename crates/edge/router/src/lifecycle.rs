@@ -127,7 +127,7 @@ impl Router {
     ///
     /// # Errors
     /// Fails if a port is in use or a thread cannot be started.
-    pub fn listen(self, version: &str, sockets: Sockets) -> Result<Serving, ListenError> {
+    pub fn listen(self, version: &str, sockets: Sockets) -> Result<RunningRouter, ListenError> {
         let settings = &self.shared.settings;
         let sockets = Arc::new(sockets);
         let workers = settings.workers.max(1);
@@ -175,7 +175,7 @@ impl Router {
         }
         let watchdog = Watchdog::start(heartbeats, settings.limits.worker_stall).map_err(ListenError::Thread)?;
         info!(?addresses, ?api_address, workers, "router is listening");
-        Ok(Serving { router: self, sockets, addresses, api_address, api, threads, watchdog })
+        Ok(RunningRouter { router: self, sockets, addresses, api_address, api, threads, watchdog })
     }
 
     fn serve_api(&self, sockets: &Sockets, port: u16, version: &str) -> Result<(SocketAddr, Api), ListenError> {
@@ -205,7 +205,7 @@ fn open(sockets: &Sockets, ip: Option<IpAddr>, port: u16, shares: usize) -> Resu
 }
 
 /// A router that serves.
-pub struct Serving {
+pub struct RunningRouter {
     router: Router,
     sockets: Arc<Sockets>,
     addresses: Vec<SocketAddr>,
@@ -215,7 +215,7 @@ pub struct Serving {
     watchdog: Watchdog,
 }
 
-impl Serving {
+impl RunningRouter {
     /// Addresses of the HTTP and HTTPS ports, in the order of [`Settings::http`].
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
@@ -263,7 +263,7 @@ impl Serving {
         self.watchdog.stalled.clone()
     }
 
-    /// Returns a token that closes the connections that [`Serving::drain`] still waits for.
+    /// Returns a token that closes the connections that [`RunningRouter::drain`] still waits for.
     pub fn force_close(&self) -> CancellationToken {
         self.router.shared.force_close.clone()
     }

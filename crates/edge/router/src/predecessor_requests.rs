@@ -21,7 +21,7 @@ struct State {
 
 impl PredecessorRequests {
     /// Records that the predecessor has no more requests to a removed backend. The name comes from its
-    /// [`Serving::drained`](crate::Serving::drained).
+    /// [`RunningRouter::drained`](crate::RunningRouter::drained).
     pub fn mark_released(&self, backend: String) {
         self.0.send_modify(|state| {
             if state.released.len() >= MAX_RELEASED {

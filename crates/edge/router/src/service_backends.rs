@@ -120,7 +120,7 @@ mod tests {
             assert_eq!(chosen(&service, true), Some(leader));
         }
         service.update(&instances(&[1]), Some(SocketAddr::from(([10, 0, 0, 1], 2))));
-        assert_eq!(chosen(&service, true), None, "a leader that is no instance is none");
+        assert_eq!(chosen(&service, true), None, "an unregistered leader gets no requests");
     }
 
     #[test]

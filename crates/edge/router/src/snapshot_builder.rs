@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use flynn_acme::{Domain, Issued, View};
+use flynn_acme::{Domain, IssuedCertificate, View};
 use flynn_types::error::with_causes;
 use flynn_types::router::Route;
 use rustls::sign::CertifiedKey;
@@ -132,7 +132,7 @@ impl SnapshotBuilder {
             Change::Routes(routes) => self.replace(routes.into_iter().map(Arc::new).collect(), budget).await,
             Change::Set(route) => self.set(Arc::from(route)),
             Change::Remove { id } => self.remove(&id),
-            Change::Automatic(view) => self.apply_acme_view(view),
+            Change::Acme(view) => self.apply_acme_view(view),
             Change::Members(membership) => {
                 if self.services.contains_key(&*membership.service) {
                     self.update(&membership);
@@ -374,7 +374,7 @@ impl SnapshotBuilder {
 }
 
 /// The automatic certificate of a route, if there is one.
-fn issued<'a>(view: &'a View, route: &Route) -> Option<&'a Issued> {
+fn issued<'a>(view: &'a View, route: &Route) -> Option<&'a IssuedCertificate> {
     let domain: Domain = route.managed_certificate_domain.parse().ok()?;
     view.certificates.get(&domain)?.issued.as_ref()
 }

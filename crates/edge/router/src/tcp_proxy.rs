@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
-use crate::accept_loop::{Accepted, accept_all};
+use crate::accept_loop::{ClientSocket, accept_all};
 use crate::backend::dial;
 use crate::backend::health::{BackendFailure, InFlight};
 use crate::http::{Traffic, copy_both_ways};
@@ -88,8 +88,8 @@ async fn bind(worker: &Worker, port: u16) -> Vec<TcpListener> {
 }
 
 /// Proxies a client to the first backend that accepts. Closes the client's connection if none does.
-async fn connection(worker: Rc<Worker>, accepted: Accepted, port: u16) {
-    let Accepted { stream: mut client, peer, .. } = accepted;
+async fn connection(worker: Rc<Worker>, accepted: ClientSocket, port: u16) {
+    let ClientSocket { stream: mut client, peer, .. } = accepted;
     let shared = &worker.shared;
     worker.heartbeat.set_activity(Activity::Tcp);
     let Some(route) = shared.snapshot.load().tcp.get(&port).cloned() else { return };

@@ -20,7 +20,7 @@ use crate::liveness::{Batcher, Leases};
 use crate::peer::{
     CallError, Contacts, Envelope, Heartbeat, HeartbeatOutcome, Message, Reply, Request, Transport, WriteReply,
 };
-use crate::registry::{Applied, Command, Reply as Outcome};
+use crate::registry::{Command, CommandResult, Reply as Outcome};
 use crate::replica::Replica;
 
 /// The timeout for forwarding to the leader. Below the clients' timeout of 5 s.
@@ -254,7 +254,7 @@ impl Node {
         let registration = match &command {
             Command::AddInstance { service, instance } => {
                 if let Some(index) = self.renew_unchanged(service, instance) {
-                    return WriteReply::Decided { index, outcome: Ok(Applied::Done) };
+                    return WriteReply::Decided { index, outcome: Ok(CommandResult::Done) };
                 }
                 Some((service.clone(), instance.id.clone()))
             }

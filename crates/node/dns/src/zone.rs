@@ -62,8 +62,8 @@ impl Zone {
             }
             LookupResult::NotFound => response.code(rcode::NXDOMAIN),
             LookupResult::One(instance) => respond_with_instance(query, transport, &instance, response),
-            LookupResult::Many { service, instances, proto } => {
-                let many = Many { zone: self, service, transport, instances: &instances, proto };
+            LookupResult::InstanceSet { service, instances, proto } => {
+                let many = InstanceSet { zone: self, service, transport, instances: &instances, proto };
                 many.respond(query, scratch, response);
             }
         }
@@ -83,7 +83,7 @@ enum LookupResult<'a> {
     /// The registry has not been loaded yet.
     NotLoaded,
     One(Arc<Instance>),
-    Many {
+    InstanceSet {
         service: &'a str,
         instances: Arc<[Instance]>,
         proto: Option<&'a [u8]>,
@@ -111,7 +111,7 @@ fn find<'a>(query: &'a Query<'_>, prefix_labels: usize, directory: &dyn Director
     };
     match selector {
         Selector::All if view.instances.is_empty() => LookupResult::NotFound,
-        Selector::All => LookupResult::Many { service, instances: view.instances, proto },
+        Selector::All => LookupResult::InstanceSet { service, instances: view.instances, proto },
         Selector::Leader => view.leader.map_or(LookupResult::NotFound, LookupResult::One),
         Selector::Instance(id) => {
             let found = view.instances.iter().find(|instance| instance.id.as_bytes().eq_ignore_ascii_case(id));
@@ -155,7 +155,7 @@ fn respond_with_instance(
 }
 
 /// A name that stands for several instances.
-struct Many<'a> {
+struct InstanceSet<'a> {
     zone: &'a Zone,
     service: &'a str,
     transport: Transport,
@@ -163,7 +163,7 @@ struct Many<'a> {
     proto: Option<&'a [u8]>,
 }
 
-impl Many<'_> {
+impl InstanceSet<'_> {
     fn respond(&self, query: &Query<'_>, scratch: &mut Scratch, response: &mut ResponseWriter<'_>) {
         match query.qtype {
             rtype::A => self.pick(scratch, true, |ip| ip.is_some_and(|ip| ip.is_ipv4())),

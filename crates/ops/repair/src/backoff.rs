@@ -6,7 +6,7 @@ use std::time::Duration;
 use flynn_tasks::exponential_delay;
 use tokio::time::Instant;
 
-use crate::plan::{Component, Missing, Restart};
+use crate::plan::{Component, DownComponent, Restart};
 
 /// How long a component must be down before a restart, so that other mechanisms can restart it first.
 const RESTART_DELAY: Duration = Duration::from_secs(3);
@@ -50,7 +50,7 @@ impl RestartBackoff {
     /// Returns the components to restart now. Successive attempts rotate through the candidates.
     pub fn due(
         &mut self,
-        missing: Vec<Missing>,
+        missing: Vec<DownComponent>,
         now: Instant,
         conditions: Conditions,
     ) -> Vec<(Component, Option<Restart>)> {
@@ -71,7 +71,7 @@ impl RestartBackoff {
             RESTART_DELAY
         };
         let mut due = Vec::new();
-        for Missing { component, mut candidates } in missing {
+        for DownComponent { component, mut candidates } in missing {
             let new = Fault { since: None, last_down: now, attempts: 0, not_before: now };
             let fault = self.faults.entry(component.clone()).or_insert(new);
             fault.last_down = now;
@@ -102,8 +102,8 @@ mod tests {
         Restart { host: "a".parse().unwrap(), job: ActiveJob { job, ..ActiveJob::default() } }
     }
 
-    fn scheduler() -> Vec<Missing> {
-        vec![Missing { component: Component::Scheduler, candidates: vec![start("new"), start("old")] }]
+    fn scheduler() -> Vec<DownComponent> {
+        vec![DownComponent { component: Component::Scheduler, candidates: vec![start("new"), start("old")] }]
     }
 
     /// Polls once a second and returns each restart with its time.
@@ -155,7 +155,7 @@ mod tests {
     fn a_component_without_candidates_is_reported_with_backoff() {
         let mut backoff = RestartBackoff::default();
         let from = Instant::now();
-        let missing = || vec![Missing { component: Component::Controller, candidates: Vec::new() }];
+        let missing = || vec![DownComponent { component: Component::Controller, candidates: Vec::new() }];
         let reported: Vec<_> = (0..10)
             .filter(|second| !backoff.due(missing(), from + SECOND * *second, Conditions::default()).is_empty())
             .collect();

@@ -22,4 +22,4 @@ pub use cluster::{Cluster, View};
 pub use error::Error;
 pub use fix::{Fix, fix};
 pub use monitor::{SERVICE, monitor};
-pub use plan::{Component, Missing, Restart, missing};
+pub use plan::{Component, DownComponent, Restart, missing};

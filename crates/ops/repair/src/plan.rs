@@ -48,25 +48,27 @@ pub struct Restart {
 
 /// A component that is down.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Missing {
+pub struct DownComponent {
     pub component: Component,
     /// The jobs to restart it from, best first. Empty if no reachable host has one.
     pub candidates: Vec<Restart>,
 }
 
 /// Returns the components that are down, in dependency order.
-pub fn missing(view: &View) -> Vec<Missing> {
+pub fn missing(view: &View) -> Vec<DownComponent> {
     let databases = view.databases.iter().flat_map(|(service, state)| {
         let primary = state.primary.as_ref().map(|peer| (Component::Primary(service.clone()), peer));
         let sync = state.sync.as_ref().map(|peer| (Component::Sync(service.clone()), peer));
         // This includes frozen states, such as a singleton's: a restarted peer keeps its role.
         let peers = primary.into_iter().chain(sync);
-        peers.filter_map(|(component, peer)| Some(Missing { component, candidates: peer_jobs(view, service, peer)? }))
+        peers.filter_map(|(component, peer)| {
+            Some(DownComponent { component, candidates: peer_jobs(view, service, peer)? })
+        })
     });
     let controller = (!view.controller).then(|| stateless(view, CONTROLLER)).flatten();
     let scheduler = (!view.scheduler).then(|| stateless(view, SCHEDULER)).flatten();
-    let controller = controller.map(|candidates| Missing { component: Component::Controller, candidates });
-    let scheduler = scheduler.map(|candidates| Missing { component: Component::Scheduler, candidates });
+    let controller = controller.map(|candidates| DownComponent { component: Component::Controller, candidates });
+    let scheduler = scheduler.map(|candidates| DownComponent { component: Component::Scheduler, candidates });
     databases.chain(controller).chain(scheduler).collect()
 }
 

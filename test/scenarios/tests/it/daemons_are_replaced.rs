@@ -233,7 +233,7 @@ fn the_key_of_a_host_is_shown_nowhere_and_outlives_its_daemon() {
     assert!(instances.contains("host1"), "{instances}");
     std::fs::write(dir.path().join("instances.json"), instances).unwrap();
     let found = node.host.exec(["grep", "-rl", KEY, dir.path().to_str().unwrap()]).unwrap();
-    assert_eq!(String::from_utf8_lossy(&found.stdout), "", "files that tell the key");
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "", "files that contain the key");
     cluster.down().unwrap();
 }
 

@@ -87,7 +87,7 @@ fn exit_status_and_pipes_are_exact(user: &User<'_>) {
     })
     .unwrap();
     assert_eq!(run(&["-l", "sh", "-c", "echo to split >&2"]), expected_output(0, "", "to split\n"));
-    wait_until(CHANGE_TIMEOUT, "errors are told from the rest of the log", || {
+    wait_until(CHANGE_TIMEOUT, "errors are separated from the rest of the log", || {
         let log = user.flynn(["-a", "shop", "log", "-r", "-s", "-n", "1", "-t", ""]).map_err(|err| err.to_string())?;
         if log == expected_output(0, "", "to split\n") { Ok(()) } else { Err(format!("{log:?}")) }
     })

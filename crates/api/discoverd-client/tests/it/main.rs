@@ -1,13 +1,13 @@
 //! The client against a small discoverd that restarts, hangs and forgets.
 
-mod mini;
+mod stub;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_discoverd_client::{Client, DiscoverdError, Watch};
 use flynn_types::discoverd::{Event, EventKind, Instance, ServiceConfig};
-use mini::{Mini, client};
+use stub::{StubDiscoverd, client};
 use tokio::net::TcpListener;
 
 /// Generous: machines are slow at times.
@@ -48,24 +48,24 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn a_watch_survives_restarts_and_reports_exactly_the_missed_changes() {
-    let mini = Mini::new();
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    let server = stub.start(None).await;
     let address = server.address;
     for n in 1..=3 {
-        mini.put("web", &instance(n, "1"));
+        stub.put("web", &instance(n, "1"));
     }
     let mut watch = client(&[address]).watch("web");
     let first = ["up 10.0.0.1:80", "up 10.0.0.2:80", "up 10.0.0.3:80", "leader 10.0.0.1:80"];
     assert_eq!(round(&mut watch).await, first);
 
     server.stop().await;
-    let server = mini.start(Some(address)).await;
+    let server = stub.start(Some(address)).await;
     assert!(round(&mut watch).await.is_empty(), "nothing changed");
 
     server.stop().await;
-    mini.remove("web", &instance(1, "1").id);
-    mini.put("web", &instance(2, "2"));
-    mini.put("web", &instance(4, "1"));
+    stub.remove("web", &instance(1, "1").id);
+    stub.put("web", &instance(2, "2"));
+    stub.put("web", &instance(4, "1"));
     // A cancelled call neither loses events nor prevents the reconnect.
     let hurried = async {
         loop {
@@ -74,7 +74,7 @@ async fn a_watch_survives_restarts_and_reports_exactly_the_missed_changes() {
             }
         }
     };
-    let server = mini.start(Some(address)).await;
+    let server = stub.start(Some(address)).await;
     let begin = summary(&tokio::time::timeout(limit(), hurried).await.unwrap());
     assert_eq!(begin, "update 10.0.0.2:80");
     assert_eq!(round(&mut watch).await, ["up 10.0.0.4:80", "down 10.0.0.1:80", "leader 10.0.0.2:80"]);
@@ -82,38 +82,38 @@ async fn a_watch_survives_restarts_and_reports_exactly_the_missed_changes() {
     // All instances and the leader are gone, which only the empty replay shows.
     server.stop().await;
     for n in 2..=4 {
-        mini.remove("web", &instance(n, "1").id);
+        stub.remove("web", &instance(n, "1").id);
     }
-    let _server = mini.start(Some(address)).await;
+    let _server = stub.start(Some(address)).await;
     let mut removed = round(&mut watch).await;
     assert_eq!(removed.pop().unwrap(), "leader -");
     removed.sort();
     assert_eq!(removed, ["down 10.0.0.2:80", "down 10.0.0.3:80", "down 10.0.0.4:80"]);
     // And live again.
-    mini.put("web", &instance(9, "1"));
+    stub.put("web", &instance(9, "1"));
     assert_eq!(summary(&watch.next().await), "up 10.0.0.9:80");
 }
 
 #[tokio::test]
 async fn each_leader_is_reported_once() {
-    let mini = Mini::new();
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    let server = stub.start(None).await;
     let mut leaders = client(&[server.address]).watch_leader("web");
     assert_eq!(leaders.next().await, None);
-    mini.put("web", &instance(1, "1"));
-    mini.put("web", &instance(2, "1"));
+    stub.put("web", &instance(1, "1"));
+    stub.put("web", &instance(2, "1"));
     assert_eq!(leaders.next().await.unwrap().addr, "10.0.0.1:80");
     let address = server.address;
     server.stop().await;
-    let _server = mini.start(Some(address)).await;
-    mini.remove("web", &instance(1, "1").id);
+    let _server = stub.start(Some(address)).await;
+    stub.remove("web", &instance(1, "1").id);
     assert_eq!(tokio::time::timeout(limit(), leaders.next()).await.unwrap().unwrap().addr, "10.0.0.2:80");
 }
 
 #[tokio::test]
 async fn servers_that_are_dead_or_hang_cost_time_but_no_result() {
-    let mini = Mini::new();
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    let server = stub.start(None).await;
     let dead = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let dead_address = dead.local_addr().unwrap();
     drop(dead);
@@ -135,15 +135,15 @@ async fn servers_that_are_dead_or_hang_cost_time_but_no_result() {
 
 #[tokio::test]
 async fn waiting_for_instances_ends_with_them_or_at_its_limit() {
-    let mini = Mini::new();
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    let server = stub.start(None).await;
     let client = client(&[server.address]);
     let waiting = {
         let client = client.clone();
         tokio::spawn(async move { client.wait_for_instances("web", 2, limit()).await })
     };
-    mini.put("web", &instance(2, "1"));
-    mini.put("web", &instance(1, "1"));
+    stub.put("web", &instance(2, "1"));
+    stub.put("web", &instance(1, "1"));
     let found = waiting.await.unwrap().unwrap();
     assert_eq!(found.iter().map(|i| i.addr.as_str()).collect::<Vec<_>>(), ["10.0.0.2:80", "10.0.0.1:80"]);
     let err = client.wait_for_instances("web", 3, Duration::from_millis(100)).await.unwrap_err();
@@ -152,12 +152,12 @@ async fn waiting_for_instances_ends_with_them_or_at_its_limit() {
 
 #[tokio::test]
 async fn a_registration_beats_changes_recovers_and_withdraws() {
-    let mini = Mini::new();
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    let server = stub.start(None).await;
     let registration = client(&[server.address]).register("web", instance(1, "1"));
     // The registration creates the missing service.
     assert!(registration.wait(limit()).await);
-    let data = || mini.data.lock().unwrap();
+    let data = || stub.data.lock().unwrap();
     assert_eq!(data().services["web"].instances.len(), 1);
 
     registration.update(instance(1, "2"));
@@ -188,11 +188,11 @@ async fn a_registration_beats_changes_recovers_and_withdraws() {
 
 #[tokio::test]
 async fn heartbeats_come_every_three_to_five_seconds_and_end_with_their_owner() {
-    let mini = Mini::new();
-    mini.data.lock().unwrap().services.insert("web".into(), mini::Service::default());
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    stub.data.lock().unwrap().services.insert("web".into(), stub::Service::default());
+    let server = stub.start(None).await;
     let registration = client(&[server.address]).register("web", instance(1, "1"));
-    let beats = || mini.data.lock().unwrap().log.iter().map(|(at, _)| *at).collect::<Vec<_>>();
+    let beats = || stub.data.lock().unwrap().log.iter().map(|(at, _)| *at).collect::<Vec<_>>();
     until("two beats", || beats().len() == 2).await;
     let pause = beats()[1] - beats()[0];
     assert!((2900..5500).contains(&pause.as_millis()), "{pause:?}");
@@ -203,8 +203,8 @@ async fn heartbeats_come_every_three_to_five_seconds_and_end_with_their_owner() 
 
 #[tokio::test]
 async fn documents_are_written_by_one_of_many_at_a_time() {
-    let mini = Mini::new();
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    let server = stub.start(None).await;
     let count = client(&[server.address]).document::<u32>("count");
     assert_eq!(count.read().await.unwrap(), None);
     let mut watch = count.watch();
@@ -237,22 +237,22 @@ async fn documents_are_written_by_one_of_many_at_a_time() {
 
 #[tokio::test]
 async fn a_write_whose_answer_was_lost_is_not_called_refused() {
-    let mini = Mini::new();
-    let server = mini.start(None).await;
+    let stub = StubDiscoverd::new();
+    let server = stub.start(None).await;
     let client = client(&[server.address]).with_request_timeout(Duration::from_millis(200));
     let document = client.document::<String>("doc");
     client.add_service("doc", &ServiceConfig::default()).await.unwrap();
     // The write is applied, its response is lost, and the retry is refused. The client recognises its own write.
-    mini.data.lock().unwrap().swallow = 1;
+    stub.data.lock().unwrap().swallow = 1;
     let first = document.compare_and_set(0, "ours".into()).await.unwrap();
     assert_eq!(document.read().await.unwrap(), Some(first.clone()));
     // The same, but another client overwrites it first, so the result is uncertain.
-    mini.data.lock().unwrap().swallow = 1;
+    stub.data.lock().unwrap().swallow = 1;
     let writing = {
         let document = document.clone();
         tokio::spawn(async move { document.compare_and_set(first.index, "again ours".into()).await })
     };
-    let written = || mini.data.lock().unwrap().services["doc"].meta.clone().filter(|meta| meta.index > first.index);
+    let written = || stub.data.lock().unwrap().services["doc"].meta.clone().filter(|meta| meta.index > first.index);
     until("it is applied", || written().is_some()).await;
     document.compare_and_set(written().unwrap().index, "theirs".into()).await.unwrap();
     let err = writing.await.unwrap().unwrap_err();

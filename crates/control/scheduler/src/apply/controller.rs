@@ -38,7 +38,7 @@ impl World {
         if formation.spec.as_ref().is_some_and(|spec| spec.scale.is_some()) {
             self.set_timer(now + PLACE_TIMEOUT, Timer::Formation(index));
         }
-        self.todo.fetches.remove(&index);
+        self.dirty.fetches.remove(&index);
         self.formations[index].fetch = Fetch::No;
         self.update_watched_services(index);
         self.mark_formation(index);
@@ -82,7 +82,7 @@ impl World {
         for index in absent {
             if self.formations[index].fetch == Fetch::No {
                 self.formations[index].fetch = Fetch::Due;
-                self.todo.fetches.insert(index);
+                self.dirty.fetches.insert(index);
             }
         }
     }
@@ -191,7 +191,7 @@ impl World {
     /// Forgets the orphan. If the write failed, the next comparison finds it again.
     pub(super) fn on_orphan_saved(&mut self, uuid: JobUuid) {
         self.orphans.remove(&uuid);
-        self.todo.orphans.remove(&uuid);
+        self.dirty.orphans.remove(&uuid);
     }
 
     pub(super) fn on_saved(&mut self, uuid: JobUuid, version: u32, outcome: WriteOutcome, now: Time) {
@@ -207,7 +207,7 @@ impl World {
         match retry_delay {
             Some(delay) => self.set_timer(now + delay, Timer::Save(index)),
             None if !current && saves => {
-                self.todo.unsaved.insert(index);
+                self.dirty.unsaved.insert(index);
             }
             None => {}
         }
@@ -219,7 +219,7 @@ impl World {
 
     pub(super) fn all_sinks(&mut self, sinks: Vec<Sink>) {
         self.sinks = Some(sinks.into_iter().map(|sink| (sink.id.clone(), sink)).collect());
-        self.todo.hosts.extend(self.hosts.indices());
+        self.dirty.hosts.extend(self.hosts.indices());
     }
 
     pub(super) fn sink(&mut self, sink: Sink) {
@@ -229,6 +229,6 @@ impl World {
         } else {
             sinks.remove(&sink.id);
         }
-        self.todo.hosts.extend(self.hosts.indices());
+        self.dirty.hosts.extend(self.hosts.indices());
     }
 }

@@ -38,7 +38,7 @@ impl World {
         }
         let changed =
             tags || limit_changed || before != (host.unschedulable_reason(), host.counts_for_omni(), host.draining);
-        self.todo.hosts.insert(index);
+        self.dirty.hosts.insert(index);
         if changed || existing.is_none() {
             self.host_changed(index, now);
         }
@@ -54,7 +54,7 @@ impl World {
         } else if host.check == Check::No {
             host.check = Check::Due(now);
             host.suspect = true;
-            self.todo.hosts.insert(index);
+            self.dirty.hosts.insert(index);
             self.host_changed(index, now);
         }
     }
@@ -99,7 +99,7 @@ impl World {
                 return self.lose_host(index, now, "is unreachable");
             }
         }
-        self.todo.hosts.insert(index);
+        self.dirty.hosts.insert(index);
         self.set_timer(now + CHECK_INTERVAL, Timer::Host(index));
     }
 
@@ -111,9 +111,9 @@ impl World {
 
     /// Removes a lost host and marks its jobs as stopped.
     pub(super) fn lose_host(&mut self, index: HostIndex, now: Time, why: &str) {
-        self.todo.hosts.remove(&index);
-        self.todo.unlisted.remove(&index);
-        self.todo.strays.retain(|(host, _), _| *host != index);
+        self.dirty.hosts.remove(&index);
+        self.dirty.unlisted.remove(&index);
+        self.dirty.strays.retain(|(host, _), _| *host != index);
         let id = self.hosts[index].id.clone();
         // Omni counts shrink first: nothing replaces omni jobs elsewhere.
         self.hosts[index].listed = None;
@@ -132,7 +132,7 @@ impl World {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         self.hosts[index].failed_checks = 0;
         self.hosts[index].listing = Listing::Due(now);
-        self.todo.hosts.insert(index);
+        self.dirty.hosts.insert(index);
     }
 
     /// Applies a host's listing, which is valid as of `requested_at`.
@@ -171,10 +171,10 @@ impl World {
         } else {
             host.fenced = term;
             host.listing = Listing::Due(now + LIST_INTERVAL);
-            self.todo.unlisted.remove(&index);
+            self.dirty.unlisted.remove(&index);
         }
         let due = if stale { now } else { now + LIST_INTERVAL };
-        self.todo.hosts.insert(index);
+        self.dirty.hosts.insert(index);
         self.set_timer(due, Timer::Host(index));
         if changed {
             self.host_changed(index, now);
@@ -189,7 +189,7 @@ impl World {
             let state = &self.jobs[job];
             let start_in_flight = matches!(state.phase, Phase::Placed { accepted: false, .. });
             if !listed.contains(&state.uuid) && state.last_seen < requested_at && !start_in_flight {
-                self.todo.lookups.insert(job);
+                self.dirty.lookups.insert(job);
             }
         }
     }
@@ -220,12 +220,12 @@ impl World {
     /// Marks all formations that have an omni type.
     fn mark_omni(&mut self) {
         let omni = self.formations.iter().filter(|(_, formation)| formation.types.iter().any(|kind| kind.omni));
-        self.todo.formations.extend(omni.map(|(index, _)| index));
+        self.dirty.formations.extend(omni.map(|(index, _)| index));
     }
 
     pub(super) fn on_sinks_synced(&mut self, id: &HostId, sinks: Option<Vec<SinkInfo>>, _now: Time) {
         let Some(index) = self.host_ids.get(id).copied() else { return };
         self.hosts[index].sinks = sinks;
-        self.todo.hosts.insert(index);
+        self.dirty.hosts.insert(index);
     }
 }

@@ -43,13 +43,13 @@ impl World {
         if job.phase.host().is_some_and(|placed| placed != host) {
             // An abandoned start succeeded after all.
             if report.status.is_active() {
-                self.todo.strays.entry((host, report.uuid)).or_insert(false);
+                self.dirty.strays.entry((host, report.uuid)).or_insert(false);
             }
             return;
         }
         job.last_seen = job.last_seen.max(last_seen);
         let volumes = report.status.is_active() && job.volumes != report.volumes;
-        self.todo.lookups.remove(&index);
+        self.dirty.lookups.remove(&index);
         if volumes {
             // An earlier start succeeded although its response was lost. The job has the volumes of that attempt.
             let before = std::mem::replace(&mut self.jobs[index].volumes, report.volumes.clone());
@@ -108,7 +108,7 @@ impl World {
         if let Some(last_host) = self.tombstones.host(report.uuid) {
             // A start whose response was lost may leave one job on two hosts. Otherwise this is a late report.
             if last_host != host_id && report.status.is_active() {
-                self.todo.strays.entry((host, report.uuid)).or_insert(false);
+                self.dirty.strays.entry((host, report.uuid)).or_insert(false);
             }
             return;
         }
@@ -157,7 +157,7 @@ impl World {
         }
         let index = self.insert_formation(Formation::new(key.clone()));
         self.formations[index].fetch = Fetch::Due;
-        self.todo.fetches.insert(index);
+        self.dirty.fetches.insert(index);
         index
     }
 
@@ -320,7 +320,7 @@ impl World {
 
     pub(super) fn on_stray_terminated(&mut self, id: &HostId, uuid: JobUuid) {
         if let Some(host) = self.host_ids.get(id) {
-            self.todo.strays.remove(&(*host, uuid));
+            self.dirty.strays.remove(&(*host, uuid));
         }
     }
 }

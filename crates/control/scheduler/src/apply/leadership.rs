@@ -34,12 +34,12 @@ impl World {
             host.fenced = None;
             host.listing = Listing::Due(now);
             if host.listed.is_some() {
-                self.todo.unlisted.insert(index);
+                self.dirty.unlisted.insert(index);
             }
         }
         if self.role == Role::Follower {
             // The listings will report the strays again.
-            self.todo.strays.clear();
+            self.dirty.strays.clear();
             // Assume that the previous leader saved these jobs. The comparison of all jobs finds any that it missed.
             for index in self.jobs.indices() {
                 let save = &mut self.jobs[index].save;
@@ -81,18 +81,18 @@ impl World {
         for index in self.formations.indices() {
             self.formations[index].types.iter_mut().for_each(|kind| kind.exits.clear());
         }
-        let todo = &mut self.todo;
-        todo.unsaved.clear();
-        todo.unsaved_volumes.clear();
-        todo.lookups.clear();
-        todo.strays.clear();
-        todo.orphans.clear();
-        todo.unlisted.clear();
+        let dirty = &mut self.dirty;
+        dirty.unsaved.clear();
+        dirty.unsaved_volumes.clear();
+        dirty.lookups.clear();
+        dirty.strays.clear();
+        dirty.orphans.clear();
+        dirty.unlisted.clear();
         self.orphans.clear();
     }
 
     pub(super) fn orphan_found(&mut self, record: &flynn_types::controller::Job, uuid: JobUuid) {
         self.orphans.entry(uuid).or_insert_with(|| Orphan { record: record.clone(), in_flight: false });
-        self.todo.orphans.insert(uuid);
+        self.dirty.orphans.insert(uuid);
     }
 }

@@ -96,7 +96,7 @@ impl World {
             match self.volumes.find(&mount.id).map(|volume| volume.state) {
                 Some(VolumeState::Pending) => {
                     self.volumes.remove(&mount.id);
-                    self.todo.unsaved_volumes.remove(&mount.id);
+                    self.dirty.unsaved_volumes.remove(&mount.id);
                 }
                 _ if self.volumes.release(&mount.id, job) => self.touch_volume(&mount.id),
                 _ => {}
@@ -113,7 +113,7 @@ impl World {
             match retry_delay {
                 Some(delay) => self.set_timer(now + delay, Timer::SaveVolumes),
                 None => {
-                    self.todo.unsaved_volumes.insert(id.to_owned());
+                    self.dirty.unsaved_volumes.insert(id.to_owned());
                 }
             }
         }

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::clock::Clock;
 use super::{Config, Inbox, host_client};
 use crate::event::{FetchOutcome, HostListing, JobReport, LookUpOutcome, Response, StartOutcome, WriteOutcome};
-use crate::world::{FormationIndex, HostIndex, Job, JobIndex, Quantities, World};
+use crate::world::{FormationIndex, HostIndex, Job, JobIndex, ResourceAmounts, World};
 use crate::{Action, Event, Obstacle, VolumeClaim};
 
 const HOST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -431,7 +431,7 @@ async fn listing(client: &Host) -> Result<HostListing, ClientError> {
     // Sinks and statistics are optional.
     let sinks = client.sinks().await.ok();
     let stats = client.stats().await.ok();
-    let capacity = stats.map(|stats| Quantities {
+    let capacity = stats.map(|stats| ResourceAmounts {
         memory: i64::try_from(stats.memory_total_bytes).unwrap_or(i64::MAX),
         cpu: i64::from(stats.cpu_count).saturating_mul(1000),
     });

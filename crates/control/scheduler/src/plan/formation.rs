@@ -23,7 +23,7 @@ impl<'a> Draft<'a> {
     /// Returns the changed formations in start order: system apps, apps with routes, other apps.
     pub(super) fn by_priority(&self) -> Vec<FormationIndex> {
         let world = self.world;
-        let mut order: Vec<_> = world.todo.formations.iter().copied().collect();
+        let mut order: Vec<_> = world.dirty.formations.iter().copied().collect();
         if order.len() > 1 {
             let routed = world.routing.routed_services();
             order.sort_by_cached_key(|index| {

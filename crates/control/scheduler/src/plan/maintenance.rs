@@ -10,7 +10,7 @@ use crate::world::{Check, Fetch, Host, Listing, Phase, StopStep};
 impl Draft<'_> {
     /// Plans the next step of each stopping job, and terminates strays.
     pub(super) fn stops(&mut self) {
-        for index in &self.world.todo.stopping {
+        for index in &self.world.dirty.stopping {
             let job = &self.world.jobs[*index];
             self.actions.push(match job.phase {
                 Phase::Stopping { step: StopStep::Due, .. } if self.world.routing.is_backend(job.uuid) => {
@@ -19,17 +19,17 @@ impl Draft<'_> {
                 _ => Action::Terminate { job: *index },
             });
         }
-        for ((host, job), _) in self.world.todo.strays.iter().filter(|(_, in_flight)| !**in_flight) {
+        for ((host, job), _) in self.world.dirty.strays.iter().filter(|(_, in_flight)| !**in_flight) {
             self.actions.push(Action::TerminateStray { host: *host, job: *job });
         }
     }
 
     pub(super) fn orphans(&mut self) {
-        self.actions.extend(self.world.todo.orphans.iter().map(|job| Action::SaveOrphan { job: *job }));
+        self.actions.extend(self.world.dirty.orphans.iter().map(|job| Action::SaveOrphan { job: *job }));
     }
 
     pub(super) fn hosts(&mut self) {
-        for index in &self.world.todo.hosts {
+        for index in &self.world.dirty.hosts {
             let host = &self.world.hosts[*index];
             if matches!(host.check, Check::Due(at) if at <= self.now) {
                 self.actions.push(Action::Check { host: *index });
@@ -39,7 +39,7 @@ impl Draft<'_> {
             }
             self.sinks(host);
         }
-        self.actions.extend(self.world.todo.lookups.iter().map(|job| Action::LookUp { job: *job }));
+        self.actions.extend(self.world.dirty.lookups.iter().map(|job| Action::LookUp { job: *job }));
     }
 
     /// Makes a host's sinks match the controller's, except for those that the host manages itself.
@@ -62,14 +62,14 @@ impl Draft<'_> {
     }
 
     pub(super) fn fetches(&mut self) {
-        let due = self.world.todo.fetches.iter().filter(|index| self.world.formations[**index].fetch == Fetch::Due);
+        let due = self.world.dirty.fetches.iter().filter(|index| self.world.formations[**index].fetch == Fetch::Due);
         self.actions.extend(due.map(|index| Action::Fetch { formation: *index }));
     }
 
     pub(super) fn saves(&mut self) {
-        let todo = &self.world.todo;
-        let due = todo.unsaved.iter().filter(|job| !self.world.has_unsaved_volume(**job));
+        let dirty = &self.world.dirty;
+        let due = dirty.unsaved.iter().filter(|job| !self.world.has_unsaved_volume(**job));
         self.actions.extend(due.map(|job| Action::Save { job: *job }));
-        self.actions.extend(todo.unsaved_volumes.iter().map(|id| Action::SaveVolume { volume: id.clone() }));
+        self.actions.extend(dirty.unsaved_volumes.iter().map(|id| Action::SaveVolume { volume: id.clone() }));
     }
 }

@@ -8,7 +8,7 @@ use super::draft::{Candidate, Draft};
 use crate::action::{Action, VolumeClaim};
 use crate::reason::Reason;
 use crate::time::Time;
-use crate::world::{Formation, HostIndex, JobIndex, Quantities, TypeState, World};
+use crate::world::{Formation, HostIndex, JobIndex, ResourceAmounts, TypeState, World};
 
 /// The maximum number of hosts named in a reason.
 const MAX_NAMED_HOSTS: usize = 3;
@@ -26,7 +26,7 @@ pub(super) struct Placer {
 
 #[derive(Clone, Default)]
 struct Slot {
-    requested: Quantities,
+    requested: ResourceAmounts,
     load: i64,
     /// Jobs of the type that is being placed.
     same_type: u32,
@@ -108,7 +108,7 @@ impl Placer {
     }
 
     /// Adds a job to the host's load.
-    pub(super) fn assign(&mut self, world: &World, host: HostIndex, requests: Quantities) {
+    pub(super) fn assign(&mut self, world: &World, host: HostIndex, requests: ResourceAmounts) {
         let slot = &mut self.slots[host.position()];
         slot.requested.memory += requests.memory;
         slot.requested.cpu += requests.cpu;

@@ -13,14 +13,14 @@ use crate::world::{Formation, FormationKey, HostIndex, Phase, TypeState, Volume}
 
 /// A volume that a job could have.
 #[derive(Clone)]
-struct Usable<'a> {
+struct VolumeCandidate<'a> {
     volume: &'a Volume,
     /// The job that must stop before the volume is free.
     held_by: Option<JobUuid>,
 }
 
 /// Returns a reason to wait if a job still holds one of the volumes.
-fn in_use_reason(volumes: &[Option<Usable<'_>>]) -> Option<Reason> {
+fn in_use_reason(volumes: &[Option<VolumeCandidate<'_>>]) -> Option<Reason> {
     volumes
         .iter()
         .flatten()
@@ -82,13 +82,19 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns each host's usable volumes, in the order of the type's volume requests.
-    fn by_host(&self, formation: &Formation, kind: &TypeState) -> BTreeMap<&'a HostId, Vec<Option<Usable<'a>>>> {
-        let mut by_host: BTreeMap<&HostId, Vec<Option<Usable<'_>>>> = BTreeMap::new();
+    fn by_host(
+        &self,
+        formation: &Formation,
+        kind: &TypeState,
+    ) -> BTreeMap<&'a HostId, Vec<Option<VolumeCandidate<'a>>>> {
+        let mut by_host: BTreeMap<&HostId, Vec<Option<VolumeCandidate<'_>>>> = BTreeMap::new();
         for (position, request) in kind.volumes.iter().enumerate().filter(|(_, request)| !request.delete_on_stop) {
             for volume in self.world.volumes.created_for(&formation.key.app, &kind.name, &request.path) {
                 let Some(usable) = self.usable(formation, volume) else { continue };
                 let of_host = by_host.entry(&volume.host).or_insert_with(|| vec![None; kind.volumes.len()]);
-                let rank = |usable: &Usable<'_>| (self.is_of_unknown_release(usable.volume), usable.held_by.is_some());
+                let rank = |usable: &VolumeCandidate<'_>| {
+                    (self.is_of_unknown_release(usable.volume), usable.held_by.is_some())
+                };
                 if of_host[position].as_ref().is_none_or(|before| rank(&usable) < rank(before)) {
                     of_host[position] = Some(usable);
                 }
@@ -106,7 +112,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the volume if a job of the formation may use it. A volume has one writer, so a live job keeps its own.
-    fn usable(&self, formation: &Formation, volume: &'a Volume) -> Option<Usable<'a>> {
+    fn usable(&self, formation: &Formation, volume: &'a Volume) -> Option<VolumeCandidate<'a>> {
         if !volume.is_reusable() || self.claimed_volumes.contains(&volume.id) {
             return None;
         }
@@ -114,14 +120,14 @@ impl<'a> Draft<'a> {
         let is_singleton =
             volume.release != formation.key.release && formation.is_database(&volume.kind) && is_single();
         match volume.holder.and_then(|holder| self.world.job(holder)).map(|job| (job.phase, job.uuid)) {
-            None | Some((Phase::Pending { .. } | Phase::Stopped, _)) => Some(Usable { volume, held_by: None }),
-            Some((Phase::Stopping { .. }, job)) => Some(Usable { volume, held_by: Some(job) }),
+            None | Some((Phase::Pending { .. } | Phase::Stopped, _)) => Some(VolumeCandidate { volume, held_by: None }),
+            Some((Phase::Stopping { .. }, job)) => Some(VolumeCandidate { volume, held_by: Some(job) }),
             // The next release of a singleton database waits for the data. It must not start on an empty volume.
             Some((Phase::Placed { .. } | Phase::Starting { .. } | Phase::Running { .. }, job)) => {
                 // So does a rolling type, also from a release of which the scheduler knows only the jobs.
                 let is_rolling = formation.kind(&volume.kind).is_some_and(|kind| formation.is_rolling(kind));
                 let is_replaced = self.world.job(job).is_some_and(|job| job.release != formation.key.release);
-                (is_singleton || (is_rolling && is_replaced)).then_some(Usable { volume, held_by: Some(job) })
+                (is_singleton || (is_rolling && is_replaced)).then_some(VolumeCandidate { volume, held_by: Some(job) })
             }
         }
     }
@@ -138,8 +144,8 @@ impl<'a> Draft<'a> {
         host.omni_unschedulable_reason().map(str::to_owned)
     }
 
-    fn claims(&mut self, kind: &TypeState, volumes: &[Option<Usable<'_>>]) -> Vec<VolumeClaim> {
-        let claim = |(request, usable): (&VolumeReq, &Option<Usable<'_>>)| {
+    fn claims(&mut self, kind: &TypeState, volumes: &[Option<VolumeCandidate<'_>>]) -> Vec<VolumeClaim> {
+        let claim = |(request, usable): (&VolumeReq, &Option<VolumeCandidate<'_>>)| {
             let id = match usable {
                 Some(usable) => usable.volume.id.clone(),
                 None => self.ids.next().to_string(),

@@ -6,7 +6,7 @@ use flynn_types::resource::{ResourceType, Resources};
 use flynn_types::router::{Route, StreamEvent, StreamEventKind};
 
 use super::cluster::{Cluster, data, formation, omni, tagged, with};
-use crate::world::{FormationKey, Quantities};
+use crate::world::{FormationKey, ResourceAmounts};
 use crate::{Action, Event};
 
 #[test]
@@ -23,7 +23,7 @@ fn jobs_of_a_type_are_spread_over_the_hosts() {
 fn single_jobs_of_many_apps_are_spread_by_what_they_request_and_hosts_have() {
     let mut cluster = Cluster::new(2);
     cluster.add_host("host3", &[]);
-    cluster.host("host3").capacity = Quantities { memory: 128 << 30, cpu: 32_000 };
+    cluster.host("host3").capacity = ResourceAmounts { memory: 128 << 30, cpu: 32_000 };
     cluster.settle();
     for number in 0..40 {
         cluster.put(formation(&format!("app{number}"), "r1", &[("web", 1)]));

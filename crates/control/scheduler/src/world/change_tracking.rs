@@ -12,7 +12,7 @@ const MAX_STOPPED: usize = 10_000;
 
 /// The objects that the next plan examines.
 #[derive(Clone, Default)]
-pub(crate) struct Todo {
+pub(crate) struct DirtySet {
     pub(crate) formations: BTreeSet<FormationIndex>,
     /// Jobs that are ready for their next stop step.
     pub(crate) stopping: BTreeSet<JobIndex>,
@@ -65,12 +65,12 @@ impl World {
         match timer {
             Timer::Formation(index) => {
                 if self.formations.find(index).is_some() {
-                    self.todo.formations.insert(index);
+                    self.dirty.formations.insert(index);
                 }
             }
             Timer::Host(index) => {
                 if self.hosts.find(index).is_some() {
-                    self.todo.hosts.insert(index);
+                    self.dirty.hosts.insert(index);
                 }
             }
             Timer::Stop(index) => self.advance_stop(index, now),
@@ -79,7 +79,7 @@ impl World {
             Timer::SaveVolumes => self.save_volumes_again(),
             Timer::Fetch(index) => {
                 if self.formations.find(index).is_some() {
-                    self.todo.fetches.insert(index);
+                    self.dirty.fetches.insert(index);
                 }
             }
             Timer::TakeOver => {}
@@ -92,8 +92,8 @@ impl World {
 
     /// Makes the next plan examine all formations and hosts. This changes no decision.
     pub fn mark_all(&mut self) {
-        self.todo.formations.extend(self.formations.indices());
-        self.todo.hosts.extend(self.hosts.indices());
+        self.dirty.formations.extend(self.formations.indices());
+        self.dirty.hosts.extend(self.hosts.indices());
     }
 
     /// Whether this scheduler writes records to the controller.
@@ -109,19 +109,19 @@ impl World {
 
     /// Marks a formation for the next plan, with the other releases of its app if their jobs depend on its own.
     pub(crate) fn mark_formation(&mut self, index: FormationIndex) {
-        self.todo.formations.insert(index);
+        self.dirty.formations.insert(index);
         let formation = &self.formations[index];
         if (formation.is_critical() || formation.types.iter().any(|kind| formation.is_rolling(kind)))
             && let Some(releases) = self.apps.get(&formation.key.app)
         {
-            self.todo.formations.extend(releases);
+            self.dirty.formations.extend(releases);
         }
     }
 
     /// Pending jobs are tried again: a host, its tags or a volume changed.
     pub(crate) fn retry_waiting(&mut self) {
-        let waiting = self.todo.waiting.iter().filter_map(|job| self.jobs[*job].formation);
-        self.todo.formations.extend(waiting);
+        let waiting = self.dirty.waiting.iter().filter_map(|job| self.jobs[*job].formation);
+        self.dirty.formations.extend(waiting);
     }
 
     /// Marks the job's record as changed.
@@ -130,7 +130,7 @@ impl World {
         let save = &mut self.jobs[index].save;
         save.version = save.version.wrapping_add(1);
         if saves && !save.in_flight && save.failures == 0 {
-            self.todo.unsaved.insert(index);
+            self.dirty.unsaved.insert(index);
         }
     }
 
@@ -159,7 +159,7 @@ impl World {
         }
         self.jobs[index].phase = phase;
         if !matches!(phase, Phase::Pending { .. }) {
-            self.todo.waiting.remove(&index);
+            self.dirty.waiting.remove(&index);
             self.jobs[index].waiting = None;
         }
         if before.is_live() != phase.is_live() {
@@ -167,10 +167,10 @@ impl World {
         }
         match phase {
             Phase::Stopping { step: StopStep::Due | StopStep::Drained, .. } => {
-                self.todo.stopping.insert(index);
+                self.dirty.stopping.insert(index);
             }
             _ => {
-                self.todo.stopping.remove(&index);
+                self.dirty.stopping.remove(&index);
             }
         }
         self.stopped = self.stopped + usize::from(phase == Phase::Stopped) - usize::from(before == Phase::Stopped);
@@ -188,7 +188,7 @@ impl World {
         index: JobIndex,
         from: Option<HostIndex>,
         to: Option<HostIndex>,
-        requests: super::Quantities,
+        requests: super::ResourceAmounts,
     ) {
         if let Some(host) = from.and_then(|from| self.hosts.find_mut(from)) {
             let was_full = host.jobs.len() >= host.max_jobs;
@@ -246,8 +246,8 @@ impl World {
         let Some(job) = self.jobs.remove(index) else { return };
         self.uuids.remove(&job.uuid);
         self.routing.forget(job.uuid);
-        let todo = &mut self.todo;
-        for jobs in [&mut todo.stopping, &mut todo.unsaved, &mut todo.lookups, &mut todo.waiting] {
+        let dirty = &mut self.dirty;
+        for jobs in [&mut dirty.stopping, &mut dirty.unsaved, &mut dirty.lookups, &mut dirty.waiting] {
             jobs.remove(&index);
         }
     }
@@ -257,7 +257,7 @@ impl World {
         let saves = self.writes_records();
         let Some(job) = self.jobs.find_mut(index) else { return };
         if saves && !job.save.in_flight && job.save.saved != job.save.version {
-            self.todo.unsaved.insert(index);
+            self.dirty.unsaved.insert(index);
         }
     }
 
@@ -275,7 +275,7 @@ impl World {
         }
         let due =
             self.volumes.iter().filter(|volume| !volume.save.in_flight && volume.save.saved != volume.save.version);
-        self.todo.unsaved_volumes.extend(due.map(|volume| volume.id.clone()));
+        self.dirty.unsaved_volumes.extend(due.map(|volume| volume.id.clone()));
     }
 
     /// Marks the volume's record as changed.
@@ -284,7 +284,7 @@ impl World {
         let Some(volume) = self.volumes.find_mut(id) else { return };
         volume.save.version = volume.save.version.wrapping_add(1);
         if saves && !volume.save.in_flight && volume.save.failures == 0 {
-            self.todo.unsaved_volumes.insert(id.to_owned());
+            self.dirty.unsaved_volumes.insert(id.to_owned());
         }
     }
 }

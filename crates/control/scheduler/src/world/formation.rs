@@ -35,14 +35,14 @@ impl FormationKey {
 
 /// Memory and CPU that a job requests or a host has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Quantities {
+pub struct ResourceAmounts {
     /// Bytes.
     pub memory: i64,
     /// Thousandths of a core.
     pub cpu: i64,
 }
 
-impl Quantities {
+impl ResourceAmounts {
     /// Uses the requests, falling back to the limits and then to the defaults.
     pub fn of(resources: &Resources) -> Self {
         let of = |kind: ResourceType| {
@@ -103,7 +103,7 @@ pub(crate) struct TypeState {
     pub(crate) omni: bool,
     pub(crate) service: Option<Arc<str>>,
     pub(crate) tags: Vec<(String, String)>,
-    pub(crate) requests: Quantities,
+    pub(crate) requests: ResourceAmounts,
     pub(crate) volumes: Vec<VolumeReq>,
     /// The jobs that are neither stopping nor stopped, oldest first.
     pub(crate) jobs: Vec<JobIndex>,
@@ -139,7 +139,7 @@ impl TypeState {
             omni: false,
             service: None,
             tags: Vec::new(),
-            requests: Quantities::of(&Resources::default()),
+            requests: ResourceAmounts::of(&Resources::default()),
             volumes: Vec::new(),
             jobs: Vec::new(),
             exits: VecDeque::new(),
@@ -159,7 +159,7 @@ impl TypeState {
         let Some(process) = process else { return };
         self.omni = process.omni;
         self.service = (!process.service.is_empty()).then(|| process.service.as_str().into());
-        self.requests = Quantities::of(&process.resources);
+        self.requests = ResourceAmounts::of(&process.resources);
         self.volumes.clone_from(&process.volumes);
         if process.deprecated_data && self.volumes.is_empty() {
             self.volumes.push(VolumeReq { path: "/data".into(), delete_on_stop: false });

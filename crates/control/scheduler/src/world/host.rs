@@ -6,7 +6,7 @@ use std::time::Duration;
 use flynn_types::host::SinkInfo;
 use flynn_types::id::HostId;
 
-use super::formation::Quantities;
+use super::formation::ResourceAmounts;
 use super::job::JobIndex;
 use crate::arena::Index;
 use crate::time::Time;
@@ -24,7 +24,7 @@ const MIN_FAILED_CHECKS: u32 = 3;
 pub const COOLDOWN_PERIOD: Duration = Duration::from_secs(30);
 
 /// Assumed for a host that has not reported its capacity.
-const DEFAULT_CAPACITY: Quantities = Quantities { memory: 16 << 30, cpu: 4000 };
+const DEFAULT_CAPACITY: ResourceAmounts = ResourceAmounts { memory: 16 << 30, cpu: 4000 };
 
 /// The job limit of a host that reports none. Earlier versions have 253 addresses.
 pub(crate) const DEFAULT_MAX_JOBS: usize = 240;
@@ -46,7 +46,7 @@ pub struct Host {
     pub failed_checks: u32,
     /// When the first of those checks failed.
     pub(crate) unreachable_since: Time,
-    pub capacity: Option<Quantities>,
+    pub capacity: Option<ResourceAmounts>,
     pub max_jobs: usize,
     pub(crate) check: Check,
     pub(crate) listing: Listing,
@@ -54,7 +54,7 @@ pub struct Host {
     pub(crate) listed: Option<Time>,
     /// The term of its last listing. It refuses requests with earlier terms.
     pub(crate) fenced: Option<u64>,
-    pub(crate) requested: Quantities,
+    pub(crate) requested: ResourceAmounts,
     pub(crate) jobs: BTreeSet<JobIndex>,
     pub(crate) cooldown_until: Time,
     pub(crate) sinks: Option<Vec<SinkInfo>>,
@@ -103,7 +103,7 @@ impl Host {
             listing: Listing::Due(now),
             listed: None,
             fenced: None,
-            requested: Quantities::default(),
+            requested: ResourceAmounts::default(),
             jobs: BTreeSet::new(),
             cooldown_until: Time::default(),
             sinks: None,
@@ -150,12 +150,12 @@ impl Host {
         self.listed.is_some() && !self.shutting_down
     }
 
-    pub(crate) fn size(&self) -> Quantities {
+    pub(crate) fn size(&self) -> ResourceAmounts {
         self.capacity.filter(|size| size.memory > 0 && size.cpu > 0).unwrap_or(DEFAULT_CAPACITY)
     }
 
     /// Returns the load with `requested`, in thousandths of the capacity.
-    pub(crate) fn load(&self, requested: Quantities) -> i64 {
+    pub(crate) fn load(&self, requested: ResourceAmounts) -> i64 {
         let size = self.size();
         let of = |used: i64, all: i64| used.saturating_mul(1000) / all;
         of(requested.memory, size.memory).max(of(requested.cpu, size.cpu))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use flynn_types::controller::JobState;
 use flynn_types::id::{AppId, HostId, JobUuid, ReleaseId};
 
-use super::formation::{Exit, FormationIndex, Quantities};
+use super::formation::{Exit, FormationIndex, ResourceAmounts};
 use super::host::HostIndex;
 use crate::arena::Index;
 use crate::event::WriteOutcome;
@@ -43,7 +43,7 @@ pub struct Job {
     pub volumes: Vec<Mount>,
     /// `None` for one-off jobs.
     pub(crate) formation: Option<FormationIndex>,
-    pub(crate) requests: Quantities,
+    pub(crate) requests: ResourceAmounts,
     /// Start attempts that failed.
     pub(crate) attempts: u32,
     /// Hosts that failed to start it.

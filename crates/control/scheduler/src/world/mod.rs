@@ -15,7 +15,7 @@ use std::sync::Arc;
 use flynn_types::controller::Sink;
 use flynn_types::id::{AppId, HostId, JobUuid};
 
-pub use formation::{Formation, FormationIndex, FormationKey, FormationSpec, Quantities};
+pub use formation::{Formation, FormationIndex, FormationKey, FormationSpec, ResourceAmounts};
 pub use host::{CHECK_INTERVAL, COOLDOWN_PERIOD, Host, HostIndex};
 pub use job::{AdoptedJob, Job, JobIndex, Mount, Phase, StopStep};
 pub use routing::ROUTER_TIMEOUT;
@@ -30,7 +30,7 @@ pub(crate) use scale::{PLACE_TIMEOUT, PendingScale, ReportState};
 
 use crate::arena::Arena;
 use crate::time::Time;
-use change_tracking::Todo;
+use change_tracking::DirtySet;
 use routing::Routing;
 use volume::Volumes;
 
@@ -81,7 +81,7 @@ pub struct World {
     /// Records of jobs that may run on hosts that are not listed yet.
     pub(crate) deferred_records: Vec<flynn_types::controller::Job>,
     pub(crate) ids: IdGenerator,
-    pub(crate) todo: Todo,
+    pub(crate) dirty: DirtySet,
     pub(crate) timers: BTreeSet<(Time, Timer)>,
 }
 
@@ -117,7 +117,7 @@ impl World {
             pending_comparison: None,
             deferred_records: Vec::new(),
             ids: IdGenerator::new(seed),
-            todo: Todo::default(),
+            dirty: DirtySet::default(),
             timers: BTreeSet::new(),
         }
     }
@@ -137,7 +137,7 @@ impl World {
     /// Whether jobs may be started and stopped: this scheduler leads and knows the desired and current state.
     pub fn can_schedule(&self, now: Time) -> bool {
         let Role::Leader { since, .. } = self.role else { return false };
-        let all_listed = self.todo.unlisted.is_empty() || now >= since + TAKE_OVER_TIMEOUT;
+        let all_listed = self.dirty.unlisted.is_empty() || now >= since + TAKE_OVER_TIMEOUT;
         all_listed && self.formations_current && self.volumes_current
     }
 

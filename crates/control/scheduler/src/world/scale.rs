@@ -20,12 +20,12 @@ pub(crate) struct PendingScale {
     pub(crate) since: Time,
     /// The report of why it is stuck.
     pub(crate) explanation: ReportState,
-    awaited: Awaited,
+    awaited: RequiredTypes,
 }
 
 /// Process types of which all jobs must run before a request is complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Awaited {
+enum RequiredTypes {
     All,
     Only(BTreeSet<String>),
 }
@@ -52,7 +52,7 @@ impl ReportState {
 
 impl PendingScale {
     pub(crate) fn new(request: &ScaleRequest, since: Time) -> Self {
-        let awaited = Awaited::by(request);
+        let awaited = RequiredTypes::by(request);
         Self { id: request.id.clone(), completion: ReportState::Due, since, explanation: ReportState::Due, awaited }
     }
 
@@ -64,8 +64,8 @@ impl PendingScale {
     /// jobs crash could never be replaced.
     pub(crate) fn awaits(&self, kind: &str) -> bool {
         match &self.awaited {
-            Awaited::All => true,
-            Awaited::Only(kinds) => kinds.contains(kind),
+            RequiredTypes::All => true,
+            RequiredTypes::Only(kinds) => kinds.contains(kind),
         }
     }
 }
@@ -79,7 +79,7 @@ impl World {
     }
 }
 
-impl Awaited {
+impl RequiredTypes {
     fn by(request: &ScaleRequest) -> Self {
         let old = |kind: &String| request.old_processes.get(kind).copied().unwrap_or_default();
         let counts = request.new_processes.iter().flatten();

@@ -52,14 +52,14 @@ pub struct Peers {
 
 /// Why no peer may leave yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unsettled {
+pub struct NotReady {
     /// The error text for clients.
     pub reason: String,
     /// A peer is copying all data, so the longer timeout applies.
     pub copying: bool,
 }
 
-impl Unsettled {
+impl NotReady {
     fn unhealthy(reason: &str) -> Self {
         Self { reason: format!("sirenia cluster in unhealthy state ({reason})"), copying: false }
     }
@@ -76,42 +76,42 @@ impl Peers {
     }
 
     /// Fails unless the primary and its sync acknowledge commits.
-    fn check_writable(&self) -> Result<(), Unsettled> {
+    fn check_writable(&self) -> Result<(), NotReady> {
         if !self.has_state {
-            return Err(Unsettled { reason: "missing sirenia cluster state".into(), copying: false });
+            return Err(NotReady { reason: "missing sirenia cluster state".into(), copying: false });
         }
         if let Some(reason) = &self.frozen {
-            return Err(Unsettled::unhealthy(&format!("is frozen: {reason}")));
+            return Err(NotReady::unhealthy(&format!("is frozen: {reason}")));
         }
         for (role, missing) in [(Role::Primary, "has no primary"), (Role::Sync, "has no sync")] {
-            self.check_caught_up(self.with_role(role).next().ok_or_else(|| Unsettled::unhealthy(missing))?)?;
+            self.check_caught_up(self.with_role(role).next().ok_or_else(|| NotReady::unhealthy(missing))?)?;
         }
         Ok(())
     }
 
     /// Fails unless any one of the `total` peers can leave safely.
-    fn check_settled(&self, total: i64) -> Result<(), Unsettled> {
+    fn check_settled(&self, total: i64) -> Result<(), NotReady> {
         self.check_writable()?;
         if let Some(peer) = self.list.iter().find(|peer| peer.release.is_none()) {
             let reason = format!("sirenia cluster in unexpected state: {} is of another release", peer.addr);
-            return Err(Unsettled { reason, copying: false });
+            return Err(NotReady { reason, copying: false });
         }
         self.with_role(Role::Async).try_for_each(|peer| self.check_caught_up(peer))?;
         match i64::try_from(self.with_role(Role::Async).count()).unwrap_or(i64::MAX) {
-            0 => Err(Unsettled::unhealthy("has no asyncs")),
-            asyncs if asyncs < total - 2 => Err(Unsettled::unhealthy("too few asyncs")),
+            0 => Err(NotReady::unhealthy("has no asyncs")),
+            asyncs if asyncs < total - 2 => Err(NotReady::unhealthy("too few asyncs")),
             _ => Ok(()),
         }
     }
 
-    fn check_caught_up(&self, peer: &Peer) -> Result<(), Unsettled> {
+    fn check_caught_up(&self, peer: &Peer) -> Result<(), NotReady> {
         let problem = match (peer.data, peer.role) {
             (Replication::Complete, _) => return Ok(()),
             (_, Role::Primary) => "takes no writes",
             _ => "has not caught up",
         };
         let copying = peer.data == Replication::Copying;
-        Err(Unsettled { copying, ..Unsettled::unhealthy(&format!("{} {} {problem}", peer.role, peer.addr)) })
+        Err(NotReady { copying, ..NotReady::unhealthy(&format!("{} {} {problem}", peer.role, peer.addr)) })
     }
 }
 
@@ -145,7 +145,7 @@ fn replace_singleton(plan: &Plan, kind: &str, observed: &ObservedState) -> Optio
     observed.pending().or_else(|| {
         let writes = |peer: &&Peer| peer.release == Some(Release::New) && peer.data == Replication::Complete;
         let primary = observed.peers.with_role(Role::Primary).find(writes);
-        primary.is_none().then(|| NextStep::Settle(Unsettled::unhealthy("the new primary does not take writes")))
+        primary.is_none().then(|| NextStep::Settle(NotReady::unhealthy("the new primary does not take writes")))
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use flynn_types::controller::{Processes, Tags};
 
-use super::database_rollout_planner::{self, Database, Peers, Unsettled};
+use super::database_rollout_planner::{self, Database, NotReady, Peers};
 
 /// One of the two releases of a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub enum NextStep {
     /// Check that the new release of a singleton database starts.
     Preflight,
     /// Wait until the database cluster is healthy.
-    Settle(Unsettled),
+    Settle(NotReady),
     Done,
 }
 

@@ -5,7 +5,7 @@ use flynn_types::controller::Processes;
 use flynn_types::id::JobId;
 
 use super::database_rollback;
-use super::database_rollout_planner::Unsettled;
+use super::database_rollout_planner::NotReady;
 use super::rollout_planner::{AfterScale, Change, NextStep, ObservedState, Plan, Release, next};
 
 /// How often a job of the new release may restart. The scheduler usually reports the crash loop sooner.
@@ -100,7 +100,7 @@ pub enum State {
     /// A database peer is being asked to leave, or the preflight check is running.
     PeerAction,
     /// Polls the database's peers until the next one can leave safely.
-    Settling(Unsettled),
+    Settling(NotReady),
     Switching,
     /// Stores the failure. From here on the deployment only rolls back.
     SavingFailure,
@@ -141,7 +141,7 @@ pub enum Timeout {
 
 /// The condition that a state waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Awaited<'a> {
+pub enum WaitCondition<'a> {
     /// The completion of a scale request.
     Request(&'a str),
     /// A change of the database's peers, which must be polled.
@@ -150,12 +150,14 @@ pub enum Awaited<'a> {
 
 impl State {
     /// Returns the condition that this state waits for, and its timeout.
-    pub fn awaited(&self) -> Option<(Awaited<'_>, Timeout)> {
+    pub fn awaited(&self) -> Option<(WaitCondition<'_>, Timeout)> {
         match self {
-            Self::Waiting { request, .. } => Some((Awaited::Request(request), Timeout::Step)),
-            Self::Settling(Unsettled { copying: false, .. }) => Some((Awaited::Peers, Timeout::Settling)),
-            Self::Settling(Unsettled { copying: true, .. }) => Some((Awaited::Peers, Timeout::Copying)),
-            Self::Restoring { request: Some(request), .. } => Some((Awaited::Request(request), Timeout::Restoring)),
+            Self::Waiting { request, .. } => Some((WaitCondition::Request(request), Timeout::Step)),
+            Self::Settling(NotReady { copying: false, .. }) => Some((WaitCondition::Peers, Timeout::Settling)),
+            Self::Settling(NotReady { copying: true, .. }) => Some((WaitCondition::Peers, Timeout::Copying)),
+            Self::Restoring { request: Some(request), .. } => {
+                Some((WaitCondition::Request(request), Timeout::Restoring))
+            }
             Self::RollingBack { inner, .. } => inner.awaited().map(|(awaited, limit)| match limit {
                 Timeout::Step => (awaited, Timeout::RollingBack),
                 limit => (awaited, limit),

@@ -16,7 +16,7 @@ use super::database_preflight;
 use super::failure_report;
 use super::queries::{self, AppEvent, Deployment};
 use super::rollout_planner::{Change, ObservedState, Plan, Release};
-use super::state_machine::{Awaited, DownJob, Effect, Event, State, Timeout, start, step};
+use super::state_machine::{DownJob, Effect, Event, State, Timeout, WaitCondition, start, step};
 use crate::queue::{Lease, LeaseError, Notification, QUERY_TIMEOUT, Subscription};
 
 /// How long a rollback waits for the old jobs before it stops the new ones.
@@ -102,14 +102,14 @@ impl Driver {
                     event
                 }
                 (None, Some((awaited, limit))) => {
-                    let request = if let Awaited::Request(request) = awaited { request } else { "" };
+                    let request = if let WaitCondition::Request(request) = awaited { request } else { "" };
                     let waiting = match wait.take().filter(|wait| wait.request == request) {
                         Some(waiting) => Wait { limit, ..waiting },
                         None => self.start_wait(request, limit).await?,
                     };
                     match awaited {
-                        Awaited::Request(_) => self.next_event(wait.insert(waiting)).await?,
-                        Awaited::Peers => self.poll_peers(wait.insert(waiting)).await?,
+                        WaitCondition::Request(_) => self.next_event(wait.insert(waiting)).await?,
+                        WaitCondition::Peers => self.poll_peers(wait.insert(waiting)).await?,
                     }
                 }
                 (None, None) => unreachable!("the state has no effect and waits for nothing: {state:?}"),

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, Scheduler, wait_until};
 const STEPS: [&str; 4] = ["new web=1", "old web=1", "new web=2", "old web=0"];
 const RESTORES: &str = "old web=2";
 
-struct Held {
+struct PausedDeployment {
     app: App,
     old: Release,
     new: Release,
@@ -19,7 +19,7 @@ struct Held {
 }
 
 /// Runs a deployment until it has requested `step`, and pauses the scheduler there.
-async fn held(cluster: &Cluster, scheduler: &Scheduler, name: &str, step: usize) -> Held {
+async fn held(cluster: &Cluster, scheduler: &Scheduler, name: &str, step: usize) -> PausedDeployment {
     let (app, old) = cluster.running(name, "one-by-one", &[("web", 2)]).await;
     scheduler.hold();
     let new = cluster.release(&app, &["web"]).await;
@@ -29,7 +29,7 @@ async fn held(cluster: &Cluster, scheduler: &Scheduler, name: &str, step: usize)
         scheduler.allow(2); // a request, and its end
     }
     wait_for_requests(cluster, &deployment, step).await;
-    Held { app, old, new, deployment }
+    PausedDeployment { app, old, new, deployment }
 }
 
 async fn wait_for_requests(cluster: &Cluster, deployment: &Deployment, number: usize) {
@@ -45,7 +45,7 @@ async fn cancel(cluster: &Cluster, deployment: &Deployment) {
 }
 
 /// Asserts that the old state is restored and the cancellation is reported.
-async fn assert_rolled_back(cluster: &Cluster, held: &Held) {
+async fn assert_rolled_back(cluster: &Cluster, held: &PausedDeployment) {
     let end = cluster.wait_until_finished(&held.deployment).await;
     assert_eq!((end.status, end.error.as_str()), (Some(DeploymentStatus::Failed), "deployment cancelled"));
     assert_eq!(cluster.get::<App>(&format!("/apps/{}", held.app.id)).await.release_id, held.old.id);
@@ -112,7 +112,7 @@ async fn a_queued_deployment_can_be_cancelled() {
     let new = cluster.release(&app, &["web"]).await;
     let deployment = cluster.deploy(&app, &new).await;
     cluster.sql("UPDATE que_jobs SET run_at = now() + interval '1 hour', error_count = 3").await;
-    let held = Held { app, old, new, deployment };
+    let held = PausedDeployment { app, old, new, deployment };
     cancel(&cluster, &held.deployment).await;
     let _worker = cluster.worker().await;
     assert_rolled_back(&cluster, &held).await;

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use flynn_layer::{Converted, Tar};
+use flynn_layer::{ConvertedLayer, Tar};
 use flynn_types::error::with_causes;
 use tar::{Builder, EntryType, Header};
 use tempfile::TempDir;
@@ -26,7 +26,7 @@ fn entry(tar: &mut Builder<Vec<u8>>, kind: EntryType, path: &str, mode: u32, tex
     }
 }
 
-fn convert(dir: &TempDir, name: &str, bytes: &[u8]) -> Result<Converted, String> {
+fn convert(dir: &TempDir, name: &str, bytes: &[u8]) -> Result<ConvertedLayer, String> {
     let mut tar = Tar::receive(bytes, dir.path()).map_err(|err| with_causes(&err))?;
     tar.convert(&dir.path().join(name)).map_err(|err| with_causes(&err))
 }

@@ -19,7 +19,7 @@ use super::{OrderError, Transport};
 use crate::chain;
 use crate::challenge::{Challenge, ChallengeKind};
 use crate::domain::Domain;
-use crate::record::{CertificateRecord, Issued, KeyPem, OpenOrder};
+use crate::record::{CertificateRecord, IssuedCertificate, KeyPem, OpenOrder};
 use crate::settings::Settings;
 use crate::store::Lease;
 
@@ -103,7 +103,7 @@ pub(crate) async fn finish(
     transport: &Transport,
     domain: &Domain,
     open: &OpenOrder,
-) -> Result<Issued, OrderError> {
+) -> Result<IssuedCertificate, OrderError> {
     let account = account(context, transport).await?;
     let mut order = account.order(open.url.clone()).await.map_err(context.failed("find the order"))?;
     let mut kind = open.challenge;
@@ -130,7 +130,7 @@ pub(crate) async fn finish(
     let polled = order.poll_certificate(&context.polling()).await;
     let chain = polled.map_err(context.failed("issue the certificate"))?;
     let validity = chain::check(&chain, &open.key, domain, Utc::now())?;
-    Ok(Issued {
+    Ok(IssuedCertificate {
         chain,
         key: open.key.clone(),
         not_before: validity.not_before,

@@ -9,7 +9,7 @@ use super::account::account;
 use super::order::Context;
 use super::{OrderError, Transport};
 use crate::chain;
-use crate::record::{Issued, RenewalWindow};
+use crate::record::{IssuedCertificate, RenewalWindow};
 
 /// Bounds on the polling interval that the server suggests (RFC 9773 section 4.3).
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 pub(crate) async fn renewal_window(
     context: &Context<'_>,
     transport: &Transport,
-    issued: &Issued,
+    issued: &IssuedCertificate,
 ) -> Result<(Option<RenewalWindow>, Duration), OrderError> {
     let Some(certificate) = chain::identifier(&issued.chain) else { return Ok((None, MAX_POLL_INTERVAL)) };
     match account(context, transport).await?.renewal_info(&certificate).await {

@@ -11,7 +11,7 @@ use crate::authority::{Context, OrderError, Transport, finish, place, reset_acco
 use crate::domain::Domain;
 use crate::metrics::AcmeMetrics;
 use crate::plan::{Action, next_failure};
-use crate::record::{CertificateRecord, Issued};
+use crate::record::{CertificateRecord, IssuedCertificate};
 use crate::settings::Settings;
 use crate::store::Lease;
 
@@ -77,7 +77,7 @@ impl Attempt {
         transport: &Transport,
         managed: &mut CertificateRecord,
         action: Action,
-    ) -> Result<Issued, OrderError> {
+    ) -> Result<IssuedCertificate, OrderError> {
         let context = self.orders.context(&self.lease);
         let kind = match action {
             Action::Order(kind) => kind,
@@ -109,7 +109,7 @@ impl Attempt {
         finish(&context, transport, &self.domain, &open).await
     }
 
-    async fn record_success(&self, managed: CertificateRecord, issued: Issued) -> Option<DateTime<Utc>> {
+    async fn record_success(&self, managed: CertificateRecord, issued: IssuedCertificate) -> Option<DateTime<Utc>> {
         self.orders.metrics.issued.inc();
         let not_after = issued.not_after;
         let issued = Some(issued);

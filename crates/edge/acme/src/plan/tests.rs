@@ -25,7 +25,8 @@ fn managed() -> CertificateRecord {
 fn issued(days: i64, challenge: ChallengeKind) -> CertificateRecord {
     let directory = settings().directory;
     let key = KeyPem::new("K".into());
-    let issued = Issued { chain: "C".into(), key, not_before: at(0), not_after: at(days), directory, challenge };
+    let issued =
+        IssuedCertificate { chain: "C".into(), key, not_before: at(0), not_after: at(days), directory, challenge };
     CertificateRecord { issued: Some(issued), ..managed() }
 }
 

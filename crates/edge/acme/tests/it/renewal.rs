@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_acme::store::Store as _;
 use flynn_acme::store::file_system::FileSystemStore;
-use flynn_acme::{CertificateRecord, ChallengeKind, Engine, Issued, KeyPem};
+use flynn_acme::{CertificateRecord, ChallengeKind, Engine, IssuedCertificate, KeyPem};
 use flynn_telemetry::Metrics;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::sync::watch;
@@ -26,7 +26,7 @@ fn fresh(directory: &str) -> CertificateRecord {
     params.use_authority_key_identifier_extension = true;
     let certificate = params.signed_by(&key, &issuer).expect("a certificate");
     let now = Utc::now();
-    let issued = Issued {
+    let issued = IssuedCertificate {
         chain: certificate.pem(),
         key: KeyPem::new(key.serialize_pem()),
         not_before: now,

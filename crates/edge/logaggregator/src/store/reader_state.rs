@@ -9,7 +9,7 @@ use crate::query::Filter;
 
 /// Matching messages that were evicted before a reader got them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Missing {
+pub(crate) struct Gap {
     pub(crate) messages: u64,
     /// Unix time of the last one in microseconds.
     pub(crate) micros: i64,
@@ -22,7 +22,7 @@ pub(super) struct ReaderState {
     /// Whether the reader also gets messages that arrive after it started.
     pub(super) follow: bool,
     pub(super) position: ReadPosition,
-    pub(super) missing: Missing,
+    pub(super) missing: Gap,
 }
 
 impl ReaderState {

@@ -21,10 +21,10 @@ pub(crate) struct Pool {
 
 struct IdleConnections {
     backend: Arc<Backend>,
-    idle: VecDeque<Idle>,
+    idle: VecDeque<IdleConnection>,
 }
 
-struct Idle {
+struct IdleConnection {
     connection: Connection,
     since: Instant,
 }
@@ -53,7 +53,7 @@ impl Pool {
         if idle.len() >= self.per_backend {
             idle.pop_front();
         }
-        idle.push_back(Idle { connection, since: Instant::now() });
+        idle.push_back(IdleConnection { connection, since: Instant::now() });
     }
 
     /// Closes connections that are stale or were idle for `limit`, and those to removed backends.

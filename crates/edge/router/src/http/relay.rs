@@ -16,7 +16,7 @@ use crate::headers::{rewrite_response, wants_upgrade};
 use crate::http::access_log::{AccessLogEntry, RequestRecord};
 use crate::http::connection_context::ConnectionContext;
 use crate::http::error_page::Reason;
-use crate::http::response_body::{Relayed, ResponseBody};
+use crate::http::response_body::{RelayedBody, ResponseBody};
 use crate::http::retry_loop::RetryLoop;
 use crate::http::rewrite_request::{rewrite_head, strip_for_http2};
 use crate::http::tunnel::{Traffic, copy_both_ways};
@@ -94,11 +94,11 @@ fn stream_response(
     guard: RequestGuard,
 ) -> Response<ResponseBody> {
     let Some(stall_monitor) = &context.stall_monitor else {
-        return response.map(|incoming| ResponseBody::relayed(Relayed::new(incoming, record), guard));
+        return response.map(|incoming| ResponseBody::relayed(RelayedBody::new(incoming, record), guard));
     };
     strip_for_http2(response.headers_mut());
     response.map(|incoming| {
-        let relayed = Rc::new(RefCell::new(Relayed::new(incoming, record)));
+        let relayed = Rc::new(RefCell::new(RelayedBody::new(incoming, record)));
         stall_monitor.track(&relayed);
         ResponseBody::shared(relayed, guard)
     })

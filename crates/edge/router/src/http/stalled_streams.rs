@@ -8,7 +8,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
 use crate::guard::ConnectionState;
-use crate::http::response_body::Relayed;
+use crate::http::response_body::RelayedBody;
 
 /// Minimum number of tracked streams before finished ones are pruned.
 const PRUNE_THRESHOLD: usize = 64;
@@ -17,7 +17,7 @@ const PRUNE_THRESHOLD: usize = 64;
 pub(crate) struct StalledStreamMonitor {
     limit: Duration,
     count: Counter,
-    open: RefCell<Vec<Weak<RefCell<Relayed>>>>,
+    open: RefCell<Vec<Weak<RefCell<RelayedBody>>>>,
 }
 
 impl StalledStreamMonitor {
@@ -25,7 +25,7 @@ impl StalledStreamMonitor {
         Rc::new(Self { limit, count, open: RefCell::default() })
     }
 
-    pub(crate) fn track(&self, relayed: &Rc<RefCell<Relayed>>) {
+    pub(crate) fn track(&self, relayed: &Rc<RefCell<RelayedBody>>) {
         let mut open = self.open.borrow_mut();
         if open.len() >= PRUNE_THRESHOLD && open.len() == open.capacity() {
             open.retain(|relayed| relayed.strong_count() > 0);

@@ -11,7 +11,7 @@ use super::{Change, Changes};
 pub async fn follow(mut view: watch::Receiver<Arc<View>>, changes: Changes) {
     loop {
         let now = Arc::clone(&view.borrow_and_update());
-        if changes.send(Change::Automatic(now)).await.is_err() || view.changed().await.is_err() {
+        if changes.send(Change::Acme(now)).await.is_err() || view.changed().await.is_err() {
             return;
         }
     }

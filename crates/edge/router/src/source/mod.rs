@@ -43,7 +43,7 @@ pub enum Change {
     /// All instances of a service.
     Members(Membership),
     /// All automatic certificates and pending challenges.
-    Automatic(Arc<View>),
+    Acme(Arc<View>),
 }
 
 /// The instances of a service.

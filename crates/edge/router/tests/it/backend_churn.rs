@@ -64,14 +64,14 @@ async fn requests_survive_backends_that_die_and_routes_that_change() {
 
 #[tokio::test]
 async fn a_full_list_keeps_instances_from_other_sources() {
-    let (listed, discovered) = (Backend::named("listed").await, Backend::named("told").await);
-    let routes = || vec![route("a.org", "listed"), route("b.org", "told")];
+    let (listed, discovered) = (Backend::named("listed").await, Backend::named("discovered").await);
+    let routes = || vec![route("a.org", "listed"), route("b.org", "discovered")];
     let rig = Rig::start(routes(), vec![members("listed", &[listed.address])]).await;
-    rig.members(members("told", &[discovered.address])).await;
+    rig.members(members("discovered", &[discovered.address])).await;
     for services in [vec![members("listed", &[listed.address])], vec![]] {
         let is_listed = !services.is_empty();
         rig.apply(everything(routes(), services)).await;
-        assert_eq!(rig.get("b.org").await, "200 told");
+        assert_eq!(rig.get("b.org").await, "200 discovered");
         assert_eq!(rig.get("a.org").await == "200 listed", is_listed, "a list is complete for what it lists");
     }
 }

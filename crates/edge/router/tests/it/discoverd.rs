@@ -98,14 +98,14 @@ async fn instances_follow_discoverd_and_outlast_its_absence() {
 
 #[tokio::test]
 async fn a_list_of_routes_keeps_services_from_another_source() {
-    let (discovered, listed) = (Backend::named("told").await, Backend::named("listed").await);
-    let routes = vec![route("told.com", "told"), route("listed.com", "listed")];
+    let (discovered, listed) = (Backend::named("discovered").await, Backend::named("listed").await);
+    let routes = vec![route("discovered.com", "discovered"), route("listed.com", "listed")];
     let rig = Rig::start(routes.clone(), vec![members("listed", &[listed.address])]).await;
-    rig.members(members("told", &[discovered.address])).await;
+    rig.members(members("discovered", &[discovered.address])).await;
     rig.apply(everything(routes.clone(), vec![members("listed", &[listed.address])])).await;
-    assert_eq!(rig.get("told.com").await, "200 told");
+    assert_eq!(rig.get("discovered.com").await, "200 discovered");
     assert_eq!(rig.get("listed.com").await, "200 listed");
     rig.apply(everything(routes, vec![])).await;
-    assert_eq!(rig.get("told.com").await, "200 told");
+    assert_eq!(rig.get("discovered.com").await, "200 discovered");
     assert_eq!(rig.get("listed.com").await, "503 Service Unavailable\n", "what was listed and is no more is gone");
 }

@@ -73,7 +73,7 @@ async fn a_late_subscriber_gets_the_current_state_of_draining_routes() {
     assert_eq!(subscriber.summaries(3).await, replay);
     rig.members(members("t", &[])).await;
     rig.set(draining("third.com", "t")).await;
-    assert_eq!(subscriber.summaries(1).await, ["set third.com/"], "nothing was told of the other service");
+    assert_eq!(subscriber.summaries(1).await, ["set third.com/"], "the other service sent no event");
     rig.members(members("t", &addresses[2..])).await;
     assert_eq!(subscriber.summaries(1).await, ["backend-up 10.0.0.1:3"]);
     rig.remove("third.com/").await;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use flynn_router::source::{Change, Instance, Membership};
-use flynn_router::{Router, Serving, Sockets};
+use flynn_router::{Router, RunningRouter, Sockets};
 use flynn_telemetry::Metrics;
 use flynn_types::router::{Certificate, Route, RouteKind};
 use rand::rngs::StdRng;
@@ -172,7 +172,7 @@ impl History {
 }
 
 /// Checks every domain.
-async fn check(serving: &Serving, history: &History, round: usize) {
+async fn check(serving: &RunningRouter, history: &History, round: usize) {
     let mut client = Client::connect(serving.addresses()[0]).await;
     for n in 0..DOMAINS {
         let domain = format!("d{n}.org");
@@ -255,7 +255,7 @@ async fn only_the_poisoned_route_is_lost_in_a_random_history() {
 }
 
 /// Waits until all changes are applied, by sending one more route and waiting for it.
-async fn settle(serving: &Serving, changes: &flynn_router::source::Changes, round: usize) {
+async fn settle(serving: &RunningRouter, changes: &flynn_router::source::Changes, round: usize) {
     let domain = format!("end{}.org", round % 2);
     let end = Route { maintenance: true, max_body_bytes: round as u64, ..route(&domain, "end") };
     within(changes.send(Change::Remove { id: format!("end{}.org/", (round + 1) % 2).into() })).await.expect("open");

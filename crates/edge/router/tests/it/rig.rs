@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_router::source::{Change, Changes, Instance, Membership};
-use flynn_router::{CookieKey, HttpPort, Limits, PredecessorRequests, Router, Serving, Settings, Sockets};
+use flynn_router::{CookieKey, HttpPort, Limits, PredecessorRequests, Router, RunningRouter, Settings, Sockets};
 use flynn_telemetry::Metrics;
 use flynn_types::router::{Route, RouteKind};
 
@@ -41,7 +41,7 @@ pub(crate) fn settings() -> Settings {
 }
 
 pub(crate) struct Rig {
-    pub(crate) serving: Serving,
+    pub(crate) serving: RunningRouter,
     changes: Changes,
     pub(crate) metrics: Metrics,
 }

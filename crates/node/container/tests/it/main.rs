@@ -1,6 +1,6 @@
 //! Real containers, with the real init and monitor: needs root and `script/build-init`.
 
-#![expect(clippy::print_stdout, reason = "measurements, and a process that tells its test that it is ready")]
+#![expect(clippy::print_stdout, reason = "measurements, and a process that signals readiness to its test")]
 
 mod confinement;
 mod cost;

@@ -16,7 +16,7 @@ use super::response::{self, ApiResult, Body};
 use super::server::RequestContext;
 use crate::EventKinds;
 use crate::peer::Heartbeat;
-use crate::registry::{Applied, Command, Refusal};
+use crate::registry::{Command, CommandResult, Refusal};
 
 /// How long a plain read waits for a node that has just started.
 const FRESH_READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,10 +68,10 @@ pub(super) async fn set_meta(context: &RequestContext, service: String, request:
     let leader_id = Some(meta.leader_id.clone()).filter(|id| !id.is_empty());
     let command = Command::SetMeta { service, data: data.clone(), index: meta.index, leader_id };
     match write(context, command).await? {
-        Applied::Meta { index } => {
+        CommandResult::Meta { index } => {
             response::json(&ServiceMeta { data: RawValue::from_string(data).ok(), index, leader_id: meta.leader_id })
         }
-        Applied::Done => Err(ApiError::internal("the write of metadata gave no index")),
+        CommandResult::Done => Err(ApiError::internal("the write of metadata gave no index")),
     }
 }
 
@@ -193,7 +193,7 @@ async fn wait_until_caught_up(context: &RequestContext, consistent: bool) -> Res
     Err(ApiError::unavailable("discoverd: no known leader"))
 }
 
-pub(super) async fn write(context: &RequestContext, command: Command) -> Result<Applied, ApiError> {
+pub(super) async fn write(context: &RequestContext, command: Command) -> Result<CommandResult, ApiError> {
     context.node.write(command).await?.map_err(|refusal| refused(&refusal))
 }
 

@@ -79,7 +79,7 @@ pub(crate) enum Pin {
 
 /// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Applied {
+pub(crate) enum CommandResult {
     /// The command returns no data.
     Done,
     /// The document has this index now.
@@ -104,4 +104,4 @@ pub(crate) enum Refusal {
 }
 
 /// The reply of the state machine to one log entry.
-pub(crate) type Reply = Result<Applied, Refusal>;
+pub(crate) type Reply = Result<CommandResult, Refusal>;

@@ -11,7 +11,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) use command::{Applied, Command, Expiry, Pin, Refusal, Reply};
+pub(crate) use command::{Command, CommandResult, Expiry, Pin, Refusal, Reply};
 use flynn_types::discoverd::{Event, EventKind, Instance, LeaderType, ServiceMeta};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -73,14 +73,14 @@ impl Registry {
             Command::Expire { instances } => self.expire(instances, &mut events),
             Command::Found { cluster } => {
                 self.cluster.get_or_insert(cluster);
-                Ok(Applied::Done)
+                Ok(CommandResult::Done)
             }
             Command::Pin { host, pin } => {
                 match pin {
                     Some(pin) => self.pins.insert(host, pin),
                     None => self.pins.remove(&host),
                 };
-                Ok(Applied::Done)
+                Ok(CommandResult::Done)
             }
         };
         (reply, events)
@@ -91,14 +91,14 @@ impl Registry {
             return Err(Refusal::ServiceExists(service));
         }
         self.services.insert(service, Service { leader_type, ..Service::default() });
-        Ok(Applied::Done)
+        Ok(CommandResult::Done)
     }
 
     fn remove_service(&mut self, name: &str, events: &mut Vec<Event>) -> Reply {
         let service = self.services.remove(name).ok_or_else(|| Refusal::ServiceMissing(name.to_owned()))?;
         // no leader event: clients of the Go server never got one here
         events.extend(service.by_age_iter().map(|i| event(name, EventKind::Down, Some(i))));
-        Ok(Applied::Done)
+        Ok(CommandResult::Done)
     }
 
     fn set_meta(
@@ -123,13 +123,13 @@ impl Registry {
         if let Some(id) = leader_id.filter(|id| !id.is_empty()) {
             service.appoint(name, id, events);
         }
-        Ok(Applied::Meta { index })
+        Ok(CommandResult::Meta { index })
     }
 
     fn set_leader(&mut self, name: &str, id: String, events: &mut Vec<Event>) -> Reply {
         let service = self.services.get_mut(name).filter(|s| s.leader_type == LeaderType::Manual);
         service.ok_or(Refusal::NotManual)?.appoint(name, id, events);
-        Ok(Applied::Done)
+        Ok(CommandResult::Done)
     }
 
     fn add_instance(&mut self, name: &str, mut instance: Instance, index: u64, events: &mut Vec<Event>) -> Reply {
@@ -153,7 +153,7 @@ impl Registry {
             }
         }
         service.elect(name, events);
-        Ok(Applied::Done)
+        Ok(CommandResult::Done)
     }
 
     fn remove_instance(&mut self, name: &str, id: &str, events: &mut Vec<Event>) -> Reply {
@@ -163,7 +163,7 @@ impl Registry {
         }
         service.drop_instance(name, id, events);
         service.elect(name, events);
-        Ok(Applied::Done)
+        Ok(CommandResult::Done)
     }
 
     fn expire(&mut self, instances: Vec<Expiry>, events: &mut Vec<Event>) -> Reply {
@@ -182,7 +182,7 @@ impl Registry {
                 service.elect(&name, events);
             }
         }
-        Ok(Applied::Done)
+        Ok(CommandResult::Done)
     }
 
     fn service_mut(&mut self, name: &str) -> Result<&mut Service, Refusal> {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use super::config::Target;
 use super::merge::{BatchProgress, Key, Merger};
 use super::render::Renderer;
-use super::transport::{Outgoing, SinkConnection, connect};
+use super::transport::{EncodedBatch, SinkConnection, connect};
 use super::{Connection, Progress, cursors};
 use crate::config::Limits;
 use crate::mux::Core;
@@ -146,11 +146,11 @@ impl Feed {
     }
 
     /// Reads and renders the next messages.
-    async fn next_batch(&mut self, mut merger: Merger) -> io::Result<(Merger, BatchProgress, Outgoing)> {
+    async fn next_batch(&mut self, mut merger: Merger) -> io::Result<(Merger, BatchProgress, EncodedBatch)> {
         let ends = self.writer.published.all();
         let Some(mut renderer) = self.renderer.take() else { return Err(io::Error::other("renderer is lost")) };
         let work = flynn_tasks::blocking(move || {
-            let mut outgoing = Outgoing::default();
+            let mut outgoing = EncodedBatch::default();
             let batch = merger.read_batch(&ends, |app, bytes, message, missing| {
                 if let Some(message) = message.filter(|_| missing > 0) {
                     renderer.write_missing(missing, bytes, message, &mut outgoing.bytes);

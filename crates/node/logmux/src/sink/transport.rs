@@ -24,7 +24,7 @@ pub(super) enum SinkConnection {
 
 /// Messages as bytes, and where each ends.
 #[derive(Debug, Default)]
-pub(super) struct Outgoing {
+pub(super) struct EncodedBatch {
     pub(super) bytes: Vec<u8>,
     pub(super) ends: Vec<usize>,
 }
@@ -64,7 +64,7 @@ fn over_stream(stream: impl Stream + 'static) -> SinkConnection {
 
 impl SinkConnection {
     /// Sends all messages. Fails if a write stalls for `write_timeout` or the sink closes the connection.
-    pub(super) async fn send(&mut self, outgoing: &Outgoing, write_timeout: Duration) -> io::Result<()> {
+    pub(super) async fn send(&mut self, outgoing: &EncodedBatch, write_timeout: Duration) -> io::Result<()> {
         match self {
             Self::Stream { read, write } => {
                 let writing = async {

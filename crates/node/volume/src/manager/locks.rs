@@ -12,7 +12,7 @@ use crate::error::VolumeError;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Busy {
+pub(super) struct LockState {
     operation: &'static str,
     /// The number of concurrent readers; `None` for an exclusive operation.
     shared: Option<usize>,
@@ -28,7 +28,7 @@ impl Drop for VolumeLock {
     fn drop(&mut self) {
         let mut busy = self.inner.busy.lock();
         match busy.get_mut(&self.id) {
-            Some(Busy { shared: Some(readers), .. }) if *readers > 1 => *readers -= 1,
+            Some(LockState { shared: Some(readers), .. }) if *readers > 1 => *readers -= 1,
             _ => {
                 busy.remove(&self.id);
             }
@@ -42,20 +42,20 @@ impl Inner {
         id: &str,
         operation: &'static str,
     ) -> Result<VolumeLock, VolumeError> {
-        self.try_lock(id, Busy { operation, shared: None })
+        self.try_lock(id, LockState { operation, shared: None })
     }
 
     pub(super) fn lock_shared(self: &Arc<Self>, id: &str, operation: &'static str) -> Result<VolumeLock, VolumeError> {
-        self.try_lock(id, Busy { operation, shared: Some(1) })
+        self.try_lock(id, LockState { operation, shared: Some(1) })
     }
 
-    fn try_lock(self: &Arc<Self>, id: &str, new: Busy) -> Result<VolumeLock, VolumeError> {
+    fn try_lock(self: &Arc<Self>, id: &str, new: LockState) -> Result<VolumeLock, VolumeError> {
         let mut busy = self.busy.lock();
         match (busy.get_mut(id), new.shared) {
             (None, _) => {
                 busy.insert(id.to_owned(), new);
             }
-            (Some(Busy { shared: Some(readers), .. }), Some(_)) => *readers += 1,
+            (Some(LockState { shared: Some(readers), .. }), Some(_)) => *readers += 1,
             (Some(running), _) => {
                 return Err(VolumeError::Busy { id: id.to_owned(), operation: running.operation.to_owned() });
             }

@@ -18,7 +18,7 @@ use flynn_types::time::GoTime;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast};
 
-use self::locks::Busy;
+use self::locks::LockState;
 use crate::config::VolumeConfig;
 use crate::error::VolumeError;
 use crate::layer::LayerStore;
@@ -59,7 +59,7 @@ struct Inner {
     store: Arc<dyn VolumeStore>,
     volumes: Mutex<HashMap<String, Entry>>,
     /// The operation in progress on each volume.
-    busy: Mutex<HashMap<String, Busy>>,
+    busy: Mutex<HashMap<String, LockState>>,
     layers: Arc<LayerStore>,
     rootfs: RootfsTable,
     events: broadcast::Sender<VolumeEvent>,

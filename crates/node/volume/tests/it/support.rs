@@ -215,9 +215,9 @@ impl TestSource {
     }
 }
 
-struct Breaking<R>(R);
+struct FailingReader<R>(R);
 
-impl<R: AsyncRead + Unpin> AsyncRead for Breaking<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for FailingReader<R> {
     fn poll_read(
         mut self: std::pin::Pin<&mut Self>,
         cx: &mut std::task::Context<'_>,
@@ -243,7 +243,7 @@ impl LayerSource for TestSource {
         let offset = if self.behaviour.no_resume { 0 } else { offset };
         let rest = io::Cursor::new(self.bytes[usize::try_from(offset).unwrap()..].to_vec());
         let reader: std::pin::Pin<Box<dyn AsyncRead + Send>> = match self.behaviour.break_after {
-            Some(limit) => Box::pin(Breaking(rest.take(limit as u64))),
+            Some(limit) => Box::pin(FailingReader(rest.take(limit as u64))),
             None => Box::pin(rest),
         };
         let len = (!self.behaviour.no_len).then_some(self.bytes.len() as u64);

@@ -7,7 +7,7 @@ use flynn_types::id::{HostId, JobUuid};
 
 use crate::Time;
 use crate::event::{HostRegistration, JobReport};
-use crate::world::{FormationKey, Quantities};
+use crate::world::{FormationKey, ResourceAmounts};
 
 pub(in crate::tests) struct SimHost {
     pub(in crate::tests) id: HostId,
@@ -24,7 +24,7 @@ pub(in crate::tests) struct SimHost {
     pub(in crate::tests) refuses: Option<String>,
     pub(in crate::tests) jobs: BTreeMap<JobUuid, HostJob>,
     pub(in crate::tests) volumes: BTreeMap<String, VolumeInfo>,
-    pub(in crate::tests) capacity: Quantities,
+    pub(in crate::tests) capacity: ResourceAmounts,
     pub(in crate::tests) max_jobs: Option<usize>,
     pub(in crate::tests) term: u64,
     /// Schedulers whose event streams are broken.
@@ -58,7 +58,7 @@ impl SimHost {
             refuses: None,
             jobs: BTreeMap::new(),
             volumes: BTreeMap::new(),
-            capacity: Quantities { memory: 64 << 30, cpu: 16_000 },
+            capacity: ResourceAmounts { memory: 64 << 30, cpu: 16_000 },
             max_jobs: Some(1000),
             term: 0,
             broken_streams: BTreeSet::new(),

@@ -5,7 +5,7 @@ use flynn_types::sirenia::Role;
 use super::*;
 use crate::deploy::database_rollout_planner::{Database, Peer, Peers, Replication};
 use crate::deploy::rollout_planner::{Formation, ObservedState};
-use crate::deploy::state_machine::{Awaited, DownJob, Effect, Event, Outcome, State, start, step};
+use crate::deploy::state_machine::{DownJob, Effect, Event, Outcome, State, WaitCondition, start, step};
 
 const HISTORIES: u64 = 3000;
 /// The longest allowed write outage, in ticks.
@@ -343,12 +343,12 @@ fn run(peers: usize, faults: Faults, rng: &mut Rng) -> World {
                 polls = 0;
                 world.perform(&effect, rng)
             }
-            (None, Some((Awaited::Peers, _))) if polls > 300 => Event::TimedOut(180),
-            (None, Some((Awaited::Peers, _))) => {
+            (None, Some((WaitCondition::Peers, _))) if polls > 300 => Event::TimedOut(180),
+            (None, Some((WaitCondition::Peers, _))) => {
                 polls += 1;
                 world.perform(&Effect::Observe, rng)
             }
-            (None, Some((Awaited::Request(request), _))) => {
+            (None, Some((WaitCondition::Request(request), _))) => {
                 world.schedule(rng);
                 let pending = world.counts.iter().any(|formation| formation.pending.as_deref() == Some(request));
                 let down = DownJob {

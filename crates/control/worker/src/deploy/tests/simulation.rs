@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::deploy::rollout_planner::{Change, Formation, ObservedState};
-use crate::deploy::state_machine::{Awaited, Effect, Event, Outcome, State, start, step};
+use crate::deploy::state_machine::{Effect, Event, Outcome, State, WaitCondition, start, step};
 
 const HISTORIES: u64 = 3000;
 
@@ -104,7 +104,7 @@ fn run(plan: &Plan, faults: Faults, rng: &mut Rng) -> World {
         }
         let event = match (effect.take(), state.awaited()) {
             (Some(effect), _) => world.perform(&effect),
-            (None, Some((Awaited::Request(request), _))) => awaited(&mut world, request, faults, rng),
+            (None, Some((WaitCondition::Request(request), _))) => awaited(&mut world, request, faults, rng),
             (None, _) => panic!("the state has no effect and waits for nothing: {state:?}"),
         };
         check_capacity(plan, &world);

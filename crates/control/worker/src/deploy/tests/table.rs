@@ -1,7 +1,7 @@
 use super::*;
 use crate::deploy::database_rollout_planner::Database;
 use crate::deploy::rollout_planner::{AfterScale, Change, Formation, NextStep, ObservedState, next};
-use crate::deploy::state_machine::{Awaited, DownJob, Effect, Event, Outcome, State, start, step};
+use crate::deploy::state_machine::{DownJob, Effect, Event, Outcome, State, WaitCondition, start, step};
 
 /// Returns a deployment's formation changes when every request completes: `+` or `-`, count and type.
 fn rollout_steps(plan: &Plan) -> Vec<String> {
@@ -157,7 +157,7 @@ fn waiting(plan: &Plan) -> State {
     let (state, effect) = step(plan, state, Event::Observed(observed));
     assert!(matches!(effect, Some(Effect::Scale(_))));
     let (state, effect) = step(plan, state, Event::Requested("r".into()));
-    assert_eq!((state.awaited().map(|(awaited, _)| awaited), effect), (Some(Awaited::Request("r")), None));
+    assert_eq!((state.awaited().map(|(awaited, _)| awaited), effect), (Some(WaitCondition::Request("r")), None));
     state
 }
 

@@ -11,12 +11,12 @@ use tracing::error;
 use crate::chain;
 use crate::challenge::{Challenge, ChallengeKind};
 use crate::domain::Domain;
-use crate::record::{CertificateRecord, Failure, Issued, KeyPem, OpenOrder, RenewalWindow};
+use crate::record::{CertificateRecord, Failure, IssuedCertificate, KeyPem, OpenOrder, RenewalWindow};
 
 /// Fields that the API's object lacks.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Notes {
+struct RouterNotes {
     /// The issuer's directory URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     directory: Option<String>,
@@ -32,7 +32,7 @@ struct Notes {
 
 /// The two parts of a record.
 pub(super) fn write(managed: &CertificateRecord) -> (ManagedCertificate, Value) {
-    let notes = Notes {
+    let notes = RouterNotes {
         directory: managed.issued.as_ref().map(|issued| issued.directory.clone()),
         proven_by: managed.issued.as_ref().map(|issued| issued.challenge),
         renewal: managed.renewal.clone(),
@@ -50,14 +50,14 @@ pub(super) fn read(
     directory: &str,
 ) -> (CertificateRecord, Option<Arc<Challenge>>) {
     let certificate = &record.certificate;
-    let notes: Notes = parse_notes(record.notes.as_ref(), domain).unwrap_or_default();
+    let notes: RouterNotes = parse_notes(record.notes.as_ref(), domain).unwrap_or_default();
     let time = |time: flynn_types::time::GoTime| time.0.unwrap_or(DateTime::UNIX_EPOCH);
     let issued = (!certificate.cert.is_empty() && !certificate.key.is_empty()).then(|| {
         // An unparsable certificate counts as expired and is renewed immediately. The router does not serve it.
         let validity = chain::validity(&certificate.cert);
         let (not_before, not_after) = validity
             .map_or((DateTime::UNIX_EPOCH, DateTime::UNIX_EPOCH), |validity| (validity.not_before, validity.not_after));
-        Issued {
+        IssuedCertificate {
             chain: certificate.cert.clone(),
             key: KeyPem::new(certificate.key.clone()),
             not_before,
@@ -113,7 +113,7 @@ mod tests {
             refused: [challenge].into(),
         };
         let chain::Validity { not_before, not_after } = validity;
-        let issued = Issued { chain, key, not_before, not_after, directory, challenge };
+        let issued = IssuedCertificate { chain, key, not_before, not_after, directory, challenge };
         let domain = "a.example.com".parse().unwrap();
         let renewal = Some(RenewalWindow { start: now(), end: now(), explanation: Some("https://ca/why".into()) });
         CertificateRecord {
@@ -144,7 +144,8 @@ mod tests {
         for notes in [None, Some(Value::Null), Some(json!({ "order": 5 }))] {
             let record = AcmeRecord { certificate: (&managed).into(), notes, ..AcmeRecord::default() };
             let (read, challenge) = read(&record, &managed.domain, "https://ca/dir");
-            let issued = managed.issued.clone().map(|issued| Issued { challenge: ChallengeKind::Http01, ..issued });
+            let issued =
+                managed.issued.clone().map(|issued| IssuedCertificate { challenge: ChallengeKind::Http01, ..issued });
             assert_eq!((read.issued, read.order, read.failure, challenge), (issued, None, None, None));
         }
     }

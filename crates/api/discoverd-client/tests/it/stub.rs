@@ -45,7 +45,7 @@ impl Service {
 
 /// State that outlives servers.
 #[derive(Clone)]
-pub(crate) struct Mini {
+pub(crate) struct StubDiscoverd {
     pub(crate) data: Arc<Mutex<Data>>,
     events: broadcast::Sender<Event>,
 }
@@ -73,7 +73,7 @@ impl Drop for Running {
     }
 }
 
-impl Mini {
+impl StubDiscoverd {
     pub(crate) fn new() -> Self {
         Self { data: Arc::default(), events: broadcast::channel(4096).0 }
     }
@@ -144,13 +144,13 @@ fn not_found(service: &str) -> Failure {
     ApiError::object_not_found(format!("discoverd: service {service:?} not found")).into()
 }
 
-async fn names(State(mini): State<Mini>) -> Response {
-    let data = mini.data.lock().unwrap();
+async fn names(State(stub): State<StubDiscoverd>) -> Response {
+    let data = stub.data.lock().unwrap();
     axum::Json(data.services.keys().cloned().collect::<Vec<_>>()).into_response()
 }
 
-async fn add(State(mini): State<Mini>, Path(service): Path<String>, Json(_): Json<ServiceConfig>) -> Answer {
-    let mut data = mini.data.lock().unwrap();
+async fn add(State(stub): State<StubDiscoverd>, Path(service): Path<String>, Json(_): Json<ServiceConfig>) -> Answer {
+    let mut data = stub.data.lock().unwrap();
     if data.services.contains_key(&service) {
         return Err(ApiError::new(ErrorCode::ObjectExists, "already exists").into());
     }
@@ -158,9 +158,9 @@ async fn add(State(mini): State<Mini>, Path(service): Path<String>, Json(_): Jso
     Ok(().into_response())
 }
 
-async fn stream(State(mini): State<Mini>, Path(service): Path<String>) -> Response {
-    let data = mini.data.lock().unwrap();
-    let live = BroadcastStream::new(mini.events.subscribe());
+async fn stream(State(stub): State<StubDiscoverd>, Path(service): Path<String>) -> Response {
+    let data = stub.data.lock().unwrap();
+    let live = BroadcastStream::new(stub.events.subscribe());
     let event = |kind, instance| Event { service: service.clone(), kind, instance, service_meta: None };
     let mut replay = Vec::new();
     if let Some(found) = data.services.get(&service) {
@@ -178,11 +178,15 @@ async fn stream(State(mini): State<Mini>, Path(service): Path<String>) -> Respon
     sse(futures_util::stream::iter(replay).map(Ok).chain(ours))
 }
 
-async fn beat(State(mini): State<Mini>, Path((service, _)): Path<(String, String)>, request: Request) -> Answer {
+async fn beat(
+    State(stub): State<StubDiscoverd>,
+    Path((service, _)): Path<(String, String)>,
+    request: Request,
+) -> Answer {
     let Json(instance) = Json::<Instance>::read_untyped(request, 1 << 20).await?;
     instance.validate().map_err(|err| ApiError::validation("", &err.to_string()))?;
     {
-        let mut data = mini.data.lock().unwrap();
+        let mut data = stub.data.lock().unwrap();
         data.log.push((Instant::now(), format!("put {}", instance.addr)));
         if data.failing {
             return Err(ApiError::unavailable("discoverd: no known leader").into());
@@ -191,34 +195,38 @@ async fn beat(State(mini): State<Mini>, Path((service, _)): Path<(String, String
             return Err(not_found(&service));
         }
     }
-    mini.put(&service, &instance);
+    stub.put(&service, &instance);
     Ok(().into_response())
 }
 
-async fn remove(State(mini): State<Mini>, Path((service, id)): Path<(String, String)>) -> Response {
-    mini.data.lock().unwrap().log.push((Instant::now(), format!("delete {id}")));
-    mini.remove(&service, &id);
+async fn remove(State(stub): State<StubDiscoverd>, Path((service, id)): Path<(String, String)>) -> Response {
+    stub.data.lock().unwrap().log.push((Instant::now(), format!("delete {id}")));
+    stub.remove(&service, &id);
     ().into_response()
 }
 
-async fn instances(State(mini): State<Mini>, Path(service): Path<String>) -> Answer {
-    let data = mini.data.lock().unwrap();
+async fn instances(State(stub): State<StubDiscoverd>, Path(service): Path<String>) -> Answer {
+    let data = stub.data.lock().unwrap();
     let Some(found) = data.services.get(&service).filter(|found| !found.instances.is_empty()) else {
         return Err(ApiError::object_not_found(format!("service not found: {service:?}")).into());
     };
     Ok(axum::Json(found.instances.values().cloned().collect::<Vec<_>>()).into_response())
 }
 
-async fn meta(State(mini): State<Mini>, Path(service): Path<String>) -> Answer {
-    let data = mini.data.lock().unwrap();
+async fn meta(State(stub): State<StubDiscoverd>, Path(service): Path<String>) -> Answer {
+    let data = stub.data.lock().unwrap();
     let meta = data.services.get(&service).and_then(|found| found.meta.clone());
     let meta = meta.ok_or_else(|| Failure(ApiError::object_not_found("service meta not found")))?;
     Ok(axum::Json(meta).into_response())
 }
 
-async fn set_meta(State(mini): State<Mini>, Path(service): Path<String>, Json(meta): Json<ServiceMeta>) -> Answer {
+async fn set_meta(
+    State(stub): State<StubDiscoverd>,
+    Path(service): Path<String>,
+    Json(meta): Json<ServiceMeta>,
+) -> Answer {
     let (written, swallowed) = {
-        let mut data = mini.data.lock().unwrap();
+        let mut data = stub.data.lock().unwrap();
         data.index += 1;
         let index = data.index;
         let found = data.services.get_mut(&service).ok_or_else(|| not_found(&service))?;
@@ -232,7 +240,7 @@ async fn set_meta(State(mini): State<Mini>, Path(service): Path<String>, Json(me
         }
         let written = ServiceMeta { index, ..meta };
         found.meta = Some(written.clone());
-        mini.broadcast(&service, EventKind::ServiceMeta, None, Some(written.clone()));
+        stub.broadcast(&service, EventKind::ServiceMeta, None, Some(written.clone()));
         let swallowed = data.swallow > 0;
         data.swallow = data.swallow.saturating_sub(1);
         (written, swallowed)
