@@ -117,7 +117,7 @@ fn nothing_changes_without_confirmation(platform: &Platform, user: &User<'_>, ba
     let checked = succeeds(user, &["cluster", "restore", "--check", "--file", file]);
     assert!(checked.stderr.starts_with("This is a complete backup of the cluster demo.localhost.\n"), "{checked:?}");
     for (input, status, message) in
-        [("", 1, "nothing was changed: there was no answer"), ("no\n", 0, "Nothing was changed.")]
+        [("", 1, "nothing was changed: no confirmation was entered"), ("no\n", 0, "Nothing was changed.")]
     {
         let output = user.flynn_with(["cluster", "restore", "-q", "--file", file], input.as_bytes()).unwrap();
         assert_contains(&output.stderr, &["site REPLACES the app and its database", message]);
