@@ -46,6 +46,9 @@ pub struct Settings {
     /// `ONBUILD`, for images that build on this one.
     #[serde(deserialize_with = "null_as_default")]
     pub on_build: Vec<String>,
+    /// `SHELL`, for images that build on this one.
+    #[serde(deserialize_with = "null_as_default")]
+    pub shell: Vec<String>,
 }
 
 fn null_as_default<'de, T: Default + Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {

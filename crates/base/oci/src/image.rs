@@ -3,6 +3,7 @@
 use std::io::{self, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
@@ -32,7 +33,7 @@ enum Source {
     Archive {
         _files: Files,
     },
-    Registry(Box<Registry>),
+    Registry(Arc<Registry>),
 }
 
 /// A layer of an image.
@@ -85,11 +86,11 @@ impl Image {
     /// # Errors
     /// Fails if the image does not exist, is for another platform, or the registry denies access.
     pub async fn from_registry(reference: &Reference, login: Option<Login>, architecture: &str) -> Result<Self, Error> {
-        let registry = Registry::new(reference.clone(), login);
+        let registry = Arc::new(Registry::new(reference.clone(), login));
         let (config, layers) = registry.image(architecture).await?;
         let locations = layers.into_iter().map(|layer| (layer.size, LayerLocation::Blob(layer.digest))).collect();
         let layers = Layer::of(&config, locations)?;
-        Self { config, layers, source: Source::Registry(Box::new(registry)) }.check_platform(architecture)
+        Self { config, layers, source: Source::Registry(registry) }.check_platform(architecture)
     }
 
     /// Checks the platform in the configuration, because an index need not name one.

@@ -22,6 +22,8 @@ mod login;
 mod manifest;
 mod reference;
 mod registry;
+mod retry;
+mod session;
 
 use std::path::PathBuf;
 
@@ -55,6 +57,8 @@ pub enum Error {
     Platform { expected: String, found: Vec<String> },
     #[error("{registry} refuses {image} {}", if *.with_login { "to this login" } else { "without a login" })]
     Refused { registry: String, image: String, with_login: bool },
+    #[error("{registry} limits the rate of pulls: try again later, or log in for a higher limit")]
+    RateLimited { registry: String },
     #[error("the registry has no image {0}")]
     NotFound(String),
     #[error("ask the registry for {what}")]

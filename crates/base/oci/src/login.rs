@@ -9,10 +9,14 @@ use base64::Engine as _;
 use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
+use crate::reference::canonical_registry;
 use crate::{Error, Reference};
 
 /// The environment variable of builds that holds a `config.json` with the [`Logins`] for base images.
 pub const AUTH_CONFIG: &str = "DOCKER_AUTH_CONFIG";
+
+/// Credential helpers return this user name with an identity token instead of a password.
+const TOKEN_USER: &str = "<token>";
 
 /// A user of a registry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,6 +26,13 @@ pub struct Login {
     pub user: String,
     #[serde(rename = "Secret")]
     pub password: Secret,
+}
+
+impl Login {
+    /// Returns the OAuth refresh token that registries such as Azure's issue at `docker login`.
+    pub(crate) fn identity_token(&self) -> Option<&Secret> {
+        (self.user == TOKEN_USER).then_some(&self.password)
+    }
 }
 
 /// The files that engines keep logins in (`docs.docker.com/reference/cli/docker/login`, "Credential stores").
@@ -43,6 +54,8 @@ struct ConfigFile {
 struct Auth {
     /// Base64 of `user:password`.
     auth: Secret,
+    #[serde(rename = "identitytoken", skip_serializing_if = "Option::is_none")]
+    identity_token: Option<Secret>,
 }
 
 impl Logins {
@@ -93,7 +106,7 @@ impl Logins {
         });
         stored.auths.extend(login.map(|login| {
             let auth = base64::prelude::BASE64_STANDARD.encode(format!("{}:{}", login.user, login.password.expose()));
-            (registry.to_owned(), Auth { auth: auth.into() })
+            (registry.to_owned(), Auth { auth: auth.into(), identity_token: None })
         }));
         serde_json::to_string(&stored)
     }
@@ -109,6 +122,9 @@ const INSECURE_PREFIX: &str = "http://";
 
 impl Auth {
     fn login(&self) -> Option<Login> {
+        if let Some(token) = self.identity_token.as_ref().filter(|token| !token.expose().is_empty()) {
+            return Some(Login { user: TOKEN_USER.to_owned(), password: token.clone() });
+        }
         let text = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(self.auth.expose()).ok()?).ok()?;
         let (user, password) = text.split_once(':')?;
         Some(Login { user: user.to_owned(), password: password.trim_end_matches('\0').into() })
@@ -118,7 +134,7 @@ impl Auth {
 /// The registry that a key stands for: older ones are URLs.
 fn registry_of(key: &str) -> &str {
     let host = key.trim_start_matches("https://").trim_start_matches("http://").split('/').next().unwrap_or_default();
-    if host == "index.docker.io" { "docker.io" } else { host }
+    canonical_registry(host)
 }
 
 impl ConfigFile {

@@ -60,6 +60,11 @@ impl Reference {
     }
 }
 
+/// Returns one name for all of Docker Hub's names.
+pub(crate) fn canonical_registry(host: &str) -> &str {
+    if ["index.docker.io", DOCKER_HUB_HOST].contains(&host) { DOCKER_HUB } else { host }
+}
+
 fn is_local(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(address) => address.split(']').next().unwrap_or_default(),
@@ -94,14 +99,14 @@ impl FromStr for Reference {
         }
         let is_registry = |first: &str| insecure || first.contains(['.', ':']) || first == "localhost";
         let (registry, repository) = match name.split_once('/') {
-            Some((first, rest)) if is_registry(first) => (first, rest.to_owned()),
-            Some(_) => (DOCKER_HUB, name.to_owned()),
-            None => (DOCKER_HUB, format!("library/{name}")),
+            Some((first, rest)) if is_registry(first) => (canonical_registry(first), rest),
+            _ => (DOCKER_HUB, name),
         };
+        let is_official = registry == DOCKER_HUB && !repository.contains('/');
+        let repository = if is_official { format!("library/{repository}") } else { repository.to_owned() };
         if !repository.split('/').all(is_component) {
             return Err(invalid("it has other characters than lower-case letters, digits, `_`, `.`, `-` and `/`"));
         }
-        let registry = if registry == "index.docker.io" { DOCKER_HUB } else { registry };
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | ':' | '[' | ']');
         if !registry.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '[') || !registry.chars().all(allowed) {
             return Err(invalid("its registry is not a valid host name"));
@@ -139,6 +144,10 @@ mod tests {
         let digest = Digest::of(b"");
         for (text, whole, base) in [
             ("busybox", "docker.io/library/busybox:latest", "https://registry-1.docker.io"),
+            ("docker.io/python:3.12", "docker.io/library/python:3.12", "https://registry-1.docker.io"),
+            ("index.docker.io/node", "docker.io/library/node:latest", "https://registry-1.docker.io"),
+            ("registry-1.docker.io/node", "docker.io/library/node:latest", "https://registry-1.docker.io"),
+            ("registry.k8s.io/pause", "registry.k8s.io/pause:latest", "https://registry.k8s.io"),
             ("acme/shop:v2", "docker.io/acme/shop:v2", "https://registry-1.docker.io"),
             ("ghcr.io/acme/shop", "ghcr.io/acme/shop:latest", "https://ghcr.io"),
             ("localhost/shop", "localhost/shop:latest", "http://localhost"),

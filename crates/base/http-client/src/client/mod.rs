@@ -37,7 +37,7 @@ pub use error::ClientError;
 pub use follow::{Follow, Followed};
 pub use hijacked::Hijacked;
 pub use resolver::Addresses;
-pub use streams::Download;
+pub use streams::{ByteStream, Download};
 pub use trust::{AnyCertificate, certificate_of};
 
 /// The default timeout for response headers.
@@ -45,6 +45,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default idle timeout of downloads and uploads.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// GitHub and others refuse requests without one, and RFC 8555 requires it of ACME clients.
+const USER_AGENT: &str = "Flynn";
 const MAX_REDIRECTS: u32 = 10;
 /// Limits responses that are read into memory.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -232,16 +234,15 @@ impl Client {
         self.collect(method, path, None).await.map(drop)
     }
 
-    /// Sends a request unchanged and returns the whole response with any status, for third-party protocols. Redirects
-    /// are not followed.
+    /// Sends a request and returns the whole response with any status, for third-party protocols. Adds only a missing
+    /// `User-Agent`, and follows no redirects.
     ///
     /// # Errors
     /// Fails if no response arrives in time, or it exceeds `max_bytes`.
     pub async fn send_as_is(&self, request: Request<Bytes>, max_bytes: usize) -> Result<Response<Bytes>, ClientError> {
         let url = request.uri().to_string();
         let work = async {
-            let sent = self.inner.request(request.map(buffered)).await;
-            let response = sent.map_err(|err| connect_error(&url, &err))?;
+            let response = self.send_once(request, &url).await?;
             let status = response.status();
             let headers = response.headers().clone();
             let mut collected = Response::new(read(response, &url, max_bytes).await?);
@@ -250,6 +251,11 @@ impl Client {
             Ok(collected)
         };
         self.within_timeout(&url, work).await
+    }
+
+    async fn send_once(&self, mut request: Request<Bytes>, url: &str) -> Result<Response<Incoming>, ClientError> {
+        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
+        self.inner.request(request.map(buffered)).await.map_err(|err| connect_error(url, &err))
     }
 
     fn encode<B: Serialize + ?Sized>(&self, body: &B) -> Result<Bytes, ClientError> {
@@ -388,6 +394,7 @@ impl Client {
         let headers = request.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
+        headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
         headers.extend(self.headers.clone());
         headers.extend(extra.clone());
         if let Some(authorization) = self.authorization.as_ref().filter(|_| trusted) {

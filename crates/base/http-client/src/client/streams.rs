@@ -7,7 +7,7 @@ use bytes::Bytes;
 use flynn_types::error::{ApiError, ErrorCode};
 use futures_util::{Stream, StreamExt as _};
 use http::header::{self, HeaderMap, HeaderValue};
-use http::{Method, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -24,12 +24,15 @@ const EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 pub(super) type RawEvents = Pin<Box<dyn Stream<Item = Result<RawEvent, ClientError>> + Send>>;
 
+/// The body of a response. It ends after its first error.
+pub type ByteStream = Pin<Box<dyn Stream<Item = Result<Bytes, ClientError>> + Send>>;
+
 /// An open download.
 pub struct Download {
     pub status: u16,
     /// The `Content-Length`, if the response has one.
     pub length: Option<u64>,
-    pub bytes: Pin<Box<dyn Stream<Item = Result<Bytes, ClientError>> + Send>>,
+    pub bytes: ByteStream,
 }
 
 impl Client {
@@ -102,6 +105,13 @@ impl Client {
         self.download(self.url(path), headers, Some(body)).await
     }
 
+    /// Like [`Client::send_as_is`], but streams the body.
+    pub async fn open_as_is(&self, request: Request<Bytes>) -> Result<Response<ByteStream>, ClientError> {
+        let url = request.uri().to_string();
+        let (head, incoming) = self.within_timeout(&url, self.send_once(request, &url)).await?.into_parts();
+        Ok(Response::from_parts(head, body(Response::new(incoming), &url, self.stall_limit)))
+    }
+
     async fn download(&self, url: String, headers: &HeaderMap, sent: Option<Bytes>) -> Result<Download, ClientError> {
         let open = || async {
             let opened =
@@ -147,11 +157,7 @@ impl Client {
 }
 
 /// Streams a body. Fails if it is idle for longer than `limit`.
-fn body(
-    response: Response<Incoming>,
-    url: &str,
-    limit: Duration,
-) -> Pin<Box<dyn Stream<Item = Result<Bytes, ClientError>> + Send>> {
+fn body(response: Response<Incoming>, url: &str, limit: Duration) -> ByteStream {
     let state = Some((response.into_body().into_data_stream(), url.to_owned()));
     Box::pin(futures_util::stream::unfold(state, move |state| async move {
         let (mut body, url) = state?;

@@ -2,4 +2,5 @@
 
 mod archives;
 mod fixture;
+mod public_registries;
 mod registry;
