@@ -12,6 +12,7 @@
 mod command;
 mod hosts;
 mod job;
+mod orphans;
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -28,6 +29,7 @@ use crate::services::{self, Services};
 use crate::sys;
 use crate::wire::Peer;
 use job::{Job, Streams};
+use orphans::Orphans;
 
 /// How long init waits for the services to be deregistered before it continues anyway.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,7 +73,24 @@ struct Init {
     deregister_deadline: Option<Instant>,
     /// Runs once the services are deregistered.
     deferred: Vec<DeferredAction>,
-    stop_requested: bool,
+    stop: Stop,
+}
+
+/// How far a requested stop has come.
+#[derive(Debug)]
+enum Stop {
+    NotRequested,
+    Requested,
+    /// The main process got SIGTERM. The job ends with its last process.
+    Terminating(Orphans),
+    /// The job ends with its main process.
+    Killing,
+}
+
+impl Stop {
+    fn is_requested(&self) -> bool {
+        !matches!(self, Self::NotRequested)
+    }
 }
 
 #[derive(Debug)]
@@ -104,7 +123,7 @@ impl Init {
             services: None,
             deregister_deadline: None,
             deferred: Vec::new(),
-            stop_requested: false,
+            stop: Stop::NotRequested,
         };
         if let Err(error) = init.prepare(Streams { stdin, stdout, stderr }) {
             init.fail(error);
@@ -144,7 +163,12 @@ impl Init {
             if self.control.flush().is_err() {
                 return Ok(self.handle_lost_monitor());
             }
+            let has_processes = match &mut self.stop {
+                Stop::Terminating(orphans) => orphans.terminate(matches!(self.job, Phase::Exiting(_))),
+                _ => false,
+            };
             if let Phase::Exiting(state) = &self.job
+                && !has_processes
                 && self.is_deregistered()
             {
                 let state = state.clone();
@@ -183,10 +207,11 @@ impl Init {
             fds.push(PollFd::from_borrowed_fd(services.events(), PollFlags::IN));
         }
         let is_waiting = !self.deferred.is_empty() || matches!(self.job, Phase::Exiting(_));
-        let timeout = self
-            .deregister_deadline
-            .filter(|_| is_waiting)
-            .map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let deadline = self.deregister_deadline.filter(|_| is_waiting);
+        let timeout = match self.stop {
+            Stop::Terminating(_) => Some(orphans::POLL_INTERVAL),
+            _ => deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())),
+        };
         sys::wait(&mut fds, timeout)?;
         let ready = |index: usize| fds.get(index).is_some_and(|fd| !fd.revents().is_empty());
         Ok((ready(0), ready(1), ready(2)))
@@ -215,6 +240,9 @@ impl Init {
                 self.reply(id, error);
             }
             ToInit::Signal { id, signal } => {
+                if signal == SIGKILL && self.stop.is_requested() {
+                    self.stop = Stop::Killing;
+                }
                 let result = match &self.job {
                     Phase::Running(job) => job.signal(signal).map_err(|err| format!("signal {signal}: {err}")),
                     Phase::Initial => Err("the job has not started yet".into()),
@@ -233,6 +261,7 @@ impl Init {
             }
             ToInit::Kill { id } => {
                 self.request_stop();
+                self.stop = Stop::Killing;
                 self.kill();
                 self.reply(id, None);
             }
@@ -275,7 +304,9 @@ impl Init {
 
     /// Records the stop request. A job that has not started yet exits with status 0 without running.
     fn request_stop(&mut self) {
-        self.stop_requested = true;
+        if !self.stop.is_requested() {
+            self.stop = Stop::Requested;
+        }
         if matches!(self.job, Phase::Initial) {
             self.job = Phase::Exiting(InitState::Exited { status: 0 });
             self.deregister();
@@ -295,7 +326,12 @@ impl Init {
             DeferredAction::Reply(id) => self.reply(id, None),
             DeferredAction::Stop(id) => {
                 let error = match &self.job {
-                    Phase::Running(job) => job.signal(SIGTERM).err().map(|err| format!("stop: {err}")),
+                    Phase::Running(job) => {
+                        if matches!(self.stop, Stop::Requested) {
+                            self.stop = Stop::Terminating(Orphans::new(job.pid));
+                        }
+                        job.signal(SIGTERM).err().map(|err| format!("stop: {err}"))
+                    }
                     Phase::Initial | Phase::Exiting(_) => None,
                 };
                 self.reply(id, error);
@@ -353,7 +389,7 @@ impl Init {
             }
             let status = match (status.exit_status(), status.terminating_signal()) {
                 (Some(status), _) => status,
-                (None, Some(signal)) => signal_status(signal, self.stop_requested),
+                (None, Some(signal)) => signal_status(signal, self.stop.is_requested()),
                 (None, None) => continue,
             };
             self.job = Phase::Exiting(InitState::Exited { status });
@@ -402,7 +438,7 @@ impl Init {
             "lvl=info msg=diagnostics component=flynn-init state={:?} stop_requested={} withdrawing={} waiting={:?} \
              monitor_congested={}",
             self.job,
-            self.stop_requested,
+            self.stop.is_requested(),
             self.deregister_deadline.is_some(),
             self.deferred,
             self.control.has_output(),

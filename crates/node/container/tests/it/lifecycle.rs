@@ -62,6 +62,50 @@ async fn a_stop_lets_the_job_finish_and_a_kill_does_not() {
     assert_eq!((result.status(), result.stdout.as_str()), (0, "ready\n"));
 }
 
+/// A worker that needs a moment to finish after SIGTERM, and prints each signal.
+const WORKER: &str = r#"work() {
+    trap 'echo "$1 got TERM"; stopping=yes' TERM; echo "$1 ready"
+    while [ -z "$stopping" ]; do sleep 1 & wait $!; done
+    sleep 1; echo "$1 finished"
+}"#;
+
+#[tokio::test]
+async fn stopping_a_start_script_lets_its_program_finish() {
+    let sandbox = Sandbox::new();
+    // Two wrappers that exit on SIGTERM, as `npm start` and its shell do.
+    let job = sandbox.run(sandbox.shell(&format!("{WORKER}; ( (work app); echo ended ); echo ended"))).await;
+    job.wait_for_output("ready").await;
+    job.container.stop().await.unwrap();
+    let result = job.wait_for_exit().await;
+    assert_eq!((result.status(), result.stdout.as_str()), (0, "app ready\napp got TERM\napp finished\n"));
+}
+
+#[tokio::test]
+async fn stopping_a_server_leaves_its_workers_to_it() {
+    let sandbox = Sandbox::new();
+    let job = sandbox.run(sandbox.shell(&format!("{WORKER}; (work worker) & work server"))).await;
+    job.wait_for_output("server ready").await;
+    job.wait_for_output("worker ready").await;
+    job.container.stop().await.unwrap();
+    let output = job.wait_for_exit().await.stdout;
+    assert!(
+        output.ends_with("ready\nserver got TERM\nserver finished\nworker got TERM\nworker finished\n"),
+        "{output}"
+    );
+}
+
+#[tokio::test]
+async fn a_kill_ends_a_program_that_outlives_its_start_script() {
+    let sandbox = Sandbox::new();
+    let script = "(trap 'echo ignored' TERM; echo ready; while :; do sleep 1 & wait $!; done); echo ended";
+    let job = sandbox.run(sandbox.shell(script)).await;
+    job.wait_for_output("ready").await;
+    job.container.stop().await.unwrap();
+    job.wait_for_output("ignored").await;
+    job.container.kill().await.unwrap();
+    assert_eq!(job.wait_for_exit().await.status(), 0);
+}
+
 #[tokio::test]
 async fn a_job_that_was_never_resumed_can_be_killed() {
     let sandbox = Sandbox::new();
