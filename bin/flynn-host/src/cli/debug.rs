@@ -60,7 +60,8 @@ impl Collect {
             warn(&format!("the cluster's jobs are left out: {err:#}"));
         }
         let status = tokio::process::Command::new("tar")
-            .arg("-czf")
+            // Otherwise a name with a colon means a file on another host.
+            .args(["--force-local", "-czf"])
             .arg(&self.filename)
             .arg("-C")
             .arg(directory)

@@ -60,9 +60,14 @@ impl Query {
             (lines, _) => History::Last(lines),
         };
         let streams = parameter("stream_types").map(|list| list.split(',').map(str::to_owned).collect());
-        let process_type = parameters.get("process_type").cloned();
+        let process_type = parameters.get("process_type").map(|name| as_logged(name));
         Ok(Self { filter: Filter { job: parameter("job_id").cloned(), process_type, streams }, history, follow })
     }
+}
+
+/// Returns a process type as hosts write it into syslog's process id, where a dot ends it.
+fn as_logged(process_type: &str) -> String {
+    process_type.chars().take(48).map(|c| if c.is_ascii_graphic() && c != '.' { c } else { '_' }).collect()
 }
 
 #[cfg(test)]
@@ -118,5 +123,11 @@ mod tests {
             let found: Vec<_> = (0..4).filter(|at| filter.matches(&messages[*at])).collect();
             assert_eq!(found, expected, "{text}");
         }
+    }
+
+    #[test]
+    fn filtering_by_a_type_with_a_dot_finds_its_lines() {
+        let message = Message::parse(b"<190>1 2026-05-01T10:00:00Z h a api_v2.h-1 ID1 [flynn seq=\"1\"] x").unwrap();
+        assert!(parse("process_type=api.v2").unwrap().filter.matches(&message));
     }
 }

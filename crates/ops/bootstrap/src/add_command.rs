@@ -7,6 +7,7 @@ use flynn_types::router::Route;
 
 use crate::error::{Error, Result, ResultExt as _, failure};
 use crate::records::pin;
+use crate::template::shell_word;
 
 /// Returns the `flynn cluster add` command. Works on any host while a controller runs.
 ///
@@ -37,7 +38,7 @@ pub async fn add_command(discoverd: &Discoverd) -> Result<String, Error> {
             "neither the controller's route nor the release of app router (TLSCERT) has a certificate",
         ));
     }
-    Ok(format!("flynn cluster add -p {} default {domain} {key}", pin(&cert)?))
+    Ok(format!("flynn cluster add -p {} default {domain} {}", pin(&cert)?, shell_word(key)))
 }
 
 /// The certificate that routers present for a domain, unless it is their default one.

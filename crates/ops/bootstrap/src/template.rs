@@ -25,6 +25,7 @@ impl Renderer {
         let scope = Scope::new()
             .function("getenv", move |args| text(args).map(|name| Value::String(var(&name).unwrap_or_default())))
             .function("md5sum", move |args| text(args).map(|text| Value::String(hex::encode(Md5::digest(text)))))
+            .function("shellquote", move |args| text(args).map(|text| Value::String(shell_word(&text))))
             .missing(Missing::Error { optional: &[] });
         Self { data: json!({"StepData": steps, "SortedHostIPs": host_ips, "Singleton": singleton}), scope }
     }
@@ -55,6 +56,12 @@ impl Renderer {
     }
 }
 
+/// Quotes a word of a command that the operator will paste into a shell.
+pub(crate) fn shell_word(word: &str) -> String {
+    // Fails only for NUL, which no environment variable has.
+    shlex::try_quote(word).map_or_else(|_| word.to_owned(), String::from)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,6 +79,7 @@ mod tests {
                 "SINGLETON": "{{ .Singleton }}",
                 "BACKEND": "{{ getenv \"FLANNEL_BACKEND\" }}",
                 "SUM": "{{ md5sum \"x\" }}",
+                "WORDS": "{{ shellquote \"k1\" }} {{ shellquote \"p&q\" }}",
             },
             "later": ["{{ (index .StepData \"nothing\").Data }}", "{{ wrong"],
             "count": 3,
@@ -81,7 +89,7 @@ mod tests {
             "domain": "controller.flynn.example",
             "env": {
                 "KEY": "k1", "PEERS": "10.0.0.1:1111,10.0.0.2:1111,", "SINGLETON": "true",
-                "SUM": "9dd4e461268c8034f5c8564e155c67a6",
+                "SUM": "9dd4e461268c8034f5c8564e155c67a6", "WORDS": "k1 'p&q'",
             },
             "later": ["{{ (index .StepData \"nothing\").Data }}", "{{ wrong"],
             "count": 3,

@@ -8,6 +8,7 @@ use chrono::Utc;
 use flynn_http::{Failure, Json};
 use flynn_types::error::ApiError;
 use flynn_types::host::Webhook;
+use http::{HeaderName, HeaderValue};
 
 use super::error::failure;
 use crate::host::Host;
@@ -29,6 +30,12 @@ pub(super) async fn add(
     }
     if !url::Url::parse(&webhook.url).is_ok_and(|url| matches!(url.scheme(), "http" | "https")) {
         return Err(ApiError::validation("url", "must be an http or https URL").into());
+    }
+    for (name, value) in &webhook.headers {
+        if name.parse::<HeaderName>().is_err() || HeaderValue::from_str(value).is_err() {
+            let reason = format!("{name:?} cannot be sent: its name is invalid, or its value has a line break");
+            return Err(ApiError::validation("headers", &reason).into());
+        }
     }
     if webhook.id.is_empty() {
         webhook.id = uuid::Uuid::new_v4().to_string();

@@ -81,6 +81,8 @@ pub(crate) fn environment(id: &JobId, config: &ContainerConfig, host: &HostEnvir
         ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
         ("TERM", "xterm"),
         ("HOME", "/"),
+        // Without it, Ruby, Java and others read files as ASCII.
+        ("LANG", "C.UTF-8"),
         ("EXTERNAL_IP", &host.external_ip),
         ("LISTEN_IP", &host.listen_ip),
     ]
@@ -197,6 +199,7 @@ mod tests {
             ("container", ""),
             ("TERM", "xterm"),
             ("HOME", "/"),
+            ("LANG", "C.UTF-8"),
         ] {
             assert_eq!(env[key], value, "{key}");
         }

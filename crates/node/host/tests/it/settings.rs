@@ -112,6 +112,8 @@ async fn webhooks_report_job_and_daemon_events_without_secrets() {
     let (url, mut events) = receiver().await;
     assert_eq!(host.json("POST", "/host/webhooks", &json!({})).await.error().2, "url url is required");
     assert_eq!(host.json("POST", "/host/webhooks", &json!({"url": "file:///etc/passwd"})).await.status, 400);
+    let pasted = json!({"url": url, "headers": {"Authorization": "Bearer abc\n"}});
+    assert_eq!(host.json("POST", "/host/webhooks", &pasted).await.status, 400);
     let added = host.json("POST", "/host/webhooks", &json!({"id": "w", "url": url, "headers": {"x-a": "b"}})).await;
     assert_eq!((added.status, &added.json()["headers"]), (200, &json!({"x-a": "b"})));
     let mut invalid = job("host1-1");
