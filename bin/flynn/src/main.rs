@@ -22,6 +22,7 @@ mod prompt;
 mod suggest;
 mod table;
 mod target;
+mod text_file;
 mod usage;
 mod usage_hint;
 
@@ -39,8 +40,7 @@ pub(crate) const VERSION: &str = match option_env!("FLYNN_VERSION") {
 };
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    let status = match (run(&words), interrupt::status()) {
+    let status = match (command_line().and_then(|words| run(&words)), interrupt::status()) {
         (Ok(()), _) => 0,
         // An interrupted command prints no error.
         (Err(_), Some(status)) | (Err(Failure::Exit(status)), None) => status,
@@ -55,6 +55,13 @@ fn main() -> ExitCode {
     };
     // Exit explicitly: a thread may still be blocked reading stdin.
     std::process::exit(status.into())
+}
+
+/// Fails if an argument is not Unicode. Replacing its characters would silently store another value.
+fn command_line() -> Result<Vec<String>, Failure> {
+    let invalid = |number| Failure::new(format!("argument {number} is not valid UTF-8: set the terminal to UTF-8"));
+    let words = std::env::args_os().enumerate().skip(1);
+    words.map(|(number, word)| word.into_string().map_err(|_| invalid(number))).collect()
 }
 
 fn run(words: &[String]) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! Output: data goes to stdout, messages go to stderr.
 
+use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use serde::Serialize;
@@ -34,6 +35,39 @@ pub(crate) fn message(line: &str) {
 pub(crate) fn print_json(object: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string(object).map_err(|err| Failure::new(err.to_string()))?;
     print_line(&text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
+}
+
+/// Quotes a word of a command that the user will paste into a shell.
+pub(crate) fn shell_word(word: &str) -> Cow<'_, str> {
+    // Fails only for NUL, which no argument has.
+    shlex::try_quote(word).unwrap_or(word.into())
+}
+
+/// Escapes control characters, so that a value stays on one line and cannot control the terminal.
+pub(crate) fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c.is_control() { escaped.extend(c.escape_default()) } else { escaped.push(c) }
+    }
+    escaped
+}
+
+/// Like [`escape_controls`] for a log line, which keeps its tabs and colours. Apps log what their visitors send.
+pub(crate) fn escape_controls_but_colours(line: &str) -> String {
+    let mut rest = line.strip_suffix('\r').unwrap_or(line);
+    let mut escaped = String::with_capacity(rest.len());
+    while let Some(c) = rest.chars().next() {
+        let parameters = rest.strip_prefix("\x1b[").map(|it| it.trim_start_matches(|c| matches!(c, '0'..=';')));
+        let after_colour = parameters.and_then(|it| it.strip_prefix('m'));
+        let after = after_colour.unwrap_or(&rest[c.len_utf8()..]);
+        if after_colour.is_none() && c.is_control() && c != '\t' {
+            escaped.extend(c.escape_default());
+        } else {
+            escaped += &rest[..rest.len() - after.len()];
+        }
+        rest = after;
+    }
+    escaped
 }
 
 /// The meaning of a text, shown as a colour on terminals. Colour is never the only indicator.
@@ -90,4 +124,20 @@ fn wants_colours() -> bool {
 
 pub(crate) fn stderr_is_terminal() -> bool {
     io::stderr().is_terminal()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_line_may_set_colours_but_nothing_else() {
+        for (line, shown) in [
+            ("\x1b[1;38:5:9mred\x1b[m\tü\r", "\x1b[1;38:5:9mred\x1b[m\tü"),
+            ("\x1b]0;title\x07", r"\u{1b}]0;title\u{7}"),
+            ("a\rb\x1b[2J\u{9b}H", r"a\rb\u{1b}[2J\u{9b}H"),
+        ] {
+            assert_eq!(escape_controls_but_colours(line), shown);
+        }
+    }
 }

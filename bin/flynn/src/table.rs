@@ -14,13 +14,13 @@ pub(crate) struct Cell {
 
 impl<T: Into<String>> From<T> for Cell {
     fn from(text: T) -> Self {
-        Self { text: text.into(), style: Style::Plain }
+        Self::styled(text, Style::Plain)
     }
 }
 
 impl Cell {
     pub(crate) fn styled(text: impl Into<String>, style: Style) -> Self {
-        Self { text: text.into(), style }
+        Self { text: output::escape_controls(&text.into()), style }
     }
 }
 
@@ -45,11 +45,11 @@ impl Table {
 
     fn text(&self, colours: bool) -> String {
         let mut text = String::new();
-        for (at, row) in self.rows.iter().enumerate() {
+        for (row, widths) in self.rows.iter().zip(self.widths()) {
             for (column, cell) in row.iter().enumerate() {
                 let shown = if colours { cell.style.paint(&cell.text) } else { cell.text.clone() };
                 text += &shown;
-                if let Some(width) = self.width(at, column) {
+                if let Some(width) = widths.get(column) {
                     text += &" ".repeat(width + GAP - cell.text.chars().count());
                 }
             }
@@ -58,16 +58,20 @@ impl Table {
         text
     }
 
-    /// Returns a column's width at a row: that of the widest cell in the adjacent rows that have a cell after this
-    /// column. The last cell of a row is not padded.
-    fn width(&self, at: usize, column: usize) -> Option<usize> {
-        let has_next_cell = |row: &&Vec<Cell>| row.len() > column + 1;
-        if !has_next_cell(&&self.rows[at]) {
-            return None;
+    /// Returns each row's column widths. A column is as wide as its widest cell in the adjacent rows that have a cell
+    /// after it. The last cell of a row is not padded.
+    fn widths(&self) -> Vec<Vec<usize>> {
+        let own = |row: &Vec<Cell>| {
+            row[..row.len().saturating_sub(1)].iter().map(|cell| cell.text.chars().count()).collect::<Vec<_>>()
+        };
+        let mut widths: Vec<_> = self.rows.iter().map(own).collect();
+        for column in 0..widths.iter().map(Vec::len).max().unwrap_or_default() {
+            for block in widths.split_mut(|row| row.len() <= column) {
+                let widest = block.iter().map(|row| row[column]).max().unwrap_or_default();
+                block.iter_mut().for_each(|row| row[column] = widest);
+            }
         }
-        let above = self.rows[..at].iter().rev().take_while(has_next_cell);
-        let below = self.rows[at..].iter().take_while(has_next_cell);
-        above.chain(below).map(|row| row[column].text.chars().count()).max()
+        widths
     }
 }
 
@@ -94,5 +98,12 @@ mod tests {
             table.row(row.iter().copied().map(Cell::from));
         }
         assert_eq!(table.text(false), "long name  x  y\na          b\nalone\nc  d\n");
+    }
+
+    #[test]
+    fn a_value_with_a_line_break_stays_one_row() {
+        let mut table = Table::default();
+        table.row(["note", "x\nowner  alice"].map(Cell::from));
+        assert_eq!(table.text(false), "note  x\\nowner  alice\n");
     }
 }

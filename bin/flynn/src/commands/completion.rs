@@ -27,8 +27,13 @@ Options:
 // Falls back to file names if there are no candidates.
 
 const BASH: &str = r#"_flynn() {
-  local IFS=$'\n'
-  COMPREPLY=($(flynn completion words -- "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null))
+  local word
+  COMPREPLY=()
+  while IFS= read -r word; do
+    printf -v word %q "$word"
+    COMPREPLY+=("$word")
+  done <<<"$(flynn completion words -- "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null)"
+  if [[ ${COMPREPLY[0]} == "''" ]]; then COMPREPLY=(); fi
   if [[ ${COMPREPLY[0]-} == *= ]]; then compopt -o nospace 2>/dev/null; fi
 }
 complete -o default -F _flynn flynn

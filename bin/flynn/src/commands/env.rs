@@ -7,10 +7,11 @@ use flynn_types::controller::{ProcessType, Release};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::Arguments;
-use crate::{deploy, output};
+use crate::{deploy, output, text_file};
 
 pub(super) const HELP: &str = "usage: flynn env [-t <proc>] [--json]
        flynn env set [-t <proc>] <var>=<val>...
+       flynn env set [-t <proc>] --file=<file> [<var>=<val>...]
        flynn env unset [-t <proc>] <var>...
        flynn env get [-t <proc>] <var>
 
@@ -20,6 +21,7 @@ Changes make a new release and deploy it. `get` prints the value alone.
 
 Options:
   -t, --process-type=<proc>  of this process type only
+  -f, --file=<file>          read variables from a dotenv file; - is standard input
   --json                     as JSON
 ";
 
@@ -33,8 +35,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
                 let pair = text.split_once('=').map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
                 pair.ok_or_else(|| Failure::new(format!("invalid var format: {text:?}")))
             });
-            let variables = variables.collect::<Result<Vec<_>, _>>()?;
-            change(context, kind, variables).await
+            let from_file = arguments.value("--file").map(read_dotenv).transpose()?.into_iter().flatten();
+            let variables = from_file.map(|(name, value)| Ok((name, Some(value)))).chain(variables);
+            change(context, kind, variables.collect::<Result<Vec<_>, _>>()?).await
         }
         ["unset"] => {
             let names = arguments.values("<var>").into_iter();
@@ -59,6 +62,13 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
             output::print(&variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>())
         }
     }
+}
+
+fn read_dotenv(path: &str) -> Result<Vec<(String, String)>, Failure> {
+    let invalid = |reason: &dyn std::fmt::Display| Failure::new(format!("{path}: {reason}"));
+    let text = if path == "-" { text_file::read_from(std::io::stdin()) } else { text_file::read(path) };
+    let variables = flynn_text::dotenv::parse(&text.map_err(|err| invalid(&err))?).map_err(|err| invalid(&err))?;
+    if variables.is_empty() { Err(invalid(&"the file has no variables")) } else { Ok(variables) }
 }
 
 /// Returns the release's environment, merged with that of the process type if there is one.

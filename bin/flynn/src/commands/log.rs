@@ -176,9 +176,11 @@ impl LogReader<'_> {
 
     fn show(&self, message: &Message, printer: &mut Printer) -> Result<(), Failure> {
         let Message { msg, source, process_type, job_id, .. } = message;
+        let is_terminal = std::io::stdout().is_terminal();
+        let msg = if is_terminal { &output::escape_controls_but_colours(msg) } else { msg };
         let line = if self.raw {
             format!("{msg}\n")
-        } else if std::io::stdout().is_terminal() {
+        } else if is_terminal {
             let (time, job) = message.short_prefix(Local::now());
             let job = if output::stdout_has_colours() { Style::for_name(&job).paint(&job) } else { job };
             format!("{time} {job}  {msg}\n")

@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 
 use flynn_types::router::RouteKind;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::info;
 use crate::context::Context;
@@ -18,6 +19,8 @@ Options:
   --print  only print its address
 ";
 
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let app = context.app()?;
     let routes = context.controller().await?.app_routes(app).await?;
@@ -26,7 +29,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         Failure::new(format!("app {app} has no HTTP route")).hint("`flynn route add http DOMAIN` adds one")
     })?;
     let path = if route.path.is_empty() { "/" } else { &route.path };
-    let url = format!("{}{path}", info::web_url(route));
+    let url = format!("{}{}", info::web_url(route), utf8_percent_encode(path, ENCODED));
     output::print_line(&url)?;
     if arguments.has("--print") || !std::io::stdout().is_terminal() {
         return Ok(());

@@ -72,7 +72,7 @@ async fn create(controller: &Client, app: &str, release: Release) -> Result<(), 
 }
 
 fn read_json<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
+    let text = crate::text_file::read(path).map_err(|err| Failure::new(format!("{path}: {err}")))?;
     serde_json::from_str(&text).map_err(|err| Failure::new(format!("{path}: {err}")))
 }
 

@@ -166,7 +166,7 @@ async fn add_http(context: &Context, arguments: &Arguments) -> Result<(), Failur
         port: port(arguments)?,
         leader: arguments.has("--leader"),
         domain: domain.to_owned(),
-        path: path.to_owned(),
+        path: domain::decode_path(path)?,
         sticky: arguments.has("--sticky"),
         disable_keep_alives: arguments.has("--disable-keep-alives"),
         tls_cert: certificate,

@@ -24,7 +24,7 @@ impl Config {
     /// # Errors
     /// Fails if the file is unreadable or not valid TOML.
     pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
-        let text = match std::fs::read_to_string(path) {
+        let text = match crate::text_file::read(path) {
             Ok(text) => text,
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(source) => return Err(FileError::Read { path: path.to_owned(), source }),

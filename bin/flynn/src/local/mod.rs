@@ -16,3 +16,9 @@ pub(crate) use conflict::Conflict;
 pub(crate) use file::FileError;
 pub(crate) use git::{Git, GitError, Remote};
 pub(crate) use selection::{AppSelectionError, ClusterSelectionError, Selection, Selector, select};
+
+/// Replaces the characters that would make a name a path.
+pub(crate) fn file_name(name: &str) -> String {
+    let separators: &[char] = if cfg!(windows) { &['/', '\\', ':'] } else { &['/'] };
+    name.replace(separators, "_")
+}

@@ -62,12 +62,10 @@ pub(crate) struct Session {
 impl Session {
     /// Stores tokens below `directory`, the client's data directory.
     pub(crate) fn new(issuer: Issuer, directory: &Path) -> Self {
-        let forbidden: &[char] = if cfg!(windows) { &['/', '\\', ':'] } else { &['/'] };
-        let sanitize = |text: &str| text.replace(forbidden, "_");
         let path = directory
             .join("tokens")
-            .join(sanitize(&issuer.host()))
-            .join(format!("{}.json", sanitize(issuer.client_id())));
+            .join(crate::local::file_name(&issuer.host()))
+            .join(format!("{}.json", crate::local::file_name(issuer.client_id())));
         let http = Client::new(&format!("https://{}", issuer.host()));
         Self { issuer, path, http }
     }

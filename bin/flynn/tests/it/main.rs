@@ -15,5 +15,6 @@ mod requests;
 mod rig;
 mod routes;
 mod terminal;
+mod text;
 mod timeouts;
 mod tls_proxy;

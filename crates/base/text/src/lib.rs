@@ -5,6 +5,8 @@
 
 #![forbid(unsafe_code)]
 
+pub mod dotenv;
+
 /// The file holds no text, or text in an encoding that is not supported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a text file: save it as UTF-8")]
@@ -26,7 +28,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
         [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes)?,
         _ => match std::str::from_utf8(bytes) {
             Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
-            Err(_) => bytes.iter().copied().map(char::from).collect(),
+            Err(_) => {
+                bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes).iter().copied().map(char::from).collect()
+            }
         },
     };
     if text.contains('\0') { Err(NotText) } else { Ok(text.replace("\r\n", "\n")) }

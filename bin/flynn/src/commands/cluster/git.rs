@@ -8,6 +8,7 @@ use crate::local::Cluster;
 
 /// Returns where the cluster's CA certificate is stored for git.
 fn ca_cert_path(name: &str) -> PathBuf {
+    let name = crate::local::file_name(name);
     Context::directory().join("ca-certs").join(format!("{name}.pem"))
 }
 

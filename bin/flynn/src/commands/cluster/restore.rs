@@ -131,6 +131,9 @@ impl Backup {
         output::message(&format!("This is a complete backup of the cluster {}.", self.domain()));
         let path = path.unwrap_or("FILE");
         let file = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
+        let path = output::shell_word(path);
+        // Quoted twice: the local shell and the remote one both split it.
+        let file = output::shell_word(&output::shell_word(&file)).into_owned();
         output::message(&format!(
             "To make new hosts that cluster, with its domain and keys, type\n\n  scp {path} root@HOST:\n  \
              ssh root@HOST flynn-host bootstrap --from-backup {file}\n\n\

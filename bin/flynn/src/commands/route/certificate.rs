@@ -3,6 +3,7 @@
 use std::io;
 
 use crate::failure::Failure;
+use crate::text_file;
 use crate::usage::Arguments;
 
 /// Returns certificate and key in PEM, or `None` if the command line names neither.
@@ -18,14 +19,13 @@ pub(super) fn read(arguments: &Arguments) -> Result<Option<(String, String)>, Fa
         _ => return Err(Failure::new("Both the TLS certificate AND private key need to be specified")),
     };
     let input = if [certificate, key].contains(&"-") {
-        io::read_to_string(io::stdin()).map_err(|err| Failure::new(format!("Failed to read TLS cert: {err}")))?
+        text_file::read_from(io::stdin()).map_err(|err| Failure::new(format!("Failed to read TLS cert: {err}")))?
     } else {
         String::new()
     };
     let part = |path: &str, kind: &str, what: &str| {
         if path != "-" {
-            return std::fs::read_to_string(path)
-                .map_err(|err| Failure::new(format!("Failed to read {what}: {path}: {err}")));
+            return text_file::read(path).map_err(|err| Failure::new(format!("Failed to read {what}: {path}: {err}")));
         }
         let blocks = blocks(&input, kind);
         if blocks.is_empty() {

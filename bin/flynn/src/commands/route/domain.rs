@@ -1,7 +1,10 @@
 //! Converts domains between Unicode and Punycode: `bücher.example` and `xn--bcher-kva.example`.
 
 use flynn_types::router::{Route, RouteKind};
+use percent_encoding::percent_decode_str;
 use url::Host;
+
+use crate::failure::Failure;
 
 /// Returns the Unicode form.
 pub(super) fn to_unicode(domain: &str) -> String {
@@ -25,14 +28,23 @@ fn canonical(domain: &str) -> String {
     format!("{wildcard}{}", name.trim_end_matches('.'))
 }
 
+/// Decodes a path that was copied from a URL, because routers compare decoded paths.
+pub(super) fn decode_path(path: &str) -> Result<String, Failure> {
+    if path.contains(['?', '#']) {
+        return Err(Failure::new(format!("routes match only paths: remove the query or fragment from {path:?}")));
+    }
+    Ok(percent_decode_str(path).decode_utf8().map_or_else(|_| path.to_owned(), String::from))
+}
+
 /// Returns the routes of a domain, or of the path below it that is given with it.
 pub(super) fn find<'a>(routes: &'a [Route], text: &str) -> Vec<&'a Route> {
     let (domain, path) = text.split_once('/').map_or((text, None), |(domain, path)| (domain, Some(path)));
     let domain = canonical(domain);
+    let path = path.map(|path| decode_path(path).unwrap_or_else(|_| path.to_owned()));
     let is_match = |route: &&Route| {
         route.kind == RouteKind::Http
             && canonical(&route.domain) == domain
-            && path.is_none_or(|path| route.path.trim_matches('/') == path.trim_matches('/'))
+            && path.as_ref().is_none_or(|path| route.path.trim_matches('/') == path.trim_matches('/'))
     };
     routes.iter().filter(is_match).collect()
 }
@@ -59,6 +71,7 @@ mod tests {
             ("shop.example", &[2, 3]),
             ("shop.example/", &[2]),
             ("shop.example/docs", &[3]),
+            ("shop.example/d%6fcs", &[3]),
             ("other.example", &[]),
         ] {
             let expected: Vec<_> = expected.iter().map(|index: &usize| &routes[*index]).collect();
