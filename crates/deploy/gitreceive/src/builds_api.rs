@@ -46,7 +46,7 @@ pub(crate) fn rebuild(config: Config, app: App, copy: Arc<LocalCopy>, push_lock:
     let (chunks, events) = mpsc::channel(MAX_QUEUED_CHUNKS);
     tokio::spawn(async move {
         let cancelled = CancellationToken::new();
-        let out = Output::plain(ChannelWriter(chunks.clone()));
+        let out = Output::plain(ChannelWriter { chunks: chunks.clone(), incomplete: Vec::new() });
         let building = rebuild_and_deploy(&config, app, &copy, &out, &cancelled);
         let mut building = std::pin::pin!(building);
         let built = tokio::select! {
@@ -96,15 +96,36 @@ fn origin(meta: &BTreeMap<String, String>) -> Option<Origin> {
 }
 
 /// Sends output to the client. A slow client misses chunks, but the stored log has them.
-struct ChannelWriter(mpsc::Sender<Result<String, String>>);
+struct ChannelWriter {
+    chunks: mpsc::Sender<Result<String, String>>,
+    /// The first bytes of a character that the next write completes.
+    incomplete: Vec<u8>,
+}
 
 impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        let _ = self.0.try_send(Ok(String::from_utf8_lossy(bytes).into_owned()));
+        let mut text = std::mem::take(&mut self.incomplete);
+        text.extend_from_slice(bytes);
+        let incomplete = text.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
+        self.incomplete = text.split_off(text.len() - incomplete);
+        let _ = self.chunks.try_send(Ok(String::from_utf8_lossy(&text).into_owned()));
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_character_that_spans_two_writes_arrives_whole() {
+        let (chunks, mut received) = mpsc::channel(MAX_QUEUED_CHUNKS);
+        let mut writer = ChannelWriter { chunks, incomplete: Vec::new() };
+        "grüß 🚀\n".bytes().for_each(|byte| writer.write_all(&[byte]).unwrap());
+        assert_eq!(std::iter::from_fn(|| received.try_recv().ok()?.ok()).collect::<String>(), "grüß 🚀\n");
     }
 }

@@ -3,6 +3,7 @@
 use flynn_controller_client::ClientError;
 
 use crate::build::choose_builder::DockerfileError;
+use crate::build::source_scan::ScanError;
 use crate::build::stack_images::UnknownStack;
 use crate::deploy::process_type_checks::WebTypeRemoved;
 use crate::deploy::rollout::DeployError;
@@ -17,6 +18,8 @@ pub enum ReceiveError {
     Stack(#[from] UnknownStack),
     #[error("cannot {operation}")]
     Controller { operation: &'static str, source: ClientError },
+    #[error(transparent)]
+    Scan(#[from] ScanError),
     #[error(transparent)]
     Container(#[from] DockerfileError),
     #[error("cannot store the image")]

@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod app_settings;
 mod build;
 mod builds_api;
 mod config;
@@ -25,6 +26,7 @@ mod pipeline;
 mod progress_output;
 
 pub use build::choose_builder::DockerfileError;
+pub use build::source_scan::ScanError;
 pub use build::stack_images::{DEFAULT as DEFAULT_STACK, Stack, Stacks, UnknownStack};
 pub use config::Config;
 pub use deploy::next_release::Changes;

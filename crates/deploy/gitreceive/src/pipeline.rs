@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use flynn_controller_client::Client;
-use flynn_types::controller::{App, NewJob, Processes, Release};
+use flynn_tasks::blocking;
+use flynn_types::build::BuildResult;
+use flynn_types::controller::{App, NewJob, Processes, Release, release_meta};
 use flynn_types::host::metadata;
 use flynn_types::id::AppId;
 use flynn_types::router::RouteKind;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::build::choose_builder::{self, DockerfileError};
+use crate::app_settings::BuildSettings;
 use crate::build::run_job::BuildContext;
-use crate::build::source_scan::SourceScan;
-use crate::build::{dockerfile, log_store, slug};
+use crate::build::source_scan::{ScanError, SourceScan};
+use crate::build::stack_images::Stack;
+use crate::build::{choose_builder, dockerfile, log_store, slug, source_tar};
 use crate::config::Config;
 use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
 use crate::deploy::{process_type_checks, rollout};
@@ -54,19 +57,10 @@ async fn build_and_deploy(
     let controller = &config.controller;
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
     let stack = config.stacks.for_release(previous.as_ref())?;
-    let env = next_release::env(previous.as_ref(), &request.changes);
-    let contents = SourceScan::of(&request.source).await.map_err(DockerfileError::Read)?;
     let start = Instant::now();
     out.print_line(&format!("-----> Building {}...", app.name));
-    if let Some(warning) = contents.warning() {
-        out.print_line(&warning);
-    }
-    let dockerfile = choose_builder::dockerfile(contents, previous.as_ref(), &env)?;
     let context = BuildContext { config, app, previous: previous.as_ref(), request, out };
-    let (result, artifacts) = match &dockerfile {
-        Some(text) => dockerfile::build(&context, text, env, cancelled).await?,
-        None => cancelled.run_until_cancelled(slug::build(&context, &stack)).await.ok_or(ReceiveError::Cancelled)??,
-    };
+    let (result, artifacts) = build(context, &stack, cancelled).await?;
     let built = start.elapsed();
 
     out.print_line("-----> Creating release...");
@@ -81,7 +75,8 @@ async fn build_and_deploy(
     let next = controller.create_release(&next).await.map_err(controller_error("create the release"))?;
     run_release_command(config, app, &next, out).await?;
     rollout::deploy(controller, app, running.is_none(), &next, out, cancelled).await?;
-    out.print_line("=====> Application deployed");
+    let can_run = result.process_types.keys().any(|kind| kind != RELEASE_PHASE);
+    out.print_line(if can_run { "=====> Application deployed" } else { "=====> Release created" });
     let times = format!("build {}, deployment {}", seconds(built), seconds(start.elapsed() - built));
     let running = running.unwrap_or_else(|| [(WEB.to_owned(), 1)].into());
     let serves_web = next.processes.contains_key(WEB) && running.get(WEB).is_some_and(|count| *count > 0);
@@ -93,6 +88,35 @@ async fn build_and_deploy(
         out.print_line(&hint);
     }
     Ok(())
+}
+
+/// Builds the folder that the app's settings select. Also returns the artifact ids for the release.
+async fn build(
+    context: BuildContext<'_>,
+    stack: &Stack,
+    cancelled: &CancellationToken,
+) -> Result<(BuildResult, Vec<String>), ReceiveError> {
+    let settings = BuildSettings::of(context.app);
+    let mut request = context.request.clone();
+    let is_from_git = request.changes.meta.contains_key(release_meta::GIT);
+    let scan = SourceScan::of(&request.source, &settings, is_from_git).await?;
+    for warning in &scan.warnings {
+        context.out.print_line(warning);
+    }
+    let folder_tar = tempfile::NamedTempFile::new().map_err(ScanError::Read)?;
+    if !settings.folder.as_os_str().is_empty() {
+        context.out.print_line(&format!("-----> Using the folder {}", settings.folder.display()));
+        let to = folder_tar.path().to_owned();
+        let source = std::mem::replace(&mut request.source, to.clone());
+        let extracted = blocking(move || source_tar::extract_folder(&source, &settings.folder, &to)).await;
+        extracted.flatten().map_err(ScanError::Read)?;
+    }
+    let context = BuildContext { request: &request, ..context };
+    let env = next_release::env(context.previous, &request.changes);
+    match choose_builder::dockerfile(scan, context.previous, &env)? {
+        Some(source) => dockerfile::build(&context, source, env, cancelled).await,
+        None => cancelled.run_until_cancelled(slug::build(&context, stack)).await.ok_or(ReceiveError::Cancelled)?,
+    }
 }
 
 fn seconds(time: Duration) -> String {

@@ -7,7 +7,7 @@ use flynn_controller_client::ClientError;
 use flynn_dockerfile::SyntaxError;
 use flynn_types::controller::Release;
 
-use crate::build::source_scan::{DOCKERFILE, SourceScan};
+use crate::build::source_scan::{DOCKERFILE, DockerSource, SourceScan};
 use crate::build::stack_images::{CONTAINER, STACK_VAR};
 use crate::deploy::next_release::STACK;
 
@@ -32,21 +32,23 @@ pub enum DockerfileError {
     Images { operation: &'static str, source: ClientError },
 }
 
-/// Returns the Dockerfile's text if the build should use it. An app keeps its previous builder until it selects
+/// Returns the Dockerfile if the build should use it. An app keeps its previous builder until it selects
 /// another, because many apps have a Dockerfile for other purposes.
 pub(crate) fn dockerfile(
     scan: SourceScan,
     previous: Option<&Release>,
     env: &BTreeMap<String, String>,
-) -> Result<Option<String>, DockerfileError> {
+) -> Result<Option<DockerSource>, DockerfileError> {
     let set = |name: &str| env.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let before = previous.and_then(|release| release.meta.get(STACK)).map(String::as_str);
-    match (set(STACK_VAR), set(BUILDPACK), before) {
-        (Some(CONTAINER), _, _) => scan.dockerfile.map(Some).ok_or(DockerfileError::NoDockerfile),
-        (None, None, Some(CONTAINER)) => Ok(scan.dockerfile),
-        (None, None, None) => Ok(scan.dockerfile.filter(|_| !scan.for_buildpacks)),
-        _ => Ok(None),
-    }
+    let chosen = match (set(STACK_VAR), set(BUILDPACK), before) {
+        (Some(CONTAINER), _, _) => Some(scan.dockerfile.ok_or(DockerfileError::NoDockerfile)?),
+        (None, _, _) if scan.is_dockerfile_named => scan.dockerfile,
+        (None, None, Some(CONTAINER)) => scan.dockerfile,
+        (None, None, None) => scan.dockerfile.filter(|_| !scan.for_buildpacks),
+        _ => None,
+    };
+    chosen.transpose().map_err(DockerfileError::Invalid)
 }
 
 #[cfg(test)]
@@ -56,7 +58,8 @@ mod tests {
     #[test]
     fn a_dockerfile_is_used_unless_buildpacks_are_selected() {
         let chosen = |for_buildpacks, stack: Option<&str>, env: &[(&str, &str)]| {
-            let scan = SourceScan { dockerfile: Some("FROM a".into()), for_buildpacks, ..SourceScan::default() };
+            let scan =
+                SourceScan { dockerfile: Some(Ok(DockerSource::default())), for_buildpacks, ..SourceScan::default() };
             let meta = stack.map(|stack| (STACK.to_owned(), stack.to_owned())).into_iter().collect();
             let previous = Release { meta, ..Release::default() };
             let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();

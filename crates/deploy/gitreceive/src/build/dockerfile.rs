@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufReader, Read as _};
-use std::path::Path;
+use std::io::BufReader;
 use std::sync::Arc;
 
 use flynn_dockerfile::{
-    Base, BuildStage, Digests, Dockerfile, IGNORE_FILES, IgnoreRules, Image, Order, Sources, StagePlan, WORK_DIR,
-    builder_layer,
+    Base, BuildStage, Digests, Dockerfile, IgnoreRules, Image, Order, Sources, StagePlan, WORK_DIR, builder_layer,
 };
 use flynn_tasks::blocking;
 use flynn_types::build::{BuildKind, BuildOrder, BuildResult};
@@ -27,6 +25,7 @@ use crate::build::docker_receive_client;
 use crate::build::dockerfile_cache::{self, BuildCache};
 use crate::build::job_callback_api::{Progress, StageJob};
 use crate::build::run_job::{BuildContext, run};
+use crate::build::source_scan::DockerSource;
 use crate::error::ReceiveError;
 
 /// The only process type of a Dockerfile build.
@@ -37,15 +36,17 @@ const BUFFER_SIZE: usize = 256 << 10;
 /// cancellation are cached.
 pub(crate) async fn build(
     context: &BuildContext<'_>,
-    text: &str,
+    DockerSource { text, ignored }: DockerSource,
     variables: BTreeMap<String, String>,
     cancelled: &CancellationToken,
 ) -> Result<(BuildResult, Vec<String>), ReceiveError> {
-    let file = Dockerfile::parse(text).map_err(DockerfileError::from)?;
+    let file = Dockerfile::parse(&text).map_err(DockerfileError::from)?;
     let plan = file.plan(&variables).map_err(DockerfileError::from)?;
     let source = context.request.source.clone();
-    let (ignored, digests) = blocking(move || read_context(&source)).await.map_err(DockerfileError::Read)??;
-    let order = Order { dockerfile: text.to_owned(), ignored, variables, ..Order::default() };
+    let rules = IgnoreRules::parse(&ignored).map_err(DockerfileError::Invalid)?;
+    let digests = blocking(move || Digests::read(BufReader::with_capacity(BUFFER_SIZE, File::open(source)?), &rules));
+    let digests = digests.await.flatten().map_err(DockerfileError::Read)?;
+    let order = Order { dockerfile: text, ignored, variables, ..Order::default() };
     let app_id = AppId::new(&context.app.id);
     let old_cache = BuildCache::read(&context.config.blobstore, &app_id).await;
     let dir = tempfile::tempdir().map_err(DockerfileError::Read)?;
@@ -74,29 +75,6 @@ pub(crate) async fn build(
         ..BuildResult::default()
     };
     Ok((result, vec![artifact.to_string()]))
-}
-
-/// Returns the text of `.dockerignore` and the digests of the files that it does not exclude.
-fn read_context(source: &Path) -> Result<(String, Digests), DockerfileError> {
-    let open = || File::open(source).map(|file| BufReader::with_capacity(BUFFER_SIZE, file));
-    let read = || {
-        let mut texts = IGNORE_FILES.map(|_| None);
-        for entry in tar::Archive::new(open()?).entries_with_seek()? {
-            let mut entry = entry?;
-            let path = entry.path()?.into_owned();
-            let path = path.strip_prefix(".").unwrap_or(&path);
-            if let Some(number) = IGNORE_FILES.iter().position(|name| path == Path::new(name)) {
-                let mut text = Vec::new();
-                entry.read_to_end(&mut text)?;
-                texts[number] = Some(String::from_utf8_lossy(&text).into_owned());
-            }
-        }
-        Ok::<_, io::Error>(texts.into_iter().flatten().next().unwrap_or_default())
-    };
-    let text: String = read().map_err(DockerfileError::Read)?;
-    let ignored = IgnoreRules::parse(&text).map_err(DockerfileError::Invalid)?;
-    let digests = open().and_then(|tar| Digests::read(tar, &ignored)).map_err(DockerfileError::Read)?;
-    Ok((text, digests))
 }
 
 /// A build in progress.

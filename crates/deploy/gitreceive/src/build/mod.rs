@@ -9,4 +9,5 @@ pub(crate) mod log_store;
 pub(crate) mod run_job;
 pub(crate) mod slug;
 pub(crate) mod source_scan;
+pub(crate) mod source_tar;
 pub(crate) mod stack_images;

@@ -6,6 +6,7 @@ use flynn_types::build::{BuildKind, BuildResult};
 use flynn_types::controller::{App, ProcessPort, ProcessType, Release, release_meta};
 use flynn_types::host::{HealthCheck, Service};
 
+use crate::app_settings::{HEALTH_PATH, setting};
 use crate::build::stack_images::CONTAINER;
 
 /// The process type that serves requests. The first push starts one job of it.
@@ -68,7 +69,7 @@ pub(crate) fn next(
         let mut process = old_processes.get(kind).cloned().unwrap_or_default();
         process.args = args(build.kind, kind, command);
         if is_web(kind) && process.service.is_empty() {
-            process.service = format!("{}-{kind}", app.name);
+            process.service = format!("{}-{}", app.name, kind.to_ascii_lowercase().replace('_', "-"));
             process.ports = vec![port(build.ports.first().copied().unwrap_or(WEB_PORT), &process.service)];
         }
         processes.insert(kind.clone(), process);
@@ -80,6 +81,14 @@ pub(crate) fn next(
         meta.remove(key);
     }
     meta.extend(changes.meta.clone());
+    // The release records the setting, so that removing it restores the default but leaves other checks alone.
+    let health_path = setting(app, HEALTH_PATH);
+    if (meta.remove(HEALTH_PATH).is_some() || health_path.is_some())
+        && let Some(web) = processes.get_mut(WEB)
+    {
+        set_health_path(web, health_path);
+    }
+    meta.extend(health_path.map(|path| (HEALTH_PATH.to_owned(), path.to_owned())));
     if build.kind == BuildKind::Container {
         // For git releases, clients prefix commands with `/runner/init`, which only slugs have.
         meta.remove(release_meta::GIT);
@@ -87,6 +96,14 @@ pub(crate) fn next(
     let stack = if build.kind == BuildKind::Container { CONTAINER } else { stack };
     meta.insert(STACK.to_owned(), stack.to_owned());
     Release { app_id: app.id.clone(), artifact_ids, env: env(previous, changes), meta, processes, ..Release::default() }
+}
+
+/// Makes the first port's check request a path, or only connect.
+fn set_health_path(process: &mut ProcessType, path: Option<&str>) {
+    let Some(service) = process.ports.first_mut().and_then(|port| port.service.as_mut()) else { return };
+    let check = service.check.get_or_insert_default();
+    check.kind = if path.is_some() { "http" } else { "tcp" }.into();
+    check.path = path.unwrap_or_default().into();
 }
 
 fn args(build: BuildKind, kind: &str, command: &str) -> Vec<String> {
@@ -172,5 +189,26 @@ mod tests {
         assert_eq!((web.args.len(), web.ports[0].port), (0, 3000));
         assert_eq!(job.args, ["/bin/sh", "-c", "run --all"]);
         assert_eq!(release.meta, map(&[("git.commit", "c"), ("slugrunner.stack", "container")]));
+    }
+
+    #[test]
+    fn a_web_type_with_capitals_gets_a_valid_service_name() {
+        let release = next(&app(), None, &Changes::default(), "heroku-24", &build(&["Back_Office-web"]), vec![]);
+        assert_eq!(release.processes["Back_Office-web"].service, "shop-back-office-web");
+    }
+
+    #[test]
+    fn the_health_path_applies_until_it_is_unset() {
+        let push = |previous: Option<&Release>, meta: &[(&str, &str)]| {
+            let app = App { meta: map(meta), ..app() };
+            let release = next(&app, previous, &Changes::default(), "heroku-24", &build(&["web"]), vec![]);
+            let check = release.processes["web"].ports[0].service.clone().unwrap().check.unwrap();
+            (release, format!("{} {}", check.kind, check.path))
+        };
+        let (mut release, check) = push(None, &[("health.path", "/healthz")]);
+        assert_eq!(check, "http /healthz");
+        assert_eq!(push(Some(&release), &[]).1, "tcp ");
+        release.meta.clear();
+        assert_eq!(push(Some(&release), &[]).1, "http /healthz", "a check from `flynn release update` stays");
     }
 }

@@ -40,6 +40,10 @@ pub enum SourceError {
     NotRemote(String),
     #[error("{url} has the commit {commit}, not {expected}")]
     CommitMismatch { url: String, expected: String, commit: String },
+    #[error(
+        "the submodule {name} has the relative address {url}, which only the original server can resolve: write it in full in .gitmodules"
+    )]
+    RelativeSubmodule { name: String, url: String },
     #[error("the branch {branch} has no {revision}")]
     NoRevision { revision: String, branch: String },
 }
@@ -164,6 +168,7 @@ pub(crate) async fn write(
 
 /// `git archive` omits submodules, so this checks them out in a temporary work tree.
 async fn with_submodules(location: &GitLocation<'_>, commit: &str, to: &Path, ssh: Ssh<'_>) -> Result<(), SourceError> {
+    check_submodule_urls(location, commit).await?;
     let time = location.git(&["log", "-1", "--format=%ct", commit]).await?;
     let tree = tempfile::tempdir()?;
     let scratch = ScratchGit::new(tree.path(), &location.objects, ssh)?;
@@ -174,6 +179,18 @@ async fn with_submodules(location: &GitLocation<'_>, commit: &str, to: &Path, ss
     let to = to.to_owned();
     let time = time.parse().unwrap_or_default();
     Ok(blocking(move || pack(&from, &to, time)).await??)
+}
+
+/// Fails if a submodule's address is relative: a pushed commit has no origin to resolve it against.
+async fn check_submodule_urls(location: &GitLocation<'_>, commit: &str) -> Result<(), SourceError> {
+    let settings = location.git(&["config", "--null", "--list", "--blob", &format!("{commit}:.gitmodules")]).await?;
+    for (key, value) in settings.split('\0').filter_map(|setting| setting.split_once('\n')) {
+        let Some(name) = key.strip_prefix("submodule.").and_then(|key| key.strip_suffix(".url")) else { continue };
+        if value.starts_with("./") || value.starts_with("../") {
+            return Err(SourceError::RelativeSubmodule { name: name.to_owned(), url: value.to_owned() });
+        }
+    }
+    Ok(())
 }
 
 /// Writes the credentials to a temporary directory and returns the SSH command that uses them.

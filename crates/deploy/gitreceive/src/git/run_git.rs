@@ -51,7 +51,7 @@ pub(crate) async fn output(dir: &Path, arguments: &[&str]) -> Result<String, Git
     run(command, subcommand(arguments)).await
 }
 
-/// Like [`progress_output`], inside a hook, where the environment locates the repository.
+/// Like [`output`], inside a hook, where the environment locates the repository.
 pub(crate) async fn output_in_hook(arguments: &[&str]) -> Result<String, GitError> {
     let mut command = Command::new("git");
     command.args(arguments);
