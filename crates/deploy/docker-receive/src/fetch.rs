@@ -31,6 +31,8 @@ pub(crate) async fn fetch(name: &str, login: Option<Login>, layers: &Layers) -> 
         cmd: settings.cmd.clone(),
         ports: settings.tcp_ports().into_iter().collect(),
         on_build: settings.on_build.clone(),
+        shell: settings.shell.clone(),
         layers: stored,
+        ..Image::default()
     })
 }

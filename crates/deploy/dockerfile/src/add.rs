@@ -8,7 +8,8 @@ use flynn_http::{Client, ClientError};
 use flynn_layer::decompressed;
 use flynn_receiver_client::{FileError, Receiver};
 use futures_util::StreamExt as _;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue, header};
+use percent_encoding::percent_decode_str;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use url::Url;
@@ -42,11 +43,12 @@ pub(crate) fn clone(
 pub(crate) fn fetch(source: &str, checksum: Option<&str>, dir: &Path) -> Result<PathBuf, StepError> {
     let unknown = || format!("ADD supports only http and https: fetch {source} with RUN");
     let url = Url::parse(source).map_err(|_| unknown())?;
-    let name = url.path_segments().and_then(|mut names| names.next_back()).unwrap_or_default();
+    let decoded = percent_decode_str(url.path()).decode_utf8_lossy();
+    let name = decoded.rsplit('/').next().unwrap_or_default();
     if !matches!(url.scheme(), "http" | "https") {
         return Err(unknown().into());
     }
-    if name.is_empty() {
+    if matches!(name, "" | "." | "..") {
         return Err(format!("{source} does not end with the name of a file").into());
     }
     let _ = fs::remove_dir_all(dir); // left by an earlier step
@@ -66,7 +68,8 @@ async fn download(url: &Url, mut file: File) -> Result<String, ClientError> {
     let native = rustls_native_certs::load_native_certs().certs;
     let roots = native.into_iter().chain(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
     let client = Client::with_roots(url.as_str(), roots);
-    let mut source = client.open(url.as_str(), &HeaderMap::new()).await?;
+    let headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("*/*"))]);
+    let mut source = client.open(url.as_str(), &headers).await?;
     let mut hash = Sha256::new();
     while let Some(chunk) = source.bytes.next().await.transpose()? {
         hash.update(&chunk);

@@ -6,6 +6,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
 
+use crate::IgnoreRules;
+use crate::copy::{self, Attributes};
 use crate::snapshot::Snapshot;
 
 /// A directory whose new contents stay out of the image. Build jobs lack the privilege for real mounts.
@@ -19,8 +21,8 @@ pub(crate) struct Cache {
 enum OriginalDirectory {
     /// The directory was empty or missing. A symlink to the cache replaces it.
     Empty(Option<Metadata>),
-    /// The directory has files, so it stays. The command's additions are removed afterwards.
-    Full(Snapshot),
+    /// The directory has files, so it stays. The cache's files are copied in, and all additions move back afterwards.
+    Full { files: Snapshot, cache: PathBuf },
 }
 
 impl Cache {
@@ -30,11 +32,12 @@ impl Cache {
             Err(err) if err.kind() == io::ErrorKind::NotFound => None,
             metadata => Some(metadata?),
         };
+        fs::create_dir_all(cache)?;
         if metadata.is_some() && fs::read_dir(&path)?.next().is_some() {
             let files = Snapshot::list(&path, &BTreeSet::new())?;
-            return Ok(Self { path, original: OriginalDirectory::Full(files) });
+            copy_additions(cache, &files, &path)?;
+            return Ok(Self { path, original: OriginalDirectory::Full { files, cache: cache.to_owned() } });
         }
-        fs::create_dir_all(cache)?;
         // The command may run as any user.
         fs::set_permissions(cache, Permissions::from_mode(0o777))?;
         if metadata.is_some() {
@@ -56,15 +59,33 @@ impl Cache {
                 chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))?;
                 fs::set_permissions(&self.path, metadata.permissions())
             }
-            OriginalDirectory::Full(before) => {
-                let now = Snapshot::list(&self.path, &BTreeSet::new())?;
-                now.new_since(&before).iter().rev().try_for_each(|path| {
-                    let path = self.path.join(path);
-                    if path.symlink_metadata()?.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) }
+            OriginalDirectory::Full { files, cache } => {
+                fs::remove_dir_all(&cache)?;
+                fs::create_dir(&cache)?;
+                copy_additions(&self.path, &files, &cache)?.into_iter().try_for_each(|path| {
+                    if path.symlink_metadata()?.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
                 })
             }
         }
     }
+}
+
+/// Copies the entries of `from` that the image's `files` lack. Returns the topmost ones.
+fn copy_additions(from: &Path, files: &Snapshot, to: &Path) -> io::Result<Vec<PathBuf>> {
+    let attributes = Attributes { owner: None, mode: None, from_git: false };
+    let mut copied: Vec<PathBuf> = Vec::new();
+    // A directory's contents directly follow it in the list.
+    for path in Snapshot::list(from, &BTreeSet::new())?.new_since(files) {
+        let source = from.join(path);
+        if copied.last().is_some_and(|last| source.starts_with(last)) {
+            continue;
+        }
+        let target = to.join(path);
+        fs::create_dir_all(target.parent().unwrap_or(to))?;
+        copy::copy(&source, &target, attributes, &IgnoreRules::default())?;
+        copied.push(source);
+    }
+    Ok(copied)
 }
 
 #[cfg(test)]
@@ -85,13 +106,28 @@ mod tests {
         let cache = open();
         assert_eq!(fs::read_to_string(path.join("folder/file")).unwrap(), "1");
         cache.close().unwrap();
+    }
 
-        fs::write(path.join("of-the-image"), "2").unwrap();
+    #[test]
+    fn a_cache_over_apts_directories_keeps_its_downloads() {
+        let root = tempfile::tempdir().unwrap();
+        let caches = tempfile::tempdir().unwrap();
+        let at = |name: &str| root.path().join(name);
+        fs::create_dir_all(at("archives/partial")).unwrap();
+        let open = || Cache::open(root.path().to_owned(), &caches.path().join("apt")).unwrap();
         let cache = open();
-        fs::create_dir(path.join("folder")).unwrap();
-        fs::write(path.join("folder/file"), "3").unwrap();
+        fs::create_dir(at("lists")).unwrap();
+        for name in ["archives/a.deb", "lists/index", "lists.old"] {
+            fs::write(at(name), name).unwrap();
+        }
         cache.close().unwrap();
-        let left: Vec<_> = fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-        assert_eq!(left, ["of-the-image"]);
+        assert!(at("archives/partial").is_dir() && !at("archives/a.deb").exists() && !at("lists").exists());
+
+        let cache = open();
+        assert_eq!(fs::read_to_string(at("archives/a.deb")).unwrap(), "archives/a.deb");
+        fs::remove_file(at("archives/a.deb")).unwrap();
+        cache.close().unwrap();
+        let _cache = open();
+        assert!(at("lists/index").exists() && at("lists.old").exists() && !at("archives/a.deb").exists());
     }
 }

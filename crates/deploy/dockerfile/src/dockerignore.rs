@@ -1,8 +1,5 @@
 //! Parses and matches `.dockerignore` patterns (`docs.docker.com/build/concepts/context`, "dockerignore files").
 
-/// Only the first of these files that exists applies.
-pub const IGNORE_FILES: [&str; 2] = ["Dockerfile.dockerignore", ".dockerignore"];
-
 /// Patterns that exclude files. The last match wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IgnoreRules(Vec<Pattern>);

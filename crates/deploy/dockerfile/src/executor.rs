@@ -14,7 +14,7 @@ use crate::mode::Mode;
 use crate::mount_emulation::Mounts;
 use crate::repository::is_repository;
 use crate::settings::Settings;
-use crate::{Copy, IgnoreRules, Instruction, Run, StepError, add, print_line, users};
+use crate::{Command, Copy, IgnoreRules, Instruction, Run, StepError, add, print_line, users};
 
 const ETC: &str = "/etc";
 /// The default `PATH` of commands.
@@ -58,12 +58,12 @@ impl Executor<'_> {
 
     fn run(&self, run: &Run) -> Result<(), StepError> {
         let image = &self.settings.image;
-        let words = self.settings.words(&run.command);
+        let words = self.command_line(&run.command)?;
         let user = users::find(&image.user, Path::new(ETC))?;
         let (program, words) = words.split_first().ok_or_else(|| "there is nothing to run".to_owned())?;
         let mut process = Process::new(program);
         process.args(words).env_clear().env("PATH", PATH).env("HOME", &user.home);
-        process.envs(&self.settings.arguments).envs(&image.env);
+        process.envs(self.settings.proxies()).envs(&image.arguments).envs(&image.env);
         process.current_dir(self.settings.resolve_path("")).uid(user.uid).gid(user.gid).stdin(Stdio::null());
         let mounts = Mounts::open(&run.mounts, self, &mut process)?;
         let status = process.status().map_err(|err| StepError::Start { program: program.clone(), err })?;
@@ -71,6 +71,19 @@ impl Executor<'_> {
             return Err(StepError::Failed(status));
         }
         Ok(mounts.close().map_err(FileError::at("remove the mounts from", Path::new("/")))?)
+    }
+
+    /// Returns a command's words. A heredoc that starts with `#!` becomes a file, so that its interpreter runs it.
+    fn command_line(&self, command: &Command) -> Result<Vec<String>, StepError> {
+        match command {
+            Command::Shell(script) if script.starts_with("#!") => {
+                let path = self.dir.join("script");
+                let attributes = Attributes { owner: None, mode: Some(0o755.into()), from_git: false };
+                copy::write(script, &path, attributes).map_err(FileError::at("write", &path))?;
+                Ok(self.settings.words(&Command::Shell(path.display().to_string())))
+            }
+            command => Ok(self.settings.words(command)),
+        }
     }
 
     fn copy(&self, copy: &Copy) -> Result<(), StepError> {

@@ -23,6 +23,12 @@ pub struct Image {
     /// The `ONBUILD` triggers, which run first in stages that are based on this image.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
+    /// The `ARG`s in scope. Stages that are based on this one inherit them; jobs do not get them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub arguments: BTreeMap<String, String>,
+    /// The `SHELL`; empty for the default.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shell: Vec<String>,
     /// Bottom first.
     pub layers: Vec<ImageLayer>,
 }
@@ -30,10 +36,8 @@ pub struct Image {
 impl Image {
     /// Returns how to start the image's jobs. Omits `user`, which only the image's files can resolve.
     pub fn to_entrypoint(&self) -> ImageEntrypoint {
-        // Canonical JSON leaves control characters unescaped, which some parsers reject.
-        let escaped = |value: &str| value.replace('\t', "\\t").replace('\n', "\\n").replace('\r', "\\r");
         ImageEntrypoint {
-            env: self.env.iter().map(|(name, value)| (name.clone(), escaped(value))).collect(),
+            env: self.env.clone(),
             working_dir: self.working_dir.clone(),
             args: self.entrypoint.iter().chain(&self.cmd).cloned().collect(),
             ..ImageEntrypoint::default()

@@ -40,7 +40,7 @@ use std::io::Write as _;
 
 pub use build::{WORK_DIR, build};
 pub use digests::Digests;
-pub use dockerignore::{IGNORE_FILES, IgnoreRules};
+pub use dockerignore::IgnoreRules;
 pub use error::{BuildError, StepError};
 pub use image::Image;
 pub use instruction::{Command, Copy, Document, Instruction, Run};
@@ -53,8 +53,16 @@ pub use stage_plan::{Sources, StagePlan};
 use instruction::{Parsed, parse_trigger};
 
 /// The predefined `ARG`s of the only supported platform.
-const PLATFORM_ARGS: [(&str, &str); 3] =
-    [("TARGETPLATFORM", "linux/amd64"), ("TARGETOS", "linux"), ("TARGETARCH", "amd64")];
+const PLATFORM_ARGS: [(&str, &str); 8] = [
+    ("BUILDPLATFORM", "linux/amd64"),
+    ("BUILDOS", "linux"),
+    ("BUILDARCH", "amd64"),
+    ("BUILDVARIANT", ""),
+    ("TARGETPLATFORM", "linux/amd64"),
+    ("TARGETOS", "linux"),
+    ("TARGETARCH", "amd64"),
+    ("TARGETVARIANT", ""),
+];
 
 /// An error in a Dockerfile.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -146,6 +154,8 @@ impl Dockerfile {
         build_args: &BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, SyntaxError> {
         let mut globals: BTreeMap<_, _> = PLATFORM_ARGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let target = self.stages.last().and_then(|stage| stage.name.as_deref());
+        globals.insert("TARGETSTAGE".to_owned(), target.unwrap_or("default").to_owned());
         for (name, default) in &self.arguments {
             let value = match (build_args.get(name), default) {
                 (Some(value), _) => value.clone(),

@@ -97,8 +97,7 @@ impl Mounts {
     pub(crate) fn close(self) -> io::Result<()> {
         self.files.into_iter().rev().try_for_each(AddedFiles::remove)?;
         self.caches.into_iter().rev().try_for_each(Cache::close)?;
-        // A mount over a directory with files has no backing directory.
-        self.tmpfs_dirs.into_iter().filter(|dir| dir.exists()).try_for_each(fs::remove_dir_all)
+        self.tmpfs_dirs.into_iter().try_for_each(fs::remove_dir_all)
     }
 }
 

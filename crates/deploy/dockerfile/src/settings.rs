@@ -8,19 +8,26 @@ use crate::variables::{expand, expand_text};
 use crate::{Command, Document, Image, Instruction};
 
 /// Commands receive these build arguments without an `ARG`.
-const PREDEFINED: [&str; 8] =
-    ["HTTP_PROXY", "http_proxy", "HTTPS_PROXY", "https_proxy", "FTP_PROXY", "ftp_proxy", "NO_PROXY", "no_proxy"];
+const PREDEFINED: [&str; 10] = [
+    "HTTP_PROXY",
+    "http_proxy",
+    "HTTPS_PROXY",
+    "https_proxy",
+    "FTP_PROXY",
+    "ftp_proxy",
+    "NO_PROXY",
+    "no_proxy",
+    "ALL_PROXY",
+    "all_proxy",
+];
 
 /// The state of a stage, except for its files.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) image: Image,
-    /// The `ARG`s in scope.
-    pub(crate) arguments: BTreeMap<String, String>,
     /// The app's environment variables.
     pub(crate) build_args: BTreeMap<String, String>,
     globals: BTreeMap<String, String>,
-    shell: Vec<String>,
     /// Whether this stage set `CMD`. A new `ENTRYPOINT` clears an inherited one.
     has_command: bool,
 }
@@ -28,13 +35,9 @@ pub(crate) struct Settings {
 impl Settings {
     /// Returns the state before the first step.
     pub(crate) fn new(base: Image, build_args: BTreeMap<String, String>, globals: BTreeMap<String, String>) -> Self {
-        let to_owned = |(name, value): (&String, &String)| (name.clone(), value.clone());
-        let arguments =
-            build_args.iter().filter(|(name, _)| PREDEFINED.contains(&name.as_str())).map(to_owned).collect();
-        let shell = ["/bin/sh", "-c"].map(str::to_owned).into();
         // The base's triggers became steps of this stage and are not inherited.
         let image = Image { on_build: Vec::new(), ..base };
-        Self { image, arguments, build_args, globals, shell, has_command: false }
+        Self { image, build_args, globals, has_command: false }
     }
 
     /// Applies a step's effect on the configuration.
@@ -53,7 +56,7 @@ impl Settings {
                     let default = default.as_ref().map(|text| self.expand(text)).transpose()?;
                     let value =
                         self.build_args.get(name).cloned().or(default).or_else(|| self.globals.get(name).cloned());
-                    self.arguments.extend(value.map(|value| (name.clone(), value)));
+                    self.image.arguments.extend(value.map(|value| (name.clone(), value)));
                 }
             }
             Instruction::Workdir(path) => {
@@ -75,13 +78,19 @@ impl Settings {
                     self.image.ports.extend(tcp_ports(&self.expand(port)?)?);
                 }
             }
-            Instruction::Shell(words) => self.shell.clone_from(words),
+            Instruction::Shell(words) => self.image.shell.clone_from(words),
         }
         Ok(())
     }
 
+    /// Returns the proxy settings. They are not part of the image, so changing them keeps the cache valid.
+    pub(crate) fn proxies(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        PREDEFINED.into_iter().filter_map(|name| Some((name, self.build_args.get(name)?)))
+    }
+
     fn value(&self, name: &str) -> Option<String> {
-        self.image.env.get(name).or_else(|| self.arguments.get(name)).cloned()
+        let proxy = || self.build_args.get(name).filter(|_| PREDEFINED.contains(&name));
+        self.image.env.get(name).or_else(|| self.image.arguments.get(name)).or_else(proxy).cloned()
     }
 
     /// Expands the variables in a word.
@@ -96,7 +105,8 @@ impl Settings {
     pub(crate) fn words(&self, command: &Command) -> Vec<String> {
         match command {
             Command::Exec(words) => words.clone(),
-            Command::Shell(line) => self.shell.iter().chain([line]).cloned().collect(),
+            Command::Shell(line) if self.image.shell.is_empty() => vec!["/bin/sh".into(), "-c".into(), line.clone()],
+            Command::Shell(line) => self.image.shell.iter().chain([line]).cloned().collect(),
         }
     }
 

@@ -11,7 +11,7 @@ use crate::settings::Settings;
 use crate::{BuildStage, Digests, Dockerfile, Image, Instruction, Step, SyntaxError};
 
 /// Part of every cache key. Increase it when the same steps start to produce different files.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
 /// The plan of one stage.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -77,7 +77,8 @@ fn inputs(
 ) -> Result<Option<Vec<String>>, String> {
     match &step.instruction {
         Instruction::Arg(arguments) => {
-            let values = arguments.iter().map(|(name, _)| settings.arguments.get(name).cloned().unwrap_or_default());
+            let values =
+                arguments.iter().map(|(name, _)| settings.image.arguments.get(name).cloned().unwrap_or_default());
             return Ok(Some(values.collect()));
         }
         Instruction::Copy(copy) if copy.fetches() && copy.checksum.is_none() => return Ok(None),
@@ -146,5 +147,23 @@ mod tests {
         assert_eq!(same(TEXT, &[], "2", "1"), 2, "files of another stage");
         assert_eq!(same(TEXT, &[("V", "2")], "1", "1"), 0, "an argument");
         assert_eq!(same(&TEXT.replace("check", "verify"), &[], "1", "1"), 4, "a command");
+    }
+
+    #[test]
+    fn a_stage_inherits_the_arguments_and_the_shell_of_its_base() {
+        let text =
+            "FROM a AS base\nARG DIR=/srv\nSHELL [\"/bin/bash\", \"-c\"]\nFROM base\nARG DIR\nWORKDIR $DIR/x\nCMD run";
+        let file = Dockerfile::parse(text).unwrap();
+        let last_stage = |name: &str, value: &str| {
+            let variables = BTreeMap::from([(name.to_owned(), value.to_owned())]);
+            let sources = Sources { code: &code(""), outputs: &[] };
+            let plan = file.plan(&variables).unwrap();
+            let base = file.plan_stage(&plan[0], &Image::default(), &variables, sources).unwrap().image;
+            file.plan_stage(&plan[1], &base, &variables, sources).unwrap()
+        };
+        let plan = last_stage("HTTP_PROXY", "one");
+        assert_eq!((&*plan.image.working_dir, plan.image.cmd.join(" ")), ("/srv/x", "/bin/bash -c run".into()));
+        assert_eq!(plan.keys, last_stage("HTTP_PROXY", "two").keys, "proxies do not invalidate the cache");
+        assert_ne!(plan.keys[0], last_stage("DIR", "/opt").keys[0]);
     }
 }

@@ -69,18 +69,26 @@ fn variables_expand_as_in_docker() {
     let value = |name: &str| match name {
         "A" => Some("a b".to_owned()),
         "E" => Some(String::new()),
+        "V" => Some("v1.2.3".to_owned()),
+        "P" => Some("/ü/b*/c".to_owned()),
         _ => None,
     };
     for (word, expanded) in [
         ("$A/x-${A}_$N.", "a b/x-a b_."),
         ("'$A' \"$A\\\"\" \\$A", "$A a b\" $A"),
         ("${E:-${N:-x}y} ${A:+z} ${N:+z} $", "xy z  $"),
+        ("${N-x},${E-x},${E+y},${N+y},${E?},${A:?}", "x,,y,,,a b"),
+        ("${V#v} ${V#*.} ${V##*.} ${V%.*} ${V%%.*} ${V%x} ${N#v}", "1.2.3 2.3 3 v1.2 v1 v1.2.3 "),
+        ("${V/v/release-} ${V//./$} ${V/.?} ${V/.*/${A/ /_}} ${V//}", "release-1.2.3 v1$2$3 v1.3 v1a_b v1.2.3"),
+        (r"${P//\//-} ${P%\**} ${P#/?/} ${V#'v'}", "-ü-b*-c /ü/b b*/c 1.2.3"),
         ("\"C:\\dir\"", "C:\\dir"),
     ] {
         assert_eq!(expand(word, &value).as_deref(), Ok(expanded), "{word}");
     }
     assert_eq!(expand_text("'$A' \\$A \"${N:-x}\"\\n", &value).as_deref(), Ok("'a b' $A \"x\"\\n"));
-    assert!(expand("${A", &value).is_err() && expand("${A?}", &value).is_err());
+    assert!(expand("${A", &value).is_err() && expand("${A^}", &value).is_err());
+    assert_eq!(expand("${E:?name a version}", &value), Err("E: name a version".into()));
+    assert!(expand(&("${N-".repeat(100_000) + &"}".repeat(100_000)), &value).is_err());
 }
 
 #[test]
@@ -119,4 +127,22 @@ fn build_arguments_can_select_the_base() {
     };
     assert_eq!(base(&[]), Base::Image("debian:12-slim".into()));
     assert_eq!(base(&[("V", "13"), ("X", "1")]), Base::Image("debian:13-slim".into()));
+}
+
+#[test]
+fn a_stage_can_declare_the_platform_arguments() {
+    let file = Dockerfile::parse("FROM a:$BUILDOS-$BUILDARCH$TARGETVARIANT-$TARGETSTAGE AS last").unwrap();
+    assert_eq!(file.plan(&BTreeMap::new()).unwrap()[0].base, Base::Image("a:linux-amd64-last".into()));
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..Default::default()
+    })]
+
+    #[test]
+    fn no_word_makes_the_expansion_panic(word in r#"(\$\{A|[-:+?#%/*{}$'"\\aü ]){0,12}"#) {
+        let _ = expand(&word, &|_| Some("a/ü*".to_owned()));
+    }
 }

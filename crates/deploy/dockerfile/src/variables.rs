@@ -1,10 +1,25 @@
-//! Expands variables and removes quotes.
+//! Expands variables and removes quotes (`docs.docker.com/reference/dockerfile`, "Environment replacement").
+
+use regex::{NoExpand, Regex};
+
+/// Limits the nesting of `${…}`, and with it the recursion.
+const MAX_DEPTH: usize = 32;
+/// The operators of `${…}`. A longer one precedes its prefix.
+const OPERATORS: [&str; 12] = [":-", ":+", ":?", "-", "+", "?", "##", "#", "%%", "%", "//", "/"];
+
+/// Returns the value of a variable, if it is set.
+type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Expands a word's variables, which `value` looks up, and removes its quotes.
 ///
 /// # Errors
-/// Fails on an unclosed brace or an unsupported form of `${…}`.
-pub(crate) fn expand(word: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
+/// Fails on an unclosed brace, an unsupported form of `${…}`, or a required variable without a value.
+pub(crate) fn expand(word: &str, value: Lookup<'_>) -> Result<String, String> {
+    expand_word(word, value, false)
+}
+
+/// A pattern keeps its backslashes, which escape its wildcards.
+fn expand_word(word: &str, value: Lookup<'_>, is_pattern: bool) -> Result<String, String> {
     let mut out = String::new();
     let mut quote = None;
     let mut rest = word;
@@ -17,7 +32,7 @@ pub(crate) fn expand(word: &str, value: &dyn Fn(&str) -> Option<String>) -> Resu
             (_, '\\') => {
                 let next = rest.chars().next();
                 // Inside double quotes, a backslash escapes only these characters.
-                if quote.is_some() && !matches!(next, Some('"' | '$' | '\\')) {
+                if is_pattern || (quote.is_some() && !matches!(next, Some('"' | '$' | '\\'))) {
                     out.push('\\');
                 }
                 out.extend(next);
@@ -35,7 +50,7 @@ pub(crate) fn expand(word: &str, value: &dyn Fn(&str) -> Option<String>) -> Resu
 }
 
 /// Expands variables but keeps quotes.
-pub(crate) fn expand_text(text: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
+pub(crate) fn expand_text(text: &str, value: Lookup<'_>) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -60,7 +75,7 @@ fn name(text: &str) -> (&str, &str) {
 }
 
 /// Expands the variable after a `$`. Returns its value and the remaining text.
-fn variable<'a>(text: &'a str, value: &dyn Fn(&str) -> Option<String>) -> Result<(String, &'a str), String> {
+fn variable<'a>(text: &'a str, value: Lookup<'_>) -> Result<(String, &'a str), String> {
     let Some(braced) = text.strip_prefix('{') else {
         let (name, rest) = name(text);
         return Ok(if name.is_empty() { ("$".to_owned(), rest) } else { (value(name).unwrap_or_default(), rest) });
@@ -71,28 +86,71 @@ fn variable<'a>(text: &'a str, value: &dyn Fn(&str) -> Option<String>) -> Result
     if let Some(rest) = rest.strip_prefix('}') {
         return Ok((value(name).unwrap_or_default(), rest));
     }
-    let (operator, rest) = rest.split_at_checked(2).ok_or_else(unknown)?;
-    let end = closing(rest).ok_or_else(unknown)?;
-    let other = &rest[..end];
-    let rest = &rest[end + 1..];
-    let defined = value(name).filter(|value| !value.is_empty());
-    let text = match (operator, defined) {
-        (":-", Some(value)) => value,
-        (":-", None) | (":+", Some(_)) => expand(other, value)?,
-        (":+", None) => String::new(),
-        _ => return Err(unknown()),
+    let operator = OPERATORS.into_iter().find(|operator| rest.starts_with(operator)).ok_or_else(unknown)?;
+    let (word, rest) = split_at_top_level(&rest[operator.len()..], '}').ok_or_else(unknown)?;
+    // With a colon, an empty variable counts as unset.
+    let current = value(name).filter(|current| !(operator.starts_with(':') && current.is_empty()));
+    let text = match (operator.trim_start_matches(':'), current) {
+        ("-" | "?", Some(current)) => current,
+        ("-", None) | ("+", Some(_)) => expand(word, value)?,
+        ("?", None) if word.is_empty() => return Err(format!("{name}: must be set")),
+        ("?", None) => return Err(format!("{name}: {}", expand(word, value)?)),
+        (_, None) => String::new(),
+        (operator, Some(current)) => replace(&current, operator, word, value)?,
     };
     Ok((text, rest))
 }
 
-/// Returns the position of the matching closing brace.
-fn closing(text: &str) -> Option<usize> {
-    let mut depth = 0;
-    for (at, c) in text.char_indices() {
+/// Removes a prefix (`#`, `##`) or a suffix (`%`, `%%`), or replaces the first match (`/`) or all of them (`//`).
+fn replace(text: &str, operator: &str, word: &str, value: Lookup<'_>) -> Result<String, String> {
+    let (pattern, replacement) = match split_at_top_level(word, '/') {
+        Some(parts) if operator.starts_with('/') => parts,
+        _ => (word, ""),
+    };
+    let pattern = expand_word(pattern, value, true)?;
+    let compile = |source: String| {
+        Regex::new(&format!("(?s){source}")).map_err(|_| format!("the pattern after {operator} is too long"))
+    };
+    let longest = to_regex(&pattern, ".*");
+    Ok(match operator {
+        "#" => compile(format!("^{}", to_regex(&pattern, ".*?")))?.replace(text, "").into_owned(),
+        "##" => compile(format!("^{longest}"))?.replace(text, "").into_owned(),
+        "%" => compile(format!("^(.*){longest}$"))?.replace(text, "$1").into_owned(),
+        "%%" => compile(format!("{longest}$"))?.replace(text, "").into_owned(),
+        _ if pattern.is_empty() => text.to_owned(),
+        _ => {
+            let limit = usize::from(operator == "/"); // 0 means all
+            compile(longest)?.replacen(text, limit, NoExpand(&expand(replacement, value)?)).into_owned()
+        }
+    })
+}
+
+/// Translates a pattern with `*`, `?` and backslash escapes. `star` is the expression for `*`.
+fn to_regex(pattern: &str, star: &str) -> String {
+    let mut out = String::new();
+    let mut characters = pattern.chars();
+    while let Some(c) = characters.next() {
         match c {
+            '*' => out += star,
+            '?' => out.push('.'),
+            '\\' => out += &regex::escape(&characters.next().unwrap_or(c).to_string()),
+            c => out += &regex::escape(&c.to_string()),
+        }
+    }
+    out
+}
+
+/// Splits at the first `separator` that is neither escaped nor inside braces.
+fn split_at_top_level(text: &str, separator: char) -> Option<(&str, &str)> {
+    let mut depth = 0_usize;
+    let mut characters = text.char_indices();
+    while let Some((at, c)) = characters.next() {
+        match c {
+            c if c == separator && depth == 0 => return Some((&text[..at], &text[at + 1..])),
+            '\\' => drop(characters.next()),
+            '{' if depth == MAX_DEPTH => return None,
             '{' => depth += 1,
-            '}' if depth == 0 => return Some(at),
-            '}' => depth -= 1,
+            '}' => depth = depth.saturating_sub(1),
             _ => {}
         }
     }

@@ -29,7 +29,7 @@ RUN id -un >/tmp/who; ls / /srv; [ ! -e /scratch/new ]
 FROM scratch
 COPY --from=build --chown=7:8 /srv /tmp/who /www/
 ADD --chown=5:6 data.tgz /data/
-ADD --chmod=g=r,o= URL/fetched /www/
+ADD --chmod=g=r,o= URL/fetch%65d /www/
 ADD --chown=5:6 URL/code.git#v1:pages /cloned
 COPY --parents --exclude=*.tgz **/index.html data.* /kept/
 EXPOSE 443 80
@@ -90,7 +90,7 @@ fn api(fake_receiver: &Arc<Mutex<FakeReceiver>>) -> Router {
         )
         .route("/repository", get(repository))
         .route("/alive", get(alive))
-        .route("/fetched", get(async || "fetched\n"))
+        .route("/fetch%65d", get(async || "fetched\n"))
         .layer(DefaultBodyLimit::disable())
         .with_state(Arc::clone(fake_receiver))
 }
