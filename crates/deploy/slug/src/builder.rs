@@ -101,7 +101,7 @@ fn write_env(env: &BTreeMap<String, String>, dir: &Path) -> Result<(), BuildErro
 fn compile(order: &BuildOrder, dirs: &BuildDirs) -> Result<(ProcessConfig, u64), BuildError> {
     let time = files::touch_all(&dirs.app).map_err(FileError::at("inspect", &dirs.app))?;
     let mut hooks = Hooks::new(order, dirs, time);
-    encoding::normalize(dirs)?;
+    encoding::normalize(&dirs.app)?;
     slugignore::remove(&hooks, dirs)?;
     let profiles = dirs.app.join(".profile.d");
     match std::fs::create_dir(&profiles).and_then(|()| user::chown(&profiles)) {

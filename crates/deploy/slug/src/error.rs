@@ -41,6 +41,10 @@ pub enum BuildError {
     /// Holds the first invalid line.
     #[error("no line of the Procfile is of the form `type: command`, such as {0}")]
     Procfile(String),
+    #[error("{0} is larger than the limit of 1 MiB")]
+    TooLarge(&'static str),
+    #[error("cannot apply .slugignore: it must be a file of the code")]
+    Slugignore,
     #[error("cannot read {}", path.display())]
     NotText {
         path: PathBuf,

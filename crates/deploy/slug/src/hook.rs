@@ -13,6 +13,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::dirs::BuildDirs;
 use crate::output::Printer;
+use crate::resource_limits::memory_limit;
 use crate::{BuildError, user};
 
 /// Sources the `export` scripts of earlier buildpacks, then executes the hook.
@@ -55,6 +56,7 @@ impl Hooks {
             ]
             .map(|(name, value)| (OsString::from(name), value)),
         );
+        env.extend(memory_limit().map(|mebibytes| ("MEMORY_AVAILABLE".into(), mebibytes.to_string().into())));
         Self { env, dir: dirs.app.clone(), exports: Vec::new() }
     }
 

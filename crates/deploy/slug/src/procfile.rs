@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use yaml_rust2::parser::{Event, MarkedEventReceiver, Parser};
+use yaml_rust2::scanner::{Marker, TScalarStyle};
 use yaml_rust2::{Yaml, YamlLoader};
 
 /// How much of an invalid line is quoted.
@@ -39,9 +41,11 @@ impl ProcessConfig {
     pub fn read(app: &Path) -> Result<Self, ProcessConfigError> {
         let (procfile, invalid_lines) = parse_procfile(&text(&app.join("Procfile"))?);
         let path = app.join(".release");
-        let release = YamlLoader::load_from_str(&text(&path)?)
+        let mut loader = TextLoader::default();
+        Parser::new_from_str(&text(&path)?)
+            .load(&mut loader, true)
             .map_err(|err| ProcessConfigError::Yaml { path, reason: err.to_string() })?;
-        let of_release = |key| release.first().map(|release| strings(&release[key])).unwrap_or_default();
+        let of_release = |key| loader.0.documents().first().map(|release| strings(&release[key])).unwrap_or_default();
         let has_procfile = !procfile.is_empty();
         let process_types = if has_procfile { procfile } else { of_release("default_process_types") };
         Ok(Self { process_types, config_vars: of_release("config_vars"), has_procfile, invalid_lines })
@@ -59,7 +63,7 @@ fn text(path: &Path) -> Result<String, ProcessConfigError> {
 
 /// Parses `type: command` lines. Other lines are ignored, as on Heroku, and returned separately. Procfiles used to be
 /// parsed as YAML, so a fully quoted command loses its quotes.
-fn parse_procfile(text: &str) -> (BTreeMap<String, String>, Vec<String>) {
+pub(crate) fn parse_procfile(text: &str) -> (BTreeMap<String, String>, Vec<String>) {
     let mut types = BTreeMap::new();
     let mut invalid = Vec::new();
     for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
@@ -89,19 +93,26 @@ fn unquoted(command: &str) -> &str {
     within('"').or_else(|| within('\'')).unwrap_or(command)
 }
 
-/// The scalars of a YAML map.
-fn strings(map: &Yaml) -> BTreeMap<String, String> {
-    let pairs = map.as_hash().into_iter().flatten();
-    pairs.filter_map(|(key, value)| Some((scalar(key)?, scalar(value)?))).collect()
+/// Loads YAML with every scalar but null as the text that was written, so that `01234` keeps its zero.
+#[derive(Default)]
+struct TextLoader(YamlLoader);
+
+impl MarkedEventReceiver for TextLoader {
+    fn on_event(&mut self, event: Event, marker: Marker) {
+        let event = match event {
+            Event::Scalar(text, _, anchor, _) if !Yaml::from_str(&text).is_null() => {
+                Event::Scalar(text, TScalarStyle::DoubleQuoted, anchor, None)
+            }
+            event => event,
+        };
+        self.0.on_event(event, marker);
+    }
 }
 
-fn scalar(value: &Yaml) -> Option<String> {
-    match value {
-        Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),
-        Yaml::Integer(number) => Some(number.to_string()),
-        Yaml::Boolean(truth) => Some(truth.to_string()),
-        _ => None,
-    }
+/// Returns the texts of a YAML map.
+fn strings(map: &Yaml) -> BTreeMap<String, String> {
+    let pairs = map.as_hash().into_iter().flatten();
+    pairs.filter_map(|(key, value)| Some((key.as_str()?.to_owned(), value.as_str()?.to_owned()))).collect()
 }
 
 #[cfg(test)]
@@ -130,12 +141,12 @@ mod tests {
     #[test]
     fn the_buildpacks_types_count_only_without_a_procfile() {
         let app = tempfile::tempdir().unwrap();
-        let release = "---\naddons: []\nconfig_vars:\n  RAILS_ENV: production\n  N: 2\n\
+        let release = "---\naddons: []\nconfig_vars:\n  RAILS_ENV: production\n  N: 012\n  PHONE: +49\n  NONE:\n\
                        default_process_types:\n  web: bin/rails server\n";
         std::fs::write(app.path().join(".release"), release).unwrap();
         let config = ProcessConfig::read(app.path()).unwrap();
         assert_eq!(config.process_types, types(&[("web", "bin/rails server")]));
-        assert_eq!(config.config_vars, types(&[("RAILS_ENV", "production"), ("N", "2")]));
+        assert_eq!(config.config_vars, types(&[("RAILS_ENV", "production"), ("N", "012"), ("PHONE", "+49")]));
         std::fs::write(app.path().join("Procfile"), "job: x\n").unwrap();
         assert_eq!(ProcessConfig::read(app.path()).unwrap().process_types, types(&[("job", "x")]));
         std::fs::write(app.path().join(".release"), "a: [").unwrap();

@@ -1,4 +1,4 @@
-//! Detects which resource limits a failed build hit. Tools report this inconsistently, or are killed silently.
+//! Reads a build's resource limits, and detects which it hit. Tools report that inconsistently, or are killed silently.
 
 use std::path::Path;
 
@@ -17,6 +17,14 @@ const PROCESSES: &str = "The build started more processes at once than it may ha
 const DISK: &str = "The build has filled its disk: `flynn limit set slugbuilder temp_disk=40GB` gives it more.";
 /// Less free space counts as full. It is rarely zero, because failed writers delete their files.
 const MIN_FREE_SPACE: u64 = 1 << 20;
+
+/// Returns the job's memory limit in MiB, if it has one.
+pub(crate) fn memory_limit() -> Option<u64> {
+    let read = |file| std::fs::read_to_string(Path::new(CGROUPS).join(file)).ok()?.trim().parse::<u64>().ok();
+    // Without a limit, cgroup v1 reports almost 2^63.
+    let bytes = read("memory.max").or_else(|| read("memory/memory.limit_in_bytes")).filter(|bytes| *bytes < 1 << 62)?;
+    Some(bytes >> 20)
+}
 
 /// Returns a message for each resource limit that this job hit.
 pub fn exceeded_limits() -> Vec<&'static str> {

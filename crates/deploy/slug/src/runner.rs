@@ -9,9 +9,9 @@ use std::process::Command;
 use crate::procfile::{ProcessConfig, ProcessConfigError};
 
 /// Sources the profile scripts, which may change any shell state, then executes the command. Their output goes to
-/// stderr. If one fails, the job prints its name and exits.
+/// stderr. If one fails, the job prints its name and exits. As on Heroku, the app's `bin` comes last in `PATH`.
 const PROFILE: &str = r#"
-flynn_command=$1
+flynn_command=$1 flynn_app=$PWD
 shift
 trap 'echo "$flynn_profile failed: the command was not started" >&2' EXIT
 set -e
@@ -20,6 +20,7 @@ for flynn_profile in .profile.d/* .profile; do
 done
 set +e
 trap - EXIT
+export PATH="$PATH:$flynn_app/bin"
 exec bash -c "$flynn_command"
 "#;
 
@@ -90,6 +91,10 @@ mod tests {
         let name = app.path().file_name().unwrap().to_str().unwrap();
         assert_eq!(run(&["start", "web"]), (Some(3), format!("1 2 yes it is: {name}\n")));
         assert_eq!(run(&["printf", "%s.", "foo  bar", "it's", "$ONE"]), (Some(0), "foo  bar.it's.$ONE.".into()));
+        write("bin/shop", "#!/bin/sh\necho found");
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        std::fs::set_permissions(app.path().join("bin/shop"), mode).unwrap();
+        assert_eq!(run(&["shop"]), (Some(0), "found\n".into()));
         let unknown = command(app.path(), &["start".into(), "wbe".into()]).unwrap_err();
         assert_eq!(unknown.to_string(), "there is no process type `wbe`: the app has web");
         write(".profile", "false");

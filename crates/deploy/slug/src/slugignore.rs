@@ -13,7 +13,7 @@ use crate::{BuildError, output};
 
 /// Deletes the files that `.slugignore` matches.
 pub(crate) fn remove(hooks: &Hooks, dirs: &BuildDirs) -> Result<(), BuildError> {
-    if !dirs.app.join(".slugignore").is_file() {
+    if dirs.app.join(".slugignore").symlink_metadata().is_err() {
         return Ok(());
     }
     let repository = dirs.home().join("slugignore.git");
@@ -24,7 +24,8 @@ pub(crate) fn remove(hooks: &Hooks, dirs: &BuildDirs) -> Result<(), BuildError> 
     };
     git(&["init", "-q"])?;
     let list = git(&["ls-files", "-z", "--others", "--ignored", "--exclude-from=.slugignore", "--directory"])?;
-    let list = list.unwrap_or_default();
+    // Building without the patterns could publish secrets.
+    let list = list.ok_or(BuildError::Slugignore)?;
     let paths: Vec<PathBuf> = list.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(path).collect();
     for path in &paths {
         let path = dirs.app.join(path);

@@ -24,7 +24,8 @@ echo "answers: $(cat "$TMPDIR"/[123])"
 env | grep KEY
 echo hanging; sleep 1000"#;
 /// A build that prints ten megabytes, then exhausts its memory and disk.
-const EXHAUSTING_BUILD: &str = "yes $(head -c 999 /dev/zero | tr '\\0' .) | head -n 10000
+const EXHAUSTING_BUILD: &str =
+    "echo \"has $MEMORY_AVAILABLE MB\"; yes $(head -c 999 /dev/zero | tr '\\0' .) | head -n 10000
 tail /dev/zero; cat /dev/zero >~/big; exit 9";
 
 /// Requests to the git and image servers: with and without a valid key, for existing and missing objects.
@@ -359,7 +360,7 @@ fn a_build_that_exceeds_its_limits_fails(platform: &Platform, site: &Repository<
     assert_contains(&site.refused("git push flynn main"), &reasons);
     let log = site.run("flynn build log");
     assert!(log.len() < 5_000_000, "{}", log.len());
-    assert_contains(&log, &["bytes are left out", reasons[0], reasons[1]]);
+    assert_contains(&log, &["has 200 MB", "bytes are left out", reasons[0], reasons[1]]);
     assert_eq!(platform.get("site", "/").unwrap().status, StatusCode::OK);
     // This includes jobs that exited while the controller was down, which are reconciled every 30 s.
     wait_until(CHANGE_TIMEOUT, "every build's job is down", || match states_of_builds(platform)? {

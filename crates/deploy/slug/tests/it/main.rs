@@ -194,8 +194,8 @@ async fn a_directory_with_the_same_fingerprint_is_restored() {
         . {}
         made_of=$(fingerprint words named)
         if ! restore made \"$made_of\"; then
-            mkdir $app/made
-            date +%N >$app/made/time
+            mkdir made
+            date +%N >made/time
             preserve made \"$made_of\"
         fi",
         fixture.path("buildpacks/library").display()

@@ -1,0 +1,3 @@
+package words
+
+const Hello = "Hello from a workspace"
