@@ -17,6 +17,7 @@ mod disks_fill_up;
 mod disks_stall;
 mod dockerfiles_are_built;
 mod documented_commands_work;
+mod everyday_repositories_deploy;
 mod files_are_on_two_hosts;
 mod files_move_to_buckets;
 mod firewalls_allow_deployments;
