@@ -1,6 +1,6 @@
 //! Builds an image from its recipe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,12 +11,14 @@ use flynn_types::image::{
 use serde::Serialize;
 use sha2::{Digest, Sha512_256};
 
+use crate::apt::Sources;
 use crate::bootstrap::{BootstrapError, Debian, Versions};
 use crate::cache::{Cache, CacheError};
 use crate::command::{CommandError, Tool};
-use crate::packages::{PackageError, Packages};
+use crate::packages::{Package, PackageError, Packages};
+use crate::program;
 use crate::progress::{Event, Progress};
-use crate::recipe::{Bootstrap, EntrypointRecipe, FileRecipe, LayerRecipe, Recipe, RecipeError};
+use crate::recipe::{Archive, Bootstrap, EntrypointRecipe, FileRecipe, LayerRecipe, Recipe, RecipeError};
 use crate::registry::{self, RegistryError};
 use crate::squashfs::{self, Packer};
 use crate::tree::{Node, Tree};
@@ -25,7 +27,7 @@ use crate::tree::{Node, Tree};
 const MAX_DEPTH: usize = 16;
 
 /// Part of every cache key. Increase it to rebuild all layers.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 /// The settings of a [`Builder`].
 #[derive(Clone, Debug)]
@@ -91,6 +93,8 @@ pub enum LayerError {
         #[source]
         err: io::Error,
     },
+    #[error("it has Debian packages, but neither the recipe nor its base has an [archive]")]
+    NoArchive,
     #[error("{0}")]
     Tree(String),
 }
@@ -128,11 +132,13 @@ impl Builder {
         let cache = Cache::open(&self.config.cache_dir)?;
         let chain = self.chain(name)?;
         let mut layers = Vec::new();
-        let mut entrypoint = None;
+        let (mut entrypoint, mut archive) = (None, None);
         for (image, recipe) in &chain {
+            archive = recipe.archive.as_ref().or(archive);
             progress.event(Event::Image { name: image, layers: recipe.layers.len() });
             for (index, layer) in recipe.layers.iter().enumerate() {
-                let context = LayerContext { image, layer: index + 1, progress };
+                let context =
+                    LayerContext { image, layer: index + 1, archive: layer.archive.as_ref().or(archive), progress };
                 let built = self.layer(&cache, layer, &context);
                 layers.push(built.map_err(|err| BuildError::Layer { image: image.clone(), layer: index + 1, err })?);
             }
@@ -184,12 +190,14 @@ impl Builder {
             return self.bootstrap_layer(cache, recipe, bootstrap, &tool, context);
         }
         if let Some(packages) = &recipe.registry {
+            let debian = self.packages(cache, packages.debian.iter(), context)?;
             // A published version's content never changes.
             let inputs =
-                Inputs { format: FORMAT, recipe, tool: &tool, packages: &Versions::new(), files: BTreeMap::new() };
+                Inputs { format: FORMAT, recipe, tool: &tool, packages: &versions(&debian), files: BTreeMap::new() };
             return cached_or_built(cache, &inputs.hash(), context, |out| {
                 context.step("fetching packages");
-                Ok(registry::build(packages, &cache.work_dir(), out)?)
+                let debian: Vec<_> = debian.into_values().collect();
+                Ok(registry::build(packages, &debian, &cache.work_dir(), out)?)
             });
         }
         self.assemble_layer(cache, recipe, &tool, context)
@@ -204,13 +212,23 @@ impl Builder {
         context: &LayerContext<'_>,
     ) -> Result<ImageLayer, LayerError> {
         context.step("collecting files");
-        let mut packages = Packages::new(&cache.work_dir());
-        let mut versions = Versions::new();
+        let packages = self.packages(cache, recipe.files.iter().filter_map(|file| file.package.as_ref()), context)?;
         let mut contents = BTreeMap::new();
-        for file in &recipe.files {
-            contents.insert(file.path.as_str(), self.content(file, &mut packages, &mut versions)?);
-        }
         let mut copied = Vec::new();
+        let mut programs = Vec::new();
+        for file in &recipe.files {
+            contents.insert(file.path.as_str(), self.content(file, &packages)?);
+            if let Some(name) = &file.program {
+                programs.push((file.path.as_str(), self.program_path(name)?));
+            }
+        }
+        let mut libraries = BTreeMap::new();
+        for (_, program) in &programs {
+            libraries.extend(program::libraries(program)?);
+        }
+        for (path, library) in libraries {
+            copied.push((path, 0o755, read(library)?));
+        }
         for folder in &recipe.folders {
             // Sources are relative to the parent of the recipe directory. Validation rejects `..` in them.
             let source = self.config.recipes_dir.join("..").join(&folder.source);
@@ -218,8 +236,13 @@ impl Builder {
         }
         let hashes = copied.iter().map(|(path, mode, content)| (path.as_str(), format!("{mode:o} {}", hash(content))));
         let files = contents.iter().map(|(path, content)| (*path, hash(content))).chain(hashes).collect();
-        let key = Inputs { format: FORMAT, recipe, tool, packages: &versions, files }.hash();
+        let key = Inputs { format: FORMAT, recipe, tool, packages: &versions(&packages), files }.hash();
         cached_or_built(cache, &key, context, |out| {
+            for (path, program) in programs {
+                let relocated = out.with_extension("program");
+                program::relocate(&program, &relocated)?;
+                contents.insert(path, read(relocated)?);
+            }
             let mut tree = tree(recipe, contents, &cache.work_dir())?;
             for (path, mode, content) in copied {
                 tree.add(&path, Node::File { mode, content }).map_err(LayerError::Tree)?;
@@ -231,32 +254,50 @@ impl Builder {
     }
 
     /// Reads a file's content from its origin.
-    fn content(
-        &self,
-        file: &FileRecipe,
-        packages: &mut Packages,
-        versions: &mut Versions,
-    ) -> Result<Vec<u8>, LayerError> {
-        let read = |path: PathBuf| std::fs::read(&path).map_err(|err| LayerError::Read { path, err });
+    fn content(&self, file: &FileRecipe, packages: &BTreeMap<String, Package>) -> Result<Vec<u8>, LayerError> {
         if let Some(text) = &file.content {
             return Ok(text.strip_prefix('\n').unwrap_or(text).as_bytes().to_vec());
         }
         if let Some(source) = &file.source {
             return read(self.config.recipes_dir.join(source));
         }
-        if let Some(program) = &file.program {
-            let dir = self.config.programs_dir.as_ref();
-            let dir = dir.ok_or_else(|| {
-                LayerError::Tree(format!("cannot find the program {program}: no programs directory is configured"))
-            })?;
-            return read(dir.join(program));
+        if let Some(name) = &file.program {
+            return read(self.program_path(name)?);
         }
-        let (Some(package), Some(from)) = (&file.package, &file.from) else {
+        let (Some(package), Some(from)) = (file.package.as_ref().and_then(|name| packages.get(name)), &file.from)
+        else {
             return Err(LayerError::Tree(format!("{} has no origin", file.path))); // refused by the parser
         };
-        let (version, content) = packages.file(package, from)?;
-        versions.insert(package.clone(), version);
-        Ok(content)
+        Ok(package.file(from)?)
+    }
+
+    fn program_path(&self, name: &str) -> Result<PathBuf, LayerError> {
+        let missing =
+            || LayerError::Tree(format!("cannot find the program {name}: no programs directory is configured"));
+        Ok(self.config.programs_dir.as_ref().ok_or_else(missing)?.join(name))
+    }
+
+    fn sources(&self, context: &LayerContext<'_>) -> Result<Sources, LayerError> {
+        let archive = context.archive.ok_or(LayerError::NoArchive)?;
+        let key = read(self.config.recipes_dir.join(&archive.signing_key))?;
+        Ok(Sources::new(archive, &String::from_utf8_lossy(&key)))
+    }
+
+    /// Returns unpacked packages of the layer's archive, by name.
+    fn packages<'a>(
+        &self,
+        cache: &Cache,
+        names: impl Iterator<Item = &'a String>,
+        context: &LayerContext<'_>,
+    ) -> Result<BTreeMap<String, Package>, LayerError> {
+        let names: BTreeSet<_> = names.collect();
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let sources = self.sources(context)?;
+        let dir = cache.packages_dir(&hash(sources.text.as_bytes()));
+        let mut packages = Packages::open(sources, dir, self.config.refresh)?;
+        names.into_iter().map(|name| Ok((name.clone(), packages.get(name)?))).collect()
     }
 
     /// Builds a layer with a Debian root file system.
@@ -268,8 +309,9 @@ impl Builder {
         tool: &str,
         context: &LayerContext<'_>,
     ) -> Result<ImageLayer, LayerError> {
-        let debian = Debian::new(bootstrap)?;
-        let resolve_key = hash(&canonical_json(&(FORMAT, recipe)));
+        let sources = self.sources(context)?;
+        let debian = Debian::new(bootstrap, &sources, cache.work_dir());
+        let resolve_key = hash(&canonical_json(&(FORMAT, recipe, &sources.text)));
         let cached = if self.config.refresh { None } else { cache.resolved(&resolve_key) };
         let versions = match cached {
             Some(versions) => versions,
@@ -284,7 +326,7 @@ impl Builder {
             let inputs = Inputs { format: FORMAT, recipe, tool, packages: versions, files: BTreeMap::new() };
             cached_or_built(cache, &inputs.hash(), context, |out| {
                 context.step(&format!("installing {} packages", versions.len()));
-                Ok(debian.build(versions, &cache.work_dir(), out)?)
+                Ok(debian.build(versions, out)?)
             })
         };
         match install(&versions) {
@@ -306,10 +348,11 @@ impl Inputs<'_> {
     }
 }
 
-/// The layer being built, for progress events.
+/// The layer being built.
 struct LayerContext<'a> {
     image: &'a str,
     layer: usize,
+    archive: Option<&'a Archive>,
     progress: &'a dyn Progress,
 }
 
@@ -319,6 +362,14 @@ impl LayerContext<'_> {
     }
 }
 
+fn read(path: PathBuf) -> Result<Vec<u8>, LayerError> {
+    std::fs::read(&path).map_err(|err| LayerError::Read { path, err })
+}
+
+fn versions(packages: &BTreeMap<String, Package>) -> Versions {
+    packages.iter().map(|(name, package)| (name.clone(), package.version.clone())).collect()
+}
+
 /// Returns the cached layer for `key`, or has `build` write it to a temporary path and caches it.
 fn cached_or_built(
     cache: &Cache,
@@ -326,7 +377,7 @@ fn cached_or_built(
     context: &LayerContext<'_>,
     build: impl FnOnce(&Path) -> Result<(), LayerError>,
 ) -> Result<ImageLayer, LayerError> {
-    let LayerContext { image, layer, progress } = *context;
+    let LayerContext { image, layer, progress, .. } = *context;
     let _lock = cache.lock(key)?;
     if let Some(found) = cache.layer(key) {
         progress.event(Event::Cached { image, layer, id: &found.id });

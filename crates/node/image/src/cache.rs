@@ -5,6 +5,7 @@
 //! | `layers/<id>.squashfs`, `layers/<id>.json` | a layer and its description as manifests have it |
 //! | `inputs/<hash>.json` | [`Entry`]: what was built from these inputs |
 //! | `resolved/<hash>.json` | package versions that a bootstrap last gave |
+//! | `packages/<hash>/<name>/` | an unpacked Debian package, by the hash of its archive |
 //! | `manifests/<id>.json` | manifests by their id, canonical JSON |
 //! | `images/<name>.json` | the artifact last built under this name |
 //! | `work/` | temporary files and locks |
@@ -62,6 +63,10 @@ impl Cache {
 
     pub(crate) fn work_dir(&self) -> PathBuf {
         self.dir.join("work")
+    }
+
+    pub(crate) fn packages_dir(&self, archive: &str) -> PathBuf {
+        self.dir.join("packages").join(archive)
     }
 
     pub(crate) fn layer_url_template(&self) -> String {

@@ -1,8 +1,8 @@
 //! Builds images: declarative recipes in, content-addressed squashfs layers and manifests out.
 //!
 //! Entry point: [`Builder::build`]. A recipe (`images/<name>.toml`, see [`recipe`]) stacks layers on a base image. A
-//! layer holds individual files, a Debian system from `mmdebstrap`, or npm and PyPI packages. Downloads use the
-//! machine's own package clients and their configuration.
+//! layer holds individual files, a Debian system from `mmdebstrap`, or packages of Debian, npm and PyPI. Debian's
+//! come from the archive that the recipe names, so that every distribution builds the same image.
 //!
 //! **Invariant:** equal inputs give equal bytes: nothing of a layer depends on time, machine, user or order of work.
 //! **Invariant:** cached files are complete: layers and entries are synced, then renamed into place.
@@ -10,11 +10,13 @@
 
 #![forbid(unsafe_code)]
 
+mod apt;
 mod bootstrap;
 mod builder;
 mod cache;
 mod command;
 mod packages;
+mod program;
 mod progress;
 pub mod recipe;
 mod registry;

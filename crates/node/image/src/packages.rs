@@ -1,10 +1,10 @@
-//! Files out of Debian packages: from the machine itself when the package is installed, else downloaded with the
-//! machine's own apt configuration.
+//! Debian packages of a recipe's archive, downloaded once and kept unpacked in the cache.
 
-use std::collections::BTreeMap;
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::apt::{self, Sources};
 use crate::command::{CommandError, Tool};
 
 /// Why a package's file cannot be read.
@@ -20,146 +20,106 @@ pub enum PackageError {
     },
     #[error("package `{package}` {version} has no file {path}")]
     NoFile { package: String, version: String, path: String },
-    #[error("read {}", path.display())]
-    Read {
+    #[error("use {}", path.display())]
+    Io {
         path: PathBuf,
         #[source]
         err: io::Error,
     },
 }
 
-/// An installed or unpacked package.
+/// An unpacked package.
 #[derive(Debug)]
-struct Source {
-    version: String,
-    root: PathBuf,
-    // Removed when dropped; `None` for the machine itself.
-    _unpacked: Option<tempfile::TempDir>,
+pub(crate) struct Package {
+    name: String,
+    pub(crate) version: String,
+    pub(crate) root: PathBuf,
 }
 
-/// The packages of one build, each looked up once.
+impl Package {
+    pub(crate) fn file(&self, path: &str) -> Result<Vec<u8>, PackageError> {
+        let full = self.root.join(path.trim_start_matches('/'));
+        fs::read(&full).map_err(|err| match err.kind() {
+            io::ErrorKind::NotFound => PackageError::NoFile {
+                package: self.name.clone(),
+                version: self.version.clone(),
+                path: path.to_owned(),
+            },
+            _ => PackageError::Io { path: full, err },
+        })
+    }
+}
+
+/// The packages of one archive. Other builds wait until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Packages {
-    /// For downloads: must exist.
-    work_dir: PathBuf,
-    sources: BTreeMap<String, Source>,
+    sources: Sources,
+    /// Has `<package>/version` and `<package>/root`.
+    dir: PathBuf,
+    refresh: bool,
+    /// apt's state and configuration file, once the package lists are fetched.
+    apt: Option<(tempfile::TempDir, PathBuf)>,
+    _lock: File,
 }
 
 impl Packages {
-    pub(crate) fn new(work_dir: &Path) -> Self {
-        Self { work_dir: work_dir.to_owned(), sources: BTreeMap::new() }
+    /// With `refresh`, packages are downloaded again.
+    pub(crate) fn open(sources: Sources, dir: PathBuf, refresh: bool) -> Result<Self, PackageError> {
+        fs::create_dir_all(&dir).map_err(at(&dir))?;
+        let lock = File::create(dir.join(".lock")).and_then(|file| file.lock().map(|()| file)).map_err(at(&dir))?;
+        Ok(Self { sources, dir, refresh, apt: None, _lock: lock })
     }
 
-    /// Content of `path` in `package`, and the package's version.
-    pub(crate) fn file(&mut self, package: &str, path: &str) -> Result<(String, Vec<u8>), PackageError> {
-        if !self.sources.contains_key(package) {
-            let source = match installed_version(package)? {
-                Some(version) => Source { version, root: PathBuf::from("/"), _unpacked: None },
-                None => download(package, &self.work_dir)?,
-            };
-            self.sources.insert(package.to_owned(), source);
-        }
-        let source = &self.sources[package];
-        let full = source.root.join(path.trim_start_matches('/'));
-        match std::fs::read(&full) {
-            Ok(content) => Ok((source.version.clone(), content)),
-            Err(err) if err.kind() == io::ErrorKind::NotFound => Err(PackageError::NoFile {
-                package: package.to_owned(),
-                version: source.version.clone(),
-                path: path.to_owned(),
-            }),
-            Err(err) => Err(PackageError::Read { path: full, err }),
-        }
+    pub(crate) fn get(&mut self, name: &str) -> Result<Package, PackageError> {
+        let dir = self.dir.join(name);
+        let version = match fs::read_to_string(dir.join("version")) {
+            Ok(version) if !self.refresh => version,
+            _ => self.download(name, &dir)?,
+        };
+        Ok(Package { name: name.to_owned(), version, root: dir.join("root") })
     }
-}
 
-/// Version of an installed package.
-fn installed_version(package: &str) -> Result<Option<String>, CommandError> {
-    let query = Tool::new("dpkg-query", "dpkg").args(["-W", "-f", "${db:Status-Abbrev}\t${Version}\n", package]).text();
-    match query {
-        Ok(text) => Ok(parse_status(&text)),
-        Err(CommandError::Failed { .. }) => Ok(None), // it does not know the name
-        Err(err) => Err(err),
-    }
-}
-
-fn parse_status(text: &str) -> Option<String> {
-    text.lines().find_map(|line| match line.split_once('\t') {
-        Some((status, version)) if status.trim_end() == "ii" => Some(version.to_owned()),
-        _ => None,
-    })
-}
-
-/// Fetches and unpacks a package. The machine's package lists are tried first; when they are missing or too old, lists
-/// are fetched into the build's own directory, so that neither root nor a change of the machine is needed.
-fn download(package: &str, work_dir: &Path) -> Result<Source, PackageError> {
-    let dir = tempfile::Builder::new()
-        .prefix("package-")
-        .tempdir_in(work_dir)
-        .map_err(|err| PackageError::Read { path: work_dir.to_owned(), err })?;
-    let path = dir.path();
-    let fetch = |options: &[String]| {
-        Tool::new("apt-get", "apt")
-            .args(["-q", "-o", "APT::Sandbox::User=root"])
-            .args(options)
-            .args(["download", package])
-            .with(|c| {
-                c.current_dir(path);
+    /// Unpacks a package into `to`, and returns its version.
+    fn download(&mut self, name: &str, to: &Path) -> Result<String, PackageError> {
+        let failed = |err| PackageError::Download { package: name.to_owned(), err };
+        let apt_get = |config: &Path| {
+            Tool::new("apt-get", "apt").args(["-q"]).with(|command| {
+                command.env("APT_CONFIG", config);
             })
-            .output()
-    };
-    if fetch(&[]).is_err() {
-        let options = apt_state(path).map_err(|err| PackageError::Read { path: path.to_owned(), err })?;
-        let update = Tool::new("apt-get", "apt").args(["-q", "-o", "APT::Sandbox::User=root"]).args(&options);
-        update
-            .args(["update"])
-            .output()
-            .and_then(|_| fetch(&options))
-            .map_err(|err| PackageError::Download { package: package.to_owned(), err })?;
+        };
+        let config = if let Some((_, config)) = &self.apt {
+            config.clone()
+        } else {
+            let state = self.temporary_dir()?;
+            let config = self.sources.configure(state.path(), &apt::network_settings()?).map_err(at(state.path()))?;
+            apt_get(&config).args(["update", "--error-on=any"]).output().map_err(failed)?;
+            self.apt.insert((state, config)).1.clone()
+        };
+        let temporary = self.temporary_dir()?;
+        let dir = temporary.path();
+        let download = apt_get(&config).args(["download", name]).with(|command| {
+            command.current_dir(dir);
+        });
+        download.output().map_err(failed)?;
+        let file = fs::read_dir(dir).and_then(|mut files| files.next().ok_or(io::ErrorKind::NotFound)?);
+        let file = file.map_err(at(dir))?.path();
+        let version = Tool::new("dpkg-deb", "dpkg").args(["-f"]).args([&file]).args(["Version"]).text()?;
+        let version = version.trim().to_owned();
+        Tool::new("dpkg-deb", "dpkg").args(["-x"]).args([&file, &dir.join("root")]).output()?;
+        fs::remove_file(&file).and_then(|()| fs::write(dir.join("version"), &version)).map_err(at(dir))?;
+        // The package must be whole once it has its name, also after a power cut.
+        Tool::new("sync", "coreutils").args(["--file-system"]).args([dir]).output()?;
+        let _ = fs::remove_dir_all(to); // if it stays, the renaming fails
+        fs::rename(dir, to).map_err(at(to))?;
+        Ok(version)
     }
-    let read = |err| PackageError::Read { path: path.to_owned(), err };
-    let archive = std::fs::read_dir(path)
-        .map_err(read)?
-        .filter_map(|entry| entry.ok().map(|e| e.path()))
-        .find(|file| file.extension().is_some_and(|e| e == "deb"))
-        .ok_or_else(|| read(io::Error::new(io::ErrorKind::NotFound, "apt-get left no package file")))?;
-    let root = path.join("root");
-    let version = Tool::new("dpkg-deb", "dpkg").args(["-f"]).args([&archive]).args(["Version"]).text()?;
-    Tool::new("dpkg-deb", "dpkg").args(["-x"]).args([&archive, &root]).output()?;
-    Ok(Source { version: version.trim().to_owned(), root, _unpacked: Some(dir) })
+
+    fn temporary_dir(&self) -> Result<tempfile::TempDir, PackageError> {
+        tempfile::tempdir_in(&self.dir).map_err(at(&self.dir))
+    }
 }
 
-/// apt options that keep all its state below `dir`, with the machine's sources and settings.
-fn apt_state(dir: &Path) -> io::Result<Vec<String>> {
-    let lists = dir.join("lists");
-    let cache = dir.join("cache");
-    std::fs::create_dir_all(lists.join("partial"))?;
-    std::fs::create_dir_all(cache.join("archives/partial"))?;
-    let set = |name: &str, path: &Path| ["-o".to_owned(), format!("{name}={}", path.display())];
-    Ok([set("Dir::State::lists", &lists), set("Dir::Cache", &cache)].concat())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_fully_installed_packages_count() {
-        for (text, version) in [
-            ("ii \t1:1.35.0-4\n", Some("1:1.35.0-4")),
-            ("rc \t1.0\n", None),
-            ("un \t\n", None),
-            ("iU \t2.0\n", None),
-            ("", None),
-        ] {
-            assert_eq!(parse_status(text).as_deref(), version, "{text:?}");
-        }
-    }
-
-    #[test]
-    fn a_missing_file_names_package_and_path() {
-        let dir = tempfile::tempdir().unwrap();
-        let err = Packages::new(dir.path()).file("dpkg", "/no/such/file").unwrap_err().to_string();
-        assert!(err.starts_with("package `dpkg` ") && err.ends_with(" has no file /no/such/file"), "{err}");
-    }
+fn at(path: &Path) -> impl FnOnce(io::Error) -> PackageError {
+    let path = path.to_owned();
+    move |err| PackageError::Io { path, err }
 }

@@ -15,12 +15,27 @@ pub struct Recipe {
     /// Name of the image whose layers lie below this one's.
     #[serde(default)]
     pub base: Option<String>,
+    /// The origin of Debian packages. If unset, the base's applies.
+    #[serde(default)]
+    pub archive: Option<Archive>,
     /// The default command of jobs. If unset, the base's entry point applies.
     #[serde(default)]
     pub entrypoint: Option<EntrypointRecipe>,
     /// Bottom layer first.
     #[serde(default, rename = "layer")]
     pub layers: Vec<LayerRecipe>,
+}
+
+/// A release of Debian, and where to get it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Archive {
+    /// The release's code name. Its updates and security updates are included.
+    pub suite: String,
+    pub mirror: String,
+    pub security_mirror: String,
+    /// An ASCII-armored file beside the recipes, with the public keys that sign both.
+    pub signing_key: String,
 }
 
 /// The image's `_default` entry point.
@@ -38,6 +53,9 @@ pub struct EntrypointRecipe {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LayerRecipe {
+    /// Replaces the recipe's archive for this layer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Archive>,
     pub dirs: Vec<DirRecipe>,
     pub files: Vec<FileRecipe>,
     /// Symbolic links: path to target.
@@ -86,7 +104,7 @@ pub struct FileRecipe {
     /// A file beside the recipes: a path relative to their directory.
     #[serde(default)]
     pub source: Option<String>,
-    /// One of our own programs, by name, from the directory where they were built.
+    /// One of our own programs, by name, from the directory where they were built. Its libraries come with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
     /// A Debian package, of which [`Self::from`] is taken.
@@ -97,15 +115,12 @@ pub struct FileRecipe {
     pub from: Option<String>,
 }
 
-/// A Debian root file system, made by `mmdebstrap` from the machine's own package sources.
+/// A Debian root file system, made by `mmdebstrap` from the [`Archive`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bootstrap {
     /// `minbase`, `required`, `apt`, `essential`.
     pub variant: String,
-    /// A release's code name. Defaults to the machine's.
-    #[serde(default)]
-    pub suite: Option<String>,
     /// Packages besides those of the variant (without what they only recommend).
     #[serde(default)]
     pub packages: Vec<String>,
@@ -117,7 +132,7 @@ pub struct Bootstrap {
     pub empty: Vec<String>,
 }
 
-/// Packages that `npm` and `pip` fetch, for tools whose Debian versions are too old.
+/// Packages that are only unpacked, for tools that the image's Debian lacks in the right version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Registry {
@@ -125,6 +140,9 @@ pub struct Registry {
     pub npm: BTreeMap<String, String>,
     /// Like `npm`, for PyPI (`uv==0.13.8`).
     pub pypi: BTreeMap<String, String>,
+    /// Packages of the layer's [`Archive`], without their dependencies and scripts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub debian: Vec<String>,
     /// Absolute paths to remove; `*` and `[a-z]` as in a shell.
     pub remove: Vec<String>,
 }
@@ -198,7 +216,23 @@ impl Recipe {
         if self.base.is_none() && self.layers.is_empty() {
             return Err("it has neither a base nor a layer".into());
         }
+        let archives = self.layers.iter().filter_map(|layer| layer.archive.as_ref());
+        archives.chain(&self.archive).try_for_each(Archive::check)?;
         self.layers.iter().try_for_each(LayerRecipe::check)
+    }
+}
+
+impl Archive {
+    fn check(&self) -> Result<(), String> {
+        if self.suite.is_empty() || !self.suite.chars().all(|c| c.is_ascii_lowercase()) {
+            return Err(format!("suite {:?} is not a code name", self.suite));
+        }
+        for url in [&self.mirror, &self.security_mirror] {
+            if !url.contains("://") || url.contains(char::is_whitespace) {
+                return Err(format!("mirror {url:?} is not a URL"));
+            }
+        }
+        check_path(&format!("/{}", self.signing_key))
     }
 }
 
@@ -256,12 +290,6 @@ impl Bootstrap {
         if !matches!(self.variant.as_str(), "minbase" | "required" | "apt" | "essential") {
             return Err(format!("variant {:?} is not one of minbase, required, apt, essential", self.variant));
         }
-        if let Some(suite) = &self.suite
-            && !(suite.starts_with(|c: char| c.is_ascii_lowercase())
-                && suite.chars().all(|c| c.is_ascii_alphanumeric()))
-        {
-            return Err(format!("suite {suite:?} is not a code name"));
-        }
         self.packages.iter().try_for_each(|package| check_package(package))?;
         self.remove.iter().chain(&self.empty).try_for_each(|path| check_pattern(path))
     }
@@ -278,6 +306,7 @@ impl Registry {
                 return Err(format!("{package:?} is not a package with a version"));
             }
         }
+        self.debian.iter().try_for_each(|package| check_package(package))?;
         self.remove.iter().try_for_each(|path| check_pattern(path))
     }
 }

@@ -1,4 +1,4 @@
-//! Packages of npm and PyPI as a layer.
+//! Packages of Debian, npm and PyPI as a layer.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use crate::bootstrap::clean_script;
 use crate::command::{CommandError, Tool};
+use crate::packages::Package;
 use crate::recipe::Registry;
 use crate::squashfs::Packer;
 
@@ -23,8 +24,8 @@ pub enum RegistryError {
     },
 }
 
-/// Puts the packages into a squashfs file; `work_dir` must exist.
-pub(crate) fn build(recipe: &Registry, work_dir: &Path, out: &Path) -> Result<(), RegistryError> {
+/// Puts the packages into a squashfs file; `work_dir` must exist. `debian` are the recipe's Debian packages.
+pub(crate) fn build(recipe: &Registry, debian: &[Package], work_dir: &Path, out: &Path) -> Result<(), RegistryError> {
     let io = |operation, path: &Path| {
         let path = path.to_owned();
         move |err| RegistryError::Io { operation, path, err }
@@ -39,6 +40,9 @@ pub(crate) fn build(recipe: &Registry, work_dir: &Path, out: &Path) -> Result<()
         std::fs::create_dir_all(&folder).map_err(io("make", &folder))?;
         Ok::<_, RegistryError>(folder)
     };
+    for package in debian {
+        Tool::new("cp", "coreutils").args(["-aT"]).args([&package.root, &folder("/")?]).output()?;
+    }
     for (path, package) in &recipe.npm {
         let pack = Tool::new("npm", "npm").args(["pack", "--silent", "--pack-destination"]).args([dir.path()]);
         let archive = dir.path().join(pack.args([package]).text()?.trim());

@@ -13,6 +13,10 @@ fn mistakes_in_a_recipe_are_named() {
     for (text, expected) in [
         (String::new(), "recipe x.toml: it has neither a base nor a layer"),
         ("[[layer]]\n".into(), "a layer is empty"),
+        (
+            "base = 'a'\narchive = { suite = 'sid', mirror = 'a b', security_mirror = '', signing_key = 'k' }".into(),
+            "mirror \"a b\" is not a URL",
+        ),
         ("colour = 1\n".into(), "unknown field `colour`"),
         (file("path = \"/a\"\n"), "file /a needs exactly one of content, source, program and package"),
         (file("path = \"/a\"\ncontent = \"\"\nsource = \"x\"\n"), "needs exactly one of"),

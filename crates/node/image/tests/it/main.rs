@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use flynn_image::recipe::{Archive, Recipe};
 use flynn_image::{BuildError, Builder, Config, Event, Progress, Silent};
 use flynn_types::image::Artifact;
 use parking_lot::Mutex;
@@ -14,8 +15,24 @@ fn recipes() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../images")
 }
 
+/// Returns a builder with its own cache. Tests share only the downloaded packages, because their lists are large.
+fn builder(recipes: &Path, cache: &Path) -> Builder {
+    let packages = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+    fs::create_dir_all(&packages).and_then(|()| fs::create_dir_all(cache)).unwrap();
+    let _ = std::os::unix::fs::symlink(packages, cache.join("packages")); // an earlier build may have made it
+    Builder::new(Config::new(recipes, cache))
+}
+
 fn build(recipes: &Path, cache: &Path, name: &str) -> Artifact {
-    Builder::new(Config::new(recipes, cache)).build(name, &Silent).unwrap()
+    builder(recipes, cache).build(name, &Silent).unwrap()
+}
+
+/// Returns a recipe with one file of a package of Debian 13, and puts its key beside it.
+fn recipe_with_package(images: &Path, package: &str, from: &str) -> String {
+    fs::copy(recipes().join("keys/debian-13.asc"), images.join("key.asc")).unwrap();
+    let stack = Recipe::load(&recipes(), "stack-run").unwrap().archive.unwrap();
+    let archive = toml::to_string(&Archive { signing_key: "key.asc".into(), ..stack }).unwrap();
+    format!("[archive]\n{archive}[[layer]]\nfiles = [{{ path = '/a', package = '{package}', from = '{from}' }}]")
 }
 
 fn layer_file(artifact: &Artifact, index: usize) -> PathBuf {
@@ -84,7 +101,7 @@ fn two_builds_in_two_caches_give_the_same_bytes() {
 #[test]
 fn unchanged_layers_come_from_the_cache_and_only_while_they_are_whole() {
     let dir = tempfile::tempdir().unwrap();
-    let builder = Builder::new(Config::new(recipes(), dir.path()));
+    let builder = builder(&recipes(), dir.path());
     let events = || {
         let recorder = Recorder::default();
         let artifact = builder.build("busybox", &recorder).unwrap();
@@ -150,6 +167,32 @@ fn folders_are_copied_and_registries_give_packages() {
 }
 
 #[test]
+fn packages_come_from_the_recipes_suite_if_its_key_signed_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let (images, cache) = (dir.path(), dir.path().join("cache"));
+    let recipe = recipe_with_package(images, "base-files", "/usr/lib/os-release");
+    fs::write(images.join("top.toml"), recipe).unwrap();
+    let root = unpack(&layer_file(&build(images, &cache, "top"), 0), dir.path());
+    assert!(fs::read_to_string(root.join("a")).unwrap().contains("VERSION_CODENAME=trixie"));
+
+    // Debian's key for the stable release of version 11.
+    fs::write(images.join("key.asc"), include_str!("other-key.asc")).unwrap();
+    let err = chain(&builder(images, &cache).build("top", &Silent).unwrap_err());
+    assert!(err.contains("download package `base-files`") && err.contains("not signed"), "{err}");
+}
+
+#[test]
+fn a_program_runs_in_an_image_without_a_c_library() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("top.toml"), "[[layer]]\nfiles = [{ path = '/say', mode = '0755', program = 'echo' }]")
+        .unwrap();
+    let config = Config { programs_dir: Some("/usr/bin".into()), ..Config::new(dir.path(), dir.path().join("cache")) };
+    let root = unpack(&layer_file(&Builder::new(config).build("top", &Silent).unwrap(), 0), dir.path());
+    let output = Command::new("chroot").arg(root).args(["/say", "works"]).output().unwrap();
+    assert_eq!(output.stdout, b"works\n", "{output:?}");
+}
+
+#[test]
 fn builds_at_the_same_time_share_the_cache() {
     let dir = tempfile::tempdir().unwrap();
     let artifacts: Vec<_> = std::thread::scope(|scope| {
@@ -170,7 +213,7 @@ fn builds_at_the_same_time_share_the_cache() {
 #[test]
 fn an_exported_image_stands_on_its_own() {
     let dir = tempfile::tempdir().unwrap();
-    let builder = Builder::new(Config::new(recipes(), dir.path().join("cache")));
+    let builder = builder(&recipes(), &dir.path().join("cache"));
     let artifact = builder.build("busybox", &Silent).unwrap();
     let path = builder.export("busybox", &artifact, &dir.path().join("out")).unwrap();
     fs::remove_dir_all(dir.path().join("cache")).unwrap();
@@ -187,6 +230,7 @@ fn a_failed_build_names_the_cause_and_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let images = dir.path().join("images");
     fs::create_dir(&images).unwrap();
+    let missing = recipe_with_package(&images, "base-files", "/no/such");
     let recipes: BTreeMap<&str, (&str, &str)> = [
         ("ring", ("base = \"ring\"\n", "image `ring` is its own base")),
         ("lost", ("base = \"nowhere\"\n", "there is no recipe for image `nowhere`")),
@@ -204,19 +248,17 @@ fn a_failed_build_names_the_cause_and_leaves_nothing() {
                 "build layer 1 of image `twice`: /a is there twice",
             ),
         ),
+        ("missing", (&missing, "has no file /no/such")),
         (
-            "missing",
-            (
-                "[[layer]]\n[[layer.files]]\npath = \"/a\"\npackage = \"dpkg\"\nfrom = \"/no/such\"\n",
-                "has no file /no/such",
-            ),
+            "homeless",
+            ("[[layer]]\nbootstrap = { variant = \"apt\" }\n", "neither the recipe nor its base has an [archive]"),
         ),
     ]
     .into();
     let cache = dir.path().join("cache");
     for (name, (text, expected)) in recipes {
         fs::write(images.join(format!("{name}.toml")), text).unwrap();
-        let err = Builder::new(Config::new(&images, &cache)).build(name, &Silent).unwrap_err();
+        let err = builder(&images, &cache).build(name, &Silent).unwrap_err();
         let text = chain(&err);
         assert!(text.contains(expected), "{name}: {text}");
         assert!(!cache.join("images").join(format!("{name}.json")).exists(), "{name}");
