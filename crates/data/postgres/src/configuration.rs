@@ -58,7 +58,7 @@ pub(crate) struct Configuration<'a> {
 /// Settings that are the same on all peers and never change.
 const FIXED_SETTINGS: &[(&str, &str)] = &[
     ("unix_socket_directories", ""),
-    ("ssl", "off"),
+    ("ssl", "on"),
     ("dynamic_shared_memory_type", "posix"),
     ("wal_level", "replica"),
     ("max_wal_senders", "15"),

@@ -190,6 +190,7 @@ impl Postgres {
 
     async fn start_server(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
         self.write_configuration(state, mode)?;
+        crate::tls::write_certificate(&self.volume_dir)?;
         let server = Arc::new(Server::spawn(&self.programs, &self.volume_dir, self.crashed.clone())?);
         *self.server.lock() = Some(server.clone());
         Ok(server.wait_until_ready().await?)

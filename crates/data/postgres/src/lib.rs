@@ -25,6 +25,7 @@ mod server;
 mod setup;
 mod sql;
 mod standby;
+mod tls;
 mod tunables;
 mod volume_dir;
 

@@ -55,6 +55,13 @@ async fn apps_get_databases_of_their_own() {
     let one: Value = http.send_json(Method::POST, "/databases", &Value::Null).await.unwrap();
     let two: Value = http.send_json(Method::POST, "/databases", &serde_json::json!({"any": 1})).await.unwrap();
     let id = one["id"].as_str().unwrap();
+    // The default of Go's lib/pq.
+    let url =
+        one["env"]["DATABASE_URL"].as_str().unwrap().replace("leader.postgres.discoverd", &address(1).to_string());
+    let query = ["-Atc", "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"];
+    let encrypted =
+        tokio::process::Command::new("psql").arg(url + "?sslmode=require").args(query).output().await.unwrap();
+    assert_eq!(encrypted.stdout, b"t\n", "{encrypted:?}");
     let (one, two) = (options(&one["env"]), options(&two["env"]));
     let mut app = PgConnection::connect_with(&one).await.unwrap();
     for sql in [
