@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use flynn_types::error::ApiError;
+use flynn_types::host::logged_process_type;
 
 use crate::message::{Message, Stream};
 use crate::store::MAX_CHANNEL_MESSAGES;
@@ -60,14 +61,9 @@ impl Query {
             (lines, _) => History::Last(lines),
         };
         let streams = parameter("stream_types").map(|list| list.split(',').map(str::to_owned).collect());
-        let process_type = parameters.get("process_type").map(|name| as_logged(name));
+        let process_type = parameters.get("process_type").map(|name| logged_process_type(name));
         Ok(Self { filter: Filter { job: parameter("job_id").cloned(), process_type, streams }, history, follow })
     }
-}
-
-/// Returns a process type as hosts write it into syslog's process id, where a dot ends it.
-fn as_logged(process_type: &str) -> String {
-    process_type.chars().take(48).map(|c| if c.is_ascii_graphic() && c != '.' { c } else { '_' }).collect()
 }
 
 #[cfg(test)]

@@ -24,8 +24,9 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn new(host: &str, app: &str, process_type: &str, job: &str) -> Self {
-        let process_type = field(process_type, 48).replace('.', "_");
-        let process = if process_type == "-" { job.to_owned() } else { format!("{process_type}.{job}") };
+        let process_type = flynn_types::host::logged_process_type(process_type);
+        let process =
+            if matches!(process_type.as_str(), "" | "-") { job.to_owned() } else { format!("{process_type}.{job}") };
         Self { middle: format!(" {} {} {} ID", field(host, 255), field(app, 48), field(&process, 192)) }
     }
 }

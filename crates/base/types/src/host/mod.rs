@@ -39,5 +39,10 @@ where
     Ok(<Option<T> as serde::Deserialize>::deserialize(deserializer)?.unwrap_or_default())
 }
 
+/// Returns a process type as hosts write it into syslog's process id, where a dot ends it.
+pub fn logged_process_type(process_type: &str) -> String {
+    process_type.chars().take(48).map(|c| if c.is_ascii_graphic() && c != '.' { c } else { '_' }).collect()
+}
+
 #[cfg(test)]
 mod tests;

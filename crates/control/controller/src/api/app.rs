@@ -12,6 +12,7 @@ use serde_json::Value;
 use tracing::warn;
 
 use super::route;
+use super::route::domain::MAX_LABEL_LEN;
 
 use crate::api::endpoints::Endpoints;
 use crate::auth::Identity;
@@ -23,8 +24,6 @@ use crate::{names, store};
 
 /// A generated name may be taken, because restored clusters have names from other word lists.
 const MAX_NAME_ATTEMPTS: u32 = 50;
-/// Longest part of a domain between two dots (RFC 1035 section 2.3.4).
-const MAX_LABEL_LEN: usize = 63;
 
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()

@@ -1,7 +1,7 @@
 //! Routes and their certificates.
 
 mod certificate;
-mod domain;
+pub(super) mod domain;
 mod rules;
 
 pub(super) use certificate::check as check_certificate;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use url::Host;
 
 /// Longest part between dots, and longest name, in DNS (RFC 1035 section 2.3.4).
-const MAX_LABEL_LEN: usize = 63;
+pub(crate) const MAX_LABEL_LEN: usize = 63;
 const MAX_NAME_LEN: usize = 253;
 
 /// Returns the domain as requests name it: `bücher.example` is `xn--bcher-kva.example` there. Others stay as they are.
