@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 use flynn_blobstore_client::{Blobstore, DISCOVERED};
+use flynn_build_env::BuildEnv;
 use flynn_controller_client::Client;
 use flynn_gitreceive::{
-    Changes, Config, DEFAULT_STACK, DeployRequest, HookError, Origin, Output, Peers, ServerConfig, Stack, Stacks,
-    pre_receive, receive, serve,
+    Changes, Config, DeployRequest, HookError, Origin, Output, Peers, ServerConfig, Stacks, pre_receive, receive, serve,
 };
-use flynn_types::id::{ArtifactId, ReleaseId};
+use flynn_types::build::BUILD_ENV_APP;
+use flynn_types::id::ReleaseId;
 use flynn_types::resource::{ResourceType, parse_value};
 use tokio_util::sync::CancellationToken;
 
@@ -122,13 +123,15 @@ pub(crate) fn run_receiver(options: Options) -> ExitCode {
 pub(crate) fn run_taffy(options: TaffyOptions) -> ExitCode {
     let out = Output::plain(std::io::stdout());
     let deployed = runtime().and_then(|runtime| {
-        let config = config()?;
+        let mut config = config()?;
         let folder = tempfile::tempdir().context("make a folder for the code")?;
         let TaffyOptions { app, repository: url, branch, revision, release } = options;
         out.print_line(&format!("-----> Fetching {branch} of {url}..."));
         let origin = Origin { url, branch, revision };
         let job = var("FLYNN_JOB_ID").unwrap_or_default();
         runtime.block_on(async {
+            let settings = config.controller.app_release(BUILD_ENV_APP).await.context("read the build settings")?;
+            config.build_env = BuildEnv::from_prefixed(settings.into_iter().flat_map(|release| release.env));
             let mut request = DeployRequest::from_origin(&config, &app, &origin, &job, folder.path()).await?;
             request.changes.extend(release.changes());
             Ok(receive(&config, &request, &out, &CancellationToken::new()).await?)
@@ -174,14 +177,11 @@ fn config() -> anyhow::Result<Config> {
         controller: Client::new(&controller(), &key),
         blobstore: blobstore(),
         images: images.with_basic_auth(&key).with_timeout(IMAGE_TIMEOUT).with_stall_limit(IMAGE_TIMEOUT),
-        stacks: Stacks(Stack {
-            name: DEFAULT_STACK.to_owned(),
-            builder: ArtifactId::new(required("SLUGBUILDER_24_IMAGE_ID")?),
-            runner: ArtifactId::new(required("SLUGRUNNER_24_IMAGE_ID")?),
-        }),
+        stacks: Stacks::from_env(var).context("missing SLUGBUILDER_13_IMAGE_ID or SLUGRUNNER_13_IMAGE_ID env var")?,
         ip: component::address()?,
         release_id: ReleaseId::new(required("FLYNN_RELEASE_ID")?),
         build_memory: memory.and_then(|text| parse_value(ResourceType::Memory, &text).ok()),
+        build_env: BuildEnv::of_process(),
         ssh_client_key: var("SSH_CLIENT_KEY").unwrap_or_default().into(),
         ssh_client_hosts: var("SSH_CLIENT_HOSTS").unwrap_or_default(),
     })

@@ -23,6 +23,7 @@ mod register_writers;
 pub mod registers;
 mod resources;
 mod seed;
+mod system_images;
 mod terminal;
 mod user;
 

@@ -1,21 +1,19 @@
 //! A cluster with everything above the daemon: database, controller, scheduler, router and the rest.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use flynn_harness::{Cluster, ClusterOptions, wait_until};
-use flynn_image::{Config, Silent};
 use flynn_types::controller::{App, Deployment, ExpandedFormation, Job, JobState, Release};
 use flynn_types::image::Artifact;
 use http::{Method, Request, StatusCode, header};
 use serde_json::{Value, json};
 
-use crate::{block_on, image};
+use crate::{block_on, image, system_images};
 
 /// The cluster's domain.
 const DOMAIN: &str = "demo.localhost";
@@ -31,6 +29,8 @@ const MAX_RESPONSE_LEN: usize = 16 << 20;
 #[derive(Debug)]
 pub struct Platform {
     pub cluster: Cluster,
+    /// The directory of the artifacts that it is bootstrapped from.
+    pub images: PathBuf,
     /// The index of the host whose router gets the requests.
     router_host: AtomicUsize,
 }
@@ -58,18 +58,26 @@ impl Platform {
 
     /// Starts hosts only.
     pub fn hosts(options: ClusterOptions) -> anyhow::Result<Self> {
-        Self::build_images()?;
-        Ok(Self { cluster: crate::cluster(options)?, router_host: AtomicUsize::new(0) })
+        let images = system_images::small()?.to_owned();
+        Ok(Self { cluster: crate::cluster(options)?, images, router_host: AtomicUsize::new(0) })
+    }
+
+    /// Starts a cluster of one host whose builds have all languages and reach their package registries.
+    pub fn with_languages() -> anyhow::Result<Self> {
+        let images = system_images::with_languages()?;
+        let platform = Self { images, ..Self::hosts(ClusterOptions { uplink: true, ..ClusterOptions::default() })? };
+        platform.bootstrap()?;
+        Ok(platform)
     }
 
     /// Builds the images ahead of [`Platform::bootstrap`].
     pub fn build_images() -> anyhow::Result<()> {
-        images().map(drop)
+        system_images::small().map(drop)
     }
 
     /// An image of the platform, such as `postgres`.
     pub fn image(name: &str) -> anyhow::Result<Artifact> {
-        let path = images()?.join(format!("{name}.json"));
+        let path = system_images::small()?.join(format!("{name}.json"));
         let text = std::fs::read(&path).with_context(|| format!("read {}", path.display()))?;
         Ok(serde_json::from_slice(&text)?)
     }
@@ -88,7 +96,7 @@ impl Platform {
         let peers: Vec<_> = self.cluster.hosts().map(|host| host.ip().to_string()).collect();
         let mut command = host.command_in("flynn-host")?;
         command.args(["bootstrap", "--min-hosts", &peers.len().to_string(), "--peer-ips", &peers.join(",")]);
-        command.arg("--images").arg(images()?).arg("--state").arg(self.cluster.dir().join("bootstrap.json"));
+        command.arg("--images").arg(&self.images).arg("--state").arg(self.cluster.dir().join("bootstrap.json"));
         command.env("CLUSTER_DOMAIN", DOMAIN).env("CONTROLLER_KEY", KEY);
         Ok(command)
     }
@@ -304,41 +312,4 @@ impl Platform {
 /// Returns a script for [`Platform::release`] that serves `text` over HTTP.
 pub fn server(text: &str) -> String {
     format!("mkdir /www && echo {text} > /www/index.html && echo serving {text} && exec httpd -f -p 8080 -h /www")
-}
-
-/// Images of a cluster, and what bootstrap calls them.
-const IMAGES: [(&str, &str); 5] = [
-    ("flynn-system", "flynn-system"),
-    ("postgres", "postgres"),
-    ("gitreceive", "gitreceive"),
-    ("slugbuilder-small", "slugbuilder"),
-    ("slugrunner-small", "slugrunner"),
-];
-
-/// The directory of the system images' artifacts, with our programs as they are now.
-fn images() -> anyhow::Result<&'static Path> {
-    static DIR: OnceLock<PathBuf> = OnceLock::new();
-    if let Some(dir) = DIR.get() {
-        return Ok(dir);
-    }
-    let program = flynn_harness::system_program()?;
-    let programs = tempfile::tempdir().context("create a folder for programs")?;
-    let mut strip = Command::new("strip");
-    strip.arg("--strip-debug").arg("-o").arg(programs.path().join("flynn-system")).arg(&program);
-    let stripped = strip.status().context("run strip")?;
-    ensure!(stripped.success(), "strip {} failed", program.display());
-    let config = Config { programs_dir: Some(programs.path().to_owned()), ..image::config() };
-    let builder = flynn_image::Builder::new(config);
-    let mut dir = PathBuf::new();
-    for (name, alias) in IMAGES {
-        builder.build(name, &Silent).with_context(|| format!("build image {name}"))?;
-        let artifact = builder.artifact_path(name)?;
-        // Use a subdirectory, because the small slug images get the same names as the full ones.
-        dir = artifact.parent().context("a file has a folder")?.join("scenarios");
-        std::fs::create_dir_all(&dir).context("create a folder for artifacts")?;
-        let new = dir.join(format!("{alias}.{}", std::process::id()));
-        std::fs::copy(&artifact, &new).with_context(|| format!("copy {}", artifact.display()))?;
-        std::fs::rename(&new, dir.join(format!("{alias}.json"))).context("name an artifact")?;
-    }
-    Ok(DIR.get_or_init(|| dir))
 }

@@ -2,6 +2,7 @@
 
 mod add;
 mod backup;
+mod build_env;
 mod domain;
 pub(super) mod git;
 mod log_sink;
@@ -28,6 +29,10 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url>
          [<prefix>]
        flynn cluster log-sink remove <id>
+       flynn cluster build-env [--json]
+       flynn cluster build-env set <var>=<val>...
+       flynn cluster build-env set --ca-cert=<file> [<var>=<val>...]
+       flynn cluster build-env unset <var>...
        flynn cluster backup [-q] [--file <file>]
        flynn cluster restore [-y] [-q] [--file <file>]
        flynn cluster restore --check [--file <file>]
@@ -41,6 +46,8 @@ databases and pushed code into a file, which appears when it is complete. `resto
 apps into this cluster, with their data: it says which apps it will replace, and asks. All others
 stay, and so do the cluster's own domain and keys. With `--check` it only checks the file, and says
 how new hosts become the old cluster.
+
+`build-env` has the variables that the builds of all apps see, such as HTTPS_PROXY or mirrors.
 
 Options:
   -f, --force              replace a cluster of this name or address
@@ -57,6 +64,7 @@ Options:
   --use-ids                name apps and jobs by their ids
   --insecure               do not check the syslog server's certificate
   --format=<format>        rfc6587, newline or prefixed_newline
+  --ca-cert=<file>         certificate authorities for builds to trust, as CA_CERTIFICATE
   --file=<file>            instead of standard output or input
   --check                  change nothing
   -q, --quiet              without progress
@@ -72,6 +80,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["migrate-domain"] => domain::run(context, arguments).await,
         ["update-pin"] => pin::run(context, arguments.has("--clear")).await,
         ["log-sink", ..] => log_sink::run(context, arguments).await,
+        ["build-env", ..] => build_env::run(context, arguments).await,
         ["backup"] => backup::run(context, arguments).await,
         ["restore"] => restore::run(context, arguments).await,
         _ => list(context, arguments.has("--json")),

@@ -35,6 +35,10 @@ async fn a_cluster_is_trusted_by_its_pin() {
     assert_eq!(git("http").trim(), authority.display().to_string());
     assert_eq!(git("credential").trim(), format!("{} git-credentials", env!("CARGO_BIN_EXE_flynn")));
 
+    home.flynn(&["cluster", "add", "--force", "-p", &tls_proxy.pin, "../prod", &domain, KEY]).await.data();
+    assert!(authority.with_file_name(".._prod.pem").exists(), "a name is no path");
+    home.flynn(&["cluster", "add", "--force", "-p", &tls_proxy.pin, "new", &domain, KEY]).await.data();
+
     // The certificate changes.
     let later = TlsProxy::start(&rig.url, "somebody.else").await;
     let config = home.config().replace(&format!(":{}", tls_proxy.port), &format!(":{}", later.port));

@@ -10,8 +10,8 @@ mod client;
 mod parser;
 
 pub use client::{
-    Addresses, AnyCertificate, Attached, Attachment, ByteStream, Client, ClientError, Detached, Download, Follow,
-    Followed, Hijacked, certificate_of, path_segment,
+    Addresses, AnyCertificate, Attached, Attachment, ByteStream, Client, ClientError, Detached, Download, Egress,
+    Follow, Followed, Hijacked, certificate_of, path_segment,
 };
 pub use flynn_tasks::{Backoff, retry};
 pub use flynn_types::sse::Item;

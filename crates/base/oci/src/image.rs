@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use flynn_http_client::Egress;
 use futures_util::{Stream, StreamExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio_util::io::ReaderStream;
@@ -86,7 +87,20 @@ impl Image {
     /// # Errors
     /// Fails if the image does not exist, is for another platform, or the registry denies access.
     pub async fn from_registry(reference: &Reference, login: Option<Login>, architecture: &str) -> Result<Self, Error> {
-        let registry = Arc::new(Registry::new(reference.clone(), login));
+        Self::from_registry_through(&Egress::default(), reference, login, architecture).await
+    }
+
+    /// Like [`Self::from_registry`], with a proxy or further certificate authorities.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn from_registry_through(
+        egress: &Egress,
+        reference: &Reference,
+        login: Option<Login>,
+        architecture: &str,
+    ) -> Result<Self, Error> {
+        let registry = Arc::new(Registry::new(reference.clone(), login, egress));
         let (config, layers) = registry.image(architecture).await?;
         let locations = layers.into_iter().map(|layer| (layer.size, LayerLocation::Blob(layer.digest))).collect();
         let layers = Layer::of(&config, locations)?;

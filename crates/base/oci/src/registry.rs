@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use flynn_http_client::ByteStream;
+use flynn_http_client::Egress;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 
@@ -20,8 +21,8 @@ use crate::{Config, Digest, Error, Reference, retry};
 pub(crate) struct Registry(Session);
 
 impl Registry {
-    pub(crate) fn new(reference: Reference, login: Option<Login>) -> Self {
-        Self(Session::new(reference, login))
+    pub(crate) fn new(reference: Reference, login: Option<Login>, egress: &Egress) -> Self {
+        Self(Session::new(reference, login, egress))
     }
 
     /// Returns the configuration and layers of the image for a platform.

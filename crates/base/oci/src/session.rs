@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use base64::Engine as _;
 use bytes::Bytes;
-use flynn_http_client::{ByteStream, Client, ClientError};
+use flynn_http_client::{ByteStream, Client, ClientError, Egress};
 use flynn_types::secret::Secret;
 use futures_util::TryStreamExt as _;
 use http::{HeaderMap, Request, Response, StatusCode, header};
@@ -44,8 +44,8 @@ struct TokenResponse {
 }
 
 impl Session {
-    pub(crate) fn new(reference: Reference, login: Option<Login>) -> Self {
-        let client = Client::new(&reference.base());
+    pub(crate) fn new(reference: Reference, login: Option<Login>, egress: &Egress) -> Self {
+        let client = Client::with_egress(&reference.base(), egress);
         Self { reference, login, client, authorizations: Mutex::default(), has_responded: AtomicBool::new(false) }
     }
 
@@ -70,6 +70,8 @@ impl Session {
                 let authorization = self.authenticate(&headers, login).await?;
                 self.authorizations.lock().insert(url.origin(), authorization);
                 has_authenticated = true;
+            } else if response.status() == StatusCode::NOT_FOUND && path.starts_with("manifests/") {
+                return Err(Error::NotFound(self.reference.to_string()));
             } else {
                 return self.check_status(response, what).await;
             }
@@ -112,7 +114,6 @@ impl Session {
     async fn check_status(&self, response: Response<ByteStream>, what: &str) -> Result<Response<ByteStream>, Error> {
         match response.status() {
             status if status.is_success() => Ok(response),
-            StatusCode::NOT_FOUND => Err(Error::NotFound(self.reference.to_string())),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(self.refused()),
             StatusCode::TOO_MANY_REQUESTS => Err(Error::RateLimited { registry: self.reference.named_registry() }),
             status => {

@@ -10,6 +10,7 @@
 //! | `GET /cache` | 200, the cache that the app's last build uploaded; 404 without one |
 //! | `PUT /cache` | 200; the body replaces it |
 //! | `PUT /layer/ID`, a squashfs with this SHA-512/256; [`NewLayer`] as query | 200, [`ImageLayer`] |
+//! | `POST /secrets`, a list of names | 200; the app cannot start unless these variables have random values |
 //! | `POST /result`, [`BuildResult`] | 200; the last request of a build that succeeded |
 //! | `GET /alive` | 200, and a body that ends when the build is abandoned: the job then exits |
 //!
@@ -25,6 +26,15 @@ use crate::time::GoTime;
 
 /// Environment variable of the build job: the URL of its receiver, without a trailing slash.
 pub const BUILD_URL: &str = "BUILD_URL";
+
+/// The app whose environment holds the cluster's settings for all builds, each with [`BUILD_ENV_PREFIX`].
+pub const BUILD_ENV_APP: &str = "gitreceive";
+pub const BUILD_ENV_PREFIX: &str = "BUILD_ENV_";
+/// The setting with certificate authorities in PEM format, which builds trust in addition to the public ones.
+pub const CA_CERTIFICATE: &str = "CA_CERTIFICATE";
+
+/// Environment variable of the build job: the earliest modification time for the slug's files, in seconds since 1970.
+pub const MIN_FILE_TIME: &str = "FLYNN_MIN_FILE_TIME";
 
 /// Key of [`ImageLayer::meta`] for a slug layer that holds one large directory: its digest, ignoring file times.
 pub const FOLDER: &str = "slug.folder";
@@ -54,7 +64,7 @@ pub struct BuildOrder {
     pub app_name: String,
     /// The commit or another identifier of the source; `SOURCE_VERSION` of buildpacks.
     pub source_version: String,
-    /// `STACK` of buildpacks, such as `heroku-24`.
+    /// The stack's name, such as `debian-13`.
     pub stack: String,
     /// Overrides buildpack detection: a git repository or an archive, optionally followed by `#REF`.
     #[serde(skip_serializing_if = "is_default")]

@@ -12,8 +12,12 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use flynn_blobstore_client::Blobstore;
+use flynn_build_env::BuildEnv;
+use flynn_http::Egress;
 use flynn_http::{Client, Json, MAX_BODY, ServerOptions, not_found, with_text_fallbacks};
 use flynn_oci::Login;
+use flynn_types::build::BUILD_ENV_APP;
+use flynn_types::controller::Release;
 use flynn_types::id::AppId;
 use flynn_types::image::{Artifact, ImageLayer, ImageManifest};
 use flynn_types::status::Status;
@@ -122,10 +126,17 @@ struct FetchParams {
 async fn fetch_image(
     State(shared): State<Arc<Shared>>,
     Query(params): Query<FetchParams>,
+    headers: http::HeaderMap,
     axum::Json(login): axum::Json<Option<Login>>,
 ) -> Result<axum::Json<flynn_dockerfile::Image>, Error> {
+    let path = format!("/apps/{BUILD_ENV_APP}/release");
+    let egress = match shared.controller(&headers)?.get_json::<Release>(&path).await {
+        Ok(release) => BuildEnv::from_prefixed(release.env).egress(),
+        Err(err) if err.is_not_found() => Egress::default(),
+        Err(err) => return Err(Error::request("read the cluster's build settings")(err)),
+    };
     // A separate task, for the same reason as in `receive`.
-    let fetching = tokio::spawn(async move { fetch::fetch(&params.image, login, &shared.layers).await });
+    let fetching = tokio::spawn(async move { fetch::fetch(&params.image, login, &egress, &shared.layers).await });
     Ok(axum::Json(fetching.await.map_err(|_| Error::ShuttingDown)??))
 }
 

@@ -1,6 +1,7 @@
 //! Pulls base images from registries.
 
 use flynn_dockerfile::Image;
+use flynn_http::Egress;
 use flynn_oci::{Login, Reference};
 
 use crate::error::Error;
@@ -10,9 +11,9 @@ use crate::layers::Layers;
 const ARCHITECTURE: &str = "amd64";
 
 /// Pulls the layers that are not stored yet.
-pub(crate) async fn fetch(name: &str, login: Option<Login>, layers: &Layers) -> Result<Image, Error> {
+pub(crate) async fn fetch(name: &str, login: Option<Login>, egress: &Egress, layers: &Layers) -> Result<Image, Error> {
     let reference: Reference = name.parse()?;
-    let found = flynn_oci::Image::from_registry(&reference, login, ARCHITECTURE).await?;
+    let found = flynn_oci::Image::from_registry_through(egress, &reference, login, ARCHITECTURE).await?;
     let mut stored = Vec::with_capacity(found.layers.len());
     for layer in &found.layers {
         let id = layer.id.hex();

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use flynn_http::{Client, ClientError};
+use flynn_http::{Client, ClientError, Egress};
 use flynn_layer::decompressed;
 use flynn_receiver_client::{FileError, Receiver};
 use futures_util::StreamExt as _;
@@ -40,7 +40,7 @@ pub(crate) fn clone(
 }
 
 /// Downloads a file into a new directory and returns its path. Must run on a blocking thread of the runtime.
-pub(crate) fn fetch(source: &str, checksum: Option<&str>, dir: &Path) -> Result<PathBuf, StepError> {
+pub(crate) fn fetch(source: &str, checksum: Option<&str>, dir: &Path, egress: Egress) -> Result<PathBuf, StepError> {
     let unknown = || format!("ADD supports only http and https: fetch {source} with RUN");
     let url = Url::parse(source).map_err(|_| unknown())?;
     let decoded = percent_decode_str(url.path()).decode_utf8_lossy();
@@ -54,7 +54,7 @@ pub(crate) fn fetch(source: &str, checksum: Option<&str>, dir: &Path) -> Result<
     let _ = fs::remove_dir_all(dir); // left by an earlier step
     let path = dir.join(name);
     let file = fs::create_dir(dir).and_then(|()| File::create(&path)).map_err(FileError::at("write", &path))?;
-    let digest = Handle::current().block_on(download(&url, file));
+    let digest = Handle::current().block_on(download(&url, file, egress));
     let digest = digest.map_err(|err| StepError::Fetch { url: source.to_owned(), err: err.into() })?;
     let found = format!("sha256:{digest}");
     match checksum.filter(|expected| !expected.eq_ignore_ascii_case(&found)) {
@@ -63,11 +63,10 @@ pub(crate) fn fetch(source: &str, checksum: Option<&str>, dir: &Path) -> Result<
     }
 }
 
-async fn download(url: &Url, mut file: File) -> Result<String, ClientError> {
+async fn download(url: &Url, mut file: File, egress: Egress) -> Result<String, ClientError> {
     // Many images have no root certificates, so trust the built-in ones as well as the image's.
-    let native = rustls_native_certs::load_native_certs().certs;
-    let roots = native.into_iter().chain(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-    let client = Client::with_roots(url.as_str(), roots);
+    let egress = egress.with_roots(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
+    let client = Client::with_egress(url.as_str(), &egress);
     let headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("*/*"))]);
     let mut source = client.open(url.as_str(), &headers).await?;
     let mut hash = Sha256::new();

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use flynn_build_env::BuildEnv;
 use flynn_receiver_client::{FileError, Receiver};
 use flynn_tasks::blocking;
 use sha2::{Digest as _, Sha256};
@@ -104,7 +105,8 @@ impl StageBuild {
             settings.apply(&step.instruction).map_err(|err| BuildError::Step { line: step.line, err: err.into() })?;
         }
         let receiver = self.receiver.clone();
-        let mut executor = Executor { settings, code: self.code, sources: self.sources, dir, receiver };
+        let build_env = BuildEnv::of_process();
+        let mut executor = Executor { settings, code: self.code, sources: self.sources, dir, receiver, build_env };
         let total = done + self.steps.len();
         let mut before = list()?;
         let mut has_changed = false;

@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Stdio};
 
+use flynn_build_env::BuildEnv;
 use flynn_receiver_client::{FileError, Receiver};
 
 use crate::copy::{self, Attributes};
@@ -30,6 +31,7 @@ pub(crate) struct Executor<'a> {
     /// The scratch directory. Its subdirectory `caches` is saved for the next build.
     pub(crate) dir: &'a Path,
     pub(crate) receiver: Receiver,
+    pub(crate) build_env: BuildEnv,
 }
 
 impl Executor<'_> {
@@ -63,6 +65,8 @@ impl Executor<'_> {
         let (program, words) = words.split_first().ok_or_else(|| "there is nothing to run".to_owned())?;
         let mut process = Process::new(program);
         process.args(words).env_clear().env("PATH", PATH).env("HOME", &user.home);
+        // For each command again, because the last one may have installed the image's certificates.
+        process.envs(self.build_env.variables(self.dir).map_err(FileError::at("write to", self.dir))?);
         process.envs(self.settings.proxies()).envs(&image.arguments).envs(&image.env);
         process.current_dir(self.settings.resolve_path("")).uid(user.uid).gid(user.gid).stdin(Stdio::null());
         let mounts = Mounts::open(&run.mounts, self, &mut process)?;
@@ -160,7 +164,7 @@ impl Executor<'_> {
                     files.push(SourceFile { file, attributes, location: None });
                     continue;
                 }
-                let file = add::fetch(&name, checksum, &dir)?;
+                let file = add::fetch(&name, checksum, &dir, self.build_env.egress())?;
                 // As in Docker, only the owner can access a download.
                 let mode = attributes.mode.or(Some(0o600.into()));
                 files.push(SourceFile { file, attributes: Attributes { mode, ..attributes }, location: None });

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use flynn_blobstore_client::Blobstore;
+use flynn_build_env::BuildEnv;
 use flynn_controller_client::Client;
 use flynn_types::id::ReleaseId;
 use flynn_types::secret::Secret;
 
 use crate::build::stack_images::Stacks;
-use crate::git::export_commit::Ssh;
+use crate::git::export_commit::RemoteAccess;
 
 /// The clients and settings of builds and deployments.
 #[derive(Clone, Debug)]
@@ -24,13 +25,14 @@ pub struct Config {
     pub release_id: ReleaseId,
     /// The default memory limit of builds, in bytes.
     pub build_memory: Option<i64>,
+    pub build_env: BuildEnv,
     /// For code that is fetched by SSH.
     pub ssh_client_key: Secret,
     pub ssh_client_hosts: String,
 }
 
 impl Config {
-    pub(crate) fn ssh(&self) -> Ssh<'_> {
-        Ssh { key: self.ssh_client_key.expose(), hosts: &self.ssh_client_hosts }
+    pub(crate) fn remote_access(&self) -> RemoteAccess<'_> {
+        RemoteAccess { key: self.ssh_client_key.expose(), hosts: &self.ssh_client_hosts, build_env: &self.build_env }
     }
 }

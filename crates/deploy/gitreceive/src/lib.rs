@@ -27,7 +27,7 @@ mod progress_output;
 
 pub use build::choose_builder::DockerfileError;
 pub use build::source_scan::ScanError;
-pub use build::stack_images::{DEFAULT as DEFAULT_STACK, Stack, Stacks, UnknownStack};
+pub use build::stack_images::{Stacks, UnknownStack};
 pub use config::Config;
 pub use deploy::next_release::Changes;
 pub use deploy::process_type_checks::WebTypeRemoved;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use flynn_controller_client::Client;
 use flynn_tasks::blocking;
-use flynn_types::build::BuildResult;
 use flynn_types::controller::{App, NewJob, Processes, Release, release_meta};
 use flynn_types::host::metadata;
 use flynn_types::id::AppId;
@@ -14,13 +13,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::app_settings::BuildSettings;
+use crate::build::job_callback_api::Report;
 use crate::build::run_job::BuildContext;
 use crate::build::source_scan::{ScanError, SourceScan};
 use crate::build::stack_images::Stack;
 use crate::build::{choose_builder, dockerfile, log_store, slug, source_tar};
 use crate::config::Config;
 use crate::deploy::next_release::{self, RELEASE_PHASE, WEB};
-use crate::deploy::{process_type_checks, rollout};
+use crate::deploy::{process_type_checks, rollout, secrets};
 use crate::deploy_request::DeployRequest;
 use crate::error::{ReceiveError, controller_error};
 use crate::one_off_job;
@@ -60,14 +60,17 @@ async fn build_and_deploy(
     let start = Instant::now();
     out.print_line(&format!("-----> Building {}...", app.name));
     let context = BuildContext { config, app, previous: previous.as_ref(), request, out };
-    let (result, artifacts) = build(context, &stack, cancelled).await?;
+    let (Report { result, secrets }, artifacts) = build(context, stack, cancelled).await?;
     let built = start.elapsed();
 
     out.print_line("-----> Creating release...");
     // The app's environment or limits may have changed during the build.
     rollout::wait_for_other_deployments(controller, app, out).await?;
     let previous = controller.app_release(&app.id).await.map_err(controller_error("find the app's release"))?;
-    let next = next_release::next(app, previous.as_ref(), &request.changes, &stack.name, &result, artifacts);
+    let mut next = next_release::next(app, previous.as_ref(), &request.changes, stack.name, &result, artifacts);
+    for message in secrets::generate(&secrets, previous.as_ref(), &mut next) {
+        out.print_line(&message);
+    }
     let running = rollout::counts(controller, app, previous.as_ref()).await?;
     for warning in process_type_checks::check_removed(running.as_ref().unwrap_or(&Processes::new()), &next)? {
         out.print_line(&warning);
@@ -95,7 +98,7 @@ async fn build(
     context: BuildContext<'_>,
     stack: &Stack,
     cancelled: &CancellationToken,
-) -> Result<(BuildResult, Vec<String>), ReceiveError> {
+) -> Result<(Report, Vec<String>), ReceiveError> {
     let settings = BuildSettings::of(context.app);
     let mut request = context.request.clone();
     let is_from_git = request.changes.meta.contains_key(release_meta::GIT);
@@ -103,8 +106,9 @@ async fn build(
     for warning in &scan.warnings {
         context.out.print_line(warning);
     }
-    let folder_tar = tempfile::NamedTempFile::new().map_err(ScanError::Read)?;
-    if !settings.folder.as_os_str().is_empty() {
+    let is_subfolder = !settings.folder.as_os_str().is_empty();
+    let folder_tar = is_subfolder.then(tempfile::NamedTempFile::new).transpose().map_err(ScanError::Read)?;
+    if let Some(folder_tar) = &folder_tar {
         context.out.print_line(&format!("-----> Using the folder {}", settings.folder.display()));
         let to = folder_tar.path().to_owned();
         let source = std::mem::replace(&mut request.source, to.clone());

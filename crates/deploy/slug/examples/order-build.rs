@@ -2,7 +2,7 @@
 //!
 //! Prints its URL and serves until the file `ended` appears in the store, because the job may still await a response.
 //! Then prints the result as JSON, if there is one. Layers go to `STORE/ID.squashfs`. The next build reads
-//! `STORE/cache` and `STORE/result.json`, which the caller must write.
+//! `STORE/cache` and `STORE/result.json`, which the caller must write. `STACK` names the stack.
 
 #[path = "../tests/it/receiver.rs"]
 mod receiver;
@@ -30,7 +30,7 @@ async fn main() -> ExitCode {
     let order = BuildOrder {
         layers: last.map(|result| result.layers).unwrap_or_default(),
         app_name: "example".into(),
-        stack: "heroku-24".into(),
+        stack: std::env::var("STACK").unwrap_or_else(|_| "debian-13".into()),
         buildpack_url: env.remove("BUILDPACK_URL").unwrap_or_default(),
         env,
         ..BuildOrder::default()

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use flynn_receiver_client::{FileError, Receiver, ReceiverError};
 use flynn_tasks::blocking;
-use flynn_types::build::{BuildOrder, BuildResult};
+use flynn_types::build::{BuildOrder, BuildResult, MIN_FILE_TIME};
 use flynn_types::image::ImageLayer;
 
 use crate::dirs::BuildDirs;
@@ -35,7 +35,7 @@ async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> 
         user::create_dir(&dir).map_err(FileError::at("make", &dir))?;
     }
     user::add_to_accounts(&dirs.etc, &dirs.etc, &dirs.home())?;
-    let (source, old_cache) = tokio::join!(fetch_source(receiver, dirs), cache::fetch(receiver, dirs));
+    let (source, old_cache) = tokio::join!(fetch_source(receiver, dirs), cache::fetch(receiver, dirs, &order.stack));
     source?;
     write_env(&order.env, &dirs.env())?;
     ssh::prepare(&order, dirs)?;
@@ -46,12 +46,16 @@ async fn steps(receiver: &Receiver, dirs: &BuildDirs) -> Result<(), BuildError> 
     })
     .await
     .map_err(BuildError::Thread)??;
+    let time = time.max(std::env::var(MIN_FILE_TIME).ok().and_then(|text| text.parse().ok()).unwrap_or(0));
     let slug = async {
         let dirs = dirs.clone();
         let packed = blocking(move || layers::pack(&dirs, time, &order.layers)).await;
         upload(receiver, packed.map_err(BuildError::Thread)??).await
     };
-    let (layers, ()) = tokio::join!(slug, cache::save(receiver, dirs, old_cache));
+    let (layers, ()) = tokio::join!(slug, cache::save(receiver, dirs, &order.stack, old_cache));
+    if !process_config.secrets.is_empty() {
+        receiver.post_json("/secrets", &process_config.secrets, "ask for secrets").await?;
+    }
     let result = BuildResult {
         process_types: process_config.process_types,
         layers: layers?,
@@ -100,7 +104,7 @@ fn write_env(env: &BTreeMap<String, String>, dir: &Path) -> Result<(), BuildErro
 /// Runs the buildpacks. Returns the process types, and the source's modification time in seconds since 1970.
 fn compile(order: &BuildOrder, dirs: &BuildDirs) -> Result<(ProcessConfig, u64), BuildError> {
     let time = files::touch_all(&dirs.app).map_err(FileError::at("inspect", &dirs.app))?;
-    let mut hooks = Hooks::new(order, dirs, time);
+    let mut hooks = Hooks::new(order, dirs, time)?;
     encoding::normalize(&dirs.app)?;
     slugignore::remove(&hooks, dirs)?;
     let profiles = dirs.app.join(".profile.d");

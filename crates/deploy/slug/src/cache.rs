@@ -17,17 +17,24 @@ use crate::{BuildError, output, user};
 
 /// In uncompressed bytes. Fetching more takes longer than most of the downloads that it saves.
 const MAX_CACHE_SIZE: u64 = 4 << 30;
+/// An empty file in the cache has this prefix and the name of the stack that wrote it.
+const STACK_MARKER: &str = ".stack-";
+/// The stack of caches without that file.
+const UNMARKED_STACK: &str = "heroku-24";
 
 /// Unpacks the last build's cache and returns its summary.
-pub(crate) async fn fetch(receiver: &Receiver, dirs: &BuildDirs) -> TreeSummary {
+pub(crate) async fn fetch(receiver: &Receiver, dirs: &BuildDirs, stack: &str) -> TreeSummary {
     let dir = dirs.cache();
     let fetched = match receiver.open("/cache", "fetch the build cache").await {
         Ok(Some(download)) => unpack(user::command("tar", &dir), download).await.map_err(|err| with_causes(&err)),
         Ok(None) => Ok(()),
         Err(err) => Err(with_causes(&err)),
     };
-    if let Err(err) = fetched {
+    if let Err(err) = &fetched {
         output::warning(format_args!("cannot restore the build cache: {err}"));
+    }
+    // Compiled files of another stack would need its libraries.
+    if fetched.is_err() || stack_of(&dir) != stack {
         let emptied = std::fs::remove_dir_all(&dir).and_then(|()| user::create_dir(&dir));
         if let Err(err) = emptied {
             output::warning(format_args!("cannot remove the partial build cache: {err}"));
@@ -36,8 +43,14 @@ pub(crate) async fn fetch(receiver: &Receiver, dirs: &BuildDirs) -> TreeSummary 
     files::summarize(&dir).unwrap_or_default()
 }
 
+fn stack_of(cache: &Path) -> String {
+    let mut names = std::fs::read_dir(cache).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let marked = names.find_map(|name| Some(name.to_str()?.strip_prefix(STACK_MARKER)?.to_owned()));
+    marked.unwrap_or_else(|| UNMARKED_STACK.to_owned())
+}
+
 /// Uploads the cache if it differs from `before`.
-pub(crate) async fn save(receiver: &Receiver, dirs: &BuildDirs, before: TreeSummary) {
+pub(crate) async fn save(receiver: &Receiver, dirs: &BuildDirs, stack: &str, before: TreeSummary) {
     let dir = dirs.cache();
     match files::summarize(&dir) {
         Ok(current) if current == before => {}
@@ -46,6 +59,8 @@ pub(crate) async fn save(receiver: &Receiver, dirs: &BuildDirs, before: TreeSumm
             current.bytes >> 20
         )),
         Ok(_) => {
+            // It exists if the cache was restored.
+            let _ = std::fs::File::create_new(dir.join(format!("{STACK_MARKER}{stack}")));
             if let Err(err) = pack(receiver, &dir).await {
                 output::warning(format_args!("cannot save the build cache: {}", with_causes(&err)));
             }

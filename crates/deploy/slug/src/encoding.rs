@@ -10,7 +10,7 @@ use crate::procfile::parse_procfile;
 use crate::{BuildError, output};
 
 /// In the app's root. The tools that read other files handle encodings themselves.
-const FILES: [&str; 13] = [
+const FILES: [&str; 18] = [
     "Procfile",
     ".buildpacks",
     ".slugignore",
@@ -24,6 +24,11 @@ const FILES: [&str; 13] = [
     ".npmrc",
     "package.json",
     "go.mod",
+    "go.work",
+    "system.properties",
+    "composer.json",
+    "pyproject.toml",
+    "Pipfile",
 ];
 /// The scripts that builds and jobs start, besides those in the Procfile.
 const SCRIPTS: [&str; 2] = ["gradlew", "mvnw"];

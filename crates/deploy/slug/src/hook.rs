@@ -8,6 +8,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use flynn_build_env::BuildEnv;
+use flynn_receiver_client::FileError;
 use flynn_types::build::{BUILD_URL, BuildOrder};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -28,10 +30,13 @@ pub(crate) struct Hooks {
 }
 
 impl Hooks {
-    /// Adds the variables that buildpacks expect to the job's environment, where operators may configure package
-    /// registries and certificates. `time` is the source's modification time in seconds since 1970.
-    pub(crate) fn new(order: &BuildOrder, dirs: &BuildDirs, time: u64) -> Self {
+    /// Adds the cluster's build settings and the variables that buildpacks expect to the job's environment. `time` is the source's modification time in seconds since 1970.
+    pub(crate) fn new(order: &BuildOrder, dirs: &BuildDirs, time: u64) -> Result<Self, FileError> {
         let mut env: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name != BUILD_URL).collect();
+        let settings = BuildEnv::of_process().variables(&dirs.work).map_err(FileError::at("write to", &dirs.work))?;
+        env.extend(settings.into_iter().map(|(name, value)| (name.into(), value.into())));
+        // Buildpacks choose their binaries by this name, and those for Ubuntu 24.04 run on Debian 13.
+        let heroku_stack = if order.stack == "debian-13" { "heroku-24" } else { &order.stack };
         // Cloud Foundry's name of an equivalent stack, which buildpacks of that kind ask for.
         let cf_stack = if order.stack == "cedar-14" { "cflinuxfs2" } else { "cflinuxfs4" };
         let id = user::ID.to_string();
@@ -42,13 +47,14 @@ impl Hooks {
                 ("CF_STACK", cf_stack.into()),
                 ("CURL_CONNECT_TIMEOUT", "30".into()),
                 ("CURL_TIMEOUT", "600".into()),
+                ("FLYNN_STACK", order.stack.clone().into()),
                 ("HOME", os_string(dirs.home())),
                 ("LANG", "C.UTF-8".into()),
                 ("REQUEST_ID", "flynn-build".into()),
                 // https://reproducible-builds.org/specs/source-date-epoch/
                 ("SOURCE_DATE_EPOCH", time.to_string().into()),
                 ("SOURCE_VERSION", order.source_version.clone().into()),
-                ("STACK", order.stack.clone().into()),
+                ("STACK", heroku_stack.into()),
                 ("TMPDIR", os_string(dirs.work.clone())),
                 ("USER", "flynn".into()),
                 ("USER_GID", id.clone().into()),
@@ -57,7 +63,7 @@ impl Hooks {
             .map(|(name, value)| (OsString::from(name), value)),
         );
         env.extend(memory_limit().map(|mebibytes| ("MEMORY_AVAILABLE".into(), mebibytes.to_string().into())));
-        Self { env, dir: dirs.app.clone(), exports: Vec::new() }
+        Ok(Self { env, dir: dirs.app.clone(), exports: Vec::new() })
     }
 
     /// Makes later hooks source this script.

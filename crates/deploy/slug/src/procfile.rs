@@ -18,6 +18,8 @@ pub struct ProcessConfig {
     pub process_types: BTreeMap<String, String>,
     /// The buildpack's defaults for unset environment variables.
     pub config_vars: BTreeMap<String, String>,
+    /// The variables that the app needs with random values, from the key `secrets` of `.release`.
+    pub secrets: Vec<String>,
     pub has_procfile: bool,
     /// The Procfile's invalid lines, formatted as `line 3 ("web node")`.
     pub invalid_lines: Vec<String>,
@@ -46,9 +48,11 @@ impl ProcessConfig {
             .load(&mut loader, true)
             .map_err(|err| ProcessConfigError::Yaml { path, reason: err.to_string() })?;
         let of_release = |key| loader.0.documents().first().map(|release| strings(&release[key])).unwrap_or_default();
+        let secrets = loader.0.documents().iter().flat_map(|release| release["secrets"].clone());
+        let secrets = secrets.filter_map(Yaml::into_string).collect();
         let has_procfile = !procfile.is_empty();
         let process_types = if has_procfile { procfile } else { of_release("default_process_types") };
-        Ok(Self { process_types, config_vars: of_release("config_vars"), has_procfile, invalid_lines })
+        Ok(Self { process_types, config_vars: of_release("config_vars"), secrets, has_procfile, invalid_lines })
     }
 }
 

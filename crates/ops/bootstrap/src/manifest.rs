@@ -75,7 +75,10 @@ fn insert_images(value: &mut Value, images: &Path) -> Result<()> {
     }
 }
 
-fn image(name: &str, images: &Path) -> Result<Value> {
+/// Of several names, separated by `|`, takes the first that has a file.
+fn image(names: &str, images: &Path) -> Result<Value> {
+    let name = names.split('|').find(|name| images.join(format!("{name}.json")).exists());
+    let name = name.or_else(|| names.rsplit('|').next()).unwrap_or_default();
     if !flynn_types::id::is_path_safe(name) {
         return Err(failure(format!("bootstrap: {name:?} is not a valid image name")));
     }

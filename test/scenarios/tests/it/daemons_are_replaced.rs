@@ -226,6 +226,12 @@ fn the_key_of_a_host_is_shown_nowhere_and_outlives_its_daemon() {
     let collect = ["flynn-host", "collect-debug-info", "--filename", report.to_str().unwrap(), "--log-dir"];
     let key = format!("FLYNN_HOST_AUTH_KEY={KEY}");
     node.host.output(["env", &key].into_iter().chain(collect).chain([log_dir.to_str().unwrap()])).unwrap();
+    // tar would take the text before the colon for a host.
+    let with_colon = format!(
+        "cd {}; {key} flynn-host collect-debug-info --filename at-14:05.tgz; rm at-14:05.tgz",
+        dir.path().display()
+    );
+    node.host.output(["sh", "-ec", &with_colon]).unwrap();
     let unpack = ["tar", "-xzf", report.to_str().unwrap(), "-C", dir.path().to_str().unwrap()];
     node.host.output(unpack).unwrap();
     assert!(dir.path().join("host-host1.json").exists(), "the report has the host's status");

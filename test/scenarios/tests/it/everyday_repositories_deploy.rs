@@ -3,7 +3,7 @@
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 
-use crate::users_push_code::{Repository, assert_contains};
+use crate::users_push_code::{Repository, assert_contains, utf16};
 
 const DOCKERFILE: &str = r#"FROM scratch AS base
 COPY busybox /bin/busybox
@@ -31,11 +31,6 @@ page -w '%{http_code} ' -H "If-None-Match: $old"
 page -w '%{http_code}' -H "If-None-Match: $(page -w '%header{etag}')"
 "#;
 
-/// Text as PowerShell's `>` writes it.
-fn utf16(text: &str) -> Vec<u8> {
-    format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
-}
-
 #[test]
 fn everyday_repositories_deploy() {
     let platform = Platform::up(ClusterOptions::default()).unwrap();
@@ -45,8 +40,10 @@ fn everyday_repositories_deploy() {
     a_failing_heredoc_script_fails_the_push(&code);
     another_folder_is_a_static_site(&platform, &code);
     a_rebuilt_page_gets_a_new_etag(&platform, &code);
+    an_app_stays_on_its_stack_until_it_is_moved(&code);
     content_that_git_does_not_push_is_named(&code);
     code_without_a_process_type_is_not_called_deployed(&code);
+    a_new_app_gets_the_secret_that_its_framework_needs(&code);
 }
 
 fn one_folder_is_built_by_a_dockerfile_from_windows(platform: &Platform, code: &Repository<'_>) {
@@ -88,7 +85,24 @@ fn another_folder_is_a_static_site(platform: &Platform, code: &Repository<'_>) {
 
 fn a_rebuilt_page_gets_a_new_etag(platform: &Platform, code: &Repository<'_>) {
     let address = platform.cluster.host(0).ip();
+    let file_time = || code.run("flynn run stat -c %Y Staticfile").trim().parse::<u64>().unwrap();
+    let before = file_time();
+    code.run(&format!("until [ $(date +%s) -gt {before} ]; do sleep 0.1; done"));
     assert_eq!(code.run(&format!("ADDRESS={address}; exec 2>../rebuild; {REBUILD}")), "304 200 304");
+    assert!(file_time() > before, "apps that serve files themselves make ETags of the time");
+}
+
+fn an_app_stays_on_its_stack_until_it_is_moved(code: &Repository<'_>) {
+    let runs_on = |name: &str, number: &str| {
+        let image = code.run(&format!("flynn -a gitreceive env get SLUGRUNNER_{number}_IMAGE_ID"));
+        assert_contains(&code.run("flynn release show --json"), &[image.trim(), &format!(r#"stack":"{name}""#)]);
+    };
+    runs_on("debian-13", "13");
+    code.run("flynn env set FLYNN_STACK=heroku-24; flynn build again; flynn env unset FLYNN_STACK");
+    let output = code.run("git commit -qm next --allow-empty; git push flynn main");
+    runs_on("heroku-24", "24");
+    code.run(output.split_once("For newer languages: ").unwrap().1.lines().next().unwrap());
+    runs_on("debian-13", "13");
 }
 
 fn content_that_git_does_not_push_is_named(code: &Repository<'_>) {
@@ -110,4 +124,27 @@ fn code_without_a_process_type_is_not_called_deployed(code: &Repository<'_>) {
     let output =
         code.run("git remote remove flynn; flynn create tools; flynn meta set build.folder=tools; git push flynn main");
     assert!(output.contains("`web: COMMAND`") && !output.contains("Application deployed"), "{output}");
+}
+
+fn a_new_app_gets_the_secret_that_its_framework_needs(code: &Repository<'_>) {
+    code.write("blog/Procfile", b"web: /runner/static .\n");
+    code.write("blog/bin/detect", b"#!/bin/sh\n");
+    code.write("blog/bin/compile", b"#!/bin/sh\n");
+    code.write("blog/bin/release", b"#!/bin/sh\necho 'secrets: [APP_KEY, OWN_KEY]'\n");
+    code.run("chmod +x blog/bin/*; tar -czf blog/pack.tgz -C blog bin");
+    code.commit("blog/.buildpacks", "file:///app/pack.tgz\n");
+    code.run(
+        "git remote remove flynn; flynn create blog; flynn meta set build.folder=blog; flynn env set OWN_KEY=mine",
+    );
+    assert_contains(&code.run("git push flynn main"), &["APP_KEY is set to a random value"]);
+    let keys = || code.run("flynn env get APP_KEY; flynn env get OWN_KEY");
+    let first = keys();
+    assert_eq!(first.split_at(32).1, "\nmine\n");
+    code.run("flynn build again");
+    assert_eq!(keys(), first);
+    // A new key would make the data of a running app unreadable.
+    assert_contains(
+        &code.run("flynn env unset APP_KEY; flynn build again"),
+        &["may need a secret: flynn env set APP_KEY="],
+    );
 }

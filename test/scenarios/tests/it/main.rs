@@ -6,6 +6,7 @@
 
 mod backups_are_restored;
 mod bad_input_is_refused;
+mod builds_use_a_proxy;
 mod clusters_recover;
 mod clusters_run_apps;
 mod crashing_releases_are_replaced;

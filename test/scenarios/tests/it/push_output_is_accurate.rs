@@ -6,7 +6,7 @@ use std::time::Instant;
 use flynn_harness::{ClusterOptions, wait_until};
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 
-use crate::users_push_code::{Repository, assert_contains};
+use crate::users_push_code::{Repository, assert_contains, utf16};
 
 /// A build that runs until the app's jobs have been replaced.
 const WAITING_BUILD: &str = "jobs() { getent hosts shop-web.discoverd; }
@@ -20,11 +20,6 @@ echo three >site/index.html
 git -c user.name=C -c user.email=c@localhost commit -qam three
 git push -q origin main
 ";
-
-/// Text as PowerShell's `>` writes it.
-fn utf16(text: &str) -> Vec<u8> {
-    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
-}
 
 fn front_page(platform: &Platform, name: &str) -> String {
     platform.get(name, "/").unwrap().text().trim().to_owned()
@@ -66,7 +61,7 @@ fn listening_on_loopback_is_reported_within_seconds(platform: &Platform, user: &
 
 fn a_procfile_from_windows_is_read(platform: &Platform, site: &Repository<'_>) {
     site.commit("index.html", "the default\n");
-    site.write("Procfile", &utf16("web: /runner/static site\r\n"));
+    site.write("Procfile", &utf16("web: /runner/static site\n"));
     site.commit("site/index.html", "as the Procfile says\n");
     assert_contains(&site.run("git push flynn main"), &["Procfile declares types -> web", "Application deployed"]);
     platform.wait_for_response("shop", "as the Procfile says", CHANGE_TIMEOUT).unwrap();

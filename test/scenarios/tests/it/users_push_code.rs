@@ -62,6 +62,11 @@ const EXPECTED_RESPONSES: &str = "200 application/json
 404 text/plain; charset=utf-8
 ";
 
+/// Text as PowerShell's `>` writes it.
+pub(crate) fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
 /// A user's git repository.
 pub(crate) struct Repository<'a> {
     user: &'a User<'a>,

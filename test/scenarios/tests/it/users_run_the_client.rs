@@ -204,7 +204,11 @@ fn a_backup_is_served(platform: &Platform, user: &User<'_>, dir: &Path) {
     let checked = user.flynn(["cluster", "restore", "--check", "--file", &file]).unwrap();
     let whole = "This is a complete backup of the cluster demo.localhost.\n";
     assert!(checked.status == 0 && checked.stderr.starts_with(whole), "{checked:?}");
-    std::fs::remove_file(file).unwrap();
+    let renamed = Path::new(&file).with_file_name("My Backup.tar").display().to_string();
+    std::fs::rename(file, &renamed).unwrap();
+    let checked = user.flynn(["cluster", "restore", "--check", "--file", &renamed]).unwrap();
+    assert!(checked.stderr.contains(&format!("scp '{renamed}' root@")), "{checked:?}");
+    std::fs::remove_file(renamed).unwrap();
 }
 
 /// A backup leaves no file if it is interrupted or its dump fails.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -19,6 +20,7 @@ use tokio_util::either::Either;
 use tower_service::Service;
 
 use super::dial;
+use super::egress::Egress;
 use super::resolver::Resolver;
 use super::trust::{TlsRejection, Trust};
 
@@ -30,13 +32,18 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) struct Connector {
     resolver: Resolver,
     trust: Trust,
+    pub(super) egress: Egress,
     /// Built lazily, because few clients use TLS.
     tls: Arc<OnceLock<Arc<ClientConfig>>>,
 }
 
 impl Connector {
     pub(super) fn new(resolver: Resolver, trust: Trust) -> Self {
-        Self { resolver, trust, tls: Arc::default() }
+        Self { resolver, trust, egress: Egress::default(), tls: Arc::default() }
+    }
+
+    pub(super) fn through(self, egress: Egress) -> Self {
+        Self { egress, ..self }
     }
 }
 
@@ -53,12 +60,28 @@ impl Service<Uri> for Connector {
         let resolver = self.resolver.clone();
         let trust = self.trust.clone();
         let tls = Arc::clone(&self.tls);
+        let proxy = self.egress.proxy_for(&uri);
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
             let is_https = uri.scheme_str() == Some("https");
-            let stream = dial::connect(resolver.addresses(host, uri.port_u16(), is_https).await?).await?;
+            let mut dialer = Dialer(resolver);
+            let stream = match &proxy {
+                Some(proxy) if proxy.uri().scheme_str() != Some("http") => {
+                    return Err(format!("the proxy {} is not supported: only http:// is", proxy.uri()).into());
+                }
+                Some(proxy) if is_https => {
+                    let mut tunnel = Tunnel::new(proxy.uri().clone(), dialer);
+                    if let Some(credentials) = proxy.basic_auth() {
+                        tunnel = tunnel.with_auth(credentials.clone());
+                    }
+                    tunnel.call(uri.clone()).await?
+                }
+                Some(proxy) => dialer.call(proxy.uri().clone()).await?,
+                None => dialer.call(uri.clone()).await?,
+            };
+            let stream = stream.into_inner();
             if !is_https {
-                return Ok(Io(TokioIo::new(Either::Left(stream))));
+                return Ok(Io(TokioIo::new(Either::Left(stream)), proxy.is_some()));
             }
             let name = ServerName::try_from(host.to_owned())?;
             let config = match tls.get() {
@@ -75,17 +98,39 @@ impl Service<Uri> for Connector {
                 .map_err(|_| format!("no TLS handshake within {} s", HANDSHAKE_TIMEOUT.as_secs()))?
                 .map_err(TlsRejection::of_handshake)?;
             trust.check(stream.get_ref().1)?;
-            Ok(Io(TokioIo::new(Either::Right(Box::new(stream)))))
+            Ok(Io(TokioIo::new(Either::Right(Box::new(stream))), false))
         })
     }
 }
 
-/// A connection.
-pub(crate) struct Io(TokioIo<Either<TcpStream, Box<TlsStream<TcpStream>>>>);
+/// Opens TCP connections.
+struct Dialer(Resolver);
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<TcpStream>;
+    type Error = Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Error>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let resolver = self.0.clone();
+        Box::pin(async move {
+            let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+            let addresses = resolver.addresses(host, uri.port_u16(), uri.scheme_str() == Some("https")).await?;
+            Ok(TokioIo::new(dial::connect(addresses).await?))
+        })
+    }
+}
+
+/// A connection, and whether it ends at a proxy.
+pub(crate) struct Io(TokioIo<Either<TcpStream, Box<TlsStream<TcpStream>>>>, bool);
 
 impl Connection for Io {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().proxy(self.1)
     }
 }
 

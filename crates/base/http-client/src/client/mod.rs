@@ -3,6 +3,7 @@
 mod attachment;
 mod connector;
 mod dial;
+mod egress;
 mod error;
 mod follow;
 mod hijacked;
@@ -33,6 +34,7 @@ use trust::{TlsRejection, Trust};
 use upload::{RequestBody, buffered};
 
 pub use attachment::{Attached, Attachment, Detached};
+pub use egress::Egress;
 pub use error::ClientError;
 pub use follow::{Follow, Followed};
 pub use hijacked::Hijacked;
@@ -56,6 +58,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 pub struct Client {
     base: String,
     inner: legacy::Client<Connector, RequestBody>,
+    egress: Egress,
     authorization: Option<HeaderValue>,
     headers: HeaderMap,
     timeout: Duration,
@@ -103,7 +106,14 @@ impl Client {
         Self::with_connector(base, Connector::new(Resolver::with(lookup), Trust::System))
     }
 
+    /// Like [`Client::new`], for servers outside of the cluster.
+    pub fn with_egress(base: &str, egress: &Egress) -> Self {
+        let trust = Trust::SystemAnd(egress.roots.as_slice().into());
+        Self::with_connector(base, Connector::new(Resolver::default(), trust).through(egress.clone()))
+    }
+
     fn with_connector(base: &str, connector: Connector) -> Self {
+        let egress = connector.egress.clone();
         let inner = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(Duration::from_secs(30))
@@ -111,6 +121,7 @@ impl Client {
         Self {
             base: base.trim_end_matches('/').to_owned(),
             inner,
+            egress,
             authorization: None,
             headers: HeaderMap::new(),
             timeout: REQUEST_TIMEOUT,
@@ -255,7 +266,7 @@ impl Client {
 
     async fn send_once(&self, mut request: Request<Bytes>, url: &str) -> Result<Response<Incoming>, ClientError> {
         request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
-        self.inner.request(request.map(buffered)).await.map_err(|err| connect_error(url, &err))
+        self.inner.request(self.egress.authorize(request.map(buffered))).await.map_err(|err| connect_error(url, &err))
     }
 
     fn encode<B: Serialize + ?Sized>(&self, body: &B) -> Result<Bytes, ClientError> {
@@ -363,7 +374,7 @@ impl Client {
         loop {
             let request =
                 self.build(method.clone(), url, buffered(body.cloned().unwrap_or_default()), extra, trusted)?;
-            match self.inner.request(request).await {
+            match self.inner.request(self.egress.authorize(request)).await {
                 Ok(response) => return Ok(response),
                 Err(err) => {
                     let pause = backoff.pause();

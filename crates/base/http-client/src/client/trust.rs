@@ -18,6 +18,8 @@ use super::resolver::Resolver;
 pub(super) enum Trust {
     /// By name, against the system's certificate authorities.
     System,
+    /// By name, against the system's certificate authorities and these.
+    SystemAnd(Arc<[CertificateDer<'static>]>),
     /// By name, against these certificate authorities.
     Roots(Arc<[CertificateDer<'static>]>),
     /// By its SHA-256 alone.
@@ -41,6 +43,10 @@ impl Trust {
                 for root in roots.iter() {
                     store.add(root.clone())?;
                 }
+            }
+            Self::SystemAnd(roots) => {
+                let system = rustls_native_certs::load_native_certs().certs;
+                store.add_parsable_certificates(system.into_iter().chain(roots.iter().cloned()));
             }
             Self::System => {
                 // Unreadable ones are left out: a server that needs them is refused with a clear error.

@@ -44,6 +44,7 @@ impl Client {
         });
         let body = Either::Right(StreamBody::new(frames).boxed_unsync());
         let request = self.build(method, &url, body, headers, self.is_below_base(&url))?;
+        let request = self.egress.authorize(request);
         let exchange = async {
             let response = self.inner.request(request).await.map_err(|err| connect_error(&url, &err))?;
             read(error_for_status(response, &url).await?, &url, MAX_RESPONSE_BYTES).await

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::build::choose_builder::DockerfileError;
 use crate::build::docker_receive_client;
 use crate::build::dockerfile_cache::{self, BuildCache};
-use crate::build::job_callback_api::{Progress, StageJob};
+use crate::build::job_callback_api::{Progress, Report, StageJob};
 use crate::build::run_job::{BuildContext, run};
 use crate::build::source_scan::DockerSource;
 use crate::error::ReceiveError;
@@ -39,7 +39,7 @@ pub(crate) async fn build(
     DockerSource { text, ignored }: DockerSource,
     variables: BTreeMap<String, String>,
     cancelled: &CancellationToken,
-) -> Result<(BuildResult, Vec<String>), ReceiveError> {
+) -> Result<(Report, Vec<String>), ReceiveError> {
     let file = Dockerfile::parse(&text).map_err(DockerfileError::from)?;
     let plan = file.plan(&variables).map_err(DockerfileError::from)?;
     let source = context.request.source.clone();
@@ -74,7 +74,7 @@ pub(crate) async fn build(
         ports: image.ports(),
         ..BuildResult::default()
     };
-    Ok((result, vec![artifact.to_string()]))
+    Ok((Report { result, secrets: Vec::new() }, vec![artifact.to_string()]))
 }
 
 /// A build in progress.

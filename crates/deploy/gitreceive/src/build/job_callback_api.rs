@@ -45,6 +45,13 @@ pub(crate) struct BuildJobApi {
     _serving: AbortOnDropHandle<io::Result<()>>,
 }
 
+/// The outcome of a build.
+pub(crate) struct Report {
+    pub(crate) result: BuildResult,
+    /// The variables that the app needs with random values.
+    pub(crate) secrets: Vec<String>,
+}
+
 /// The state of a job that builds a Dockerfile stage.
 pub(crate) struct StageJob {
     pub(crate) order: Order,
@@ -74,6 +81,7 @@ struct ApiState {
     config: Config,
     closed: CancellationToken,
     result: Mutex<Option<BuildResult>>,
+    secrets: Mutex<Vec<String>>,
 }
 
 impl BuildJobApi {
@@ -94,6 +102,7 @@ impl BuildJobApi {
             config: config.clone(),
             closed: closed.clone(),
             result: Mutex::default(),
+            secrets: Mutex::default(),
         });
         let secret = format!("/{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
         let api = Router::new()
@@ -101,6 +110,7 @@ impl BuildJobApi {
             .route("/source", get(get_source))
             .route("/cache", get(get_cache).put(put_cache))
             .route("/layer/{id}", put(add_layer))
+            .route("/secrets", post(ask_for_secrets))
             .route("/result", post(finish))
             .route("/alive", get(alive))
             .route("/dockerfile", get(get_stage_order))
@@ -123,8 +133,9 @@ impl BuildJobApi {
     }
 
     /// Takes the result that the job reported.
-    pub(crate) fn result(&self) -> Option<BuildResult> {
-        self.state.result.lock().take()
+    pub(crate) fn report(&self) -> Option<Report> {
+        let result = self.state.result.lock().take()?;
+        Some(Report { result, secrets: self.state.secrets.lock().clone() })
     }
 }
 
@@ -209,6 +220,16 @@ async fn receive(path: &Path, body: Body) -> io::Result<()> {
     file.flush().await
 }
 
+/// A variable with another kind of name could change what the platform does, such as `FLYNN_STACK`.
+async fn ask_for_secrets(State(state): State<Arc<ApiState>>, Json(names): Json<Vec<String>>) -> Result<(), Failure> {
+    let is_plain = |name: &str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+    if !names.iter().all(|name| is_plain(name) && (name.contains("KEY") || name.contains("SECRET"))) {
+        return Err(ApiError::validation("secrets", "must be names in capitals with KEY or SECRET").into());
+    }
+    *state.secrets.lock() = names;
+    Ok(())
+}
+
 /// Replaces the reported layers with the receiver's own records, because the job is untrusted.
 async fn finish(State(state): State<Arc<ApiState>>, Json(mut result): Json<BuildResult>) -> Result<(), Failure> {
     let allowed = state.layers.lock().clone();
@@ -274,7 +295,7 @@ async fn get_repository(
     state.stage_job()?;
     let broken = |err: io::Error| internal("store a fetched repository", &err);
     let dir = tempfile::tempdir().map_err(broken)?;
-    let fetched = export_commit::fetch_added(&repository, dir.path(), state.config.ssh()).await;
+    let fetched = export_commit::fetch_added(&repository, dir.path(), state.config.remote_access()).await;
     let tar = fetched.map_err(|err| ApiError::validation("", &flynn_types::error::with_causes(&err)))?;
     let file = tokio::fs::File::open(tar).await.map_err(broken)?;
     Ok(Body::from_stream(ReaderStream::with_capacity(file, 256 << 10)).into_response())

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use flynn_types::build::{BUILD_URL, BuildOrder, BuildResult};
+use flynn_types::build::{BUILD_URL, BuildOrder};
 use flynn_types::controller::{App, NewJob, Release};
 use flynn_types::host::metadata;
 use flynn_types::resource::{Resource, ResourceType, Resources};
 
-use crate::build::job_callback_api::{BuildJobApi, StageJob};
+use crate::build::job_callback_api::{BuildJobApi, Report, StageJob};
 use crate::config::Config;
 use crate::deploy::next_release::BUILDER;
 use crate::deploy_request::DeployRequest;
@@ -40,12 +40,15 @@ pub(crate) async fn run(
     order: BuildOrder,
     stage_job: Option<StageJob>,
     job: NewJob,
-) -> Result<Option<BuildResult>, ReceiveError> {
+) -> Result<Option<Report>, ReceiveError> {
     let BuildContext { config, app, previous, request, out } = context;
     let api = BuildJobApi::open(config, order, stage_job, &request.source).await.map_err(ReceiveError::Listen)?;
+    let mut env = config.build_env.to_prefixed();
+    env.extend(job.env);
+    env.insert(BUILD_URL.to_owned(), api.url.expose().clone());
     let job = NewJob {
         release_id: previous.map_or_else(|| config.release_id.to_string(), |release| release.id.clone()),
-        env: BTreeMap::from([(BUILD_URL.to_owned(), api.url.expose().clone())]),
+        env,
         meta: BTreeMap::from([(metadata::TYPE.to_owned(), BUILDER.to_owned())]),
         resources: resources(config.build_memory.or_else(default_memory), *previous),
         disable_log: true,
@@ -56,7 +59,7 @@ pub(crate) async fn run(
         .await
         .map_err(ReceiveError::Job)?
     {
-        0 => Ok(api.result()),
+        0 => Ok(api.report()),
         status => Err(ReceiveError::Build(status)),
     }
 }

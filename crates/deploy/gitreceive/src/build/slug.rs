@@ -1,10 +1,10 @@
 //! Builds a slug with buildpacks and stores it as an artifact.
 
-use flynn_types::build::{BuildOrder, BuildResult};
-use flynn_types::controller::{NewJob, Release};
+use flynn_types::build::{BuildOrder, BuildResult, MIN_FILE_TIME};
+use flynn_types::controller::{NewJob, Release, release_meta};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageLayer, ImageManifest, ImagePlatform, ImageRootfs};
 
-use crate::build::job_callback_api::layer_url;
+use crate::build::job_callback_api::{Report, layer_url};
 use crate::build::run_job::{BuildContext, run};
 use crate::build::stack_images::Stack;
 use crate::config::Config;
@@ -15,31 +15,35 @@ use crate::error::{ReceiveError, controller_error};
 const MANIFESTS: &str = "/slugs/images";
 
 /// Builds a slug and also returns the artifact ids for the release.
-pub(crate) async fn build(
-    context: &BuildContext<'_>,
-    stack: &Stack,
-) -> Result<(BuildResult, Vec<String>), ReceiveError> {
-    let BuildContext { config, app, previous, request, .. } = context;
+pub(crate) async fn build(context: &BuildContext<'_>, stack: &Stack) -> Result<(Report, Vec<String>), ReceiveError> {
+    let BuildContext { config, app, previous, request, out } = context;
+    if let Some(hint) = config.stacks.upgrade_hint(stack) {
+        out.print_line(&hint);
+    }
     let env = next_release::env(*previous, &request.changes);
     let order = BuildOrder {
         app_id: app.id.clone(),
         app_name: app.name.clone(),
         source_version: request.revision.clone(),
-        stack: stack.name.clone(),
+        stack: stack.name.to_owned(),
         buildpack_url: env.get("BUILDPACK_URL").cloned().unwrap_or_default(),
         env,
         ssh_client_key: config.ssh_client_key.expose().clone(),
         ssh_client_hosts: config.ssh_client_hosts.clone(),
         layers: last_layers(config, *previous).await?,
     };
+    // The same commit may give other files when it is built again. Browsers notice that only by a later time.
+    let rebuilt = previous.filter(|release| release.meta.get(release_meta::COMMIT) == Some(&request.revision));
+    let min_time = rebuilt.map(|_| (MIN_FILE_TIME.to_owned(), chrono::Utc::now().timestamp().to_string()));
     let job = NewJob {
+        env: min_time.into_iter().collect(),
         artifact_ids: vec![stack.builder.to_string()],
         args: ["/usr/bin/flynn-system", "build"].map(str::to_owned).into(),
         ..NewJob::default()
     };
-    let result = run(context, order, None, job).await?.ok_or(ReceiveError::NoResult)?;
-    let slug = create_artifact(config, &result).await?;
-    Ok((result, vec![stack.runner.to_string(), slug]))
+    let report = run(context, order, None, job).await?.ok_or(ReceiveError::NoResult)?;
+    let slug = create_artifact(config, &report.result).await?;
+    Ok((report, vec![stack.runner.to_string(), slug]))
 }
 
 /// Returns the layers of the app's current slug, if they are in this blob store.

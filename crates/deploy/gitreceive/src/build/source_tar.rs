@@ -118,9 +118,29 @@ pub(crate) fn extract_folder(source: &Path, folder: &Path, to: &Path) -> io::Res
         let Some(path) = path.strip_prefix(folder).ok().filter(|path| !path.as_os_str().is_empty()) else { continue };
         let mut header = entry.header().clone();
         match entry.link_name()?.map(std::borrow::Cow::into_owned) {
+            // Unlike a symlink's, this target is a path from the top of the tar.
+            Some(target) if header.entry_type().is_hard_link() => {
+                let outside =
+                    || io::Error::other(format!("{} is a hard link to outside of the folder", path.display()));
+                out.append_link(&mut header, path, normalize(&target).strip_prefix(folder).map_err(|_| outside())?)?;
+            }
             Some(target) => out.append_link(&mut header, path, target)?,
             None => out.append_data(&mut header, path, entry)?,
         }
     }
     out.into_inner()?.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    #[test]
+    fn a_folder_keeps_its_hard_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let shell = |line| Command::new("sh").args(["-ec", line]).current_dir(dir.path()).output().unwrap().stdout;
+        shell("mkdir api; echo one >api/a; ln api/a api/b; tar -cf all.tar ./api");
+        super::extract_folder(&dir.path().join("all.tar"), "api".as_ref(), &dir.path().join("api.tar")).unwrap();
+        assert_eq!(shell("rm -r api; tar -xf api.tar; cat a b"), b"one\none\n");
+    }
 }

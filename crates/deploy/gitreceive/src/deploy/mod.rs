@@ -4,3 +4,4 @@ pub(crate) mod job_startup_warnings;
 pub(crate) mod next_release;
 pub(crate) mod process_type_checks;
 pub(crate) mod rollout;
+pub(crate) mod secrets;

@@ -1,8 +1,10 @@
 //! Exports a pushed or fetched commit as a tar for the build.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use flynn_build_env::BuildEnv;
 use flynn_dockerfile::Repository;
 use flynn_tasks::blocking;
 use tempfile::TempDir;
@@ -22,11 +24,12 @@ const FULL_DEPTH: &str = "--depth=2147483647";
 /// The URL prefixes that Dockerfiles may use.
 const REMOTE_PREFIXES: [&str; 5] = ["https://", "http://", "ssh://", "git://", "git@"];
 
-/// Credentials for fetching private repositories. Not `Debug`, because it holds the exposed key.
+/// The SSH credentials and proxy settings for fetching repositories. Not `Debug`, because it holds the exposed key.
 #[derive(Clone, Copy)]
-pub(crate) struct Ssh<'a> {
+pub(crate) struct RemoteAccess<'a> {
     pub(crate) key: &'a str,
     pub(crate) hosts: &'a str,
+    pub(crate) build_env: &'a BuildEnv,
 }
 
 /// Why the source code cannot be exported.
@@ -92,13 +95,20 @@ struct ScratchGit<'a> {
     /// Directories with objects that need no fetching.
     objects: &'a str,
     ssh: String,
+    env: BTreeMap<String, String>,
     _keys: TempDir,
 }
 
 impl<'a> ScratchGit<'a> {
-    fn new(dir: &'a Path, objects: &'a str, ssh: Ssh<'_>) -> io::Result<Self> {
+    fn new(dir: &'a Path, objects: &'a str, access: RemoteAccess<'_>) -> io::Result<Self> {
         let keys = tempfile::tempdir()?;
-        Ok(Self { dir, objects, ssh: ssh_command(ssh, &keys)?, _keys: keys })
+        Ok(Self {
+            dir,
+            objects,
+            ssh: ssh_command(access, &keys)?,
+            env: access.build_env.variables(keys.path())?,
+            _keys: keys,
+        })
     }
 
     async fn git(&self, arguments: &[&str]) -> Result<String, GitError> {
@@ -107,15 +117,15 @@ impl<'a> ScratchGit<'a> {
         for name in OBJECT_DIR_VARS.iter().chain(&["GIT_DIR", "GIT_QUARANTINE_PATH"]) {
             command.env_remove(name);
         }
-        command.args(arguments).current_dir(self.dir).env("GIT_SSH_COMMAND", &self.ssh);
+        command.args(arguments).current_dir(self.dir).envs(&self.env).env("GIT_SSH_COMMAND", &self.ssh);
         command.env(OBJECT_DIR_VARS[1], self.objects).env("GIT_TERMINAL_PROMPT", "0");
         git::run(command, git::subcommand(arguments)).await
     }
 }
 
 /// Clones a branch into `to` and returns the revision's commit. Fetches the full history only for an old revision.
-pub(crate) async fn fetch(origin: &Origin, to: &Path, ssh: Ssh<'_>) -> Result<String, SourceError> {
-    let scratch = ScratchGit::new(to, "", ssh)?;
+pub(crate) async fn fetch(origin: &Origin, to: &Path, access: RemoteAccess<'_>) -> Result<String, SourceError> {
+    let scratch = ScratchGit::new(to, "", access)?;
     let branch = format!("--branch={}", origin.branch);
     let commit = format!("{}^{{commit}}", origin.revision);
     scratch.git(&["clone", "--quiet", "--no-checkout", SHALLOW_DEPTH, &branch, "--", &origin.url, "."]).await?;
@@ -129,13 +139,17 @@ pub(crate) async fn fetch(origin: &Origin, to: &Path, ssh: Ssh<'_>) -> Result<St
 }
 
 /// Exports the repository of a Dockerfile's `ADD`, with its submodules, as a tar in an empty directory.
-pub(crate) async fn fetch_added(repository: &Repository, dir: &Path, ssh: Ssh<'_>) -> Result<PathBuf, SourceError> {
+pub(crate) async fn fetch_added(
+    repository: &Repository,
+    dir: &Path,
+    access: RemoteAccess<'_>,
+) -> Result<PathBuf, SourceError> {
     // Builds must not read this machine's files.
     if !REMOTE_PREFIXES.iter().any(|scheme| repository.url.starts_with(scheme)) {
         return Err(SourceError::NotRemote(repository.url.clone()));
     }
     let reference = if repository.reference.is_empty() { "HEAD" } else { &repository.reference };
-    let scratch = ScratchGit::new(dir, "", ssh)?;
+    let scratch = ScratchGit::new(dir, "", access)?;
     scratch.git(&["init", "--quiet", "--template="]).await?;
     repository_store::prepare(&dir.join(".git"))?;
     scratch.git(&["fetch", "--quiet", "--depth=1", "--end-of-options", &repository.url, reference]).await?;
@@ -148,7 +162,7 @@ pub(crate) async fn fetch_added(repository: &Repository, dir: &Path, ssh: Ssh<'_
         });
     }
     let tar = dir.join("code.tar");
-    write(&GitLocation::in_dir(dir), &commit, &tar, ssh).await?;
+    write(&GitLocation::in_dir(dir), &commit, &tar, access).await?;
     Ok(tar)
 }
 
@@ -157,21 +171,26 @@ pub(crate) async fn write(
     location: &GitLocation<'_>,
     commit: &str,
     to: &Path,
-    ssh: Ssh<'_>,
+    access: RemoteAccess<'_>,
 ) -> Result<(), SourceError> {
     if location.git(&["cat-file", "-e", &format!("{commit}:.gitmodules")]).await.is_ok() {
-        return with_submodules(location, commit, to, ssh).await;
+        return with_submodules(location, commit, to, access).await;
     }
     let output = format!("--output={}", to.display());
     Ok(location.git(&["archive", "--format=tar", &output, commit]).await.map(drop)?)
 }
 
 /// `git archive` omits submodules, so this checks them out in a temporary work tree.
-async fn with_submodules(location: &GitLocation<'_>, commit: &str, to: &Path, ssh: Ssh<'_>) -> Result<(), SourceError> {
+async fn with_submodules(
+    location: &GitLocation<'_>,
+    commit: &str,
+    to: &Path,
+    access: RemoteAccess<'_>,
+) -> Result<(), SourceError> {
     check_submodule_urls(location, commit).await?;
     let time = location.git(&["log", "-1", "--format=%ct", commit]).await?;
     let tree = tempfile::tempdir()?;
-    let scratch = ScratchGit::new(tree.path(), &location.objects, ssh)?;
+    let scratch = ScratchGit::new(tree.path(), &location.objects, access)?;
     scratch.git(&["init", "--quiet", "--template="]).await?;
     scratch.git(&["checkout", "--quiet", "--detach", commit]).await?;
     scratch.git(&["submodule", "update", "--init", "--recursive", "--force", "--quiet"]).await?;
@@ -194,7 +213,7 @@ async fn check_submodule_urls(location: &GitLocation<'_>, commit: &str) -> Resul
 }
 
 /// Writes the credentials to a temporary directory and returns the SSH command that uses them.
-fn ssh_command(ssh: Ssh<'_>, dir: &TempDir) -> io::Result<String> {
+fn ssh_command(access: RemoteAccess<'_>, dir: &TempDir) -> io::Result<String> {
     use std::os::unix::fs::OpenOptionsExt as _;
     let write = |name: &str, text: &str| -> io::Result<PathBuf> {
         let path = dir.path().join(name);
@@ -204,11 +223,11 @@ fn ssh_command(ssh: Ssh<'_>, dir: &TempDir) -> io::Result<String> {
         Ok(path)
     };
     let mut command = "ssh -o BatchMode=yes".to_owned();
-    if !ssh.key.is_empty() {
-        command += &format!(" -i {}", write("key", ssh.key)?.display());
+    if !access.key.is_empty() {
+        command += &format!(" -i {}", write("key", access.key)?.display());
     }
-    if !ssh.hosts.is_empty() {
-        command += &format!(" -o UserKnownHostsFile={}", write("hosts", ssh.hosts)?.display());
+    if !access.hosts.is_empty() {
+        command += &format!(" -o UserKnownHostsFile={}", write("hosts", access.hosts)?.display());
     }
     Ok(command)
 }
@@ -293,30 +312,33 @@ printf '[submodule "lib"]\npath = lib\nurl = %s/lib\n' "$0" >.gitmodules; commit
 
         let origin = Origin { url: format!("{url}/app"), branch: "main".into(), revision: "main".into() };
         let clone = tempfile::tempdir().unwrap();
-        let refused = fetch(&origin, clone.path(), Ssh { key: "", hosts: &hosts }).await.unwrap_err();
+        let build_env = BuildEnv::default();
+        let refused = fetch(&origin, clone.path(), RemoteAccess { key: "", hosts: &hosts, build_env: &build_env })
+            .await
+            .unwrap_err();
         assert!(refused.to_string().contains("Permission denied"), "{refused}");
-        let ssh = Ssh { key: key.trim_end(), hosts: &hosts };
-        let commit = fetch(&origin, clone.path(), ssh).await.unwrap();
+        let access = RemoteAccess { key: key.trim_end(), hosts: &hosts, build_env: &build_env };
+        let commit = fetch(&origin, clone.path(), access).await.unwrap();
         let tar = clone.path().join("source.tar");
-        write(&GitLocation::in_dir(clone.path()), &commit, &tar, ssh).await.unwrap();
+        write(&GitLocation::in_dir(clone.path()), &commit, &tar, access).await.unwrap();
         let mut tar = tar::Archive::new(std::fs::File::open(tar).unwrap());
         let names = tar.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
         assert_eq!(names.collect::<Vec<_>>(), [".gitmodules", "lib", "lib/file"]);
 
         let added = tempfile::tempdir().unwrap();
         let repository = Repository { url: format!("{url}/lib"), reference: "main".into(), commit };
-        let err = fetch_added(&repository, added.path(), ssh).await.unwrap_err();
+        let err = fetch_added(&repository, added.path(), access).await.unwrap_err();
         assert!(matches!(err, SourceError::CommitMismatch { .. }), "{err}");
         let repository = Repository { url: repository.url, ..Repository::default() };
-        let tar = fetch_added(&repository, added.path(), ssh).await.unwrap();
+        let tar = fetch_added(&repository, added.path(), access).await.unwrap();
         let mut tar = tar::Archive::new(std::fs::File::open(tar).unwrap());
         assert!(tar.entries().unwrap().any(|entry| entry.unwrap().path().unwrap().ends_with("file")));
         let local = Repository { url: format!("file://{}/lib", dir.path().display()), ..Repository::default() };
-        assert!(matches!(fetch_added(&local, added.path(), ssh).await, Err(SourceError::NotRemote(_))));
+        assert!(matches!(fetch_added(&local, added.path(), access).await, Err(SourceError::NotRemote(_))));
 
         let lost = Origin { revision: "0123456789".into(), ..origin };
         let clone = tempfile::tempdir().unwrap();
-        let err = fetch(&lost, clone.path(), ssh).await.unwrap_err();
+        let err = fetch(&lost, clone.path(), access).await.unwrap_err();
         assert_eq!(err.to_string(), "the branch main has no 0123456789");
     }
 }

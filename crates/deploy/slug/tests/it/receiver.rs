@@ -46,6 +46,7 @@ impl Receiver {
             .route("/secret/source", get(source_tar))
             .route("/secret/cache", get(cache).put(save))
             .route("/secret/layer/{id}", put(layer))
+            .route("/secret/secrets", post(StatusCode::OK))
             .route("/secret/result", post(result))
             .route("/secret/alive", get(alive))
             .layer(DefaultBodyLimit::disable())

@@ -1,0 +1,49 @@
+//! The images that a cluster is bootstrapped from.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+use anyhow::{Context as _, ensure};
+use flynn_image::{Config, Silent};
+
+/// Bootstrap knows each by its name without `-small`.
+const RECIPES: [&str; 5] = ["flynn-system", "postgres", "gitreceive", "slugbuilder-24-small", "slugrunner-24-small"];
+
+/// Returns the directory of the artifacts, with our programs as they are now. They build no languages.
+pub(crate) fn small() -> anyhow::Result<&'static Path> {
+    static DIR: OnceLock<PathBuf> = OnceLock::new();
+    if let Some(dir) = DIR.get() {
+        return Ok(dir);
+    }
+    let dir = build("scenarios", ["slugbuilder-small", "slugrunner-small"])?;
+    Ok(DIR.get_or_init(|| dir))
+}
+
+/// Like [`small`], but the stack of new apps has all languages. Takes minutes the first time.
+pub(crate) fn with_languages() -> anyhow::Result<PathBuf> {
+    build("languages", ["slugbuilder", "slugrunner"])
+}
+
+fn build(subdir: &str, stack: [&str; 2]) -> anyhow::Result<PathBuf> {
+    let program = flynn_harness::system_program()?;
+    let programs = tempfile::tempdir().context("create a folder for programs")?;
+    let mut strip = Command::new("strip");
+    strip.arg("--strip-debug").arg("-o").arg(programs.path().join("flynn-system")).arg(&program);
+    let stripped = strip.status().context("run strip")?;
+    ensure!(stripped.success(), "strip {} failed", program.display());
+    let config = Config { programs_dir: Some(programs.path().to_owned()), ..crate::image::config() };
+    let builder = flynn_image::Builder::new(config);
+    let mut dir = PathBuf::new();
+    for name in RECIPES.into_iter().chain(stack) {
+        builder.build(name, &Silent).with_context(|| format!("build image {name}"))?;
+        let artifact = builder.artifact_path(name)?;
+        dir = artifact.parent().context("a file has a folder")?.join(subdir);
+        std::fs::create_dir_all(&dir).context("create a folder for artifacts")?;
+        let alias = name.trim_end_matches("-small");
+        let new = dir.join(format!("{alias}.{}", std::process::id()));
+        std::fs::copy(&artifact, &new).with_context(|| format!("copy {}", artifact.display()))?;
+        std::fs::rename(&new, dir.join(format!("{alias}.json"))).context("name an artifact")?;
+    }
+    Ok(dir)
+}
