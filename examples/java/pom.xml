@@ -13,13 +13,10 @@
   <build>
     <finalName>hello</finalName>
     <plugins>
-      <plugin><artifactId>maven-clean-plugin</artifactId><version>3.2.0</version></plugin>
-      <plugin><artifactId>maven-resources-plugin</artifactId><version>3.3.0</version></plugin>
-      <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.10.1</version></plugin>
-      <plugin><artifactId>maven-surefire-plugin</artifactId><version>2.22.3</version></plugin>
+      <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.13.0</version></plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>3.3.0</version>
+        <version>3.4.1</version>
         <configuration>
           <archive><manifest><mainClass>Hello</mainClass></manifest></archive>
         </configuration>
