@@ -14,11 +14,15 @@ use flynn_types::image::Artifact;
 
 /// The busybox image, built when it is not in the cache.
 pub(crate) fn busybox() -> anyhow::Result<Artifact> {
+    image(concat!(env!("CARGO_MANIFEST_DIR"), "/../../images"), "busybox")
+}
+
+/// An image by its recipe, built when it is not in the cache.
+pub(crate) fn image(recipes: &str, name: &str) -> anyhow::Result<Artifact> {
     let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home).context("HOME is not set")?;
-    let recipes = concat!(env!("CARGO_MANIFEST_DIR"), "/../../images");
     let builder = flynn_image::Builder::new(flynn_image::Config::new(PathBuf::from(recipes), cache.join("flynn")));
-    Ok(builder.build("busybox", &flynn_image::Silent)?)
+    Ok(builder.build(name, &flynn_image::Silent)?)
 }
 
 /// Unpacks the image into a directory, for runc and podman.

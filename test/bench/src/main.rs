@@ -11,6 +11,7 @@ mod controller;
 mod discovery;
 mod dns;
 mod docker;
+mod dockerfiles;
 mod fixture;
 mod idle;
 mod jobs;
@@ -24,6 +25,7 @@ mod push;
 mod recovery;
 mod router;
 mod scheduler;
+mod site;
 mod table;
 
 use std::io::Write as _;
@@ -51,7 +53,7 @@ struct Cli {
     step: usize,
     /// Only these: start, many, memory, discovery, dns, platform, recovery, cold-start, thousand, push, controller,
     /// scheduler, blobstore, docker, logs, client, router, or parts of the router: router-memory, router-http,
-    /// router-tls, router-http2, router-changes, router-thousands
+    /// router-tls, router-http2, router-changes, router-thousands. Only if named: dockerfiles
     only: Vec<String>,
 }
 
@@ -110,6 +112,12 @@ fn main() -> ExitCode {
             let _ = writeln!(std::io::stderr(), "error: {name}: {err:#}");
             failed = true;
         }
+    }
+    if cli.only.iter().any(|name| name == "dockerfiles")
+        && let Err(err) = dockerfiles::measure(&mut table)
+    {
+        let _ = writeln!(std::io::stderr(), "error: dockerfiles: {err:#}");
+        failed = true;
     }
     let _ = write!(std::io::stdout(), "{}", table.render());
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }

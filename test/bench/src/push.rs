@@ -1,14 +1,11 @@
 //! Times `git push` of a one-file site until it responds, and the build's share of that. The buildpack does almost
-//! nothing, so the build time is the platform's overhead.
-
-use std::path::PathBuf;
-use std::time::Instant;
+//! nothing, so the build time is the platform's overhead. Then compares builds in four languages with their commands.
 
 use anyhow::{Context as _, ensure};
 use flynn_harness::ClusterOptions;
 use flynn_scenarios::{Platform, User};
 
-use crate::poll;
+use crate::site::{Site, build_seconds};
 use crate::table::{Series, Table};
 
 /// Apps that are made. Each takes a few seconds.
@@ -17,6 +14,27 @@ const APPS: usize = 5;
 /// 300 MB in 20,000 files that do not compress. Git would look for similar ones for more than a minute, before it sends
 /// anything.
 const LARGE: &str = "git config pack.window 0; mkdir files; head -c 300M /dev/urandom | split -b 15k -a 5 -d - files/";
+
+/// An app of the repository in each language, and the commands of its buildpack.
+const LANGUAGES: [(&str, &str, &str); 4] = [
+    ("Node.js, Fastify", "examples/nodejs", "npm ci --omit=dev --no-audit --no-fund"),
+    ("Python, Flask", "examples/python", "uv venv --clear; uv pip install --compile-bytecode -r requirements.txt"),
+    ("Go, Gin", "test/apps/gin", "go install -trimpath -buildvcs=false ./..."),
+    ("Java, Spring Boot", "test/apps/spring-boot", "mvn -B -ntp -DskipTests clean package"),
+];
+/// Changes an app's greeting.
+const EDIT: &str = "grep -rlI --exclude-dir=.git --exclude-dir=node_modules --exclude-dir=.venv --exclude=by-hand 'Hello from' . \
+                    | xargs sed -i 's/Hello from/& here/'";
+/// Collects the certificate authorities through which this machine may reach the registries.
+const AUTHORITIES: &str = "awk 1 /usr/local/share/ca-certificates/*.crt >ca.crt 2>/dev/null || true";
+/// Runs in the build image, first with empty caches.
+const BY_HAND: &str = r"set -e
+cp -r /code /app; cd /app
+csplit -sz -f /usr/local/share/ca-certificates/own -b %d.crt ca.crt '/BEGIN CERT/' '{*}' || true
+update-ca-certificates >/dev/null
+export {NODE_EXTRA_CA_CERTS,SSL_CERT_FILE}=/etc/ssl/certs/ca-certificates.crt HOME=/root TIMEFORMAT='took %R'
+for round in 1 2; do EDIT; time { COMMANDS; } >/tmp/log 2>&1 || { cat /tmp/log; exit 1; }; done
+";
 
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let platform = Platform::up(ClusterOptions::default())?;
@@ -34,54 +52,47 @@ pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
             }
         }
     }
-    table.bound("push of a new app of one file to its answer, s", first.median(), 5.0);
-    table.bound("push of a change of it to its answer, s", change.median(), 5.0);
+    table.bound("push of a new app of one file to its answer, s", first.median(), 0.6);
+    table.bound("push of a change of it to its answer, s", change.median(), 0.6);
     table.bound("platform's part of a build, s", build.median(), 2.0);
 
     let large = Site::new(&platform, &user, "large")?;
     large.run(LARGE)?;
     table.bound("push of 300 MB in 20,000 files to its answer, s", large.push("one")?.0, 60.0);
     table.bound("push of a change of one of them, s", large.push("two")?.0, 45.0);
+    platform.cluster.down()?;
+    measure_languages(table)
+}
+
+fn measure_languages(table: &mut Table) -> anyhow::Result<()> {
+    let platform = Platform::with_languages()?;
+    let user = User::at(&platform)?;
+    for (index, (language, folder, commands)) in LANGUAGES.into_iter().enumerate() {
+        let name = format!("app{index}");
+        let app = Site::new(&platform, &user, &name)?;
+        app.run(&format!("cp -rT '{}/../../{folder}' .; {AUTHORITIES}", env!("CARGO_MANIFEST_DIR")))?;
+        if index == 0 {
+            app.run("[ ! -s ca.crt ] || flynn cluster build-env set --ca-cert ca.crt")?;
+        }
+        std::fs::write(app.dir.join("by-hand"), BY_HAND.replace("COMMANDS", commands).replace("EDIT", EDIT))?;
+        let image = platform.images.join("slugbuilder.json");
+        let limits = "memory=8GB,temp_disk=16GB";
+        let by_hand = app.run(&format!(
+            "flynn-host run --limits {limits} --bind $PWD:/code {} bash /code/by-hand",
+            image.display()
+        ))?;
+        let by_hand: Vec<f64> =
+            by_hand.lines().filter_map(|line| line.strip_prefix("took ")?.trim().parse().ok()).collect();
+        ensure!(by_hand.len() == 2, "{language} was not built by hand");
+        for (which, by_hand) in ["first", "repeated"].into_iter().zip(by_hand) {
+            let output = app.run(&format!("{EDIT}; git add -A; git commit -qm {which}; git push flynn main"))?;
+            let ours = build_seconds(&output).with_context(|| format!("no time of the build in:\n{output}"))?;
+            let [mut pushed, mut typed] = [(); 2].map(|()| Series::default());
+            pushed.push(ours);
+            typed.push(by_hand);
+            table.compare(&format!("{language}: {which} build, s"), &pushed, "by hand", &typed, 1.1);
+        }
+        app.run("flynn scale web=0")?;
+    }
     platform.cluster.down()
-}
-
-/// An app and its git repository.
-struct Site<'a> {
-    platform: &'a Platform,
-    user: &'a User<'a>,
-    name: &'a str,
-    dir: PathBuf,
-}
-
-impl<'a> Site<'a> {
-    fn new(platform: &'a Platform, user: &'a User<'a>, name: &'a str) -> anyhow::Result<Self> {
-        let dir = platform.cluster.dir().join(name);
-        std::fs::create_dir_all(&dir)?;
-        let site = Self { platform, user, name, dir };
-        site.run("git init -q -b main; git config user.name P; git config user.email p@localhost")?;
-        site.run(&format!("flynn create {name}"))?;
-        Ok(site)
-    }
-
-    fn run(&self, line: &str) -> anyhow::Result<String> {
-        let output = self.user.shell(&self.dir, line)?.output()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        ensure!(output.status.success(), "{line}: {text}");
-        Ok(text)
-    }
-
-    /// Returns the seconds until the app serves `content`, and the seconds that the build took.
-    fn push(&self, content: &str) -> anyhow::Result<(f64, f64)> {
-        self.run(&format!("echo {content} >index.html; git add -A; git commit -qm {content}"))?;
-        let started_at = Instant::now();
-        let output = self.run("git push flynn main")?;
-        poll::wait_for_response(self.platform, self.name, content)?;
-        let total = started_at.elapsed().as_secs_f64();
-        Ok((total, build_seconds(&output).with_context(|| format!("no time of the build in:\n{output}"))?))
-    }
-}
-
-/// Parses the last line of a push: `(build 1.2 s, deployment 0.8 s)`.
-fn build_seconds(output: &str) -> Option<f64> {
-    output.rsplit_once("(build ")?.1.split_once(" s,")?.0.parse().ok()
 }

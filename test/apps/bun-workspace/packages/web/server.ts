@@ -1,0 +1,3 @@
+import words from "words"
+
+Bun.serve({ fetch: () => new Response(words) })
