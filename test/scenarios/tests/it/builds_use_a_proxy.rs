@@ -10,11 +10,11 @@ const FILES: &str = r#"
 key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
 openssl req -x509 $key -subj /CN=Company -keyout ca.key -out ca.pem
 openssl req -x509 $key -subj /CN=files -CA ca.pem -CAkey ca.key -keyout server.key -out server.pem \
-  -addext subjectAltName=IP:127.0.0.2 -addext basicConstraints=CA:FALSE
+  -addext subjectAltName=IP:192.0.2.1 -addext basicConstraints=CA:FALSE
 mkdir -p www/v2/base/manifests www/v2/base/blobs bin root/bin
 echo secure >www/secure.txt; echo plain >www/plain.txt
 printf '#!/bin/sh\n' >bin/detect
-printf '#!/bin/sh\n{ cat words/*; curl -sS https://127.0.0.2:8443/secure.txt; echo $GOPROXY; } | xargs >index.html\n' >bin/compile
+printf '#!/bin/sh\n{ cat words/*; curl -sS https://192.0.2.1:8443/secure.txt; echo $GOPROXY; } | xargs >index.html\n' >bin/compile
 chmod +x bin/*; tar -czf www/pack.tgz bin
 echo submodule >word; git add word; git commit -qm word
 git clone -q --bare . www/words.git; git -C www/words.git update-server-info
@@ -29,11 +29,12 @@ echo "{\"architecture\": \"amd64\", \"os\": \"linux\", \"rootfs\": {\"diff_ids\"
 echo "{\"schemaVersion\": 2, \"config\": $(blob config config.v1+json), \"layers\": [$layer]}" >www/v2/base/manifests/latest
 "#;
 
-/// Serves the files on the host's loopback interface, which jobs reach only through the proxy.
+/// Serves the files at a second address of the host, and only to the proxy, which connects from that address.
 const SERVER: &str = r#"
 import functools, http.server, ssl, threading
 files = functools.partial(http.server.SimpleHTTPRequestHandler, directory="www")
-plain, secure = (http.server.ThreadingHTTPServer(("127.0.0.2", port), files) for port in (8080, 8443))
+http.server.HTTPServer.verify_request = lambda server, request, client: client[0] == "192.0.2.1"
+plain, secure = (http.server.ThreadingHTTPServer(("192.0.2.1", port), files) for port in (8080, 8443))
 tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 tls.load_cert_chain("server.pem", "server.key")
 secure.socket = tls.wrap_socket(secure.socket, server_side=True)
@@ -43,14 +44,15 @@ secure.serve_forever()
 
 /// Both end with the host.
 const START: &str = r#"
+ip address add 192.0.2.1/32 dev lo
 printf 'Port 3128\nBasicAuth me tr0ub4dor\n' >proxy.conf
 setsid tinyproxy -d -c proxy.conf >proxy.log 2>&1 & proxy=$!
 setsid python3 server.py >server.log 2>&1 &
-until curl -sf -x me:tr0ub4dor@127.0.0.1:3128 http://127.0.0.2:8080/plain.txt; do kill -0 $proxy $!; sleep 0.1; done
+until curl -sf -x me:tr0ub4dor@127.0.0.1:3128 http://192.0.2.1:8080/plain.txt; do kill -0 $proxy $!; sleep 0.1; done
 "#;
 
-const DOCKERFILE: &str = r#"FROM 127.0.0.2:8443/base
-ADD https://127.0.0.2:8443/secure.txt http://127.0.0.2:8080/plain.txt /www/
+const DOCKERFILE: &str = r#"FROM 192.0.2.1:8443/base
+ADD https://192.0.2.1:8443/secure.txt http://192.0.2.1:8080/plain.txt /www/
 COPY ca.pem /
 RUN grep -qF "$(grep -m 1 -v CERTIFICATE /ca.pem)" $SSL_CERT_FILE && echo $GOPROXY ${https_proxy%%:*} | cat /www/* - | xargs >/index
 CMD cat /index >/www/index.html; httpd -f -p 8080 -h /www
@@ -74,8 +76,8 @@ fn builds_use_the_clusters_proxy_and_certificate_authority() {
     let site = Repository::new(&platform, &user, "site");
     site.run("git -c protocol.file.allow=always submodule -q add ../company words");
     site.commit("Procfile", "web: /runner/static .\n");
-    site.commit(".buildpacks", "https://127.0.0.2:8443/pack.tgz\n");
-    site.commit(".gitmodules", "[submodule \"words\"]\npath = words\nurl = https://127.0.0.2:8443/words.git\n");
+    site.commit(".buildpacks", "https://192.0.2.1:8443/pack.tgz\n");
+    site.commit(".gitmodules", "[submodule \"words\"]\npath = words\nurl = https://192.0.2.1:8443/words.git\n");
     site.run("flynn create site; git push flynn main");
     platform.wait_for_response("site", "submodule secure mirror", CHANGE_TIMEOUT).unwrap();
 
