@@ -3,7 +3,7 @@
 //! [`BuildEnv::variables`] prepares them for the programs that a build runs, and [`BuildEnv::egress`] for our own
 //! downloads.
 //!
-//! **Invariant:** the settings are never part of a slug, an image or a cache key.
+//! **Invariant:** the settings are never part of the environment of an app or an image, nor of a cache key.
 
 #![forbid(unsafe_code)]
 

@@ -42,6 +42,9 @@ pub(crate) async fn build(
 ) -> Result<(Report, Vec<String>), ReceiveError> {
     let file = Dockerfile::parse(&text).map_err(DockerfileError::from)?;
     let plan = file.plan(&variables).map_err(DockerfileError::from)?;
+    // The Dockerfile of `rails new` leaves the secret to whoever runs the image.
+    let is_rails = text.contains("SECRET_KEY_BASE_DUMMY") && !variables.contains_key("RAILS_MASTER_KEY");
+    let secrets = is_rails.then(|| "SECRET_KEY_BASE".to_owned()).into_iter().collect();
     let source = context.request.source.clone();
     let rules = IgnoreRules::parse(&ignored).map_err(DockerfileError::Invalid)?;
     let digests = blocking(move || Digests::read(BufReader::with_capacity(BUFFER_SIZE, File::open(source)?), &rules));
@@ -74,7 +77,7 @@ pub(crate) async fn build(
         ports: image.ports(),
         ..BuildResult::default()
     };
-    Ok((Report { result, secrets: Vec::new() }, vec![artifact.to_string()]))
+    Ok((Report { result, secrets }, vec![artifact.to_string()]))
 }
 
 /// A build in progress.
