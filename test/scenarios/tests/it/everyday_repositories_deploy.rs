@@ -57,7 +57,10 @@ fn one_folder_is_built_by_a_dockerfile_from_windows(platform: &Platform, code: &
         flynn meta set build.folder=apps/api build.dockerfile=Dockerfile.prod health.path=/healthz
         git push flynn main"#,
     );
-    assert_contains(&output, &["Using the folder apps/api", "SECRET_KEY_BASE is set to a random value", "Application deployed"]);
+    assert_contains(
+        &output,
+        &["Using the folder apps/api", "SECRET_KEY_BASE is set to a random value", "Application deployed"],
+    );
     platform.wait_for_response("api", "default 1.2.3 v1.2 release-1.2.3 amd64", CHANGE_TIMEOUT).unwrap();
     assert_eq!(platform.get("api", "/notes.txt").unwrap().status, 404);
     assert_eq!(code.run(r#"flynn run sh -c 'echo "$CERT $LANG ${VERSION-none}"'"#), "one\n\ttwo C.UTF-8 none\n");
