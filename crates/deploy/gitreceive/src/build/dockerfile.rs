@@ -42,7 +42,7 @@ pub(crate) async fn build(
 ) -> Result<(Report, Vec<String>), ReceiveError> {
     let file = Dockerfile::parse(&text).map_err(DockerfileError::from)?;
     let plan = file.plan(&variables).map_err(DockerfileError::from)?;
-    // The Dockerfile of `rails new` leaves the secret to whoever runs the image.
+    // The Dockerfile of `rails new` expects the secret from the environment.
     let is_rails = text.contains("SECRET_KEY_BASE_DUMMY") && !variables.contains_key("RAILS_MASTER_KEY");
     let secrets = is_rails.then(|| "SECRET_KEY_BASE".to_owned()).into_iter().collect();
     let source = context.request.source.clone();
