@@ -96,7 +96,20 @@ fn get<'a>(release: &'a Release, kind: Option<&str>, name: &str) -> Result<&'a s
     })
 }
 
-/// Sets variables, unsets those without a value, and deploys the new release.
+/// Sets variables, and unsets those without a value.
+pub(super) fn apply_changes(
+    env: &mut BTreeMap<String, String>,
+    changes: impl IntoIterator<Item = (String, Option<String>)>,
+) {
+    for (name, value) in changes {
+        match value {
+            Some(value) => drop(env.insert(name, value)),
+            None => drop(env.remove(&name)),
+        }
+    }
+}
+
+/// Applies the changes and deploys the new release.
 async fn change(
     context: &Context,
     kind: Option<&str>,
@@ -117,12 +130,7 @@ async fn change(
             &mut process.ok_or_else(|| Failure::new(format!("process {kind:?} in release {id} not found")))?.env
         }
     };
-    for (name, value) in variables {
-        match value {
-            Some(value) => drop(env.insert(name, value)),
-            None => drop(env.remove(&name)),
-        }
-    }
+    apply_changes(env, variables);
     let id = deploy::create(&controller, app, release).await?;
     output::message(&format!("Created release {id}."));
     Ok(())

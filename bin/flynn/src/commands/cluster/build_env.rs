@@ -6,6 +6,7 @@ use flynn_types::build::{BUILD_ENV_APP, BUILD_ENV_PREFIX, CA_CERTIFICATE};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
+use crate::commands::env::apply_changes;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::Arguments;
@@ -22,13 +23,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     };
     let controller = context.controller().await?;
     let mut release = deploy::base(&controller, BUILD_ENV_APP).await?;
-    for (name, value) in changes {
-        let name = format!("{BUILD_ENV_PREFIX}{name}");
-        match value {
-            Some(value) => drop(release.env.insert(name, value)),
-            None => drop(release.env.remove(&name)),
-        }
-    }
+    let changes = changes.into_iter().map(|(name, value)| (format!("{BUILD_ENV_PREFIX}{name}"), value));
+    apply_changes(&mut release.env, changes);
     deploy::create(&controller, BUILD_ENV_APP, release).await?;
     output::message("The next builds of all apps use these settings.");
     Ok(())
