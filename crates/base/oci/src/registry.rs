@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use flynn_http_client::ByteStream;
-use flynn_http_client::Egress;
+use flynn_http_client::{ByteStream, Egress};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 

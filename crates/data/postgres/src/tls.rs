@@ -9,7 +9,7 @@ use crate::volume_dir::VolumeDir;
 const CERTIFICATE_FILE: &str = "server.crt";
 const KEY_FILE: &str = "server.key";
 
-/// Gives the server a new certificate. Call it before each start, so that none expires or is shared with another peer.
+/// Writes a new certificate and key. Call it before each start, to renew them and replace those copied from a peer.
 pub(crate) fn write_certificate(volume_dir: &VolumeDir) -> io::Result<()> {
     let issued = flynn_certificate::issue(&["leader.postgres.discoverd".to_owned()]).map_err(io::Error::other)?;
     volume_dir.write(&volume_dir.database().join(KEY_FILE), &issued.key)?;

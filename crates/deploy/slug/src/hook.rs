@@ -30,7 +30,8 @@ pub(crate) struct Hooks {
 }
 
 impl Hooks {
-    /// Adds the cluster's build settings and the variables that buildpacks expect to the job's environment. `time` is the source's modification time in seconds since 1970.
+    /// Adds the cluster's build settings and the variables that buildpacks expect to the job's environment. `time` is
+    /// the source's modification time in seconds since 1970.
     pub(crate) fn new(order: &BuildOrder, dirs: &BuildDirs, time: u64) -> Result<Self, FileError> {
         let mut env: BTreeMap<_, _> = std::env::vars_os().filter(|(name, _)| name != BUILD_URL).collect();
         let settings = BuildEnv::of_process().variables(&dirs.work).map_err(FileError::at("write to", &dirs.work))?;

@@ -63,7 +63,7 @@ impl Stacks {
         Ok(last.unwrap_or_else(|| self.newest()))
     }
 
-    /// Tells how to leave a stack that is not the newest.
+    /// Returns a message with the upgrade command, unless `stack` is the newest.
     pub(crate) fn upgrade_hint(&self, stack: &Stack) -> Option<String> {
         let (name, newest) = (stack.name, self.newest().name);
         (name != newest).then(|| {
