@@ -32,8 +32,9 @@ use listening::Diagnosis;
 
 /// Stack of the services' thread, in bytes: TLS handshakes need the most.
 const STACK_SIZE: usize = 256 * 1024;
-/// How often a port is tried until it is up for the first time.
-const STARTUP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Until a port is up for the first time, the pause between checks is a tenth of the time so far, within these limits.
+const MIN_STARTUP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_STARTUP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Init's handle to the services' thread.
 #[derive(Debug)]
@@ -208,6 +209,7 @@ impl HealthChecker {
     async fn keep_checking(&self, target: &Target, health: &Cell<Health>) {
         let interval = positive(self.check.interval).unwrap_or(HealthCheck::DEFAULT_INTERVAL);
         let mut diagnosis = Diagnosis::new(self.port);
+        let started_at = tokio::time::Instant::now();
         loop {
             let result = target.check().await;
             let mut current = health.get();
@@ -231,7 +233,8 @@ impl HealthChecker {
                 }
             }
             health.set(current);
-            tokio::time::sleep(if current.was_up() { interval } else { STARTUP_CHECK_INTERVAL }).await;
+            let at_startup = (started_at.elapsed() / 10).clamp(MIN_STARTUP_CHECK_INTERVAL, MAX_STARTUP_CHECK_INTERVAL);
+            tokio::time::sleep(if current.was_up() { interval } else { at_startup }).await;
         }
     }
 
