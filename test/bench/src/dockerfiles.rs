@@ -32,8 +32,9 @@ const IN_ROOT: &str = r#"root=$1 code=$2; shift 2
 mount --bind "$root" "$root"; mount --bind "$code" "$root/mnt"
 for dir in dev proc sys; do mount --rbind "/$dir" "$root/$dir"; done
 exec chroot "$root" env STORAGE_DRIVER=vfs SHOP_TOKEN=s3cret sh -ec "$@""#;
-/// With a layer for each step, as ours has.
+/// With a layer for each step, as ours has. The default limits are higher than some machines allow.
 const BUILD: &str = "buildah build --isolation chroot --format docker --layers --no-cache --tag built \
+                     --ulimit nofile=1024:1024 --ulimit nproc=4096:4096 \
                      --build-arg SHOP_COLOUR=blue --secret id=SHOP_TOKEN,env=SHOP_TOKEN /mnt";
 
 pub(crate) fn measure(table: &mut Table) -> anyhow::Result<()> {
