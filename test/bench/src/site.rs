@@ -37,9 +37,14 @@ impl<'a> Site<'a> {
     pub(crate) fn push(&self, content: &str) -> anyhow::Result<(f64, f64)> {
         self.run(&format!("echo {content} >index.html; git add -A; git commit -qm {content}"))?;
         let started_at = Instant::now();
-        let output = self.run("git push flynn main")?;
-        poll::wait_for_response(self.platform, self.name, content)?;
-        let total = started_at.elapsed().as_secs_f64();
+        // The push goes on after the first answer: it stops the old job and stores the repository.
+        let (output, total) = std::thread::scope(|scope| {
+            let push = scope.spawn(|| self.run("git push flynn main"));
+            let answered = poll::wait_for_response(self.platform, self.name, content);
+            let total = started_at.elapsed().as_secs_f64();
+            let output = push.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            answered.map(|()| (output, total))
+        })?;
         Ok((total, build_seconds(&output).with_context(|| format!("no time of the build in:\n{output}"))?))
     }
 }
