@@ -12,6 +12,7 @@ mod streams;
 mod trust;
 mod upload;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -88,7 +89,7 @@ impl Client {
     /// A client of the server at `base`, such as `http://10.0.0.1:1113`. Servers of `https` need a certificate that
     /// the system trusts.
     pub fn new(base: &str) -> Self {
-        Self::with_connector(base, Connector::new(Resolver::default(), Trust::System))
+        Self::with_connector(base, Connector::new(Resolver::default(), Trust::System(Arc::default())))
     }
 
     /// Like [`Client::new`], trusting these authorities and no others.
@@ -103,12 +104,12 @@ impl Client {
 
     /// Like [`Client::new`], with a custom resolver. The system's resolver is used if `lookup` returns `None`.
     pub fn with_lookup(base: &str, lookup: impl Fn(&str) -> Option<Addresses> + Send + Sync + 'static) -> Self {
-        Self::with_connector(base, Connector::new(Resolver::with(lookup), Trust::System))
+        Self::with_connector(base, Connector::new(Resolver::with(lookup), Trust::System(Arc::default())))
     }
 
     /// Like [`Client::new`], for servers outside of the cluster.
     pub fn with_egress(base: &str, egress: &Egress) -> Self {
-        let trust = Trust::SystemAnd(egress.roots.as_slice().into());
+        let trust = Trust::System(egress.roots.as_slice().into());
         Self::with_connector(base, Connector::new(Resolver::default(), trust).through(egress.clone()))
     }
 

@@ -16,10 +16,8 @@ use super::resolver::Resolver;
 /// How a server's certificate is verified.
 #[derive(Clone, Debug)]
 pub(super) enum Trust {
-    /// By name, against the system's certificate authorities.
-    System,
     /// By name, against the system's certificate authorities and these.
-    SystemAnd(Arc<[CertificateDer<'static>]>),
+    System(Arc<[CertificateDer<'static>]>),
     /// By name, against these certificate authorities.
     Roots(Arc<[CertificateDer<'static>]>),
     /// By its SHA-256 alone.
@@ -44,13 +42,10 @@ impl Trust {
                     store.add(root.clone())?;
                 }
             }
-            Self::SystemAnd(roots) => {
+            Self::System(roots) => {
+                // Unreadable ones are left out: a server that needs them is refused with a clear error.
                 let system = rustls_native_certs::load_native_certs().certs;
                 store.add_parsable_certificates(system.into_iter().chain(roots.iter().cloned()));
-            }
-            Self::System => {
-                // Unreadable ones are left out: a server that needs them is refused with a clear error.
-                store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             }
         }
         Ok(Arc::new(config.with_root_certificates(store).with_no_client_auth()))
