@@ -36,7 +36,7 @@ pub struct VolumeConfig {
     /// The directory for all volumes, layers and scratch space. Created if missing.
     pub root: PathBuf,
     pub provider: ProviderChoice,
-    /// The ZFS pool. If it does not exist, it is created on a file below `root`.
+    /// The ZFS pool. A host that never had one creates it on a file below `root`.
     pub zfs_pool: String,
     /// Largest file for a new file-backed pool, in bytes. `None`: 70 % of the file system.
     pub max_zpool_bytes: Option<u64>,

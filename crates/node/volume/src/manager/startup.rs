@@ -30,7 +30,7 @@ impl Inner {
         let records = store.load()?;
         let (events, _) = broadcast::channel(EVENT_BUFFER);
         let provider: Arc<dyn Provider> = match config.provider.resolve(&root, ZfsProvider::is_available()) {
-            ProviderChoice::Zfs => Arc::new(ZfsProvider::open(&root, config)?),
+            ProviderChoice::Zfs => Arc::new(ZfsProvider::open(&root, config, !records.is_empty())?),
             _ => Arc::new(DirProvider::open(&root.join("dir"), records.is_empty())?),
         };
         info!(provider = %provider.kind(), root = %root.display(), host_id = %config.host_id, "opening volumes");

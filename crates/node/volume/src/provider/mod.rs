@@ -49,6 +49,8 @@ pub enum ProviderError {
     Missing { program: &'static str },
     #[error("the pool's file {} is there, but holds no pool that can be imported: {reason}", path.display())]
     Pool { path: PathBuf, reason: String },
+    #[error("this host's volumes are in the pool {pool}, which cannot be imported: check its disks: {reason}")]
+    PoolMissing { pool: String, reason: String },
     #[error("{action} {}: {reason}", path.display())]
     Path { action: &'static str, path: PathBuf, reason: String },
 }

@@ -24,6 +24,8 @@ use crate::record::{SnapshotOf, VolumeRecord};
 
 /// User property that holds a record as JSON.
 const RECORD_PROPERTY: &str = "flynn:record";
+/// The file that shows that this host has had a pool.
+const USED_MARKER: &str = "pool-name";
 /// Longest time for one command; transfers have none.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often destroying a busy dataset is attempted.
@@ -77,13 +79,18 @@ impl ZfsProvider {
         Path::new("/dev/zfs").exists() && std::env::split_paths(&path).any(|dir| dir.join("zfs").is_file())
     }
 
-    pub(crate) fn open(root: &Path, config: &VolumeConfig) -> Result<Self, VolumeError> {
+    /// `has_volumes` says that this host has recorded volumes, so its pool must exist.
+    pub(crate) fn open(root: &Path, config: &VolumeConfig, has_volumes: bool) -> Result<Self, VolumeError> {
         let this = Self { pool: config.zfs_pool.clone(), root: root.join("zfs") };
         for sub in ["mnt/data", "vdev"] {
             let path = this.root.join(sub);
             fs::create_dir_all(&path).map_err(ProviderError::path("create directory", &path))?;
         }
-        this.open_pool(config)?;
+        let marker = this.root.join(USED_MARKER);
+        this.open_pool(config, has_volumes || marker.exists())?;
+        if !marker.exists() {
+            mount::write_atomically(&marker, this.pool.as_bytes()).map_err(ProviderError::path("write", &marker))?;
+        }
         this.ensure_dataset("data", &["-o", "mountpoint=none"])?;
         for (name, options) in
             [("layers", &["-o", "atime=off"][..]), ("scratch", &["-o", "sync=disabled", "-o", "atime=off"])]
@@ -95,8 +102,8 @@ impl ZfsProvider {
         Ok(this)
     }
 
-    /// Uses the pool if it exists. Otherwise imports it from its file, or creates the file and the pool.
-    fn open_pool(&self, config: &VolumeConfig) -> Result<(), VolumeError> {
+    /// Uses the pool if it exists, or imports it. Only a host that never had one creates it, on a file.
+    fn open_pool(&self, config: &VolumeConfig, was_used: bool) -> Result<(), VolumeError> {
         match run("zfs", ["list", "-H", "-o", "name", &self.pool]) {
             Ok(_) => return Ok(()),
             Err(err) if class_of(&err) == ErrorClass::Missing => {}
@@ -114,6 +121,15 @@ impl ZfsProvider {
             return imported
                 .map(|_| ())
                 .map_err(|err| ProviderError::Pool { path: file, reason: err.to_string() }.into());
+        }
+        if was_used {
+            info!(pool = %self.pool, "importing the pool from its disks");
+            let import = |dirs: &[&str]| run("zpool", [&["import", "-N"], dirs, &[&self.pool]].concat());
+            // Serial numbers survive reboots, but not all disks have one.
+            let imported = import(&["-d", "/dev/disk/by-id"]).or_else(|_| import(&[]));
+            let missing =
+                |err: VolumeError| ProviderError::PoolMissing { pool: self.pool.clone(), reason: err.to_string() };
+            return imported.map(drop).map_err(|err| missing(err).into());
         }
         let default = mount::space(&dir).map_or(FALLBACK_POOL_BYTES, |(_, total)| total / 10 * 7);
         let size = config.max_zpool_bytes.map_or(default, |max| default.min(max));
