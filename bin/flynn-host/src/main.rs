@@ -6,7 +6,6 @@
 
 mod cli;
 mod daemon;
-mod version;
 
 use std::process::ExitCode;
 

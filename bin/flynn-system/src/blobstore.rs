@@ -99,7 +99,7 @@ fn config() -> anyhow::Result<Config> {
         database: options_from_vars(&var)?,
         backends: Settings::from_vars(std::env::vars_os().filter_map(text))?,
         keys: Keys::new(&var(KEYS).unwrap_or_default()),
-        version: format!("v{}", env!("CARGO_PKG_VERSION")),
+        version: crate::version().to_owned(),
     })
 }
 

@@ -14,7 +14,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
 
 async fn start(component: Component) -> anyhow::Result<()> {
     let mut config = Config::from_vars(var)?;
-    config.version = format!("v{}", env!("CARGO_PKG_VERSION"));
+    config.version = crate::version().to_owned();
     let database = flynn_database::options_from_vars(&var)?;
     let listener = component.listen(DEFAULT_PORT).await?;
     let discovery = discovery(&component, &config, listener.local_addr()?.port())?;

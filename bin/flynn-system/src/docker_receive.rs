@@ -21,7 +21,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
         blobstore: Blobstore::new(&url("BLOBSTORE_URL", DISCOVERED), var("BLOBSTORE_KEY").as_deref()),
         controller: url("CONTROLLER_URL", CONTROLLER),
         work_dir: std::env::temp_dir(),
-        version: format!("v{}", env!("CARGO_PKG_VERSION")),
+        version: crate::version().to_owned(),
     };
     Ok(serve(config, component.listen(DEFAULT_PORT).await?, component.shutdown).await?)
 }

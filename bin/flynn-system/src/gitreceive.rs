@@ -79,7 +79,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
         peers: component.discovery()?.zip(var("FLYNN_JOB_ID")).map(|(discoverd, job_id)| Peers { discoverd, job_id }),
         work_dir: std::env::temp_dir(),
         program: std::env::current_exe().context("find the program itself")?,
-        version: format!("v{}", env!("CARGO_PKG_VERSION")),
+        version: crate::version().to_owned(),
     };
     let listener = component.listen(DEFAULT_PORT).await?;
     Ok(serve(config, listener, component.shutdown).await?)

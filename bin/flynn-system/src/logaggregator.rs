@@ -17,7 +17,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
 }
 
 async fn start(component: Component) -> anyhow::Result<()> {
-    let mut config = Config { version: format!("v{}", env!("CARGO_PKG_VERSION")), ..Config::default() };
+    let mut config = Config { version: crate::version().to_owned(), ..Config::default() };
     if let Some(service) = var("SERVICE_NAME") {
         config.service = service;
     }

@@ -30,7 +30,7 @@ use clap::{Parser, Subcommand};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Parser)]
-#[command(name = "flynn-system", version, about = "The system components of Flynn, each a subcommand")]
+#[command(name = "flynn-system", version = version().trim_start_matches('v'), about = "The system components of Flynn, each a subcommand")]
 struct Arguments {
     #[command(subcommand)]
     component: Component,
@@ -79,6 +79,14 @@ enum Component {
     /// Supervises the child that has replaced this process
     #[command(name = supervise::NAME, hide = true)]
     Supervise(supervise::Options),
+}
+
+/// Returns the version that components report.
+fn version() -> &'static str {
+    match flynn_release::Stamp::own_version() {
+        "dev" => concat!("v", env!("CARGO_PKG_VERSION")),
+        version => version,
+    }
 }
 
 /// Program names that select a component.

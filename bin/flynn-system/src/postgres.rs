@@ -53,7 +53,7 @@ async fn start_peer(options: &Options, component: Component) -> anyhow::Result<(
         singleton: var("SINGLETON").as_deref() == Some("true"),
         discovery: discovery(&component)?,
         instance: component.instance("tcp", SERVER_PORT)?,
-        version: format!("v{}", env!("CARGO_PKG_VERSION")),
+        version: crate::version().to_owned(),
         linger: LINGER_TIMEOUT,
     };
     Ok(flynn_postgres::run(config, listener, component.shutdown).await?)

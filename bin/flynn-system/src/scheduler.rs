@@ -31,7 +31,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     // The API and the scheduler stop together.
     let stop = component.shutdown.child_token();
     let scheduler = Scheduler::new(config, &stop);
-    let api = router(scheduler.handle(), concat!("v", env!("CARGO_PKG_VERSION")));
+    let api = router(scheduler.handle(), crate::version());
     let serving = async {
         let served = flynn_http::serve(listener, api, stop.clone(), ServerOptions::default()).await;
         stop.cancel();

@@ -16,7 +16,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
 async fn start(component: Component) -> anyhow::Result<()> {
     let discoverd = component.discovery()?.context("DISCOVERD is not set: it must list the discoverd servers")?;
     let mut config = Config::new(discoverd, var("AUTH_KEY"));
-    config.version = format!("v{}", env!("CARGO_PKG_VERSION"));
+    config.version = crate::version().to_owned();
     let listener = component.listen(DEFAULT_PORT).await?;
     Ok(serve(config, listener, component.shutdown).await?)
 }

@@ -26,7 +26,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     let controller = Client::new(&var("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()), key);
     let blobstore = var("BLOBSTORE_URL").unwrap_or_else(|| BLOBSTORE.to_owned());
     let blobstore_key = var("BLOBSTORE_KEY").as_deref().and_then(first).map(Into::into);
-    let version = format!("v{}", env!("CARGO_PKG_VERSION"));
+    let version = crate::version().to_owned();
     let config = Config { controller, blobstore, blobstore_key, slots: SLOTS, version };
     let listener = component.listen(DEFAULT_PORT).await?;
     let discovery = match component.discovery()? {

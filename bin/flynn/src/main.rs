@@ -33,12 +33,6 @@ use context::Context;
 use failure::Failure;
 use usage::{Arguments, Order, ParseError, Usage};
 
-/// `dev` unless a release build set it; then `v<yyyymmdd>.<n>[-<commit>]`.
-pub(crate) const VERSION: &str = match option_env!("FLYNN_VERSION") {
-    Some(version) => version,
-    None => "dev",
-};
-
 fn main() -> ExitCode {
     let status = match (command_line().and_then(|words| run(&words)), interrupt::status()) {
         (Ok(()), _) => 0,
@@ -70,7 +64,7 @@ fn run(words: &[String]) -> Result<(), Failure> {
         None => return output::print(&help::program()),
     };
     if arguments.has("--version") {
-        return output::print_line(VERSION);
+        return output::print_line(flynn_release::Stamp::own_version());
     }
     let command = commands::find(arguments.value("<command>").unwrap_or_default())?;
     let words: Vec<String> = arguments.values("<args>").into_iter().map(str::to_owned).collect();

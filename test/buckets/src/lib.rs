@@ -1,7 +1,7 @@
 //! Object stores for tests: buckets of S3, of Google Cloud Storage and of Azure, each for one test.
 //!
 //! The servers are moto (PyPI) and Azurite (npm). The first test that needs one installs it into the user's cache
-//! (`install`), which takes a minute; later tests need no network. They keep all data in memory.
+//! (`flynn_test_support::install`), which takes a minute; later tests need no network. They keep all data in memory.
 //!
 //! Limits: moto does not verify S3 signatures. It does not implement Google's API either; `serve.py` translates that
 //! and verifies its signatures. So errors have S3's wording even where Google's differs.
@@ -10,7 +10,6 @@
 
 #![forbid(unsafe_code)]
 
-mod install;
 mod server;
 
 use std::process::Command;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::OnceLock;
 
-use crate::install;
+use flynn_test_support::install;
 
 /// A script that serves until its stdin closes.
 struct Server {

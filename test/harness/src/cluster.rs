@@ -65,6 +65,7 @@ impl Cluster {
             detached: options.detached,
             movable_clock: options.movable_clock,
             disk_bytes: options.disk_bytes,
+            root_image: options.root_image,
             daemon: options.daemon,
             hub: None,
             uplink: None,

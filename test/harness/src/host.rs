@@ -141,7 +141,12 @@ impl Host<'_> {
             std::fs::write(dir.join("etc/clock"), "+0\n")?;
         }
         let disk = record.disk_bytes.map(|bytes| make_disk(&dir, bytes)).transpose()?;
-        let config = InitConfig { hostname: own.id.clone(), owned: !record.detached, disk };
+        let config = InitConfig {
+            hostname: own.id.clone(),
+            owned: !record.detached,
+            disk,
+            root_image: record.root_image.clone(),
+        };
         std::fs::write(dir.join("init.json"), serde_json::to_vec_pretty(&config)?)?;
         let pid_file = dir.join(PID_FILE);
         let _ = std::fs::remove_file(&pid_file);
@@ -399,6 +404,8 @@ impl Host<'_> {
             Some(verb) if record.daemon.command.is_empty() => {
                 process.program.starts_with(&program) && process.arguments.get(1) == Some(verb)
             }
+            // An update starts the daemon from another path.
+            Some(verb) if verb == "daemon" => process.arguments.get(1) == Some(verb),
             // It may have become another program since.
             _ => started.is_some() && inner_pid(process.id) == started,
         };
@@ -496,9 +503,7 @@ impl Host<'_> {
     pub fn command_in(&self, program: impl AsRef<OsStr>) -> anyhow::Result<Command> {
         let init = self.up()?;
         let mut command = Command::new("nsenter");
-        command
-            .arg(format!("--target={}", init.pid))
-            .args(["--mount", "--net", "--uts", "--ipc", "--pid", "--wd=/", "--"]);
+        command.arg(format!("--target={}", init.pid)).args(["--mount", "--net", "--uts", "--ipc", "--pid", "--"]);
         // Found in the host's PATH, not in ours.
         command.args(["/usr/bin/env", "--"]).arg(program).env_clear().envs(self.env());
         Ok(command)

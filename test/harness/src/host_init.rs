@@ -28,6 +28,8 @@ pub(crate) struct InitConfig {
     pub(crate) owned: bool,
     /// An ext4 file system to mount on `state`.
     pub(crate) disk: Option<PathBuf>,
+    /// A squashfs whose files become the host's root.
+    pub(crate) root_image: Option<PathBuf>,
 }
 
 /// Holds this process's pid in the machine's namespace; written when the host is ready.
@@ -47,6 +49,9 @@ pub fn run(dir: &Path) -> anyhow::Result<()> {
     let outer = std::fs::read_link("/proc/self").context("read /proc/self")?;
     nix::unistd::sethostname(&config.hostname).context("set the host name")?;
     mount_system_dirs(dir, &config)?;
+    if let Some(image) = &config.root_image {
+        enter_own_root(dir, image)?;
+    }
     let daemon = Arc::new(Mutex::new(DaemonState::default()));
     let listener = UnixListener::bind(SOCKET).with_context(|| format!("listen on {SOCKET}"))?;
     let served = Arc::clone(&daemon);
@@ -120,6 +125,35 @@ fn mount_system_dirs(dir: &Path, config: &InitConfig) -> anyhow::Result<()> {
         anyhow::ensure!(status.success(), "mount {} on {}: {status}", disk.display(), target.display());
     }
     Ok(())
+}
+
+/// Makes `root` in the host's directory its root. The first boot unpacks the image there.
+fn enter_own_root(dir: &Path, image: &Path) -> anyhow::Result<()> {
+    let root = dir.join("root");
+    if !root.exists() {
+        let status =
+            Command::new("unsquashfs").args(["-quiet", "-no-progress", "-dest"]).arg(&root).arg(image).status();
+        anyhow::ensure!(status.context("run unsquashfs")?.success(), "cannot unpack {}", image.display());
+    }
+    for name in ["etc/hostname", "etc/hosts", "etc/resolv.conf"] {
+        std::fs::copy(dir.join(name), root.join(name)).with_context(|| format!("copy {name}"))?;
+    }
+    let bind = |source: &Path, target: &Path, flags| {
+        std::fs::create_dir_all(target)?;
+        mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | flags, None::<&str>)
+            .with_context(|| format!("mount {} on {}", source.display(), target.display()))
+    };
+    bind(&root, &root, MsFlags::empty())?;
+    for name in ["dev", "proc", "sys", "run"] {
+        bind(&Path::new("/").join(name), &root.join(name), MsFlags::MS_REC)?;
+    }
+    let cluster = dir.parent().context("a host's directory is in the cluster's")?;
+    bind(cluster, &root.join(cluster.strip_prefix("/")?), MsFlags::empty())?;
+    // This stacks the old root on the new one, from where it is detached.
+    std::env::set_current_dir(&root)?;
+    nix::unistd::pivot_root(".", ".").context("change the root")?;
+    nix::mount::umount2(".", nix::mount::MntFlags::MNT_DETACH).context("unmount the machine's root")?;
+    Ok(std::env::set_current_dir("/")?)
 }
 
 fn serve(mut stream: UnixStream, daemon: &Mutex<DaemonState>) -> anyhow::Result<()> {

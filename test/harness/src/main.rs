@@ -123,6 +123,7 @@ fn run(dir: &std::path::Path, command: Command) -> anyhow::Result<ExitCode> {
         Command::Up { hosts, disk, movable_clock, uplink, bare, daemon, args } => {
             let ready = if daemon.is_empty() { Daemon::default().ready } else { Ready::Started };
             let options = ClusterOptions {
+                root_image: None,
                 hosts,
                 // Use a random name, because this machine may run other clusters.
                 name: None,

@@ -29,6 +29,8 @@ pub struct ClusterOptions {
     /// The hosts reach what this machine reaches, and this machine finds the first host's router on its loopback
     /// interface. Needs `slirp4netns`.
     pub uplink: bool,
+    /// A squashfs of a system. Each host gets a copy as its root, and sees only the cluster's directory of this machine.
+    pub root_image: Option<PathBuf>,
 }
 
 impl Default for ClusterOptions {
@@ -43,6 +45,7 @@ impl Default for ClusterOptions {
             disk_bytes: None,
             movable_clock: false,
             uplink: false,
+            root_image: None,
         }
     }
 }

@@ -17,6 +17,8 @@ pub(crate) struct Record {
     pub(crate) detached: bool,
     pub(crate) movable_clock: bool,
     pub(crate) disk_bytes: Option<u64>,
+    #[serde(default)]
+    pub(crate) root_image: Option<PathBuf>,
     pub(crate) daemon: Daemon,
     /// Holds the network namespace of the bridge.
     pub(crate) hub: Option<ProcessId>,

@@ -23,6 +23,12 @@ pub fn busybox() -> &'static Artifact {
     IMAGE.get_or_init(|| builder().build("busybox", &Silent).expect("the busybox image can be built"))
 }
 
+/// The squashfs of a fresh Debian 13.
+pub(crate) fn server_root() -> anyhow::Result<PathBuf> {
+    let layers = builder().build("test-server", &Silent)?.mountspecs();
+    Ok(layers[0].url.trim_start_matches("file://").into())
+}
+
 /// The artifact as a file, for `flynn-host run`.
 pub fn busybox_file() -> PathBuf {
     busybox();

@@ -23,6 +23,7 @@ mod register_writers;
 pub mod registers;
 mod resources;
 mod seed;
+mod servers;
 mod system_images;
 mod terminal;
 mod user;
@@ -43,6 +44,7 @@ pub use platform::{CHANGE_TIMEOUT, Platform, Response, server};
 pub use register_writers::with_register_writers;
 pub use resources::Resources;
 pub use seed::seeded_rng;
+pub use servers::Servers;
 pub use terminal::Terminal;
 pub use user::{BackgroundCommand, CommandOutput, User};
 

@@ -62,6 +62,11 @@ impl Platform {
         Ok(Self { cluster: crate::cluster(options)?, images, router_host: AtomicUsize::new(0) })
     }
 
+    /// Takes hosts that get their images from an installed release.
+    pub(crate) fn installed_on(cluster: Cluster) -> Self {
+        Self { cluster, images: "/etc/flynn/images".into(), router_host: AtomicUsize::new(0) }
+    }
+
     /// Starts a cluster of one host whose builds have all languages and reach their package registries.
     pub fn with_languages() -> anyhow::Result<Self> {
         let images = system_images::with_languages()?;

@@ -36,13 +36,13 @@ fn build(subdir: &str, stack: [&str; 2]) -> anyhow::Result<PathBuf> {
     let builder = flynn_image::Builder::new(config);
     let mut dir = PathBuf::new();
     for name in RECIPES.into_iter().chain(stack) {
-        builder.build(name, &Silent).with_context(|| format!("build image {name}"))?;
-        let artifact = builder.artifact_path(name)?;
-        dir = artifact.parent().context("a file has a folder")?.join(subdir);
+        // Not the cache's file of that name, which the build of a release may replace at any time.
+        let artifact = builder.build(name, &Silent).with_context(|| format!("build image {name}"))?;
+        dir = builder.artifact_path(name)?.parent().context("a file has a folder")?.join(subdir);
         std::fs::create_dir_all(&dir).context("create a folder for artifacts")?;
         let alias = name.trim_end_matches("-small");
         let new = dir.join(format!("{alias}.{}", std::process::id()));
-        std::fs::copy(&artifact, &new).with_context(|| format!("copy {}", artifact.display()))?;
+        std::fs::write(&new, serde_json::to_vec(&artifact)?).with_context(|| format!("write {}", new.display()))?;
         std::fs::rename(&new, dir.join(format!("{alias}.json"))).context("name an artifact")?;
     }
     Ok(dir)

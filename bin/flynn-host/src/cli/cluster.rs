@@ -41,6 +41,11 @@ impl Cluster {
         self.auth_key.as_ref().map(|key| key.expose().clone())
     }
 
+    /// Returns the client for releases and updates.
+    pub(super) fn updates(&self) -> flynn_update::Cluster {
+        flynn_update::Cluster::new(self.discoverd.clone(), self.auth_key.clone())
+    }
+
     /// All registered hosts, by id.
     pub(super) async fn hosts(&self) -> anyhow::Result<Vec<HostEntry>> {
         let instances = self.discoverd.instances(HOST_SERVICE).await.context("ask discoverd for the hosts")?;

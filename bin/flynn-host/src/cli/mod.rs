@@ -1,16 +1,20 @@
 //! The command line.
 
 mod acme;
+mod allow;
 mod bootstrap;
+mod check;
 mod cluster;
 mod debug;
 mod discovery;
+mod download;
 mod fix;
 mod hosts;
 mod jobs;
 mod run;
 mod setup;
 mod table;
+mod update;
 mod volumes;
 
 use std::io::Write as _;
@@ -20,10 +24,9 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::daemon;
-use crate::version::VERSION;
 
 #[derive(Parser)]
-#[command(name = "flynn-host", version = VERSION, about = "Runs a node of a Flynn cluster, and administers it", disable_help_subcommand = true)]
+#[command(name = "flynn-host", version = flynn_release::Stamp::own_version(), about = "Runs a node of a Flynn cluster, and administers it", disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -35,6 +38,14 @@ enum Command {
     Help { command: Option<String> },
     /// Show the version
     Version(setup::Version),
+    /// Find what keeps this server from running Flynn
+    Check,
+    /// Download and install a release on this host
+    Download(download::Download),
+    /// Update all hosts and system apps
+    Update(update::Update),
+    /// Let public addresses reach the ports that only hosts need
+    Allow(allow::Allow),
     /// Write the daemon's configuration file
     Init(setup::Init),
     /// Start the daemon
@@ -154,6 +165,10 @@ fn run(command: Command, args: &[String]) -> Outcome {
             Ok(ExitCode::SUCCESS)
         }
         Command::Version(command) => command.run(),
+        Command::Check => check::run(),
+        Command::Download(command) => block_on(command.run()),
+        Command::Update(command) => block_on(command.run()),
+        Command::Allow(command) => command.run(),
         Command::Init(command) => command.run(),
         Command::Daemon(options) => daemon::main(*options, args.get(2..).unwrap_or_default().to_vec()),
         Command::Bootstrap(command) => block_on(command.run()),

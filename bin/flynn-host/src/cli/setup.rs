@@ -5,10 +5,10 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::Args;
+use flynn_release::Stamp;
 
 use super::{Outcome, print};
 use crate::daemon::{CONFIG_FILE, ConfigFile};
-use crate::version;
 
 #[derive(Args)]
 pub(super) struct Version {
@@ -19,7 +19,9 @@ pub(super) struct Version {
 
 impl Version {
     pub(super) fn run(&self) -> Outcome {
-        print(&format!("{}\n", if self.release { version::release() } else { version::VERSION }));
+        let version = Stamp::own_version();
+        let release = version.split_once('-').map_or(version, |(release, _commit)| release);
+        print(&format!("{}\n", if self.release { release } else { version }));
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -32,6 +34,9 @@ pub(super) struct Init {
     /// Address published in service discovery
     #[arg(long, value_name = "IP")]
     external_ip: Option<String>,
+    /// Network of all hosts' containers; only the first host's counts [default: 100.100.0.0/16]
+    #[arg(long, value_name = "CIDR")]
+    network: Option<flynn_network::Ipv4Net>,
     /// Configuration file to write
     #[arg(long, value_name = "NAME", default_value = CONFIG_FILE)]
     file: PathBuf,
@@ -40,7 +45,10 @@ pub(super) struct Init {
 impl Init {
     pub(super) fn run(&self) -> Outcome {
         let mut config = ConfigFile::default();
-        for (flag, value) in [("--external-ip", &self.external_ip), ("--peer-ips", &self.peer_ips)] {
+        let network = self.network.map(String::from);
+        for (flag, value) in
+            [("--external-ip", &self.external_ip), ("--peer-ips", &self.peer_ips), ("--network", &network)]
+        {
             if let Some(value) = value {
                 config.args.extend([flag.to_owned(), value.clone()]);
             }

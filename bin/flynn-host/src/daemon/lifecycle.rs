@@ -16,6 +16,7 @@ use super::options::OnExit;
 use super::replace::{self, ReplaceRequest, ReplaceSender, Successor};
 use super::settings::Settings;
 use super::sockets::{self, Sockets};
+use super::{allow_list, checks};
 
 /// How long a replaced daemon keeps running to finish responses in flight.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
@@ -40,7 +41,12 @@ pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
         interrupt: signal(SignalKind::interrupt())?,
         hang_up: signal(SignalKind::hangup())?,
     };
-    overcommit_memory();
+    // In a namespace that forbids this, the machine's setting stays.
+    enable_kernel_setting("/proc/sys/vm/overcommit_memory");
+    // Without it, a router that is replaced resets the connections that it has not accepted yet.
+    enable_kernel_setting("/proc/sys/net/ipv4/tcp_migrate_req");
+    checks::log_findings(settings.options.clone());
+    allow_list::restrict_at_start(&settings).await?;
     let (replacer, mut requests) = mpsc::channel(1);
     let replacer = Arc::new(ReplaceSender(replacer));
     let inherited = sockets::inherited()?;
@@ -135,11 +141,9 @@ async fn wait_for_stop(
     }
 }
 
-/// Enables memory overcommit. In a namespace that forbids this, the machine's setting stays.
-fn overcommit_memory() {
-    const FILE: &str = "/proc/sys/vm/overcommit_memory";
-    let set = std::fs::read_to_string(FILE).is_ok_and(|value| value.trim() == "1");
-    if !set && let Err(err) = std::fs::write(FILE, "1") {
-        warn!(%err, "memory overcommit cannot be switched on in {FILE}");
+fn enable_kernel_setting(file: &str) {
+    let set = std::fs::read_to_string(file).is_ok_and(|value| value.trim() == "1");
+    if !set && let Err(err) = std::fs::write(file, "1") {
+        warn!(%err, file, "a kernel setting cannot be switched on");
     }
 }

@@ -3,6 +3,8 @@
 //! A [`node::Node`] owns all running components. [`lifecycle`] runs one, and starts another if a replacement fails. The
 //! listening sockets (`sockets`) outlive nodes, so they stay open between two of them.
 
+pub(crate) mod allow_list;
+mod checks;
 mod cleanup;
 mod discovery;
 mod external_ip;
@@ -15,6 +17,7 @@ mod network;
 mod node;
 mod options;
 mod peers;
+mod releases;
 mod replace;
 mod settings;
 mod sockets;
@@ -27,7 +30,9 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use flynn_telemetry::{LogConfig, LogFile};
 
-pub(crate) use options::{CONFIG_FILE, ConfigFile, Options, public_flags, read_config};
+pub(crate) use checks::check_machine;
+pub(crate) use options::{CONFIG_FILE, ConfigFile, Options, configured_options, public_flags, read_config};
+pub(crate) use releases::store;
 
 /// Runs the daemon until it is stopped or replaced. `arguments` is the command line after `daemon`.
 pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<ExitCode> {

@@ -13,6 +13,8 @@ use flynn_discoverd_client::Client;
 use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher, Replacer};
 use flynn_http::ServerOptions;
 use flynn_logmux::{LogMux, MuxConfig};
+use flynn_network::PublicAccess;
+use flynn_release::Stamp;
 use flynn_volume::{VolumeConfig, VolumeManager};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
@@ -21,14 +23,13 @@ use tracing::{info, warn};
 
 use super::discovery::{self, Registrations};
 use super::leases::DiscoverdLeases;
-use super::maintenance;
 use super::network::{NetworkStarter, RunningNetwork, follow_resolvers, load_lease};
 use super::options::public_flags;
 use super::peers::DiscoverdPeers;
+use super::releases::{self, ThisDaemon};
 use super::settings::{DISCOVERD_PORT, Settings};
 use super::sockets::Sockets;
-use super::stale_instances;
-use crate::version::VERSION;
+use super::{allow_list, maintenance, stale_instances};
 
 /// How long requests may continue during shutdown. A replacement is itself a request that outlives its node.
 const API_GRACE_PERIOD: Duration = Duration::from_secs(150);
@@ -75,15 +76,18 @@ impl Node {
             database: database.clone(),
             runtime,
             volumes: volumes.clone(),
-            layers: Arc::new(LayerFetcher::new(client.clone())),
+            layers: Arc::new(LayerFetcher::new(client.clone()).with_host_key(settings.auth_key.clone())),
             logs: logs.clone(),
             network: network_sender.subscribe(),
             discoverd: discoverd_url.subscribe(),
         };
         let host = Host::open(host_config(settings), parts).context("read the recorded jobs")?;
         host.set_host_resolver(Arc::new(DiscoverdPeers(client.clone())));
-        host.set_replacer(replacer);
+        host.set_replacer(Arc::clone(&replacer));
         let discoverd = start_discoverd(settings, &host, sockets.discoverd).await?;
+        let access = PublicAccess::new(settings.network_config())?;
+        let enforce = allow_list::enforce(access, settings.peers.clone(), discoverd.clone());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(enforce));
         let registrations = Registrations::start(&client, settings, &host, stop.clone());
 
         let starter = NetworkStarter {
@@ -111,16 +115,26 @@ impl Node {
             stale_instances::deregister(host.subscribe(), Arc::clone(&host), discoverd.registry(), client.clone());
         tokio::spawn(stop.clone().run_until_cancelled_owned(deregister));
         host.restore(!settings.options.no_resurrect).await;
+        let store = releases::store(&settings.options)?;
+        let cluster = flynn_update::Cluster::new(client.clone(), settings.auth_key.clone());
+        let api = host.router().merge(host.guard(flynn_update::api::router(
+            store.clone(),
+            cluster.clone(),
+            ThisDaemon(replacer),
+        )));
         for listener in sockets.http {
-            serve(listener, &host, &stop)?;
+            serve(listener, api.clone(), &stop)?;
         }
+        let members = discoverd.clone();
+        let updates = flynn_update::drive(cluster, store, settings.id.to_string(), move || members.hosts());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(updates));
         maintenance::start(&client, &logs, &volumes, &stop);
         let monitor = flynn_repair::monitor(
             flynn_repair::Cluster::new(client.clone(), settings.auth_key.as_ref().map(|key| key.expose().clone())),
             discovery::own_instance(settings, settings.options.http_port),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(monitor));
-        info!(host_id = %settings.id, external_ip = %settings.external_ip, version = VERSION, "the node is up");
+        info!(host_id = %settings.id, external_ip = %settings.external_ip, version = Stamp::own_version(), "the node is up");
         let _ = stop_on_error.disarm();
         Ok(Self { host, discoverd, volumes, database, registrations, network, stop })
     }
@@ -208,7 +222,7 @@ async fn start_discoverd(
         settings.state_dir.join("discoverd.redb"),
         peers,
     );
-    config.version = VERSION.to_owned();
+    config.version = Stamp::own_version().to_owned();
     let host = Arc::clone(host);
     config.trust = Trust::new(move |client| !host.is_app_address(client));
     if let Some(seconds) = settings.options.replace_voters_after {
@@ -224,7 +238,7 @@ fn host_config(settings: &Settings) -> HostConfig {
         external_ip: settings.external_ip.into(),
         listen_ip: settings.options.listen_ip.clone(),
         http_port: settings.options.http_port,
-        version: VERSION.to_owned(),
+        version: Stamp::own_version().to_owned(),
         flags: public_flags(&settings.arguments),
         tags: settings.tags.clone(),
         run_root: settings.run_root.clone(),
@@ -244,10 +258,10 @@ fn cgroup_version() -> u8 {
     if PathBuf::from("/sys/fs/cgroup/cgroup.controllers").exists() { 2 } else { 1 }
 }
 
-fn serve(listener: std::net::TcpListener, host: &Arc<Host>, stop: &CancellationToken) -> anyhow::Result<()> {
+fn serve(listener: std::net::TcpListener, api: axum::Router, stop: &CancellationToken) -> anyhow::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let options = ServerOptions { grace: API_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
-    let serving = flynn_http::serve(listener, host.router(), stop.clone(), options);
+    let serving = flynn_http::serve(listener, api, stop.clone(), options);
     tokio::spawn(async move {
         if let Err(err) = serving.await {
             warn!(%err, "the host API ended");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use clap::{Args, ValueEnum};
+use clap::{Args, FromArgMatches as _, ValueEnum};
 use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -118,6 +118,13 @@ pub(crate) struct Options {
     pub(crate) clean_up: bool,
 }
 
+impl Options {
+    /// Returns the directory of the state file and of the daemon's other persistent data.
+    pub(super) fn state_dir(&self) -> PathBuf {
+        self.state.parent().map_or_else(|| PathBuf::from("."), PathBuf::from)
+    }
+}
+
 /// Options whose values are secrets.
 const SECRET_OPTIONS: [&str; 1] = ["--auth-key"];
 
@@ -196,6 +203,14 @@ pub(crate) fn read_config(named: Option<&Path>) -> anyhow::Result<ConfigFile> {
         text => text.map_err(|err| anyhow::anyhow!("error opening config file {}: {err}", path.display()))?,
     };
     serde_json::from_str(&text).map_err(|err| anyhow::anyhow!("error opening config file {}: {err}", path.display()))
+}
+
+/// Returns the options that a daemon gets from the configuration file.
+pub(crate) fn configured_options() -> anyhow::Result<Options> {
+    let config = read_config(std::env::var_os("FLYNN_HOST_CONFIG").as_deref().map(Path::new))?;
+    let command = Options::augment_args(clap::Command::new("daemon").no_binary_name(true));
+    let matches = command.try_get_matches_from(config.args).context("the daemon's configuration file is invalid")?;
+    Ok(Options::from_arg_matches(&matches)?)
 }
 
 #[cfg(test)]

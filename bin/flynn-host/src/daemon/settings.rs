@@ -65,7 +65,7 @@ impl Settings {
         };
         let network =
             options.network.parse().map_err(|err| anyhow::anyhow!("invalid --network {:?}: {err}", options.network))?;
-        let state_dir = options.state.parent().map_or_else(|| PathBuf::from("."), PathBuf::from);
+        let state_dir = options.state_dir();
         let log_file = options.log_file.clone().unwrap_or_else(|| options.log_dir.join("flynn-host.log"));
         let key = options.auth_key.clone().or_else(|| std::env::var("FLYNN_HOST_AUTH_KEY").ok().map(Secret::new));
         Ok(Self {

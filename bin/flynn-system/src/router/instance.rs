@@ -84,7 +84,7 @@ impl Instance {
                 None
             }
         };
-        let serving = router.listen(env!("CARGO_PKG_VERSION"), sockets)?;
+        let serving = router.listen(crate::version().trim_start_matches('v'), sockets)?;
         let kinds = ["http", "https"].into_iter().chain(std::iter::repeat("extra"));
         for (address, kind) in serving.addresses().iter().zip(kinds) {
             info!(%address, kind, "listening");

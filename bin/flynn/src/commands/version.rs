@@ -2,8 +2,8 @@
 
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::output;
 use crate::usage::Arguments;
-use crate::{VERSION, output};
 
 pub(super) const HELP: &str = "usage: flynn version
 
@@ -11,5 +11,5 @@ Show the version of this program
 ";
 
 pub(super) async fn run(_: &Context, _: &Arguments) -> Result<(), Failure> {
-    output::print_line(VERSION)
+    output::print_line(flynn_release::Stamp::own_version())
 }

@@ -127,6 +127,11 @@ impl Discoverd {
         members.values().filter(|_| belongs).map(|member| member.host.clone()).collect()
     }
 
+    /// Returns the members' addresses. They come from this node's disk, so they need no leader.
+    pub fn member_addresses(&self) -> Vec<std::net::SocketAddr> {
+        self.node.status.borrow().view.members.values().filter_map(|member| member.addr.parse().ok()).collect()
+    }
+
     /// The Raft leader's address while one is known: the cluster is usable.
     pub fn leader_addr(&self) -> watch::Receiver<Option<std::net::SocketAddr>> {
         self.leader.clone()

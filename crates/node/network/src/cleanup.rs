@@ -21,7 +21,7 @@ pub enum CleanUpError {
 
 impl Network {
     /// Removes the bridge, the containers' interfaces, the VXLAN device (with its routes, neighbours and forwarding
-    /// entries), the firewall table and the pinned namespaces. The lease remains, and IP forwarding stays enabled
+    /// entries), the firewall tables and the pinned namespaces. The lease remains, and IP forwarding stays enabled
     /// because other programs may rely on it. Continues after errors and returns the first one.
     pub async fn clean_up(config: &Config) -> Result<(), CleanUpError> {
         let mut first_error: Option<CleanUpError> = None;
@@ -41,7 +41,9 @@ impl Network {
         for index in indexes {
             record(netlink.delete_link(index).await.map_err(Into::into));
         }
-        record(firewall::remove(&config.nft_table).await.map_err(Into::into));
+        for table in [&config.nft_table, &crate::public_access::table(config)] {
+            record(firewall::remove(table).await.map_err(Into::into));
+        }
         match namespace::pins_below(&config.pins_dir) {
             Ok(pins) => pins.iter().for_each(|pin| record(namespace::remove_pin(pin).map_err(Into::into))),
             Err(err) => record(Err(err.into())),

@@ -65,9 +65,13 @@ pub(crate) async fn list(table: &str) -> Result<Option<String>, FirewallError> {
 
 /// Replaces the table and returns its listing, for later comparison with [`list`].
 pub(crate) async fn apply(config: &Config, lease: &Lease) -> Result<Option<String>, FirewallError> {
-    let output = nft(&["-f", "-"], Some(rules(config, lease))).await?;
-    check_status(&config.nft_table, &output)?;
-    list(&config.nft_table).await
+    replace(&config.nft_table, rules(config, lease)).await
+}
+
+/// Runs a script that replaces `table`, and returns the table's listing.
+pub(crate) async fn replace(table: &str, script: String) -> Result<Option<String>, FirewallError> {
+    check_status(table, &nft(&["-f", "-"], Some(script)).await?)?;
+    list(table).await
 }
 
 /// Removes the table if it exists.

@@ -6,7 +6,7 @@
 //!
 //! Kernel state, by file: `bridge`, `overlay` (VXLAN device, routes, neighbours, forwarding entries), `firewall` (one
 //! nftables table), `access` (which containers reach the platform's APIs), `attachment` (a container's interface),
-//! `namespace` (network namespaces). `reconciler` repairs it.
+//! `namespace` (network namespaces). `reconciler` repairs it. `public_access` guards the ports between hosts.
 //!
 //! **Invariant**: a lease belongs to a host id and does not expire, even if the host is unreachable. Another host takes
 //! over the subnet only if no other is free, the cluster has removed the host, and nothing responds at its address.
@@ -36,6 +36,7 @@ mod network;
 mod overlay;
 mod pool;
 mod proc_sys;
+mod public_access;
 mod reconciler;
 mod status;
 mod store;
@@ -50,6 +51,7 @@ pub use lease::{InvalidSettings, Lease, LeaseEntry, Leases, OutOfSubnets, Settin
 pub use net::{InvalidNet, Ipv4Net, MacAddr};
 pub use network::{Network, StartError};
 pub use pool::AllocateError;
+pub use public_access::PublicAccess;
 pub use reconciler::ReconcileError;
 pub use status::{PeerStatus, Status};
 pub use store::{CasError, LeaseStore, LeaseStoreError};

@@ -7,6 +7,7 @@
 mod backups_are_restored;
 mod bad_input_is_refused;
 mod builds_use_a_proxy;
+mod clusters_are_updated;
 mod clusters_recover;
 mod clusters_run_apps;
 mod crashing_releases_are_replaced;
@@ -33,6 +34,7 @@ mod power_fails;
 mod push_output_is_accurate;
 mod released_state_opens;
 mod releases_do_not_come_up;
+mod servers_are_installed;
 mod streams_survive_restarts;
 mod the_production_guide_works;
 mod three_hosts_are_one_cluster;

@@ -12,8 +12,9 @@ use crate::firewalls_allow_deployments::FIREWALL_RULES;
 use crate::users_push_code::{Repository, assert_contains};
 
 const PAGE: &str = include_str!("../../../../docs/production.md");
-/// Prefixes of lines that are tested elsewhere: pools in `script/test-vm`, joining hosts in `hosts_join_and_leave`.
-const TRIED_ELSEWHERE: [&str; 2] = ["sudo zpool", "flynn-host daemon"];
+/// Prefixes of lines that are tested elsewhere: pools in `script/test-vm`, joining hosts in `hosts_join_and_leave`,
+/// downloads in `servers_are_installed`.
+const TRIED_ELSEWHERE: [&str; 3] = ["sudo zpool", "flynn-host daemon", "flynn-host download"];
 /// Ports of the object stores on the first host; the firewall opens them between hosts.
 const STORE_PORTS: [u16; 3] = [3497, 3498, 3499];
 /// Health endpoints, requested from another host without a key.

@@ -40,11 +40,10 @@ pub(super) async fn pull(
     if spec.url.is_empty() {
         return Err(LayerError::NoUrl { id: spec.id.clone() });
     }
-    let source: Arc<dyn LayerSource> = match scheme(&spec.url).as_str() {
-        "file" => Arc::new(FileSource),
-        "http" | "https" => source,
-        other => return Err(LayerError::Scheme(other.to_owned())),
-    };
+    let scheme = scheme(&spec.url);
+    if !["file", "http", "https"].contains(&scheme.as_str()) {
+        return Err(LayerError::Scheme(scheme));
+    }
     let verifier = Verifier::new(spec).map_err(|err| LayerError::Verify { url: spec.url.clone(), err })?;
     let pull = Pull { layers, spec, partial: partial_path(layers, spec) };
     pull.check_space(verifier.missing_bytes())?;
@@ -173,10 +172,22 @@ impl Pull<'_> {
         LayerError::Verify { url: self.spec.url.clone(), err }
     }
 
+    async fn open(&self, source: &dyn LayerSource, offset: u64) -> io::Result<LayerBody> {
+        let Mountspec { id, url, .. } = self.spec;
+        if scheme(url) != "file" {
+            return source.open(url, offset).await;
+        }
+        match FileSource.open(url, offset).await {
+            // A host that joined later lacks the images of earlier releases, on which apps may still run.
+            Err(err) if err.kind() == io::ErrorKind::NotFound => source.open_on_other_host(id, offset).await.ok_or(err),
+            opened => opened,
+        }
+    }
+
     async fn attempt(&self, transfer: &mut Transfer, source: &dyn LayerSource) -> Result<(), AttemptError> {
         let resume_offset = transfer.verifier.seen_bytes();
         let LayerBody { mut reader, offset, len } =
-            with_stall_timeout(source.open(&self.spec.url, resume_offset)).await.map_err(|err| {
+            with_stall_timeout(self.open(source, resume_offset)).await.map_err(|err| {
                 use io::ErrorKind::{NotFound, PermissionDenied, Unsupported};
                 if matches!(err.kind(), NotFound | PermissionDenied | Unsupported) {
                     return AttemptError::Permanent(LayerError::Source {

@@ -22,6 +22,11 @@ pub struct LayerBody {
 pub trait LayerSource: Send + Sync + 'static {
     /// Opens the bytes at `url` from `offset` on.
     async fn open(&self, url: &str, offset: u64) -> io::Result<LayerBody>;
+
+    /// Opens a layer whose `file://` address does not exist here, on a host that has it.
+    async fn open_on_other_host(&self, _id: &str, _offset: u64) -> Option<LayerBody> {
+        None
+    }
 }
 
 /// Opens `file://` addresses, and no others.

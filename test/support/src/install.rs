@@ -5,17 +5,26 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The directory of moto, for Python.
-pub(crate) fn moto() -> PathBuf {
-    ensure_installed("moto-5.1.22", |dir| {
+pub fn moto() -> PathBuf {
+    pip("moto-5.1.22", "moto[server,s3]==5.1.22")
+}
+
+/// The directory of the reference implementation of The Update Framework, for Python.
+pub fn tuf() -> PathBuf {
+    pip("tuf-6.0.0", "tuf==6.0.0 securesystemslib[crypto]==1.3.0")
+}
+
+fn pip(name: &str, requirements: &str) -> PathBuf {
+    ensure_installed(name, |dir| {
         let mut pip = Command::new("python3");
         pip.args(["-m", "pip", "install", "--quiet", "--no-input", "--disable-pip-version-check", "--target"]);
-        pip.arg(dir).arg("moto[server,s3]==5.1.22");
+        pip.arg(dir).args(requirements.split(' '));
         pip
     })
 }
 
 /// The directory of Azurite, for Node.js; later versions need a Node.js that Debian 12 does not have.
-pub(crate) fn azurite() -> PathBuf {
+pub fn azurite() -> PathBuf {
     ensure_installed("azurite-3.35.0", |dir| {
         let mut npm = Command::new("npm");
         npm.args(["install", "--no-audit", "--no-fund", "--ignore-scripts", "--loglevel=error", "--prefix"]);

@@ -1,0 +1,99 @@
+//! `flynn-host update`. The daemons carry the update out; this command starts and follows it.
+
+use std::process::ExitCode;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use clap::Args;
+use flynn_release::Version;
+use flynn_update::{Cluster, State};
+
+use super::download::{ReleaseOptions, Request, download};
+use super::{Outcome, print};
+use crate::daemon;
+
+/// Update all hosts and system apps, one at a time. The cluster goes on if this command is interrupted; run it again to watch
+#[derive(Args)]
+pub(super) struct Update {
+    #[command(flatten)]
+    release: ReleaseOptions,
+}
+
+impl Update {
+    pub(super) async fn run(self) -> Outcome {
+        let cluster = super::cluster::Cluster::connect()?.updates();
+        let document = cluster.document();
+        let revision = document.read().await.context("ask discoverd")?;
+        let (mut index, state) = revision.map_or_else(Default::default, |it| (it.index, it.value));
+        if let Some(running) = state.running() {
+            let is_other =
+                matches!(self.release.version, Some(Request::Exactly(version)) if version != running.version);
+            ensure!(!is_other, "the update to {} is still running: watch it with flynn-host update", running.version);
+            print(&format!("The update to {} is running.\n", running.version));
+        } else {
+            let Some(version) = self.prepare(&cluster, &state).await? else { return Ok(ExitCode::SUCCESS) };
+            let state = State { update: Some(flynn_update::Update::to(version)), ..state };
+            let started = document.compare_and_set(index, state).await;
+            index = started.context("start the update; another one may have started meanwhile")?.index;
+        }
+        follow(&cluster, index).await
+    }
+
+    /// Checks the cluster and downloads the release. Returns `None` if there is nothing to do.
+    async fn prepare(&self, cluster: &Cluster, state: &State) -> anyhow::Result<Option<Version>> {
+        let unchanged = |reason: String| anyhow!("nothing was updated: {reason}");
+        cluster.check_health().await.map_err(unchanged)?;
+        let store = daemon::store(&daemon::configured_options()?)?;
+        let (repository, version) = self.release.resolve(&store).await?;
+        let mut is_current = state.completed == Some(version);
+        for (id, host) in cluster.hosts().await? {
+            let host = host.map_err(|reason| unchanged(format!("host {id}: {reason}")))?;
+            if !host.running.is_some_and(|running| host.downloaded.contains(&running)) {
+                return Err(unchanged(format!(
+                    "host {id} runs no downloaded release to return to: update it step by step"
+                )));
+            }
+            if let Some(pinned) = host.pinned.filter(|pinned| *pinned != version && self.release.version.is_none()) {
+                return Err(unchanged(format!("host {id} is pinned to {pinned}: --version {version} moves the pin")));
+            }
+            is_current &= host.running == Some(version) && host.installed == Some(version);
+        }
+        if let Some(completed) = state.completed.filter(|completed| *completed > version) {
+            return Err(unchanged(format!("the cluster runs {completed}, whose data {version} may be unable to read")));
+        }
+        if is_current {
+            let reason = if store.pinned()?.is_some() { ", to which this host is pinned" } else { "" };
+            print(&format!("The cluster already runs {version}{reason}.\n"));
+            return Ok(None);
+        }
+        download(&store, &repository, version).await?;
+        Ok(Some(version))
+    }
+}
+
+/// Prints the steps from the document's revision `index` on, until the update ends.
+async fn follow(cluster: &Cluster, index: u64) -> Outcome {
+    let mut revisions = cluster.document().watch();
+    let mut shown = [String::new(), String::new(), String::new()];
+    loop {
+        let revision = revisions.next().await?;
+        let Some(update) = revision.value.update.filter(|_| revision.index >= index) else { continue };
+        match (update.is_finished, &update.failure) {
+            (true, Some(reason)) => bail!("the update to {} failed and was undone: {reason}", update.version),
+            (true, None) => {
+                print(&format!("The cluster runs {}.\n", update.version));
+                return Ok(ExitCode::SUCCESS);
+            }
+            (false, _) => {}
+        }
+        let failure = update.failure.map(|reason| format!("returning to the old version: {reason}"));
+        let error = update.last_error.map(|err| format!("  failed: {err}"));
+        for (shown, line) in
+            shown.iter_mut().zip([failure, Some(update.progress), error].map(Option::unwrap_or_default))
+        {
+            if *shown != line && !line.is_empty() {
+                print(&format!("{line}\n"));
+            }
+            *shown = line;
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Writes the files that people download by hand: the bundle, the installer, the clients, and their checksums.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use anyhow::Context as _;
+use flynn_durable::AtomicFile;
+use flynn_release::manifest::{layer_target, manifest_target, program_target};
+use flynn_release::{BUNDLE_VERSION_FILE, Manifest, file_sha256};
+
+use crate::installer;
+use crate::repository::Repository;
+
+/// The bundle is a tar of the repository's `metadata` files and of this release's targets.
+pub(crate) fn write(
+    repository: &Repository,
+    manifest: &Manifest,
+    metadata: &[String],
+    output: &Path,
+) -> anyhow::Result<()> {
+    let version = manifest.version;
+    let path_of = |name: &str| anyhow::Ok(repository.dir.join(repository.target(name)?.path()));
+    let programs = manifest.programs.iter().map(|name| program_target(name, version));
+    let layers = manifest.layers().into_iter().map(|id| layer_target(&id));
+    let mut files = metadata.to_vec();
+    for name in [manifest_target(version)].into_iter().chain(programs).chain(layers) {
+        files.push(repository.target(&name)?.path());
+    }
+    let script = path_of(&installer::target(version))?;
+    let bundle = format!("flynn-{version}.tar");
+    fs::create_dir_all(output).with_context(|| format!("create {}", output.display()))?;
+    let written = AtomicFile::new(&output.join(&bundle)).write_with(|file| {
+        let mut tar = tar::Builder::new(file);
+        let line = format!("{version}\n");
+        tar.append_data(&mut header(line.len() as u64, 0o644), BUNDLE_VERSION_FILE, line.as_bytes())?;
+        append(&mut tar, installer::NAME, &script, 0o755)?;
+        files.iter().try_for_each(|name| append(&mut tar, name, &repository.dir.join(name), 0o644))?;
+        tar.finish()
+    });
+    written.with_context(|| format!("write {bundle} in {}", output.display()))?;
+
+    crate::copy(&script, &output.join(installer::NAME), 0o755)?;
+    let mut names = vec![bundle, installer::NAME.to_owned()];
+    for client in manifest.programs.iter().filter(|name| !["flynn-host", "flynn-init"].contains(&name.as_str())) {
+        crate::copy(&path_of(&program_target(client, version))?, &output.join(client), 0o755)?;
+        names.push(client.clone());
+    }
+    let mut sums = String::new();
+    for name in names {
+        sums += &format!("{}  {name}\n", file_sha256(&output.join(&name))?.1);
+    }
+    Ok(AtomicFile::new(&output.join("SHA256SUMS")).write(sums)?)
+}
+
+fn append(tar: &mut tar::Builder<&mut File>, name: &str, path: &Path, mode: u32) -> io::Result<()> {
+    let file = File::open(path)?;
+    tar.append_data(&mut header(file.metadata()?.len(), mode), name, file)
+}
+
+/// Has no owner or time, so that equal files give an equal bundle.
+fn header(size: u64, mode: u32) -> tar::Header {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(size);
+    header.set_mode(mode);
+    header.set_uid(0);
+    header.set_gid(0);
+    header
+}

@@ -1,0 +1,13 @@
+//! Finds what keeps a server from running Flynn well. `flynn-host check`, the installer and the daemon use it.
+//!
+//! [`Machine::inspect`] collects facts, and the pure [`findings`] judges them.
+//!
+//! **Invariant:** it changes nothing on the machine. **Invariant:** every finding names its remedy.
+
+#![forbid(unsafe_code)]
+
+mod findings;
+mod machine;
+
+pub use findings::{Finding, Severity, findings};
+pub use machine::{HostOptions, Machine};

@@ -1,0 +1,72 @@
+//! The cluster's update, as a document in discoverd. Daemons of the old and the new version both read and write it.
+
+use std::collections::BTreeMap;
+
+use flynn_release::Version;
+use serde::{Deserialize, Serialize};
+
+/// The service whose metadata is the [`State`].
+pub const SERVICE: &str = "flynn-update";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct State {
+    /// The version of the last update that succeeded. No older program runs any more, so formats and protocols that
+    /// need this version may be switched on.
+    pub completed: Option<Version>,
+    /// The update that is running, or else the last one.
+    pub update: Option<Update>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Update {
+    pub version: Version,
+    /// The current step, for the operator.
+    pub progress: String,
+    /// The reason for returning to the old version.
+    pub failure: Option<String>,
+    pub is_finished: bool,
+    /// The step that was last started, and how often in a row.
+    pub(crate) attempt: (String, u32),
+    /// The error of the last attempt.
+    pub last_error: Option<String>,
+    /// The earlier versions of the hosts whose daemons have been replaced, by host id.
+    pub(crate) previous_hosts: BTreeMap<String, Version>,
+    /// The earlier images of the apps that have been deployed, by app name.
+    pub(crate) previous_apps: BTreeMap<String, AppImages>,
+}
+
+/// The parts of an app's release that an update changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AppImages {
+    pub(crate) artifacts: Vec<String>,
+    /// The variables that name the artifacts of the build stacks.
+    pub(crate) stacks: BTreeMap<String, String>,
+}
+
+impl Update {
+    pub fn to(version: Version) -> Self {
+        Self {
+            version,
+            progress: String::new(),
+            failure: None,
+            is_finished: false,
+            attempt: Default::default(),
+            last_error: None,
+            previous_hosts: BTreeMap::new(),
+            previous_apps: BTreeMap::new(),
+        }
+    }
+}
+
+impl State {
+    pub fn running(&self) -> Option<&Update> {
+        self.update.as_ref().filter(|update| !update.is_finished)
+    }
+
+    /// Whether the apps should follow daemons that an operator has restarted with `version`. A failed update is repeated
+    /// only on request.
+    pub(crate) fn is_behind(&self, version: Version) -> bool {
+        self.completed < Some(version) && self.update.as_ref().is_none_or(|update| update.version != version)
+    }
+}
