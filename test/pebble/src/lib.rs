@@ -210,13 +210,13 @@ impl Pebble {
     }
 }
 
-/// Writes a certificate authority, and a certificate for `localhost` signed by it.
+/// Writes a certificate authority, and a certificate for loopback signed by it.
 fn make_certificate(dir: &Path) {
     let mut params = CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a certificate");
     let key = KeyPair::generate().expect("a key");
-    let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("parameters");
+    let mut params = CertificateParams::new(["localhost", "127.0.0.1"].map(str::to_owned)).expect("parameters");
     // A subject like that of its issuer would look self-signed.
     params.distinguished_name.push(DnType::CommonName, "localhost");
     let certificate = params.signed_by(&key, &issuer).expect("a certificate");

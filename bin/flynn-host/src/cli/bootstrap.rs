@@ -46,6 +46,9 @@ pub(super) struct Bootstrap {
     /// Restore the cluster from this file of `flynn cluster backup`
     #[arg(long, value_name = "FILE")]
     from_backup: Option<PathBuf>,
+    /// Get certificates from Let's Encrypt for the platform and all apps; accepts its terms of service
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "from_backup", value_parser = parse_email)]
+    email: Option<String>,
     /// Print the generated secrets
     #[arg(long)]
     show_secrets: bool,
@@ -55,6 +58,11 @@ pub(super) struct Bootstrap {
 
 fn var(name: &str) -> Option<String> {
     std::env::var(name).ok()
+}
+
+fn parse_email(text: &str) -> Result<String, &'static str> {
+    let has_parts = text.split_once('@').is_some_and(|(name, domain)| !name.is_empty() && domain.contains('.'));
+    if has_parts && !text.contains([' ', ',']) { Ok(text.to_owned()) } else { Err("it must look like you@example.com") }
 }
 
 impl Bootstrap {
@@ -86,6 +94,8 @@ impl Bootstrap {
             backup: self.from_backup,
             show_secrets: self.show_secrets,
         };
+        // The manifest reads the address as a variable. Only the option accepts the terms, so the real one is ignored.
+        let var = move |name: &str| if name == "ACME_EMAIL" { self.email.clone() } else { var(name) };
         flynn_bootstrap::bootstrap(manifest, options, Report::new(format, out), var).await?;
         Ok(ExitCode::SUCCESS)
     }

@@ -46,7 +46,7 @@ pub(crate) struct AcmeOptions {
     /// Agree to the certificate authority's terms of service [variable: ACME_AGREE_TOS=true]
     #[arg(long)]
     acme_agree_tos: bool,
-    /// PEM file of root certificates to trust for the ACME server, instead of the system's [variable: ACME_CA]
+    /// PEM file or text of root certificates to trust for the ACME server, instead of the system's [variable: ACME_CA]
     #[arg(long, value_name = "FILE")]
     acme_ca: Option<PathBuf>,
     /// Challenge to try first: http-01 or tls-alpn-01 [variable: ACME_CHALLENGE] [default: http-01]
@@ -139,7 +139,11 @@ fn challenges(preferred: Option<ChallengeKind>, router: &flynn_router::Settings)
 }
 
 fn roots_of(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    let text = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
+    // A router in a cluster has no files of the operator's, so it takes the text itself.
+    let text = match path.to_str().filter(|text| text.contains("-----BEGIN")) {
+        Some(text) => text.into(),
+        None => std::fs::read(path).with_context(|| format!("read {}", path.display()))?,
+    };
     let roots: Vec<_> = CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().unwrap_or_default();
     if roots.is_empty() {
         bail!("{} holds no certificates in PEM", path.display());

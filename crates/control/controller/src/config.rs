@@ -19,6 +19,8 @@ pub struct Config {
     pub ca_cert: String,
     /// The cluster's domain; empty for no default routes.
     pub default_route_domain: String,
+    /// Default routes get automatic certificates while those are enabled.
+    pub auto_tls: bool,
     /// Seed for generated app names.
     pub name_seed: Vec<u8>,
     /// Enables the audit log.
@@ -56,6 +58,7 @@ pub mod vars {
     pub const ACCESS_TOKEN_MAX_VALIDITY: &str = "ACCESS_TOKEN_MAX_VALIDITY";
     pub const CA_CERT: &str = "CA_CERT";
     pub const DEFAULT_ROUTE_DOMAIN: &str = "DEFAULT_ROUTE_DOMAIN";
+    pub const AUTO_TLS: &str = "AUTO_TLS";
     /// Hex of 10 bytes.
     pub const NAME_SEED: &str = "NAME_SEED";
     pub const AUDIT_LOG: &str = "AUDIT_LOG";
@@ -91,6 +94,7 @@ impl Config {
             ca_cert: String::new(),
             default_route_domain: String::new(),
             name_seed: vec![0; 10],
+            auto_tls: false,
             audit: false,
             cors_origins: None,
             ports: Ports::default(),
@@ -132,6 +136,7 @@ impl Config {
             tokens,
             ca_cert: var(vars::CA_CERT),
             default_route_domain: var(vars::DEFAULT_ROUTE_DOMAIN),
+            auto_tls: var(vars::AUTO_TLS) == "true",
             name_seed,
             audit: var(vars::AUDIT_LOG) == "true",
             cors_origins: Some(origins).filter(|origins| !origins.is_empty()),

@@ -24,6 +24,10 @@ pub async fn add_command(discoverd: &Discoverd) -> Result<String, Error> {
     let release =
         client.current_release("controller").await.with_context(|| "read the release of app controller".into())?;
     let domain = env(&release, "DEFAULT_ROUTE_DOMAIN");
+    // Automatic certificates change at each renewal, and clients trust their authority without a pin.
+    if env(&release, "AUTO_TLS") == "true" && env(&release, "CA_CERT").is_empty() {
+        return Ok(format!("flynn cluster add default {domain} {}", shell_word(key)));
+    }
     let routes = client.app_routes("controller").await.with_context(|| "list the routes of app controller".into())?;
     let cert = match certificate_of_route(&routes, &format!("controller.{domain}")) {
         Some(cert) => cert.to_owned(),

@@ -39,7 +39,7 @@ pub async fn bootstrap(
     manifest: Manifest,
     options: Options,
     mut report: Report,
-    var: fn(&str) -> Option<String>,
+    var: impl Fn(&str) -> Option<String> + Send + Sync + 'static,
 ) -> Result<(), Error> {
     Options::check_min_hosts(options.min_hosts)?;
     let backup = options.backup.as_deref().map(Backup::open).transpose()?;

@@ -7,6 +7,7 @@
 mod backups_are_restored;
 mod bad_input_is_refused;
 mod builds_use_a_proxy;
+mod certificates_come_by_themselves;
 mod clusters_are_updated;
 mod clusters_recover;
 mod clusters_run_apps;

@@ -207,8 +207,11 @@ pub(super) fn default_domain(api: &ApiState, app: &App) -> Option<String> {
 
 /// Creates the default route of a new app.
 pub(super) async fn create_default(api: &ApiState, app: &App, domain: String) -> Result<()> {
-    let route = Route { service: format!("{}-web", app.name), domain, drain_backends: true, ..Route::default() };
+    let mut route = Route { service: format!("{}-web", app.name), domain, drain_backends: true, ..Route::default() };
     let mut change = api.change().await?;
+    if api.config.auto_tls && store::acme::config(change.sql()).await?.object.enabled {
+        route.managed_certificate_domain.clone_from(&route.domain);
+    }
     insert(api, &mut change, app, route, Some(true)).await?;
     change.commit().await
 }

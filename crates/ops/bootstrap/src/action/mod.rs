@@ -1,5 +1,6 @@
 //! The actions that a manifest's steps can name.
 
+mod acme;
 mod app;
 mod certificate;
 mod check;
@@ -54,6 +55,7 @@ actions! {
     "cluster-monitor" => ClusterMonitor(check::ClusterMonitor),
     "create-artifact" => CreateArtifact(app::CreateArtifact),
     "deploy-app" => DeployApp(deploy::DeployApp),
+    "enable-acme" => EnableAcme(acme::EnableAcme),
     "gen-random" => GenRandom(secret::GenRandom),
     "gen-tls-cert" => GenTlsCert(certificate::GenTlsCert),
     "log" => Log(check::Log),
