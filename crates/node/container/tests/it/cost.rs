@@ -21,7 +21,7 @@ async fn an_idle_job_costs_little_memory_beside_its_own() {
     let monitor = anonymous_memory(monitor.lines().next().unwrap().parse().unwrap());
     let init = anonymous_memory(job.container.pid());
     println!("monitor {monitor} KiB, init {init} KiB");
-    assert!(monitor + init < 3 * 1024, "monitor {monitor} KiB, init {init} KiB");
+    assert!(monitor + init < 1024, "monitor {monitor} KiB, init {init} KiB");
     job.container.kill().await.unwrap();
     job.wait_for_exit().await;
 }
