@@ -89,6 +89,8 @@ impl<M: Fn() -> BTreeSet<String>> Driver<M> {
         let document = self.cluster.document();
         let (index, mut state) = document.read().await?.map_or_else(Default::default, |it| (it.index, it.value));
         let Some(before) = state.running().cloned() else {
+            // Unused artifacts may be deleted before the next update.
+            self.artifacts = None;
             if !state.is_behind(self.own_version) {
                 return Ok(None);
             }
