@@ -10,18 +10,26 @@ pub const PATH: &str = "/etc/resolv.conf";
 const SYSTEMD_RESOLVED_PATH: &str = "/run/systemd/resolve/resolv.conf";
 const PORT: u16 = 53;
 
-/// Returns the name servers in `/etc/resolv.conf`, except those at `own` addresses. If the file lists only
-/// systemd-resolved's stub, returns the servers behind the stub. An unreadable file counts as empty.
+/// Returns the name servers in `/etc/resolv.conf`, except those at `own` addresses. An unreadable file counts as empty.
 pub fn upstreams(own: &[IpAddr]) -> Vec<SocketAddr> {
     let read = |path: &str| std::fs::read_to_string(Path::new(path)).unwrap_or_default();
-    let servers = name_servers(&read(PATH), own);
-    if servers.iter().all(|address| address.ip().is_loopback()) {
-        let behind_stub = name_servers(&read(SYSTEMD_RESOLVED_PATH), own);
-        if !behind_stub.is_empty() {
-            return behind_stub;
-        }
-    }
-    servers
+    with_servers_behind_stub(&read(PATH), &read(SYSTEMD_RESOLVED_PATH), own)
+}
+
+/// systemd-resolved's stub comes first, because only it knows the domains of VPNs. Its servers help while it is down.
+fn with_servers_behind_stub(host: &str, resolved: &str, own: &[IpAddr]) -> Vec<SocketAddr> {
+    let servers = name_servers(host, own);
+    let is_stub = servers.iter().all(|address| address.ip().is_loopback());
+    if is_stub { name_servers(&format!("{host}\n{resolved}"), own) } else { servers }
+}
+
+/// Returns the containers' file: the search list of the host's file, and one name server.
+pub fn for_containers(host: &str, server: IpAddr) -> String {
+    let search = host.lines().rev().find_map(|line| line.strip_prefix("search ")).unwrap_or_default();
+    // systemd-resolved writes a dot for an empty list, which musl's resolver fails on.
+    let domains: Vec<_> = search.split_whitespace().filter(|domain| *domain != ".").collect();
+    let search = if domains.is_empty() { String::new() } else { format!("search {}\n", domains.join(" ")) };
+    format!("{search}nameserver {server}\n")
 }
 
 /// Parses the `nameserver` lines of a resolv.conf(5) file, in order and without duplicates. Skips invalid lines. IPv6
@@ -88,5 +96,18 @@ mod tests {
         assert_eq!(resolved, ["127.0.0.1:53", "[::1]:53", "[::1]:53", "127.0.0.1:5353", "[::1]:99"]);
         let err = resolve(&["127.0.0.1:x".to_owned()]).await.unwrap_err();
         assert!(err.to_string().starts_with("discoverd: unable to resolve recursor address 127.0.0.1:x: "), "{err}");
+    }
+
+    #[test]
+    fn jobs_resolve_names_as_a_host_with_systemd_resolved_does() {
+        let (stub, behind) = ("nameserver 127.0.0.53\noptions edns0\nsearch .", "nameserver 10.0.0.1\n");
+        assert_eq!(format!("{:?}", with_servers_behind_stub(stub, behind, &[])), "[127.0.0.53:53, 10.0.0.1:53]");
+        assert_eq!(format!("{:?}", with_servers_behind_stub("nameserver 10.0.0.2", behind, &[])), "[10.0.0.2:53]");
+        let gateway = [10, 213, 0, 1].into();
+        assert_eq!(for_containers(stub, gateway), "nameserver 10.213.0.1\n");
+        assert_eq!(
+            for_containers("search a.test . b.test\n", gateway),
+            "search a.test b.test\nnameserver 10.213.0.1\n"
+        );
     }
 }
