@@ -23,6 +23,8 @@ const STANDBY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_STALLED_POLLS: u32 = 15;
 /// How long a starting standby waits for its upstream. After that it starts detached.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for an upstream that changes its role at the same time. Commits wait too, if this is the sync.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Free space that a standby needs: three WAL segments.
 const MIN_FREE_BYTES: u64 = 48 << 20;
 /// How long the WAL receiver may take to exit before it gets SIGTERM.
@@ -156,10 +158,13 @@ impl Postgres {
             return Err(PostgresError::WrongUpstream { expected, found: name });
         }
         let slot = format!("SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{}')", source.slot);
-        if !sql.query_bool(&slot).await.map_err(offline)? {
-            return Err(PostgresError::Upstream(format!(
-                "the upstream {expected} has no replication slot for this peer yet"
-            )));
+        let deadline = Instant::now() + SLOT_TIMEOUT;
+        while !sql.query_bool(&slot).await.map_err(offline)? {
+            if Instant::now() > deadline {
+                let reason = format!("the upstream {expected} has no replication slot for this peer yet");
+                return Err(PostgresError::Upstream(reason));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let upstream = sql.history().await.map_err(offline)?;
         let oldest = sql.oldest_wal().await.map_err(offline)?;
