@@ -64,7 +64,7 @@ fn run(words: &[String]) -> Result<(), Failure> {
         None => return output::print(&help::program()),
     };
     if arguments.has("--version") {
-        return output::print_line(flynn_release::Stamp::own_version());
+        return output::print_line(commands::own_version());
     }
     let command = commands::find(arguments.value("<command>").unwrap_or_default())?;
     let words: Vec<String> = arguments.values("<args>").into_iter().map(str::to_owned).collect();

@@ -36,6 +36,8 @@ mod volume;
 
 use std::pin::Pin;
 
+pub(crate) use version::own_version;
+
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::usage::{Arguments, Order};
