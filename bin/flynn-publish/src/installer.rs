@@ -9,6 +9,7 @@ pub(crate) const NAME: &str = "install-flynn";
 const TEMPLATE: &str = include_str!("../../../packaging/install-flynn");
 const UNIT: &str = include_str!("../../../packaging/flynn-host.service");
 const KERNEL_SETTINGS: &str = include_str!("../../../packaging/sysctl.conf");
+const APPARMOR_PROFILE: &str = include_str!("../../../packaging/apparmor");
 
 pub(crate) fn target(version: Version) -> String {
     program_target(NAME, version)
@@ -22,6 +23,7 @@ pub(crate) fn render(repository: &Repository, version: Version, url: Option<&str
         ("daemon_sha256", &daemon.sha256),
         ("unit", UNIT),
         ("kernel_settings", KERNEL_SETTINGS),
+        ("apparmor_profile", APPARMOR_PROFILE),
     ];
     let mut assignments = String::new();
     for (name, value) in values {
