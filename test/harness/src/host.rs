@@ -284,7 +284,8 @@ impl Host<'_> {
                 ("--cgroup-root", "{cgroup}".to_owned()),
                 ("--flynn-init", text(programs::init()?)),
             ];
-            command.extend(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
+            let flags = flags.into_iter().filter(|(flag, _)| !daemon.omitted.iter().any(|omitted| omitted == flag));
+            command.extend(flags.flat_map(|(flag, value)| [flag.to_owned(), value]));
         }
         command.extend(daemon.args.iter().cloned());
         let own = &record.hosts[self.index];

@@ -58,6 +58,9 @@ pub struct Daemon {
     pub command: Vec<String>,
     /// Appended to the command, with the same replacements.
     pub args: Vec<String>,
+    /// Options of the default command to leave out, so that the daemon chooses.
+    #[serde(default)]
+    pub omitted: Vec<String>,
     pub env: BTreeMap<String, String>,
     pub ready: Ready,
     /// How long a daemon may take to become ready.
@@ -70,6 +73,7 @@ impl Default for Daemon {
         Self {
             command: Vec::new(),
             args: Vec::new(),
+            omitted: Vec::new(),
             env: BTreeMap::new(),
             ready: Ready::Http { port: 1113, path: "/host/status".to_owned() },
             ready_timeout: Duration::from_secs(60),

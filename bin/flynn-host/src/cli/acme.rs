@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
+use flynn_acme::LETS_ENCRYPT;
 use flynn_controller_client::Client;
 use flynn_types::acme::{AcmeConfig, ExternalAccount, WithExternalAccount};
 use flynn_types::router::{Route, RouteKind};
@@ -13,7 +14,6 @@ use flynn_types::secret::Secret;
 use super::cluster::Cluster;
 use super::{Outcome, print};
 
-const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 const STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 /// The metadata key that marks system apps.
 const SYSTEM_APP: &str = "flynn-system-app";

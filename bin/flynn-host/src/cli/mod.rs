@@ -39,7 +39,7 @@ enum Command {
     /// Show the version
     Version(setup::Version),
     /// Find what keeps this server from running Flynn
-    Check,
+    Check(check::Check),
     /// Download and install a release on this host
     Download(download::Download),
     /// Update all hosts and system apps
@@ -165,7 +165,7 @@ fn run(command: Command, args: &[String]) -> Outcome {
             Ok(ExitCode::SUCCESS)
         }
         Command::Version(command) => command.run(),
-        Command::Check => check::run(),
+        Command::Check(command) => command.run(),
         Command::Download(command) => block_on(command.run()),
         Command::Update(command) => block_on(command.run()),
         Command::Allow(command) => command.run(),

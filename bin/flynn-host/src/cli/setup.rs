@@ -34,7 +34,7 @@ pub(super) struct Init {
     /// Address published in service discovery
     #[arg(long, value_name = "IP")]
     external_ip: Option<String>,
-    /// Network of all hosts' containers; only the first host's counts [default: 100.100.0.0/16]
+    /// Network of all hosts' containers; only the first host's counts [default: 10.213.0.0/16, if unused]
     #[arg(long, value_name = "CIDR")]
     network: Option<flynn_network::Ipv4Net>,
     /// Configuration file to write

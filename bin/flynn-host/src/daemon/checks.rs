@@ -1,29 +1,32 @@
 //! Runs the checks of the machine with the daemon's options.
 
-use anyhow::Context as _;
 use flynn_check::{Finding, HostOptions, Machine};
+use flynn_network::{OVERLAY_DEVICE, OVERLAY_PORT};
 use tracing::warn;
 
-use super::external_ip;
-use super::options::Options;
+use super::identity::Identity;
+use super::options::{self, Options};
 use super::settings::DISCOVERD_PORT;
+use super::{container_network, external_ip};
 
 const ROUTER_PORTS: [u16; 2] = [80, 443];
-const OVERLAY_PORT: u16 = 5002;
-const OVERLAY_DEVICE: &str = "flannel.1";
 
-/// With `check_ports`, a host whose daemon has never run must have the cluster's ports free.
-pub(crate) fn check_machine(options: &Options, check_ports: bool) -> anyhow::Result<Vec<Finding>> {
+/// With `is_command`, it also tries the peers, and a host whose daemon has never run must have the cluster's ports free.
+pub(crate) fn check_machine(options: &Options, is_command: bool) -> anyhow::Result<Vec<Finding>> {
     let ports = ROUTER_PORTS.into_iter().chain([DISCOVERD_PORT, options.http_port, OVERLAY_PORT]);
+    let peers = options::peer_ips(&options.peer_ips)?.into_iter();
+    let identity = Identity::load(options)?;
     let host = HostOptions {
-        external_ip: options.external_ip.or_else(|| external_ip::detect().ok()),
-        id: options.id.clone(),
-        network: options.network.parse().with_context(|| format!("invalid --network {:?}", options.network))?,
+        external_ip: external_ip::choose(options, identity.as_ref()).ok(),
+        network: container_network::choose(options)?.to_string().parse()?,
         bridge: options.bridge_name.clone(),
         overlay_device: OVERLAY_DEVICE.to_owned(),
         pool: options.zpool_name.clone(),
         state_dir: options.state_dir(),
-        ports: ports.filter(|_| check_ports && !options.state.exists()).collect(),
+        has_run: options.has_run(),
+        has_copied_state: identity.as_ref().is_some_and(Identity::is_of_another_machine),
+        silent_peers: peers.filter(|peer| is_command && !external_ip::responds(*peer)).collect(),
+        ports: ports.filter(|_| is_command && !options.has_run()).collect(),
     };
     Ok(flynn_check::findings(&Machine::inspect(&host), &host))
 }

@@ -1,22 +1,76 @@
-//! Detects the host's address if `--external-ip` is not set.
+//! Chooses the address at which other hosts reach this one.
 
-use std::net::Ipv4Addr;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, TcpStream, UdpSocket};
+use std::time::Duration;
 
 use anyhow::Context as _;
 
+use super::identity::Identity;
+use super::options::{self, Options};
+use super::settings::DISCOVERD_PORT;
+
 /// Kernel's table of IPv4 routes.
 const ROUTES: &str = "/proc/net/route";
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first global unicast IPv4 address of the interface with the default route.
-pub(super) fn detect() -> anyhow::Result<Ipv4Addr> {
+/// Returns `--external-ip`, else the recorded address. A new host takes the one that its peers reach. Blocks.
+pub(super) fn choose(options: &Options, recorded: Option<&Identity>) -> anyhow::Result<Ipv4Addr> {
+    if let Some(ip) = options.external_ip {
+        return Ok(ip);
+    }
+    match recorded {
+        Some(recorded) if device_of(recorded.external_ip).is_some() => Ok(recorded.external_ip),
+        // DHCP has changed the address, or has not answered yet. Another network may be closed to the peers.
+        Some(Identity { device: Some(device), .. }) if nix::net::if_::if_nametoindex(device.as_str()).is_ok() => {
+            address_of(device)
+        }
+        None if !options.has_run() => towards(&options::peer_ips(&options.peer_ips)?).map_or_else(of_default_route, Ok),
+        _ => of_default_route(),
+    }
+}
+
+/// Returns the interface that has an address.
+pub(super) fn device_of(ip: Ipv4Addr) -> Option<String> {
+    addresses().find(|(_, own)| *own == ip).map(|(device, _)| device)
+}
+
+/// Returns this host's address among the peers, or else a private one at which a peer responds.
+fn towards(peers: &[IpAddr]) -> Option<Ipv4Addr> {
+    let listed = addresses().map(|(_, ip)| ip).find(|ip| peers.contains(&IpAddr::V4(*ip)));
+    listed.or_else(|| peers.iter().find_map(|peer| private_source(*peer).filter(|_| responds(*peer))))
+}
+
+fn private_source(peer: IpAddr) -> Option<Ipv4Addr> {
+    // Connecting a UDP socket only looks up the route.
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((peer, DISCOVERD_PORT)).ok()?;
+    let IpAddr::V4(source) = socket.local_addr().ok()?.ip() else { return None };
+    source.is_private().then_some(source)
+}
+
+/// A refusal is a response too: the peer's daemon may start later.
+pub(super) fn responds(peer: IpAddr) -> bool {
+    let connection = TcpStream::connect_timeout(&(peer, DISCOVERD_PORT).into(), PEER_TIMEOUT);
+    connection.err().is_none_or(|err| err.kind() == ErrorKind::ConnectionRefused)
+}
+
+/// Returns the global unicast addresses with their interfaces.
+fn addresses() -> impl Iterator<Item = (String, Ipv4Addr)> {
+    let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    entries
+        .filter_map(|entry| Some((entry.interface_name, entry.address?.as_sockaddr_in()?.ip())))
+        .filter(|(_, ip)| !ip.is_loopback() && !ip.is_link_local() && !ip.is_multicast() && !ip.is_unspecified())
+}
+
+fn address_of(interface: &str) -> anyhow::Result<Ipv4Addr> {
+    let address = addresses().find(|(device, _)| device == interface).map(|(_, ip)| ip);
+    address.with_context(|| format!("interface {interface} has no IPv4 address: set --external-ip"))
+}
+
+fn of_default_route() -> anyhow::Result<Ipv4Addr> {
     let routes = std::fs::read_to_string(ROUTES).with_context(|| format!("read {ROUTES}"))?;
-    let interface = default_interface(&routes).context("there is no IPv4 default route: set --external-ip")?;
-    let addresses = nix::ifaddrs::getifaddrs().context("list the addresses of this host")?;
-    addresses
-        .filter(|entry| entry.interface_name == interface)
-        .filter_map(|entry| Some(entry.address?.as_sockaddr_in()?.ip()))
-        .find(|ip| !ip.is_loopback() && !ip.is_link_local() && !ip.is_multicast() && !ip.is_unspecified())
-        .with_context(|| format!("interface {interface} has no IPv4 address: set --external-ip"))
+    address_of(default_interface(&routes).context("there is no IPv4 default route: set --external-ip")?)
 }
 
 /// The interface of the route to 0.0.0.0/0 with the least metric.

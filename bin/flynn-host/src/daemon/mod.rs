@@ -6,8 +6,11 @@
 pub(crate) mod allow_list;
 mod checks;
 mod cleanup;
+mod container_network;
 mod discovery;
 mod external_ip;
+mod host_id;
+mod identity;
 mod leases;
 mod lifecycle;
 mod machine;
@@ -31,6 +34,7 @@ use anyhow::Context as _;
 use flynn_telemetry::{LogConfig, LogFile};
 
 pub(crate) use checks::check_machine;
+pub(crate) use identity::adopt_state;
 pub(crate) use options::{CONFIG_FILE, ConfigFile, Options, configured_options, public_flags, read_config};
 pub(crate) use releases::store;
 
@@ -39,20 +43,25 @@ pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<E
     // The parent may have blocked signals. Without SIGCHLD, every exited job would leave a zombie.
     nix::sys::signal::SigSet::empty().thread_set_mask().context("unblock signals")?;
     with_configured_environment()?;
-    let settings = settings::Settings::new(options, arguments)?;
-    anyhow::ensure!(rustix::process::geteuid().is_root(), "the daemon needs root: it builds containers and networks");
-    let mut log = LogConfig::from_vars("host", |name| std::env::var(name).ok())?;
-    log.file = Some(LogFile::new(&settings.log_file));
-    log.stderr = false;
-    let logs = flynn_telemetry::init(log)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 8))
         .thread_stack_size(1 << 20)
         .enable_all()
         .build()
         .context("start the runtime")?;
+    let identity = runtime.block_on(identity::Identity::choose(&options))?;
+    let settings = settings::Settings::new(options, arguments, &identity)?;
+    anyhow::ensure!(rustix::process::geteuid().is_root(), "the daemon needs root: it builds containers and networks");
+    let mut log = LogConfig::from_vars("host", |name| std::env::var(name).ok())?;
+    log.file = Some(LogFile::new(&settings.log_file));
+    log.stderr = false;
+    let logs = flynn_telemetry::init(log)?;
     if settings.options.clean_up {
         return runtime.block_on(cleanup::clean_up(&settings));
+    }
+    match identity.save(&settings.options) {
+        Err(err) if settings.options.has_run() => tracing::warn!(err = %format!("{err:#}"), "cannot save the identity"),
+        saved => saved?,
     }
     let ended = runtime.block_on(lifecycle::run(settings, logs));
     if let Err(err) = &ended {

@@ -19,6 +19,7 @@ use tracing::{info, warn};
 
 use super::discovery::{Registrations, RegistryDirectory};
 use super::leases::DiscoverdLeases;
+use super::options::Options;
 use super::settings::{DISCOVERD_PORT, Settings};
 use super::sockets;
 
@@ -119,7 +120,7 @@ impl NetworkStarter {
     /// Saves each new lease to disk, so that the next start does not depend on other hosts.
     fn persist_leases(&self, network: &Network) {
         let mut lease = network.lease();
-        let path = lease_file(&self.settings);
+        let path = lease_file(&self.settings.options);
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
             loop {
                 let current = lease.borrow_and_update().clone();
@@ -158,13 +159,13 @@ pub(super) async fn follow_resolvers(up: Arc<Mutex<Option<RunningNetwork>>>) {
     }
 }
 
-fn lease_file(settings: &Settings) -> PathBuf {
-    settings.state_dir.join("network-lease.json")
+fn lease_file(options: &Options) -> PathBuf {
+    options.state_dir().join("network-lease.json")
 }
 
 /// Returns the lease of the last run. An unreadable file is ignored, because the cluster still has the lease.
-pub(super) fn load_lease(settings: &Settings) -> Option<Lease> {
-    let path = lease_file(settings);
+pub(super) fn load_lease(options: &Options) -> Option<Lease> {
+    let path = lease_file(options);
     let text = match std::fs::read(&path) {
         Ok(text) => text,
         Err(err) if err.kind() == io::ErrorKind::NotFound => return None,
@@ -187,13 +188,10 @@ fn write_lease(path: &Path, lease: &Lease) -> io::Result<()> {
     AtomicFile::new(path).write(text)
 }
 
-/// Writes the containers' `/etc/resolv.conf`: the host's search list, and this host as the only name server. It is
-/// written in place, because running containers have the file bind-mounted.
+/// Writes the containers' `/etc/resolv.conf` in place, because running containers have the file bind-mounted.
 fn write_resolv_conf(path: &Path, gateway: std::net::Ipv4Addr) -> io::Result<()> {
     let host = std::fs::read_to_string(resolv_conf::PATH).unwrap_or_default();
-    let search = host.lines().rev().find_map(|line| line.strip_prefix("search ")).map(str::trim);
-    let search = search.map_or_else(String::new, |domains| format!("search {domains}\n"));
-    let text = format!("{search}nameserver {gateway}\n");
+    let text = resolv_conf::for_containers(&host, gateway.into());
     if std::fs::read_to_string(path).is_ok_and(|current| current == text) {
         return Ok(());
     }

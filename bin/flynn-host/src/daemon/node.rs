@@ -100,7 +100,7 @@ impl Node {
             discoverd_url,
             stop: stop.clone(),
         };
-        let saved = load_lease(settings);
+        let saved = load_lease(&settings.options);
         let has_lease = saved.is_some();
         let network = tokio::spawn(hold_network(starter.run(saved), stop.clone()));
         if has_lease {

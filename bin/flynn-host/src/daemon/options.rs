@@ -28,7 +28,7 @@ pub(crate) struct Options {
     /// Port of the host API
     #[arg(long, value_name = "PORT", default_value_t = 1113)]
     pub(crate) http_port: u16,
-    /// Address published in service discovery [default: that of the interface with the default route]
+    /// Address published in service discovery [default: the last one; else the one that the peers reach]
     #[arg(long, value_name = "IP")]
     pub(crate) external_ip: Option<std::net::Ipv4Addr>,
     /// Address to listen on [default: all]
@@ -40,7 +40,7 @@ pub(crate) struct Options {
     /// File with the state of log sinks [default: beside the state]
     #[arg(long, value_name = "PATH")]
     pub(crate) sink_state: Option<PathBuf>,
-    /// Host id, without dashes [default: the host name without its dashes]
+    /// Host id, without dashes [default: the last one; else the host name without its dashes]
     #[arg(long, value_name = "ID")]
     pub(crate) id: Option<String>,
     /// Comma separated tags, KEY=VAL or KEY
@@ -73,9 +73,9 @@ pub(crate) struct Options {
     /// Bridge of the containers
     #[arg(long, value_name = "NAME", default_value = "flynnbr0")]
     pub(crate) bridge_name: String,
-    /// Network of all hosts' containers
-    #[arg(long, value_name = "CIDR", default_value = "100.100.0.0/16")]
-    pub(crate) network: String,
+    /// Network of all hosts' containers; only the first host's counts [default: 10.213.0.0/16, if unused]
+    #[arg(long, value_name = "CIDR")]
+    pub(crate) network: Option<String>,
     /// Do not restart jobs after a reboot
     #[arg(long)]
     pub(crate) no_resurrect: bool,
@@ -122,6 +122,11 @@ impl Options {
     /// Returns the directory of the state file and of the daemon's other persistent data.
     pub(super) fn state_dir(&self) -> PathBuf {
         self.state.parent().map_or_else(|| PathBuf::from("."), PathBuf::from)
+    }
+
+    /// Whether a daemon of any version has run with this state.
+    pub(super) fn has_run(&self) -> bool {
+        self.state.exists()
     }
 }
 

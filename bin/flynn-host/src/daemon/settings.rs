@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use flynn_network::Ipv4Net;
 use flynn_types::id::HostId;
 use flynn_types::secret::Secret;
 use flynn_volume::ProviderChoice;
 
-use super::external_ip;
+use super::container_network;
+use super::identity::Identity;
 use super::options::{self, Options, Partition};
 
 /// Port of discoverd.
@@ -39,17 +40,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn new(options: Options, arguments: Vec<String>) -> anyhow::Result<Self> {
-        let id = match &options.id {
-            Some(id) => id.clone(),
-            None => hostname()?.replace('-', ""),
-        };
-        ensure!(!id.contains('-'), "host id must not contain dashes");
-        let id: HostId = id.parse().with_context(|| format!("invalid host id {id:?}"))?;
-        let external_ip = match options.external_ip {
-            Some(ip) => ip,
-            None => external_ip::detect().context("no --external-ip was given and none was found")?,
-        };
+    pub(super) fn new(options: Options, arguments: Vec<String>, identity: &Identity) -> anyhow::Result<Self> {
         let listen_ip = match options.listen_ip.as_str() {
             "" | "0.0.0.0" => None,
             text => Some(text.parse().with_context(|| format!("invalid --listen-ip {text:?}"))?),
@@ -63,8 +54,7 @@ impl Settings {
             Some("dir") => ProviderChoice::Dir,
             Some(other) => bail!("unknown volume provider: {other:?}"),
         };
-        let network =
-            options.network.parse().map_err(|err| anyhow::anyhow!("invalid --network {:?}: {err}", options.network))?;
+        let network = container_network::choose(&options)?;
         let state_dir = options.state_dir();
         let log_file = options.log_file.clone().unwrap_or_else(|| options.log_dir.join("flynn-host.log"));
         let key = options.auth_key.clone().or_else(|| std::env::var("FLYNN_HOST_AUTH_KEY").ok().map(Secret::new));
@@ -76,8 +66,8 @@ impl Settings {
             auth_key: key.filter(|key| !key.expose().is_empty()),
             run_root: state_dir.clone(),
             arguments,
-            id,
-            external_ip,
+            id: identity.id.clone(),
+            external_ip: identity.external_ip,
             listen_ip,
             network,
             provider,
@@ -103,9 +93,4 @@ impl Settings {
             ..flynn_network::Config::new(self.id.clone(), self.external_ip)
         }
     }
-}
-
-fn hostname() -> anyhow::Result<String> {
-    let name = rustix::system::uname();
-    name.nodename().to_str().map(str::to_owned).context("the host name is not text: set --id")
 }

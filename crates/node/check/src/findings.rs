@@ -1,13 +1,13 @@
 //! Judges the facts about a machine.
 
+use std::path::Path;
+
 use crate::machine::{HostOptions, Machine, Zfs};
 
 const GIB: u64 = 1 << 30;
 /// Servers of 8 GB report a little less.
 const MIN_MEMORY: u64 = 7 * GIB;
 const MIN_FREE_DISK: u64 = 20 * GIB;
-/// The beginnings of names that all servers of one image have.
-const IMAGE_HOSTNAMES: [&str; 3] = ["localhost", "ubuntu", "debian"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -24,6 +24,19 @@ pub struct Finding {
     pub remedy: String,
 }
 
+impl Finding {
+    /// The only finding that keeps the daemon from starting.
+    pub fn of_copied_state(dir: &Path) -> Self {
+        Self {
+            severity: Severity::Error,
+            problem: format!("{} was written on another machine", dir.display()),
+            remedy: "if that host has moved here: flynn-host check --same-host; \
+                     if this disk is a copy, make it a new host, which deletes its data: install-flynn --clean"
+                .to_owned(),
+        }
+    }
+}
+
 #[derive(Default)]
 struct Report(Vec<Finding>);
 
@@ -31,7 +44,7 @@ struct Report(Vec<Finding>);
 pub fn findings(machine: &Machine, options: &HostOptions) -> Vec<Finding> {
     let mut report = Report::default();
     report.check_system(machine);
-    report.check_identity(machine, options);
+    report.check_installation(machine, options);
     report.check_network(machine, options);
     report.check_firewalls(machine, options);
     if let Some(zfs) = &machine.zfs {
@@ -72,13 +85,12 @@ impl Report {
         }
     }
 
-    fn check_identity(&mut self, machine: &Machine, options: &HostOptions) {
-        let name = machine.hostname.to_lowercase();
-        if options.id.is_none() && IMAGE_HOSTNAMES.iter().any(|image| name.starts_with(image)) {
-            self.warn(
-                format!("other servers may be called {} too, and each host needs a name of its own", machine.hostname),
-                "before the daemon's first start: hostnamectl set-hostname NAME",
-            );
+    fn check_installation(&mut self, machine: &Machine, options: &HostOptions) {
+        if options.has_copied_state {
+            self.0.push(Finding::of_copied_state(&options.state_dir));
+        }
+        if options.has_run && machine.lacks_apparmor_profile {
+            self.warn("this server's AppArmor profiles apply to programs in containers", "run install-flynn again");
         }
     }
 
@@ -98,7 +110,7 @@ impl Report {
             _ => {}
         }
         let network = options.network;
-        let other_network = "before the first host's first start: flynn-host init --network 10.213.0.0/16";
+        let other_network = "before the first host's first start: flynn-host init --network CIDR";
         // A wider route does no harm, because ours are more specific.
         if let Some((device, route)) = machine.routes.iter().find(|(_, route)| network.contains(route)) {
             self.error(
@@ -111,6 +123,12 @@ impl Report {
         if has_tailscale && first == 100 && second >> 6 == 1 {
             self.error(format!("Tailscale drops the packets of the containers' network {network}"), other_network);
         }
+        if machine.has_dns_server_on_all_addresses {
+            self.error(
+                "a DNS server listens on all addresses, so the apps cannot have theirs",
+                "bind the program that `ss -lunp sport = 53` shows to single addresses; for dnsmasq: bind-interfaces",
+            );
+        }
         for port in &machine.ports_in_use {
             self.error(
                 format!("port {port} is in use"),
@@ -119,36 +137,22 @@ impl Report {
         }
     }
 
+    /// The daemon lets its own devices through other firewalls. Ports that face other machines are the operator's.
     fn check_firewalls(&mut self, machine: &Machine, options: &HostOptions) {
-        let HostOptions { bridge, overlay_device: overlay, .. } = options;
-        let blocks = |rules: &&String| !rules.contains(bridge);
-        if machine.ufw_rules.as_ref().is_some_and(|rules| blocks(&rules)) {
-            self.error(
-                "ufw would cut the apps off",
-                format!(
-                    "ufw allow 80,443/tcp; ufw allow in on {bridge}; ufw allow in on {overlay}; \
-                     ufw route allow in on {bridge}; ufw route allow out on {bridge}; \
-                     and for each other host: ufw allow from ADDRESS"
-                ),
-            );
+        let is_closed = |rules: &String| !rules.contains("443") && !rules.contains("https");
+        if machine.ufw_rules.as_ref().is_some_and(is_closed) {
+            self.warn("ufw keeps visitors from the apps", "ufw allow 80,443/tcp");
         }
-        if machine.firewalld_trusted_zone.as_ref().is_some_and(|zone| blocks(&zone)) {
-            let trusted = "firewall-cmd --permanent --zone=trusted";
-            self.error(
-                "firewalld would cut the apps off",
-                format!(
-                    "{trusted} --add-interface={bridge} --add-interface={overlay}; \
-                     firewall-cmd --permanent --add-service=http --add-service=https; \
-                     for each other host: {trusted} --add-source=ADDRESS; then firewall-cmd --reload"
-                ),
-            );
-        }
-        if machine.docker_rules.as_ref().filter(blocks).is_some_and(|rules| rules.contains("-P FORWARD DROP")) {
+        if machine.firewalld_zone.as_ref().is_some_and(is_closed) {
             self.warn(
-                "Docker's firewall drops the apps' packets",
-                format!(
-                    "at each boot: iptables -I DOCKER-USER -i {bridge} -j ACCEPT; iptables -I DOCKER-USER -o {bridge} -j ACCEPT"
-                ),
+                "firewalld keeps visitors from the apps",
+                "firewall-cmd --permanent --add-service=http --add-service=https; firewall-cmd --reload",
+            );
+        }
+        for (peer, own) in options.silent_peers.iter().filter_map(|peer| Some((peer, options.external_ip?))) {
+            self.warn(
+                format!("the peer {peer} does not respond at port 1111"),
+                format!("start it, and open its firewall to this host; with ufw: ufw allow from {own}"),
             );
         }
     }
@@ -215,7 +219,9 @@ mod tests {
         let own = [10, 0, 0, 2].into();
         let mut options = HostOptions {
             external_ip: Some(own),
-            id: None,
+            has_run: true,
+            has_copied_state: false,
+            silent_peers: Vec::new(),
             network: "100.100.0.0/16".parse().unwrap(),
             bridge: "flynnbr0".into(),
             overlay_device: "flannel.1".into(),
@@ -225,12 +231,11 @@ mod tests {
         };
         let mut machine = Machine {
             architecture: "x86_64".into(),
-            hostname: "web1".into(),
             has_memory_cgroup: true,
             addresses: vec![("eth0".into(), [203, 0, 113, 9].into()), ("eth1".into(), own)],
             routes: vec![("eth0".into(), "0.0.0.0/0".parse().unwrap())],
-            ufw_rules: Some("-A ufw-user-input -i flynnbr0 -j ACCEPT".into()),
-            docker_rules: Some("-P FORWARD ACCEPT\n-N DOCKER-USER".into()),
+            ufw_rules: Some("-A ufw-user-input -p tcp -m multiport --dports 80,443 -j ACCEPT".into()),
+            firewalld_zone: Some("services: http https ssh".into()),
             zfs: Some(Zfs { disks: Some(vec!["/dev/disk/by-id/a".into()]), is_locked: false, has_cache_limit: true }),
             memory_bytes: 8 * GIB,
             ..Machine::default()
@@ -246,20 +251,22 @@ mod tests {
 
     #[test]
     fn each_problem_comes_with_its_remedy() {
-        let cases: [(Change, Severity, &str); 18] = [
+        let cases: [(Change, Severity, &str); 20] = [
             (|it, _| it.architecture = "aarch64".into(), Error, "x86-64"),
             (|it, _| it.missing_packages = vec!["nftables"], Error, "apt install nftables"),
             (|it, _| it.missing_modules = vec!["vxlan"], Error, "linux-modules-extra"),
-            (|it, _| it.hostname = "Ubuntu-2404-noble-amd64-base".into(), Warning, "set-hostname"),
+            (|_, it| it.has_copied_state = true, Error, "--same-host"),
+            (|it, _| it.lacks_apparmor_profile = true, Warning, "install-flynn"),
+            (|it, _| it.has_dns_server_on_all_addresses = true, Error, "sport = 53"),
             (|it, _| it.addresses.clear(), Error, "a private one"),
             (|_, it| it.external_ip = Some([198, 51, 100, 1].into()), Error, "--external-ip 10.0.0.2"),
             (|_, it| it.external_ip = Some([203, 0, 113, 9].into()), Warning, "--external-ip 10.0.0.2"),
             (|it, _| it.routes.push(("wg0".into(), "100.100.2.0/24".parse().unwrap())), Error, "--network"),
             (|it, _| it.addresses.push(("tailscale0".into(), [100, 70, 0, 1].into())), Error, "--network"),
             (|it, _| it.ports_in_use = vec![80], Error, "sport = 80"),
-            (|it, _| it.ufw_rules = Some(String::new()), Error, "ufw route allow in on flynnbr0"),
-            (|it, _| it.firewalld_trusted_zone = Some(String::new()), Error, "--add-interface=flynnbr0"),
-            (|it, _| it.docker_rules = Some("-P FORWARD DROP".into()), Warning, "DOCKER-USER -i flynnbr0"),
+            (|it, _| it.ufw_rules = Some(String::new()), Warning, "ufw allow 80,443/tcp"),
+            (|it, _| it.firewalld_zone = Some(String::new()), Warning, "--add-service=https"),
+            (|_, it| it.silent_peers = vec![[10, 0, 0, 3].into()], Warning, "ufw allow from 10.0.0.2"),
             (|it, _| it.zfs.as_mut().unwrap().disks = None, Warning, "zpool import flynn-default"),
             (|it, _| it.zfs.as_mut().unwrap().disks = Some(vec!["/dev/sdb1".into()]), Warning, "-d /dev/disk/by-id"),
             (|it, _| it.zfs.as_mut().unwrap().is_locked = true, Error, "load-key"),

@@ -10,4 +10,4 @@ mod findings;
 mod machine;
 
 pub use findings::{Finding, Severity, findings};
-pub use machine::{HostOptions, Machine};
+pub use machine::{HostOptions, Machine, routes};

@@ -1,7 +1,7 @@
 //! Collects facts about this machine. A fact that cannot be read counts as harmless.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,13 +17,15 @@ const ZFS_PARAMETERS: &str = "/sys/module/zfs/parameters";
 pub struct HostOptions {
     /// `None` if none was given and none was found.
     pub external_ip: Option<Ipv4Addr>,
-    /// `None` if the id comes from the host name.
-    pub id: Option<String>,
     pub network: Ipv4Net,
     pub bridge: String,
     pub overlay_device: String,
     pub pool: String,
     pub state_dir: PathBuf,
+    pub has_run: bool,
+    /// Whether the state was written on another machine.
+    pub has_copied_state: bool,
+    pub silent_peers: Vec<IpAddr>,
     /// The TCP ports that must be free. A host whose daemon has run holds them itself.
     pub ports: Vec<u16>,
 }
@@ -33,7 +35,6 @@ pub struct HostOptions {
 pub struct Machine {
     pub(crate) architecture: String,
     pub(crate) kernel: String,
-    pub(crate) hostname: String,
     pub(crate) missing_packages: Vec<&'static str>,
     pub(crate) missing_modules: Vec<&'static str>,
     pub(crate) has_memory_cgroup: bool,
@@ -41,10 +42,11 @@ pub struct Machine {
     pub(crate) addresses: Vec<(String, Ipv4Addr)>,
     pub(crate) routes: Vec<(String, Ipv4Net)>,
     pub(crate) ports_in_use: Vec<u16>,
+    pub(crate) has_dns_server_on_all_addresses: bool,
     /// The rules of each firewall that is enabled.
     pub(crate) ufw_rules: Option<String>,
-    pub(crate) firewalld_trusted_zone: Option<String>,
-    pub(crate) docker_rules: Option<String>,
+    pub(crate) firewalld_zone: Option<String>,
+    pub(crate) lacks_apparmor_profile: bool,
     pub(crate) zfs: Option<Zfs>,
     pub(crate) memory_bytes: u64,
     pub(crate) free_disk_bytes: Option<u64>,
@@ -69,11 +71,10 @@ impl Machine {
         let addresses = addresses.filter_map(|it| Some((it.interface_name, it.address?.as_sockaddr_in()?.ip())));
         let disk = options.state_dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
         let has_systemd = Path::new("/run/systemd/system").exists();
-        let has_docker = Path::new("/sys/class/net/docker0").exists();
+        let profiles = fs::read_to_string("/sys/kernel/security/apparmor/profiles");
         Self {
             architecture: uname.machine().to_string_lossy().into_owned(),
             kernel: uname.release().to_string_lossy().into_owned(),
-            hostname: uname.nodename().to_string_lossy().into_owned(),
             missing_packages: PROGRAMS
                 .iter()
                 .filter(|(name, _)| !is_in_path(name))
@@ -83,11 +84,12 @@ impl Machine {
             has_memory_cgroup: read("/sys/fs/cgroup/cgroup.controllers").contains("memory")
                 || Path::new("/sys/fs/cgroup/memory").is_dir(),
             addresses: addresses.filter(|(device, ip)| is_foreign(device) && !ip.is_loopback()).collect(),
-            routes: routes(&read("/proc/net/route")).filter(|(device, _)| is_foreign(device)).collect(),
+            routes: routes().into_iter().filter(|(device, _)| is_foreign(device)).collect(),
             ports_in_use: options.ports.iter().copied().filter(|port| is_in_use(*port)).collect(),
             ufw_rules: read("/etc/ufw/ufw.conf").contains("\nENABLED=yes").then(|| read("/etc/ufw/user.rules")),
-            firewalld_trusted_zone: output("firewall-cmd", &["--zone=trusted", "--list-interfaces"]),
-            docker_rules: has_docker.then(|| output("iptables", &["--list-rules"])).flatten(),
+            firewalld_zone: output("firewall-cmd", &["--list-all"]),
+            has_dns_server_on_all_addresses: read("/proc/net/udp").contains(": 00000000:0035 "),
+            lacks_apparmor_profile: profiles.is_ok_and(|profiles| !profiles.contains("flynn-default ")),
             zfs: Path::new("/dev/zfs").exists().then(|| Zfs::inspect(&options.pool)),
             memory_bytes: memory_bytes(&read("/proc/meminfo")).unwrap_or(u64::MAX),
             free_disk_bytes: disk.map(|disk| disk.f_bavail * disk.f_frsize),
@@ -143,8 +145,13 @@ fn memory_bytes(meminfo: &str) -> Option<u64> {
     Some(total.trim().parse::<u64>().ok()? << 10)
 }
 
+/// Returns the machine's IPv4 routes with their interfaces.
+pub fn routes() -> Vec<(String, Ipv4Net)> {
+    parse_routes(&read("/proc/net/route")).collect()
+}
+
 /// Parses the kernel's table, whose numbers are hexadecimal and in the machine's byte order.
-fn routes(table: &str) -> impl Iterator<Item = (String, Ipv4Net)> {
+fn parse_routes(table: &str) -> impl Iterator<Item = (String, Ipv4Net)> {
     table.lines().filter_map(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();
         let address =
@@ -159,6 +166,9 @@ mod tests {
     fn the_kernels_routes_are_read() {
         let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\n\
                      eth0\t0001A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n";
-        assert_eq!(super::routes(table).collect::<Vec<_>>(), [("eth0".to_owned(), "192.168.1.0/24".parse().unwrap())]);
+        assert_eq!(
+            super::parse_routes(table).collect::<Vec<_>>(),
+            [("eth0".to_owned(), "192.168.1.0/24".parse().unwrap())]
+        );
     }
 }

@@ -37,7 +37,7 @@ pub struct ContainerSpec {
     pub writeable_cgroups: bool,
     /// A job of a system app, which gets the wider defaults of the Go implementation.
     pub system: bool,
-    /// A job that builds images: may `mknod` and `chroot`, and is not confined by AppArmor.
+    /// A job that builds images: may `mknod` and `chroot`.
     pub builder: bool,
     /// Some of `zfs`, `kvm`, `loop`.
     pub profiles: Vec<String>,

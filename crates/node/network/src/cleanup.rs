@@ -9,7 +9,7 @@ use rtnetlink::packet_route::link::InfoKind;
 use tracing::{info, warn};
 
 use crate::kernel::Netlink;
-use crate::{Config, FirewallError, KernelError, Network, firewall, namespace};
+use crate::{Config, FirewallError, KernelError, Network, firewall, namespace, other_firewalls};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CleanUpError {
@@ -21,7 +21,7 @@ pub enum CleanUpError {
 
 impl Network {
     /// Removes the bridge, the containers' interfaces, the VXLAN device (with its routes, neighbours and forwarding
-    /// entries), the firewall tables and the pinned namespaces. The lease remains, and IP forwarding stays enabled
+    /// entries), the firewall tables and rules, and the pinned namespaces. The lease remains, and IP forwarding stays enabled
     /// because other programs may rely on it. Continues after errors and returns the first one.
     pub async fn clean_up(config: &Config) -> Result<(), CleanUpError> {
         let mut first_error: Option<CleanUpError> = None;
@@ -43,6 +43,9 @@ impl Network {
         }
         for table in [&config.nft_table, &crate::public_access::table(config)] {
             record(firewall::remove(table).await.map_err(Into::into));
+        }
+        if let Err(err) = other_firewalls::withdraw().await {
+            warn!(%err, "cannot remove our rules from another program's firewall");
         }
         match namespace::pins_below(&config.pins_dir) {
             Ok(pins) => pins.iter().for_each(|pin| record(namespace::remove_pin(pin).map_err(Into::into))),

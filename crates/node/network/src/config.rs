@@ -8,6 +8,11 @@ use flynn_types::id::HostId;
 use crate::Ipv4Net;
 use crate::lease::Settings;
 
+/// The default name of the VXLAN device.
+pub const OVERLAY_DEVICE: &str = "flannel.1";
+/// The default port of the overlay (UDP) and of its status (TCP).
+pub const OVERLAY_PORT: u16 = 5002;
+
 /// Settings of one node's network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -45,12 +50,12 @@ impl Config {
             host_id,
             external_ip,
             bridge_name: "flynnbr0".to_owned(),
-            vxlan_name: "flannel.1".to_owned(),
+            vxlan_name: OVERLAY_DEVICE.to_owned(),
             network: Settings::default().network,
             subnet_len: Settings::default().subnet_len,
-            vxlan_port: 5002,
+            vxlan_port: OVERLAY_PORT,
             vni: 1,
-            status_port: 5002,
+            status_port: OVERLAY_PORT,
             discovery_port: 1111,
             host_port: 1113,
             nft_table: "flynn".to_owned(),

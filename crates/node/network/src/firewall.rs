@@ -58,8 +58,8 @@ table ip {table} {{
 }
 
 /// Returns the table as nft lists it, or `None` if it does not exist.
-pub(crate) async fn list(table: &str) -> Result<Option<String>, FirewallError> {
-    let output = nft(&["-s", "list", "table", "ip", table], None).await?;
+pub(crate) async fn list(family: &str, table: &str) -> Result<Option<String>, FirewallError> {
+    let output = nft(&["-s", "list", "table", family, table], None).await?;
     Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn apply(config: &Config, lease: &Lease) -> Result<Option<Strin
 /// Runs a script that replaces `table`, and returns the table's listing.
 pub(crate) async fn replace(table: &str, script: String) -> Result<Option<String>, FirewallError> {
     check_status(table, &nft(&["-f", "-"], Some(script)).await?)?;
-    list(table).await
+    list("ip", table).await
 }
 
 /// Removes the table if it exists.

@@ -6,7 +6,8 @@
 //!
 //! Kernel state, by file: `bridge`, `overlay` (VXLAN device, routes, neighbours, forwarding entries), `firewall` (one
 //! nftables table), `access` (which containers reach the platform's APIs), `attachment` (a container's interface),
-//! `namespace` (network namespaces). `reconciler` repairs it. `public_access` guards the ports between hosts.
+//! `namespace` (network namespaces). `reconciler` repairs it. `public_access` guards the ports between hosts,
+//! and `other_firewalls` lets our devices through those of other programs.
 //!
 //! **Invariant**: a lease belongs to a host id and does not expire, even if the host is unreachable. Another host takes
 //! over the subnet only if no other is free, the cluster has removed the host, and nothing responds at its address.
@@ -33,6 +34,7 @@ pub mod lease;
 mod namespace;
 mod net;
 mod network;
+mod other_firewalls;
 mod overlay;
 mod pool;
 mod proc_sys;
@@ -44,7 +46,7 @@ mod store;
 pub use access::Access;
 pub use attachment::{AttachError, Attachment};
 pub use cleanup::CleanUpError;
-pub use config::Config;
+pub use config::{Config, OVERLAY_DEVICE, OVERLAY_PORT};
 pub use firewall::FirewallError;
 pub use kernel::KernelError;
 pub use lease::{InvalidSettings, Lease, LeaseEntry, Leases, OutOfSubnets, Settings};

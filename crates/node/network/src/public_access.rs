@@ -24,7 +24,7 @@ impl PublicAccess {
 
     /// Whether the table exists, from this daemon or an earlier one.
     pub async fn is_restricted(&self) -> bool {
-        firewall::list(&table(&self.config)).await.is_ok_and(|listing| listing.is_some())
+        firewall::list("ip", &table(&self.config)).await.is_ok_and(|listing| listing.is_some())
     }
 
     /// Refuses all public addresses but `allowed`. Starts no process unless a rule has changed.
@@ -33,7 +33,7 @@ impl PublicAccess {
         let has_changed = self.events.has_changed();
         if let Some((applied, listing)) = self.applied.take()
             && applied == rules
-            && (!has_changed || firewall::list(&table).await? == listing)
+            && (!has_changed || firewall::list("ip", &table).await? == listing)
         {
             self.applied = Some((applied, listing));
             return Ok(());

@@ -19,7 +19,7 @@ use crate::firewall_events::FirewallEvents;
 use crate::kernel::{Link, change};
 use crate::lease::{self, Lease, Leases, Peer};
 use crate::network::{ClaimFailure, Shared, claim};
-use crate::{FirewallError, KernelError, bridge, firewall, overlay, proc_sys};
+use crate::{FirewallError, KernelError, bridge, firewall, other_firewalls, overlay, proc_sys};
 
 /// How often to check state whose changes may not wake the reconciler: the firewall, forwarding entries, the lease
 /// document.
@@ -266,7 +266,9 @@ impl Reconciler {
             return Ok(());
         }
         let is_intact = match &self.firewall {
-            Some((written_for, text)) if *written_for == lease => firewall::list(table).await?.as_ref() == Some(text),
+            Some((written_for, text)) if *written_for == lease => {
+                firewall::list("ip", table).await?.as_ref() == Some(text)
+            }
             _ => false,
         };
         if !is_intact {
@@ -289,7 +291,13 @@ impl Reconciler {
                 (_, text) => self.firewall = text.map(|text| (lease, text)),
             }
         }
-        let drops = firewall::foreign_drops(table).await?;
+        // The host works without this wherever the operator has opened the other firewall.
+        let admitted = other_firewalls::admit(&shared.config).await;
+        let mut drops = firewall::foreign_drops(table).await?;
+        match admitted {
+            Ok(has_iptables) => drops.retain(|chain| !has_iptables || chain != other_firewalls::IPTABLES_FORWARD),
+            Err(err) => warn!(%err, "cannot let the containers through another program's firewall"),
+        }
         let is_new = shared.state().foreign_drops != drops;
         if is_new {
             if !drops.is_empty() {

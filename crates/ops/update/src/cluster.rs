@@ -69,23 +69,25 @@ impl Cluster {
 
     /// Returns the releases of each registered host, or the reason why they are unknown.
     pub async fn hosts(&self) -> Result<BTreeMap<String, Result<HostReleases, String>>, ClusterError> {
-        let hosts = self.addresses().await?.into_iter().map(async |(id, address)| {
-            let releases =
-                self.client(&address, "").get_json("/host/releases").await.map_err(|err| match err.status() {
-                    Some(404) => "its daemon is too old for this command; update it step by step".to_owned(),
-                    _ => with_causes(&err),
-                });
-            (id, releases)
-        });
+        let hosts = self.addresses().await?.into_iter().map(async |(id, address)| (id, self.releases(&address).await));
         Ok(join_all(hosts).await.into_iter().collect())
+    }
+
+    async fn releases(&self, address: &str) -> Result<HostReleases, String> {
+        self.client(address, "").get_json("/host/releases").await.map_err(|err| match err.status() {
+            Some(404) => "its daemon is too old for this command; update it step by step".to_owned(),
+            _ => with_causes(&err),
+        })
     }
 
     /// Returns the repositories of the hosts that respond: of all, or of those that have a version.
     pub async fn mirrors(&self, version: Option<Version>) -> Vec<Source> {
-        let (Ok(addresses), Ok(hosts)) = (self.addresses().await, self.hosts().await) else { return Vec::new() };
-        let has_version = |host: &HostReleases| version.is_none_or(|version| host.downloaded.contains(&version));
-        let ids = hosts.iter().filter(|(_, host)| host.as_ref().is_ok_and(has_version));
-        ids.filter_map(|(id, _)| Some(Source::web(self.client(addresses.get(id)?, "/host/repository")))).collect()
+        let mirrors = self.addresses().await.unwrap_or_default().into_values().map(async |address| {
+            let downloaded = self.releases(&address).await.ok()?.downloaded;
+            let has_version = version.is_none_or(|version| downloaded.contains(&version));
+            has_version.then(|| Source::web(self.client(&address, "/host/repository")))
+        });
+        join_all(mirrors).await.into_iter().flatten().collect()
     }
 
     /// Sends a request to `/host/releases/PATH` of a host.

@@ -24,7 +24,7 @@ fn the_output_status_and_events_of_a_job_are_reported() {
     assert_eq!((exited.status, exited.exit_status), (JobStatus::Crashed, Some(3)));
     assert_eq!((output.stdout, output.stderr), (vec!["to stdout".to_owned()], vec!["to stderr".to_owned()]));
     assert!(exited.created_at.is_set() && exited.started_at.is_set() && exited.ended_at.is_set());
-    assert!(exited.internal_ip.starts_with("100.100."), "{}", exited.internal_ip);
+    assert!(exited.internal_ip.starts_with("10.213."), "{}", exited.internal_ip);
     let kinds = block_on(async {
         let mut kinds = Vec::new();
         while kinds.last() != Some(&JobEventKind::Cleanup) {

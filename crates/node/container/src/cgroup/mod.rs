@@ -92,7 +92,10 @@ impl Cgroups {
                 create(&directory)?;
                 enable_controllers(&directory);
                 let file = directory.join("cpu.weight");
-                write(&file, &cpu_weight(*shares).to_string()).map_err(CgroupError::io("set weight in", &file))?;
+                // Kernels with real-time groups refuse the controller while a real-time process runs.
+                if let Err(err) = write(&file, &cpu_weight(*shares).to_string()) {
+                    tracing::warn!(file = %file.display(), %err, "jobs run without CPU weights");
+                }
             }
         }
         Ok(())

@@ -22,7 +22,7 @@ use crate::filter::Policy;
 use crate::profile::ProfileGrants;
 use crate::spec::ContainerSpec;
 
-/// Name of the AppArmor profile that confines jobs where it is loaded.
+/// The profile of `packaging/apparmor`, which jobs get where it is loaded.
 const APPARMOR_PROFILE: &str = "flynn-default";
 
 /// Hidden from the container.
@@ -79,7 +79,7 @@ pub(crate) fn config(
         },
         "noNewPrivileges": true,
     });
-    if host.apparmor && !spec.builder {
+    if host.apparmor {
         process["apparmorProfile"] = json!(APPARMOR_PROFILE);
     }
     let mut readonly: Vec<&str> = READONLY_PATHS.into();

@@ -243,13 +243,10 @@ fn cgroups_are_the_containers_own_and_read_only() {
 }
 
 #[test]
-fn builders_are_not_confined_by_apparmor() {
-    let facts = HostFacts { apparmor: true, ..host() };
-    let mut spec = spec();
-    let profile = |spec: &ContainerSpec| {
-        config(spec, &ProfileGrants::default(), "/c", &facts).unwrap()["process"]["apparmorProfile"].clone()
+fn jobs_get_our_apparmor_profile_where_it_is_loaded() {
+    let profile = |apparmor| {
+        let facts = HostFacts { apparmor, ..host() };
+        config(&spec(), &ProfileGrants::default(), "/c", &facts).unwrap()["process"]["apparmorProfile"].clone()
     };
-    assert_eq!(profile(&spec), "flynn-default");
-    spec.builder = true;
-    assert!(profile(&spec).is_null());
+    assert_eq!([profile(true), profile(false)], [json!("flynn-default"), Value::Null]);
 }

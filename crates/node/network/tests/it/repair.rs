@@ -76,18 +76,49 @@ fn a_flushed_firewall_is_repaired_automatically() {
 fn another_firewall_that_drops_is_reported() {
     let lan = Lan::new();
     let one = lan.start_host(1);
-    run(&one.namespace, "nft add table ip filter");
-    run(&one.namespace, "nft add chain ip filter FORWARD { type filter hook forward priority 0 ; policy drop ; }");
+    run(&one.namespace, "nft add table inet filter");
+    run(&one.namespace, "nft add chain inet filter FORWARD { type filter hook forward priority 0 ; policy drop ; }");
     let network = one.network();
     one.run(async move { network.reconcile().await }).unwrap();
-    assert_eq!(one.network().status().foreign_drops, ["ip filter FORWARD"]);
+    assert_eq!(one.network().status().foreign_drops, ["inet filter FORWARD"]);
+}
+
+#[test]
+fn containers_work_behind_the_firewalls_of_docker_and_of_cloud_images() {
+    let lan = Lan::new();
+    let (one, two) = (lan.start_host(1), lan.start_host(2));
+    let (a, b) = (one.container("a"), two.container("b"));
+    let (remote, gateway) = (b.echo(), Echo::start(&one.namespace, one.network().gateway()));
+    let socket = a.client();
+    let iptables = |arguments: &str| run(&one.namespace, &format!("iptables {arguments}"));
+    let reconcile = || {
+        let network = one.network();
+        one.run(async move { network.reconcile().await }).unwrap();
+    };
+    reconcile();
+    assert_eq!(iptables("-S"), "-P INPUT ACCEPT\n-P FORWARD ACCEPT\n-P OUTPUT ACCEPT\n");
+
+    let forbidden = Echo::start(&one.namespace, one.network().gateway());
+    iptables("-P FORWARD DROP");
+    iptables("-A INPUT -p udp --dport 5002 -j ACCEPT");
+    iptables(&format!("-A INPUT -p udp --dport {} -j DROP", forbidden.address.port()));
+    iptables("-A INPUT -j REJECT --reject-with icmp-host-prohibited");
+    reconcile();
+    wait_until_reachable(&socket, remote.address);
+    wait_until_reachable(&socket, gateway.address);
+    wait_until_reachable(&b.client(), a.echo().address);
+    assert_eq!(ping(&socket, forbidden.address, b"the operator's rule comes first"), None);
+    assert_eq!(one.network().status().foreign_drops, [""; 0]);
+    let rules = iptables("-S");
+    reconcile();
+    assert_eq!(iptables("-S"), rules);
 }
 
 /// Describes all kernel state that a network could leave on a host.
 fn kernel_state(host: &Host) -> String {
     let links = interfaces(host);
     let routes = run(&host.namespace, "ip route");
-    let rules = run(&host.namespace, "nft list ruleset");
+    let rules = run(&host.namespace, "nft -s list ruleset");
     let neighbours = run(&host.namespace, "ip neigh show nud permanent");
     let mounts = std::fs::read_to_string("/proc/thread-self/mountinfo").unwrap();
     let pins = mounts.lines().filter(|line| line.contains(" - nsfs ")).count();
@@ -98,6 +129,7 @@ fn kernel_state(host: &Host) -> String {
 fn after_clean_up_nothing_is_left() {
     let lan = Lan::new();
     let mut one = lan.host(1);
+    run(&one.namespace, "iptables -P FORWARD DROP");
     let before = kernel_state(&one);
     one.start(None);
     let _two = lan.start_host(2);

@@ -1,5 +1,6 @@
 //! Switches on automatic certificates.
 
+use flynn_acme::LETS_ENCRYPT;
 use flynn_types::acme::AcmeConfig;
 use flynn_types::router::RouteKind;
 use serde::Deserialize;
@@ -7,8 +8,6 @@ use serde::Deserialize;
 use super::outcome::Outcome;
 use crate::context::Context;
 use crate::error::{Result, ResultExt as _};
-
-const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Orders certificates for all routes so far. Does nothing without an address.
 #[derive(Deserialize)]
