@@ -1,4 +1,4 @@
-//! Writes the files that people download by hand: the bundle, the installer, the clients, and their checksums.
+//! Writes the files that people download by hand: the bundle, the installer, the programs, and their checksums.
 
 use std::fs::{self, File};
 use std::io;
@@ -42,9 +42,9 @@ pub(crate) fn write(
 
     crate::copy(&script, &output.join(installer::NAME), 0o755)?;
     let mut names = vec![bundle, installer::NAME.to_owned()];
-    for client in manifest.programs.iter().filter(|name| !["flynn-host", "flynn-init"].contains(&name.as_str())) {
-        crate::copy(&path_of(&program_target(client, version))?, &output.join(client), 0o755)?;
-        names.push(client.clone());
+    for program in manifest.programs.iter().filter(|name| *name != "flynn-init") {
+        crate::copy(&path_of(&program_target(program, version))?, &output.join(program), 0o755)?;
+        names.push(program.clone());
     }
     let mut sums = String::new();
     for name in names {

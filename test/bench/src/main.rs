@@ -14,6 +14,7 @@ mod docker;
 mod dockerfiles;
 mod fixture;
 mod idle;
+mod install;
 mod jobs;
 mod logs;
 mod many_jobs;
@@ -51,8 +52,8 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, platform, recovery, cold-start, thousand, push, controller,
-    /// scheduler, blobstore, docker, logs, client, router, or parts of the router: router-memory, router-http,
+    /// Only these: start, many, memory, discovery, dns, platform, install, recovery, cold-start, thousand, push,
+    /// controller, scheduler, blobstore, docker, logs, client, router, or parts of the router: router-memory, router-http,
     /// router-tls, router-http2, router-changes, router-thousands. Only if named: dockerfiles
     only: Vec<String>,
 }
@@ -66,6 +67,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("discovery", discovery::measure),
     ("dns", dns::compare),
     ("platform", platform::measure),
+    ("install", install::measure),
     ("recovery", recovery::measure),
     ("cold-start", many_jobs::cold_start),
     ("thousand", many_jobs::thousand),

@@ -15,6 +15,8 @@ use crate::load::StopOnDrop;
 
 /// The pause after each write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+/// A shorter time between two writes is no pause, but the work of a busy machine.
+const PAUSE_THRESHOLD: Duration = Duration::from_millis(250);
 /// The environment variable that holds a release's number.
 const NUMBER: &str = "NUMBER";
 
@@ -35,6 +37,8 @@ pub struct WriteLog {
     pub acknowledged: Vec<u64>,
     /// The longest time between two acknowledged writes.
     pub longest_pause: Duration,
+    /// The times between two acknowledged writes that exceed [`PAUSE_THRESHOLD`].
+    pub pauses: Vec<Duration>,
 }
 
 /// Writes while `work` is done, through the routers of these hosts in turn.
@@ -72,6 +76,7 @@ impl ApiWriter<'_> {
                     let mut written = self.written();
                     written.acknowledged.push(number);
                     written.longest_pause = written.longest_pause.max(last.elapsed());
+                    written.pauses.extend(Some(last.elapsed()).filter(|gap| *gap > PAUSE_THRESHOLD));
                     last = Instant::now();
                 }
                 // The outcome is unknown. Continue with the next number through the next router.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use flynn_harness::{Cluster, ClusterOptions, Daemon, wait_until};
+use flynn_types::controller::App;
 use flynn_types::status::StatusBody;
 use serde_json::{Value, json};
 
@@ -64,7 +65,11 @@ impl Servers {
 
     fn release_from(&self, target: &Path, version: &str) -> anyhow::Result<()> {
         let mut command = Command::new(RELEASE_SCRIPT);
-        command.args(["--debug", "--small", "--version", version]).env("CARGO_TARGET_DIR", target);
+        // Benchmarks are optimised, and measure the release that people make.
+        if cfg!(debug_assertions) {
+            command.args(["--debug", "--small"]);
+        }
+        command.args(["--version", version]).env("CARGO_TARGET_DIR", target);
         command.arg("--keys").arg(self.platform.cluster.dir().join("keys")).arg("--output").arg(self.dist());
         let output = command.arg("--url").arg(self.dist().join("repository")).output().context("run script/release")?;
         ensure!(output.status.success(), "script/release: {}", String::from_utf8_lossy(&output.stderr));
@@ -94,14 +99,20 @@ impl Servers {
 
     /// Installs a bundle on a server, and returns the installer's output.
     pub fn install(&self, index: usize, version: &str) -> anyhow::Result<String> {
+        self.configure(index)?;
+        self.run(index, &format!("cd {version}; ./install-flynn --tarball flynn-{version}.tar"))
+    }
+
+    /// Writes the daemon's options.
+    pub fn configure(&self, index: usize) -> anyhow::Result<()> {
         let cluster = &self.platform.cluster;
         let host = cluster.host(index);
         let peers: Vec<_> = cluster.hosts().map(|host| host.ip().to_string()).collect();
         // The hosts share the machine's cgroups.
         let args =
             ["--external-ip", &host.ip().to_string(), "--peer-ips", &peers.join(","), "--cgroup-root", &host.cgroup()];
-        self.run(index, &format!("mkdir -p /etc/flynn; echo '{}' >/etc/flynn/host.json", json!({"args": args})))?;
-        self.run(index, &format!("cd {version}; ./install-flynn --tarball flynn-{version}.tar"))
+        self.run(index, &format!("mkdir -p /etc/flynn; echo '{}' >/etc/flynn/host.json", json!({"args": args})))
+            .map(drop)
     }
 
     /// Starts the installed daemons, and makes them a cluster.
@@ -110,6 +121,25 @@ impl Servers {
         wait_until_networked(&self.platform.cluster, SETTLE_TIMEOUT)?;
         self.platform.bootstrap()?;
         self.platform.wait_until_healthy(CHANGE_TIMEOUT)
+    }
+
+    /// Starts the app `shop` with two jobs that respond with its name.
+    pub fn start_shop(&self) -> anyhow::Result<App> {
+        let platform = &self.platform;
+        let shop = platform.create_app("shop")?;
+        let script = "mkdir /tmp/www; echo shop >/tmp/www/index.html; exec /runner/static /tmp/www";
+        let image = serde_json::from_str(&self.run(0, "cat /etc/flynn/images/slugrunner.json")?)?;
+        let release = platform.release_of(&shop, &image, Platform::web(&shop, script))?;
+        platform.set_release(&shop, &release)?;
+        platform.scale(&shop, &release, "web", 2)?;
+        platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT)?;
+        Ok(shop)
+    }
+
+    /// Returns the stored state of the running or the last update.
+    pub fn update_state(&self) -> anyhow::Result<Value> {
+        let document = Node::of(self.platform.cluster.host(0)).discoverd().document::<Value>("flynn-update");
+        Ok(crate::block_on(document.read())?.context("no update has started")?.value["update"].take())
     }
 
     /// Waits until no update runs, and the daemons, their installed programs and the system apps have one version, which
@@ -123,9 +153,8 @@ impl Servers {
 
     fn version(&self) -> anyhow::Result<String> {
         let cluster = &self.platform.cluster;
-        let state = crate::block_on(Node::of(cluster.host(0)).discoverd().document::<Value>("flynn-update").read())?;
-        let state = state.context("no update has started")?.value;
-        ensure!(state["update"]["is_finished"] == true, "{state}");
+        let state = self.update_state()?;
+        ensure!(state["is_finished"] == true, "{state}");
         let status: StatusBody = serde_json::from_slice(&self.platform.get("status", "/")?.body)?;
         ensure!(status.data.is_healthy(), "{:?}", status.data);
         let detail = status.data.detail.unwrap_or_default();

@@ -30,15 +30,7 @@ fn cluster(release_second: fn(&Servers, &str) -> anyhow::Result<()>) -> (Servers
     }
     servers.bootstrap().unwrap();
     assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
-    let platform = &servers.platform;
-    let shop = platform.create_app("shop").unwrap();
-    let script = "mkdir /tmp/www; echo shop >/tmp/www/index.html; exec /runner/static /tmp/www";
-    let image = servers.run(0, "cat /etc/flynn/images/slugrunner.json").unwrap();
-    let web = flynn_scenarios::Platform::web(&shop, script);
-    let release = platform.release_of(&shop, &serde_json::from_str(&image).unwrap(), web).unwrap();
-    platform.set_release(&shop, &release).unwrap();
-    platform.scale(&shop, &release, "web", 2).unwrap();
-    platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT).unwrap();
+    let shop = servers.start_shop().unwrap();
     (servers, shop, format!("flynn-host update --tarball {SECOND}/flynn-{SECOND}.tar"))
 }
 
@@ -55,8 +47,8 @@ fn an_operator_updates_three_hosts_while_users_work() {
         writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
         result
     });
-    let (elapsed, pause) = (started_at.elapsed(), writes.longest_pause);
-    eprintln!("{output}{elapsed:?}, {} requests, writes paused at most {pause:?}", load.succeeded);
+    let (elapsed, pause) = (started_at.elapsed(), &writes.pauses);
+    eprintln!("{output}{elapsed:?}, {} requests, writes paused for {pause:?}", load.succeeded);
     assert_contains(&output, &["deploying postgres", &format!("The cluster runs {SECOND}")]);
     assert_eq!(servers.wait_for_one_version().unwrap(), SECOND);
     assert!(load.failed.is_empty(), "{:?}", load.failed);
@@ -119,12 +111,10 @@ fn an_update_ends_on_one_version_after_a_crash_a_kill_and_a_power_cut() {
 
 /// Waits until the update has changed this many hosts and apps, counting a host twice, or has ended.
 fn wait_for_steps(servers: &Servers, steps: usize) {
-    let document = Node::of(servers.platform.cluster.host(0)).discoverd().document::<Value>("flynn-update");
     let waited = wait_until(CHANGE_TIMEOUT * 2, "the update goes on", || {
-        let state = block_on(document.read()).map_err(|err| err.to_string())?.ok_or("no state")?.value;
-        let count = |field: &str| state["update"][field].as_object().map_or(0, serde_json::Map::len);
-        let has_come =
-            count("previous_hosts") * 2 + count("previous_apps") > steps || state["update"]["is_finished"] == true;
+        let state = servers.update_state().map_err(|err| err.to_string())?;
+        let count = |field: &str| state[field].as_object().map_or(0, serde_json::Map::len);
+        let has_come = count("previous_hosts") * 2 + count("previous_apps") > steps || state["is_finished"] == true;
         if has_come { Ok(()) } else { Err(state.to_string()) }
     });
     waited.unwrap_or_else(|err| panic!("{err:#}\n{}", servers.platform.cluster.logs()));

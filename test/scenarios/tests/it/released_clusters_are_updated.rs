@@ -1,0 +1,137 @@
+//! Three hosts of the release c1e8124 are updated by the steps of the production guide. `script/test-update` builds that
+//! release, and runs these tests.
+
+use flynn_harness::wait_until;
+use flynn_scenarios::{CHANGE_TIMEOUT, Servers, User, under_load_via, while_writing};
+use flynn_types::controller::App;
+use http::Method;
+use serde_json::Value;
+
+use crate::servers_are_installed::{FIRST, SECOND};
+use crate::users_push_code::{Repository, assert_contains};
+
+const HOSTS: [usize; 3] = [0, 1, 2];
+/// Names the directory with the release's `bin`, `images` and `layers`.
+const RELEASE_DIR: &str = "FLYNN_RELEASED_DIR";
+
+/// Sets the hosts up by hand, because that release had no installer.
+fn released_cluster() -> Servers {
+    let source = std::env::var(RELEASE_DIR).expect("script/test-update runs this test");
+    let servers = Servers::boot(HOSTS.len()).unwrap();
+    std::fs::create_dir_all(servers.dist()).unwrap();
+    let copy = std::process::Command::new("cp").arg("-r").arg(&source).arg(servers.dist().join("released")).status();
+    assert!(copy.unwrap().success());
+    for host in HOSTS {
+        servers.configure(host).unwrap();
+        let lines = format!(
+            "cp released/bin/* /usr/local/bin; cp -r released/images /etc/flynn; \
+             sed -i \"s|{source}|$PWD/released|g\" /etc/flynn/images/*"
+        );
+        servers.run(host, &lines).unwrap();
+    }
+    servers.bootstrap().unwrap();
+    servers
+}
+
+/// Pushes `shop`, which has a database, and keeps the release's client as `../old-flynn`.
+fn push_shop<'a>(servers: &Servers, user: &'a User<'a>) -> (Repository<'a>, App) {
+    let repository = Repository::new(&servers.platform, user, "shop");
+    repository.run("cp /usr/local/bin/flynn ../old-flynn; flynn create shop; flynn resource add postgres");
+    repository.run("flynn pg psql -- -c 'CREATE TABLE orders AS SELECT 4711'");
+    deploy(servers, &repository, "before");
+    repository.run("flynn scale web=2");
+    (
+        repository,
+        serde_json::from_value(servers.platform.call(Method::GET, "/apps/shop", Value::Null).unwrap()).unwrap(),
+    )
+}
+
+fn deploy(servers: &Servers, repository: &Repository<'_>, content: &str) {
+    repository.commit("index.html", content);
+    repository.run("git push flynn main");
+    servers.platform.wait_for_response("shop", content, CHANGE_TIMEOUT).unwrap();
+}
+
+/// Does the guide's steps after the backup, and returns the update's state when it has ended.
+fn update_step_by_step(servers: &Servers, version: &str) -> Value {
+    // The first host takes the way of docs/update.md instead.
+    servers.install(0, version).unwrap();
+    for host in [1, 2] {
+        servers.run(host, &format!("install {version}/flynn-host /usr/local/bin; flynn-host download")).unwrap();
+    }
+    for host in servers.platform.cluster.hosts() {
+        host.stop_daemon().unwrap();
+        host.start_daemon().unwrap();
+    }
+    wait_for_update(servers)
+}
+
+fn wait_for_update(servers: &Servers) -> Value {
+    let ended = wait_until(CHANGE_TIMEOUT * 3, "the update ends", || {
+        let state = servers.update_state().map_err(|err| err.to_string())?;
+        if state["is_finished"] == true { Ok(state) } else { Err(state.to_string()) }
+    });
+    ended.unwrap_or_else(|err| panic!("{err:#}\n{}", servers.platform.cluster.logs()))
+}
+
+#[test]
+fn an_operator_updates_a_released_cluster_while_users_work() {
+    let servers = released_cluster();
+    let platform = &servers.platform;
+    let user = User::at(platform).unwrap();
+    let (repository, shop) = push_shop(&servers, &user);
+    servers.release(FIRST).unwrap();
+    repository.run("flynn cluster backup --file ../backup.tar");
+    let ((state, load), writes) = while_writing(platform, &shop, &HOSTS, |writer| {
+        let result = under_load_via(platform, &HOSTS, "shop", || update_step_by_step(&servers, FIRST));
+        writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
+        result
+    });
+    assert_eq!(state["failure"], Value::Null);
+    assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
+    assert_eq!(writes.lost(platform, &shop).unwrap(), [0_u64; 0]);
+    assert!(load.failed.is_empty(), "{:?}", load.failed);
+    assert_contains(&repository.run("flynn pg psql -- -c 'TABLE orders'"), &["4711"]);
+    assert_contains(&repository.run("../old-flynn pg psql -- -c 'TABLE orders'"), &["4711"]);
+    deploy(&servers, &repository, "after");
+
+    for host in platform.cluster.hosts() {
+        host.kill().unwrap();
+    }
+    for host in platform.cluster.hosts() {
+        host.start().unwrap();
+    }
+    platform.wait_for_response("shop", "after", CHANGE_TIMEOUT).unwrap();
+    assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
+    assert_contains(&servers.run(1, "ip route").unwrap(), &["100.100."]);
+    servers.platform.cluster.down().unwrap();
+}
+
+/// The new controller and blob store have migrated their schemas when the update fails.
+#[test]
+fn the_released_apps_and_daemons_work_again_after_a_failed_update() {
+    let servers = released_cluster();
+    let platform = &servers.platform;
+    let user = User::at(platform).unwrap();
+    let (repository, shop) = push_shop(&servers, &user);
+    let releases = || {
+        ["controller", "blobstore", "router"].map(|app| {
+            platform.call(Method::GET, &format!("/apps/{app}/release"), Value::Null).unwrap()["artifacts"].take()
+        })
+    };
+    let before = releases();
+    servers.release_broken(SECOND).unwrap();
+    let (state, writes) = while_writing(platform, &shop, &HOSTS, |_| update_step_by_step(&servers, SECOND));
+    assert_contains(&state["failure"].to_string(), &["deploying gitreceive failed"]);
+    assert_eq!(releases(), before);
+    for host in HOSTS {
+        servers.run(host, "install released/bin/* /usr/local/bin").unwrap();
+        platform.cluster.host(host).stop_daemon().unwrap();
+        platform.cluster.host(host).start_daemon().unwrap();
+    }
+    platform.wait_until_healthy(CHANGE_TIMEOUT).unwrap();
+    assert_eq!(writes.lost(platform, &shop).unwrap(), [0_u64; 0]);
+    repository.run("flynn route add http www.shop.test");
+    deploy(&servers, &repository, "after");
+    servers.platform.cluster.down().unwrap();
+}
