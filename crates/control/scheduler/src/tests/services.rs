@@ -19,7 +19,8 @@ fn with_service(routed: &[&str]) -> Cluster {
     for router in ["router1", "router2"] {
         cluster.event(&Event::RouterUp(router.into()));
         if routed.contains(&router) {
-            let route = Route { id: "route".into(), service: "shop-web".into(), ..Route::default() };
+            let route =
+                Route { id: "route".into(), service: "shop-web".into(), drain_backends: true, ..Route::default() };
             let event = StreamEvent { route: Some(route), ..StreamEvent::new(StreamEventKind::Set) };
             cluster.event(&Event::Router { router: router.into(), event });
         }
@@ -56,6 +57,16 @@ fn a_job_with_a_service_is_up_when_the_service_is() {
     cluster.event(&instance);
     cluster.settle();
     assert_eq!(phase(&cluster, job), "up", "no router has a route for it");
+}
+
+#[test]
+fn a_job_does_not_wait_for_routers_that_will_not_announce_it() {
+    let mut cluster = with_service(&["router1"]);
+    let route = Route { id: "route".into(), service: "shop-web".into(), drain_backends: false, ..Route::default() };
+    let event = StreamEvent { route: Some(route), ..StreamEvent::new(StreamEventKind::Set) };
+    cluster.event(&Event::Router { router: "router1".into(), event });
+    cluster.settle();
+    assert_eq!(phase(&cluster, cluster.only("shop", "r1", "web").1), "up");
 }
 
 #[test]

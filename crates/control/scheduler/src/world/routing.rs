@@ -76,8 +76,11 @@ impl Routing {
         let router = self.routers.entry(router.to_owned()).or_default();
         if let Some(route) = &event.route {
             match event.event {
-                StreamEventKind::Set => drop(router.routes.insert(route.id.clone(), route.service.clone())),
-                StreamEventKind::Remove => drop(router.routes.remove(&route.id)),
+                // Routers announce the backends only of such routes.
+                StreamEventKind::Set if route.drain_backends => {
+                    drop(router.routes.insert(route.id.clone(), route.service.clone()))
+                }
+                StreamEventKind::Set | StreamEventKind::Remove => drop(router.routes.remove(&route.id)),
                 StreamEventKind::BackendUp | StreamEventKind::BackendDown | StreamEventKind::BackendDrained => {}
             }
         }
