@@ -8,9 +8,9 @@ use std::time::Duration;
 use flynn_discoverd_client::{Client, DiscoverdError};
 use flynn_http::ServerOptions;
 use flynn_sirenia::driver::PeerFailed;
-use flynn_sirenia::{Backends, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api};
+use flynn_sirenia::{Backends, Handle, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api};
 use flynn_types::discoverd::Instance;
-use flynn_types::sirenia::IdKey;
+use flynn_types::sirenia::{IdKey, Role};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
@@ -25,6 +25,8 @@ const ID_KEY: &str = "POSTGRES_ID";
 
 /// Timeout for stopping the server and deregistering.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(75);
+
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a peer is set up.
 pub struct PeerConfig {
@@ -103,6 +105,8 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
             status = database.wait_until_crashed() => Err(RunError::Crashed(status)),
             failed = wait_until_stopped(&mut peer, config.linger) => Err(failed),
             failed = database.monitor_standby() => Err(failed.into()),
+            failed = monitor_primary(&database, &handle) => Err(failed.into()),
+            never = service.evict_unreachable_partner(&handle) => match never {},
         };
         if let Err(err) = &result {
             error!(err = err as &dyn std::error::Error, "the peer leaves its cluster");
@@ -115,6 +119,19 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
     };
     let (served, result) = tokio::join!(serving, lifecycle);
     result.and(served.map_err(RunError::from))
+}
+
+/// Returns when the primary's volume is full while a sync and an async can take over.
+async fn monitor_primary(database: &Postgres, peer: &Handle) -> PostgresError {
+    loop {
+        tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        let info = peer.snapshot().peer;
+        let can_hand_over =
+            info.role == Role::Primary && info.state.is_some_and(|it| !it.asyncs.is_empty() && it.freeze.is_none());
+        if can_hand_over && let Err(full @ PostgresError::Full { .. }) = database.check_free_space() {
+            return full;
+        }
+    }
 }
 
 /// Waits until the peer stops and returns the reason. A peer stopped through its API keeps serving it for `linger`.

@@ -16,8 +16,8 @@ use crate::programs::ProgramError;
 use crate::setup;
 use crate::sql::{Sql, SqlError};
 
-/// How often to check the downstream's position.
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to check the downstream's position. Writes wait meanwhile.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long to retry until a probe commit blocks, which proves that the fence holds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -21,6 +21,8 @@ const INFO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for new tunables to appear in the cluster state.
 const TUNE_TIMEOUT: Duration = Duration::from_secs(15);
 
+const PEER_MISSING: &str = "2 of 3 peers, so the next failure stops writes: start the missing host, or add one";
+
 /// The shared state of the request handlers.
 pub struct Api<P> {
     pub peer: Handle,
@@ -65,6 +67,9 @@ async fn status<P: crate::Position>(State(api): Shared<P>) -> Json<Status> {
 
 async fn well_known<P: crate::Position>(State(api): Shared<P>) -> Response {
     let (code, data) = match health(&api.status().await, &api.key) {
+        Ok(()) if api.peer.snapshot().peer.state.is_some_and(|it| !it.singleton && it.asyncs.is_empty()) => {
+            (StatusCode::OK, json!({"status": "healthy", "version": api.version, "detail": PEER_MISSING}))
+        }
         Ok(()) => (StatusCode::OK, json!({"status": "healthy", "version": api.version})),
         Err(reason) => {
             let detail = reason.to_string();

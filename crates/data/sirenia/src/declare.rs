@@ -88,6 +88,13 @@ pub(crate) fn takeover(before: &ClusterState, me: &Instance, peers: &Peers<'_>) 
     Some(ClusterState { deposed, ..next_generation(before, me, sync, asyncs) })
 }
 
+/// Whether a freeze is only that of a singleton which now has the peers of a whole cluster. A single other peer is the
+/// check of a deployment, and leaves again.
+pub(crate) fn is_scaled_out(cluster: &ClusterState, peers: &Peers<'_>) -> bool {
+    let is_own_freeze = cluster.freeze.as_ref().is_some_and(|freeze| freeze.reason == SINGLETON_FREEZE);
+    cluster.singleton && is_own_freeze && peers.unassigned(cluster).len() >= 2
+}
+
 /// Returns the generation in which a singleton primary gets the first other peer as its sync.
 pub(crate) fn normal_mode(before: &ClusterState, me: &Instance, peers: &Peers<'_>) -> Option<ClusterState> {
     let mut others = peers.unassigned(before).into_iter();

@@ -1,20 +1,27 @@
 //! Stores the cluster state and the peer's registration in a discoverd service.
 
+use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::Utc;
 use flynn_discoverd_client::{Client, DiscoverdError, Registration, Watch};
 use flynn_types::discoverd::{EventKind, Instance, LeaderType, ServiceConfig, ServiceMeta};
-use flynn_types::sirenia::ClusterState;
+use flynn_types::sirenia::{ClusterState, PeerInfo, Role};
+use tokio::net::TcpStream;
 use tokio::sync::Mutex;
-use tracing::error;
+use tracing::{error, warn};
 
-use crate::driver::{Discovery, Views};
+use crate::driver::{Discovery, Handle, Views};
 use crate::{View, WriteFailure};
 
 /// Short, because the database may be fenced during a write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(800);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
+/// About three seconds.
+const MAX_FAILED_PROBES: u32 = 3;
 
 /// The service that a peer is part of.
 #[derive(Debug)]
@@ -33,10 +40,48 @@ impl Service {
         Ok(Self { client, name: name.to_owned(), registration })
     }
 
+    /// Deregisters the sync of this primary, or the primary of this sync, when its host has vanished. Its registration
+    /// would expire only later. A mistake costs a failover, but no data: a peer that is alive registers again.
+    pub async fn evict_unreachable_partner(&self, peer: &Handle) -> Infallible {
+        let mut failures = 0;
+        loop {
+            tokio::time::sleep(if failures == 0 { PROBE_INTERVAL } else { PROBE_INTERVAL / 4 }).await;
+            let PeerInfo { role, state, .. } = peer.snapshot().peer;
+            let state = state.filter(|state| state.freeze.is_none()).unwrap_or_default();
+            let partner = match role {
+                Role::Primary => state.sync,
+                Role::Sync => state.primary,
+                _ => None,
+            };
+            let Some((partner, witness)) = partner.zip(state.asyncs.first()) else {
+                failures = 0;
+                continue;
+            };
+            // If the async is unreachable too, this peer is the one that is cut off.
+            failures = if is_reachable(&partner).await || !is_reachable(witness).await { 0 } else { failures + 1 };
+            if failures >= MAX_FAILED_PROBES {
+                warn!(addr = partner.addr, "a peer is unreachable: deregistering it");
+                // Not retried, because a late request could hit a peer that has returned.
+                let client = self.client.clone().with_retry_timeout(Duration::ZERO);
+                if client.remove_instance(&self.name, &partner.id).await.is_ok() {
+                    failures = 0;
+                }
+            }
+        }
+    }
+
     /// Starts watching the service.
     pub fn views(&self) -> ServiceViews {
         ServiceViews { watch: self.client.watch(&self.name), complete: false, last: View::default() }
     }
+}
+
+/// Whether the peer's host responds at the port of its API. The kernel does so however busy the peer is. A refusal counts
+/// too: the host then deregisters the job itself.
+async fn is_reachable(peer: &Instance) -> bool {
+    let Some((host, port)) = peer.host_port() else { return true };
+    let connection = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((host, port.saturating_add(1)))).await;
+    connection.is_ok_and(|result| result.err().is_none_or(|err| err.kind() == ErrorKind::ConnectionRefused))
 }
 
 #[async_trait]

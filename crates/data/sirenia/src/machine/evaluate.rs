@@ -98,7 +98,9 @@ impl<P: Position> Step<P> {
         if self.state.uncertain_write != UncertainWrite::None || current != *cluster {
             return self.write(view.index, current);
         }
-        if let Some(freeze) = &cluster.freeze {
+        if let Some(freeze) =
+            cluster.freeze.as_ref().filter(|_| self.state.me.singleton || !declare::is_scaled_out(cluster, &peers))
+        {
             return self.wait(WaitReason::Freeze(freeze.reason.clone()));
         }
         let plan = self.primary_plan(cluster, &peers);
@@ -164,7 +166,7 @@ impl<P: Position> Step<P> {
     pub(super) fn is_still_needed(&self, plan: Plan, cluster: &ClusterState, peers: &declare::Peers<'_>) -> bool {
         let is_missing = |entry: &Option<Instance>| entry.as_ref().is_some_and(|entry| !peers.has(entry));
         let role = role_in(cluster, &self.state.me.key, &self.state.me.id);
-        cluster.freeze.is_none()
+        (cluster.freeze.is_none() || declare::is_scaled_out(cluster, peers))
             && match plan {
                 Plan::ReplacePrimary => role == Role::Sync && is_missing(&cluster.primary),
                 Plan::ReplaceSync | Plan::NormalMode => {

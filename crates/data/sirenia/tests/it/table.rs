@@ -62,6 +62,16 @@ fn a_singleton_is_one_peer_and_no_other_takes_its_place() {
 }
 
 #[test]
+fn a_singleton_that_is_scaled_out_gets_a_sync_once_it_has_two_other_peers() {
+    let mut rig = Rig::start("g1 singleton frozen P=1", &[1]);
+    rig.registered(&[1, 2, 3]).is("primary >1> g1 singleton frozen P=1 W=0");
+    rig.cluster.as_mut().unwrap().freeze.as_mut().unwrap().reason = "cluster started in singleton mode".into();
+    rig.index += 1;
+    rig.registered(&[1, 2]).is("primary >1> g1 singleton frozen P=1 W=0");
+    rig.registered(&[1, 2, 3]).is("primary >1>2 g2 P=1 S=2 A=[3] W=10");
+}
+
+#[test]
 fn a_thawed_singleton_gets_a_sync() {
     let mut rig = Rig::start("g1 singleton frozen P=1", &[1]);
     rig.is("primary >1> g1 singleton frozen P=1 W=0");
