@@ -82,7 +82,7 @@ impl ApiWriter<'_> {
                 // The outcome is unknown. Continue with the next number through the next router.
                 _ => router_host = *router_hosts.next().expect("there is a host"),
             }
-            std::thread::sleep(WRITE_INTERVAL);
+            std::thread::sleep(WRITE_INTERVAL + self.platform.client_delay);
         }
     }
 

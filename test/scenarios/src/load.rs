@@ -61,7 +61,7 @@ pub fn under_load_via<T: Send>(
                 Err(err) => load.failed.push(Failure { at, error: format!("{err:#}") }),
             }
             drop(load);
-            std::thread::sleep(REQUEST_INTERVAL);
+            std::thread::sleep(REQUEST_INTERVAL + platform.client_delay);
         }
     };
     let result = std::thread::scope(|scope| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use flynn_harness::{Cluster, ClusterOptions, wait_until};
+use flynn_harness::{Cluster, ClusterOptions, Host, wait_until};
 use flynn_types::controller::{App, Deployment, ExpandedFormation, Job, JobState, Release};
 use flynn_types::image::Artifact;
 use http::{Method, Request, StatusCode, header};
@@ -31,6 +31,8 @@ pub struct Platform {
     pub cluster: Cluster,
     /// The directory of the artifacts that it is bootstrapped from.
     pub images: PathBuf,
+    /// Slows the continuous requests and writes down, for a long test that must leave the processors to the cluster.
+    pub client_delay: Duration,
     /// The index of the host whose router gets the requests.
     router_host: AtomicUsize,
 }
@@ -58,13 +60,23 @@ impl Platform {
 
     /// Starts hosts only.
     pub fn hosts(options: ClusterOptions) -> anyhow::Result<Self> {
-        let images = system_images::small()?.to_owned();
-        Ok(Self { cluster: crate::cluster(options)?, images, router_host: AtomicUsize::new(0) })
+        Self::build_images()?;
+        Self::on(crate::cluster(options)?)
+    }
+
+    /// Takes hosts whose daemons the caller starts. A bootstrap takes those that are up.
+    pub fn on(cluster: Cluster) -> anyhow::Result<Self> {
+        Ok(Self { images: system_images::small()?.to_owned(), ..Self::installed_on(cluster) })
     }
 
     /// Takes hosts that get their images from an installed release.
     pub(crate) fn installed_on(cluster: Cluster) -> Self {
-        Self { cluster, images: "/etc/flynn/images".into(), router_host: AtomicUsize::new(0) }
+        Self {
+            cluster,
+            images: "/etc/flynn/images".into(),
+            client_delay: Duration::ZERO,
+            router_host: AtomicUsize::new(0),
+        }
     }
 
     /// Starts a cluster of one host whose builds have all languages and reach their package registries.
@@ -98,7 +110,7 @@ impl Platform {
     /// `flynn-host bootstrap` with all that it needs.
     pub fn bootstrap_command(&self) -> anyhow::Result<Command> {
         let host = self.cluster.host(0);
-        let peers: Vec<_> = self.cluster.hosts().map(|host| host.ip().to_string()).collect();
+        let peers: Vec<_> = self.cluster.hosts().filter(Host::is_up).map(|host| host.ip().to_string()).collect();
         let mut command = host.command_in("flynn-host")?;
         command.args(["bootstrap", "--min-hosts", &peers.len().to_string(), "--peer-ips", &peers.join(",")]);
         command.arg("--images").arg(&self.images).arg("--state").arg(self.cluster.dir().join("bootstrap.json"));

@@ -46,6 +46,11 @@ impl Cluster {
         flynn_update::Cluster::new(self.discoverd.clone(), self.auth_key.clone())
     }
 
+    /// Returns the client for drains, patches and removals.
+    pub(super) fn lifecycle(&self) -> flynn_lifecycle::Cluster {
+        flynn_lifecycle::Cluster::new(self.discoverd.clone(), self.auth_key.clone())
+    }
+
     /// All registered hosts, by id.
     pub(super) async fn hosts(&self) -> anyhow::Result<Vec<HostEntry>> {
         let instances = self.discoverd.instances(HOST_SERVICE).await.context("ask discoverd for the hosts")?;
@@ -106,4 +111,14 @@ impl Cluster {
 pub(super) fn warn(text: &str) {
     use std::io::Write as _;
     let _ = writeln!(std::io::stderr(), "{text}");
+}
+
+/// Fails unless the operator types "yes".
+pub(super) fn confirm(question: &str) -> anyhow::Result<()> {
+    use std::io::Write as _;
+    super::print(&format!("{question} (yes/no): "));
+    std::io::stdout().flush()?;
+    let answer = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+    anyhow::ensure!(["y", "yes"].contains(&answer.trim()), "\nnothing was changed; --yes skips the question");
+    Ok(())
 }

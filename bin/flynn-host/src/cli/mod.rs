@@ -8,11 +8,15 @@ mod cluster;
 mod debug;
 mod discovery;
 mod download;
+mod drain;
 mod fix;
 mod hosts;
 mod jobs;
+mod patch;
+mod remove;
 mod run;
 mod setup;
+mod status;
 mod table;
 mod update;
 mod volumes;
@@ -59,6 +63,14 @@ enum Command {
     /// Print the command that adds this cluster to the flynn client
     #[command(name = "cli-add-command")]
     CliAdd,
+    /// Show hosts, disks, database, certificates, backups, and what to do
+    Status(status::Status),
+    /// Move all work off a host
+    Drain(drain::Drain),
+    /// Remove a drained or dead host from the cluster
+    Remove(remove::Remove),
+    /// Update the operating system of one host after the other
+    Patch(patch::Patch),
     /// List the hosts of the cluster
     List,
     /// List jobs
@@ -175,6 +187,10 @@ fn run(command: Command, args: &[String]) -> Outcome {
         Command::Fix(command) => block_on(command.run()),
         Command::Acme(command) => block_on(command.run()),
         Command::CliAdd => block_on(bootstrap::cli_add_command()),
+        Command::Status(command) => block_on(command.run()),
+        Command::Drain(command) => block_on(command.run()),
+        Command::Remove(command) => block_on(command.run()),
+        Command::Patch(command) => block_on(command.run()),
         Command::List => block_on(hosts::list()),
         Command::Ps(command) => block_on(command.run()),
         Command::Inspect(command) => block_on(command.run()),

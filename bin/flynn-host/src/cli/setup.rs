@@ -61,6 +61,9 @@ impl Init {
             std::fs::create_dir_all(directory).with_context(|| format!("create directory {}", directory.display()))?;
         }
         std::fs::write(&self.file, text).with_context(|| format!("write {}", self.file.display()))?;
+        if std::fs::remove_file(crate::daemon::removal_marker(&self.file)).is_ok() {
+            print("This host may join a cluster again. systemd restarts its daemon; otherwise, start it yourself.\n");
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

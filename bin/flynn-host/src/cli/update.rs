@@ -30,6 +30,8 @@ impl Update {
             ensure!(!is_other, "the update to {} is still running: watch it with flynn-host update", running.version);
             print(&format!("The update to {} is running.\n", running.version));
         } else {
+            let roster = super::cluster::Cluster::connect()?.lifecycle().roster().await?;
+            ensure!(roster.running_patch().is_none(), "a patch is running: see flynn-host patch");
             let Some(version) = self.prepare(&cluster, &state).await? else { return Ok(ExitCode::SUCCESS) };
             let state = State { update: Some(flynn_update::Update::to(version)), ..state };
             let started = document.compare_and_set(index, state).await;

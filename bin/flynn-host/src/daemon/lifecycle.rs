@@ -16,7 +16,7 @@ use super::options::OnExit;
 use super::replace::{self, ReplaceRequest, ReplaceSender, Successor};
 use super::settings::Settings;
 use super::sockets::{self, Sockets};
-use super::{allow_list, checks};
+use super::{allow_list, checks, removal};
 
 /// How long a replaced daemon keeps running to finish responses in flight.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
@@ -24,6 +24,7 @@ const SHUTDOWN_DELAY: Duration = Duration::from_secs(1);
 enum StopReason {
     Signal,
     Discovery,
+    Removed,
     Replace(ReplaceRequest),
 }
 
@@ -41,6 +42,9 @@ pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
         interrupt: signal(SignalKind::interrupt())?,
         hang_up: signal(SignalKind::hangup())?,
     };
+    if removal::is_marked() {
+        return stay_removed(&settings, &mut signals).await;
+    }
     // In a namespace that forbids this, the machine's setting stays.
     enable_kernel_setting("/proc/sys/vm/overcommit_memory");
     // Without it, a router that is replaced resets the connections that it has not accepted yet.
@@ -78,6 +82,16 @@ pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
                     warn!("discoverd was shut down by a client, restarting the node");
                     break None;
                 }
+                StopReason::Removed => {
+                    warn!("an operator has removed this host: stopping all jobs");
+                    removal::mark()?;
+                    // Refuse jobs first, because a host that is set up again starts without a drain.
+                    node.host.begin_shutdown();
+                    node.host.undrain().await.context("end the drain")?;
+                    node.stop_jobs_and_shut_down().await;
+                    drop(sockets);
+                    return stay_removed(&settings, &mut signals).await;
+                }
                 StopReason::Signal => return shut_down(node, settings.options.on_exit).await,
                 StopReason::Replace(request) => {
                     let status = node.host.status();
@@ -104,6 +118,15 @@ pub(super) async fn run(settings: Settings, logs: Logs) -> anyhow::Result<()> {
                 let _ = outcome.send(Err(reason)); // the client may have disconnected
             }
         }
+    }
+}
+
+/// Exits after `flynn-host init`, so that systemd starts the daemon with its new options.
+async fn stay_removed(settings: &Settings, signals: &mut Signals) -> anyhow::Result<()> {
+    tokio::select! {
+        result = removal::wait_for_init(settings) => result,
+        _ = signals.terminate.recv() => Ok(()),
+        _ = signals.interrupt.recv() => Ok(()),
     }
 }
 
@@ -136,6 +159,7 @@ async fn wait_for_stop(
             _ = signals.interrupt.recv() => return StopReason::Signal,
             _ = signals.hang_up.recv() => logs.reopen(),
             Some(request) = requests.recv() => return StopReason::Replace(request),
+            () = node.removed.cancelled() => return StopReason::Removed,
             () = node.wait_until_discoverd_stops() => return StopReason::Discovery,
         }
     }

@@ -8,6 +8,7 @@ mod checks;
 mod cleanup;
 mod container_network;
 mod discovery;
+mod disk;
 mod external_ip;
 mod host_id;
 mod identity;
@@ -21,6 +22,7 @@ mod node;
 mod options;
 mod peers;
 mod releases;
+mod removal;
 mod replace;
 mod settings;
 mod sockets;
@@ -37,6 +39,7 @@ pub(crate) use checks::check_machine;
 pub(crate) use identity::adopt_state;
 pub(crate) use options::{CONFIG_FILE, ConfigFile, Options, configured_options, public_flags, read_config};
 pub(crate) use releases::store;
+pub(crate) use removal::marker_beside as removal_marker;
 
 /// Runs the daemon until it is stopped or replaced. `arguments` is the command line after `daemon`.
 pub(crate) fn main(options: Options, arguments: Vec<String>) -> anyhow::Result<ExitCode> {

@@ -12,6 +12,7 @@ use flynn_discoverd::{Discoverd, Trust};
 use flynn_discoverd_client::Client;
 use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher, Replacer};
 use flynn_http::ServerOptions;
+use flynn_lifecycle::patch_api;
 use flynn_logmux::{LogMux, MuxConfig};
 use flynn_network::PublicAccess;
 use flynn_release::Stamp;
@@ -29,17 +30,22 @@ use super::peers::DiscoverdPeers;
 use super::releases::{self, ThisDaemon};
 use super::settings::{DISCOVERD_PORT, Settings};
 use super::sockets::Sockets;
-use super::{allow_list, maintenance, stale_instances};
+use super::{allow_list, disk, maintenance, removal, stale_instances};
 
 /// How long requests may continue during shutdown. A replacement is itself a request that outlives its node.
 const API_GRACE_PERIOD: Duration = Duration::from_secs(150);
 /// How long the node's components may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a shutdown waits for other database peers to take over. They may be shutting down too.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A running node.
 pub(super) struct Node {
     pub(super) host: Arc<Host>,
     discoverd: Discoverd,
+    cluster: flynn_lifecycle::Cluster,
+    /// Cancelled once an operator has removed this host.
+    pub(super) removed: CancellationToken,
     volumes: VolumeManager,
     database: Database,
     registrations: Arc<Mutex<Registrations>>,
@@ -117,11 +123,8 @@ impl Node {
         host.restore(!settings.options.no_resurrect).await;
         let store = releases::store(&settings.options)?;
         let cluster = flynn_update::Cluster::new(client.clone(), settings.auth_key.clone());
-        let api = host.router().merge(host.guard(flynn_update::api::router(
-            store.clone(),
-            cluster.clone(),
-            ThisDaemon(replacer),
-        )));
+        let releases = flynn_update::api::router(store.clone(), cluster.clone(), ThisDaemon(replacer));
+        let api = host.router().merge(host.guard(releases.merge(patch_api::router(patch_commands(settings)))));
         for listener in sockets.http {
             serve(listener, api.clone(), &stop)?;
         }
@@ -129,6 +132,10 @@ impl Node {
         let updates = flynn_update::drive(cluster, store, settings.id.to_string(), move || members.hosts());
         tokio::spawn(stop.clone().run_until_cancelled_owned(updates));
         maintenance::start(&client, &logs, &volumes, &stop);
+        let disk = disk::watch(Arc::clone(&host), volumes.clone(), logs.clone(), Arc::clone(settings));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(disk));
+        let cluster = flynn_lifecycle::Cluster::new(client.clone(), settings.auth_key.clone());
+        let removed = follow_lifecycle(settings, &cluster, &discoverd, &client, &stop);
         let monitor = flynn_repair::monitor(
             flynn_repair::Cluster::new(client.clone(), settings.auth_key.as_ref().map(|key| key.expose().clone())),
             discovery::own_instance(settings, settings.options.http_port),
@@ -136,7 +143,7 @@ impl Node {
         tokio::spawn(stop.clone().run_until_cancelled_owned(monitor));
         info!(host_id = %settings.id, external_ip = %settings.external_ip, version = Stamp::own_version(), "the node is up");
         let _ = stop_on_error.disarm();
-        Ok(Self { host, discoverd, volumes, database, registrations, network, stop })
+        Ok(Self { host, discoverd, cluster, removed, volumes, database, registrations, network, stop })
     }
 
     /// Waits until a client has shut discoverd down. The node cannot work without it.
@@ -166,16 +173,46 @@ impl Node {
         self.database.close();
     }
 
-    /// Stops the jobs and deregisters from the cluster before the machine shuts down.
+    /// Stops the jobs and deregisters from the cluster before the machine shuts down, or for good.
     pub(super) async fn stop_jobs_and_shut_down(self) {
         self.host.begin_shutdown();
+        let id = self.host.status().id;
+        if let Ok(Err(err)) = tokio::time::timeout(HANDOVER_TIMEOUT, self.cluster.hand_over_database(&id)).await {
+            info!(%err, "the database was not handed over");
+        }
         self.host.stop_jobs().await;
         self.registrations.lock().await.deregister().await;
-        self.stop.cancel();
-        self.host.detach().await;
-        let all = async { tokio::join!(self.discoverd.shutdown(), self.volumes.close()) };
-        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, all).await; // the process ends anyway
-        self.database.close();
+        self.shut_down().await;
+    }
+}
+
+/// Starts this daemon's share in the hosts' lifecycle. Returns a token that its own removal cancels.
+fn follow_lifecycle(
+    settings: &Settings,
+    cluster: &flynn_lifecycle::Cluster,
+    discoverd: &Discoverd,
+    client: &Client,
+    stop: &CancellationToken,
+) -> CancellationToken {
+    let (members, lost_after) = (discoverd.clone(), Duration::from_secs(settings.options.lost_after));
+    let driver =
+        flynn_lifecycle::drive(cluster.clone(), settings.id.to_string(), lost_after, move || members.members());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(driver));
+    let removed = CancellationToken::new();
+    let (removal, signal) = (removal::wait_until_removed(discoverd.clone(), client.clone()), removed.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+        removal.await;
+        signal.cancel();
+    }));
+    removed
+}
+
+fn patch_commands(settings: &Settings) -> patch_api::Commands {
+    let options = &settings.options;
+    patch_api::Commands {
+        patch: options.patch_command.as_deref().unwrap_or(patch_api::DEFAULT_PATCH_COMMAND).to_owned(),
+        reboot: options.reboot_command.clone(),
+        log: options.log_dir.join("patch.log"),
     }
 }
 

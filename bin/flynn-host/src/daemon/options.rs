@@ -113,6 +113,15 @@ pub(crate) struct Options {
     /// Seconds after which an unreachable Raft voter is replaced by another host
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub(crate) replace_voters_after: Option<u64>,
+    /// Seconds after which a silent host counts as lost, and its database peer is replaced
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    pub(crate) lost_after: u64,
+    /// Shell command by which `flynn-host patch` updates this host [default: apt-get upgrade]
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) patch_command: Option<String>,
+    /// Shell command by which `flynn-host patch` reboots this host
+    #[arg(long, value_name = "COMMAND", default_value = "systemctl reboot")]
+    pub(crate) reboot_command: String,
     /// Remove network, cgroups and mounts of this daemon, and exit
     #[arg(long)]
     pub(crate) clean_up: bool,
@@ -132,6 +141,8 @@ impl Options {
 
 /// Options whose values are secrets.
 const SECRET_OPTIONS: [&str; 1] = ["--auth-key"];
+/// Options whose values may contain secrets.
+const COMMAND_OPTIONS: [&str; 2] = ["--patch-command", "--reboot-command"];
 
 /// Returns the daemon's command line without secret options, because the host's status is public.
 pub(crate) fn public_flags(arguments: &[String]) -> Vec<String> {
@@ -139,7 +150,7 @@ pub(crate) fn public_flags(arguments: &[String]) -> Vec<String> {
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let (name, value) = argument.split_once('=').map_or((argument.as_str(), None), |(name, it)| (name, Some(it)));
-        if !SECRET_OPTIONS.contains(&name) {
+        if !SECRET_OPTIONS.contains(&name) && !COMMAND_OPTIONS.contains(&name) {
             flags.push(argument.clone());
         } else if value.is_none() {
             rest.next();

@@ -8,6 +8,7 @@ pub(super) mod git;
 mod log_sink;
 mod pin;
 mod restore;
+mod scale_out;
 
 use serde_json::json;
 
@@ -36,6 +37,7 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster backup [-q] [--file <file>]
        flynn cluster restore [-y] [-q] [--file <file>]
        flynn cluster restore --check [--file <file>]
+       flynn cluster scale-out
 
 Manage the clusters configured in ~/.flynnrc
 
@@ -48,6 +50,7 @@ stay, and so do the cluster's own domain and keys. With `--check` it only checks
 how new hosts become the old cluster.
 
 `build-env` has the variables that the builds of all apps see, such as HTTPS_PROXY or mirrors.
+`scale-out` replicates the database and the platform of a single host that two others have joined.
 
 Options:
   -f, --force              replace a cluster of this name or address
@@ -83,6 +86,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["build-env", ..] => build_env::run(context, arguments).await,
         ["backup"] => backup::run(context, arguments).await,
         ["restore"] => restore::run(context, arguments).await,
+        ["scale-out"] => scale_out::run(context).await,
         _ => list(context, arguments.has("--json")),
     }
 }

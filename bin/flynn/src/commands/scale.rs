@@ -70,18 +70,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         let failure = Failure::new(format!("ERROR: unknown process types: {}", unknown.join(", ")));
         return Err(failure.hint(format!("the release has {}", types.join(", "))));
     }
-    let request = ScaleRequest {
-        id: String::new(),
-        app_id: app.to_owned(),
-        release_id: release.id,
-        state: ScaleRequestState::Pending,
-        old_processes: Processes::new(),
-        new_processes: Some(processes),
-        old_tags: Tags::new(),
-        new_tags: Some(tags),
-        created_at: None,
-        updated_at: None,
-    };
+    let request = request(app, release.id, processes, tags);
     if arguments.has("--no-wait") {
         return print_changes(&controller.scale(&request).await?);
     }
@@ -89,10 +78,30 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         Some(text) => text.parse().map_err(|_| Failure::new(format!("{text:?} is not a number of seconds")))?,
         None => default_timeout(&controller, app).await?,
     };
+    scale_and_wait(&controller, &request, limit).await
+}
+
+pub(super) fn request(app: &str, release_id: String, processes: Processes, tags: Tags) -> ScaleRequest {
+    ScaleRequest {
+        id: String::new(),
+        app_id: app.to_owned(),
+        release_id,
+        state: ScaleRequestState::Pending,
+        old_processes: Processes::new(),
+        new_processes: Some(processes),
+        old_tags: Tags::new(),
+        new_tags: Some(tags),
+        created_at: None,
+        updated_at: None,
+    }
+}
+
+/// Prints the jobs' events. `limit` is the seconds to wait without progress.
+pub(super) async fn scale_and_wait(controller: &Client, request: &ScaleRequest, limit: u64) -> Result<(), Failure> {
     let start = Instant::now();
     // Read before the request, so that no event is missed even if the connection breaks.
     let newest = controller.newest_event().await?;
-    let created = controller.scale(&request).await?;
+    let created = controller.scale(request).await?;
     print_changes(&created)?;
     let query = format!("app_id={}&object_types=job,scale_request", created.app_id);
     wait_until_complete(controller.events(&query, Some(newest)), &created, limit).await?;

@@ -1,4 +1,4 @@
-//! The requests that only the `flynn` client sends.
+//! The requests that only people's commands send.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use flynn_http_client::{Attachment, ClientError, Download, Follow, Hijacked, path_segment};
 use flynn_types::controller::{
-    App, Deployment, DomainMigration, Event, Formation, NewJob, Provider, Release, Resource, ResourceReq, Sink, Volume,
+    App, ClusterBackup, Deployment, DomainMigration, Event, Formation, NewJob, Provider, Release, Resource,
+    ResourceReq, Sink, Volume,
 };
 use flynn_types::host::resumable;
 use flynn_types::image::Artifact;
@@ -36,6 +37,11 @@ fn app_path(app: &str, rest: &[&str]) -> String {
 }
 
 impl Client {
+    /// Returns the record of the newest backup, which may have failed or still run.
+    pub async fn last_backup(&self) -> Result<Option<ClusterBackup>, ClientError> {
+        optional(self.http.get_json("/backup").await)
+    }
+
     /// Checks that the controller is healthy.
     pub async fn status(&self) -> Result<(), ClientError> {
         self.http.send(Method::GET, "/.well-known/status").await

@@ -4,7 +4,7 @@
 //! apps, releases and jobs, [`router`] for routes, [`acme`] for managed certificates, [`build`] for the protocol
 //! between a build job and its receiver, [`image`] for artifacts and manifests, [`init`] for the protocol between
 //! daemon, monitor and `flynn-init`, [`sirenia`] for the high availability of databases, [`status`] for the health of
-//! components. Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
+//! components, [`roster`] for hosts that have left. Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
 //! **Invariant:** the JSON of these types is what existing clients send and expect, quirks included; the tests beside
@@ -22,6 +22,7 @@ pub mod id;
 pub mod image;
 pub mod init;
 pub mod resource;
+pub mod roster;
 pub mod router;
 pub mod secret;
 pub mod sirenia;

@@ -36,6 +36,10 @@ pub enum Reason {
         volume: String,
         job: JobUuid,
     },
+    /// A drain is copying its data to another host.
+    VolumeMoving {
+        volume: String,
+    },
     /// It replaces a job on this host, whose turn has not come.
     OtherRelease {
         host: String,
@@ -71,6 +75,7 @@ impl Reason {
             | Self::VolumeInUse { .. }
             | Self::OmniHost { .. } => true,
             Self::BackOff { .. }
+            | Self::VolumeMoving { .. }
             | Self::OtherRelease { .. }
             | Self::StartFailed { .. }
             | Self::Busy { .. }
@@ -109,6 +114,7 @@ impl fmt::Display for Obstacle {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::VolumeMoving { volume } => write!(f, "its volume {volume} is moving to another host"),
             Self::BackOff { seconds, last_exit } => {
                 write!(f, "it keeps exiting, so the next start is {seconds} s later; last time: {last_exit}")
             }

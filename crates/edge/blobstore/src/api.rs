@@ -1,11 +1,12 @@
 //! The HTTP API.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::{Router, routing};
+use axum::{Json, Router, routing};
 use flynn_http::SendFile;
 use flynn_types::status::{Health, Status};
 use http::request::Parts;
@@ -32,7 +33,25 @@ struct Shared {
 pub(crate) fn router(store: Store, keys: Keys, version: String) -> Router {
     let peers = volumes::peer_api::router(store.volumes());
     let shared = Shared { store: Arc::new(store), keys, version };
-    Router::new().route("/.well-known/status", routing::get(status)).fallback(handle).with_state(shared).merge(peers)
+    let own = Router::new().route("/.well-known/status", routing::get(status));
+    own.route("/.well-known/single-copies/{without}", routing::get(single_copies))
+        .fallback(handle)
+        .with_state(shared)
+        .merge(peers)
+}
+
+/// Responds with the number of files that have their last copy on each host, once one host is gone.
+async fn single_copies(
+    State(shared): State<Shared>,
+    Path(without): Path<String>,
+) -> Result<Json<BTreeMap<String, i64>>, Error> {
+    let mut counts = BTreeMap::new();
+    for volumes in shared.store.volumes() {
+        for (host, count) in volumes.single_copies(&without).await? {
+            *counts.entry(host).or_default() += count;
+        }
+    }
+    Ok(Json(counts))
 }
 
 async fn status(State(shared): State<Shared>) -> Response {

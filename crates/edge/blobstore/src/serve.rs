@@ -4,9 +4,10 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use flynn_discoverd_client::{Client, DiscoverdError};
+use flynn_discoverd_client::{Client, DiscoverdError, Document};
 use flynn_http::ServerOptions;
 use flynn_types::discoverd::Instance;
+use flynn_types::roster::{self, Absences};
 use futures_util::future::join_all;
 use sqlx::postgres::PgConnectOptions;
 use tokio::net::TcpListener;
@@ -27,6 +28,9 @@ use crate::{api, backup};
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// How often to retry removing orphaned blobs, for example after a bucket was unreachable.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+/// How often to look at the replicas of lost and removed hosts while some are left.
+const REPLACE_INTERVAL: Duration = Duration::from_secs(3);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const SERVICE: &str = "blobstore";
 
 /// The configuration of a blob store.
@@ -97,6 +101,7 @@ pub async fn serve(
         backup::announce(&discovery.client, SERVICE, database).await?;
     }
     info!(address = %listener.local_addr()?, "listening");
+    let roster = discovery.as_ref().map(|discovery| discovery.client.document(roster::SERVICE));
     let registration = discovery.map(|discovery| discovery.client.register(SERVICE, discovery.instance));
     let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
     let router = api::router(store.clone(), config.keys, config.version);
@@ -114,7 +119,9 @@ pub async fn serve(
         }
     };
     let maintenance = join_all(volumes.iter().map(Volumes::maintain));
-    let background = async { tokio::join!(clean_up(&store), moving, maintenance) };
+    let background = async {
+        tokio::join!(clean_up(&store), moving, maintenance, follow_absences(roster, &volumes), make_room(&store))
+    };
     let (served, (), _) = tokio::join!(serving, leaving, shutdown.run_until_cancelled(background));
     store.close().await;
     Ok(served?)
@@ -135,6 +142,41 @@ fn member(listener: &TcpListener, discovery: Option<&Discovery>) -> io::Result<M
         }
     };
     Ok(Member { host, address })
+}
+
+/// Replaces the replicas of lost and removed hosts. Never returns in a cluster.
+async fn follow_absences(roster: Option<Document<Absences>>, volumes: &[Volumes]) {
+    let Some(roster) = roster.filter(|_| !volumes.is_empty()) else { return };
+    let mut revisions = roster.watch();
+    let (mut gone, mut has_work) = (Vec::new(), false);
+    loop {
+        tokio::select! {
+            revision = revisions.next() => {
+                gone = revision.map_or(gone, |revision| revision.value.gone().map(str::to_owned).collect());
+            }
+            () = tokio::time::sleep(REPLACE_INTERVAL), if has_work => {}
+        }
+        has_work = false;
+        for backend in volumes.iter().filter(|_| !gone.is_empty()) {
+            let result = backend.replace_hosts(&gone).await;
+            has_work |= result
+                .inspect_err(|err| warn!(%err, "cannot replace the files of a lost host: retrying"))
+                .unwrap_or(true);
+        }
+    }
+}
+
+/// Deletes build caches from a full disk. Never returns.
+async fn make_room(store: &Store) {
+    loop {
+        tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        for volumes in store.volumes() {
+            for name in volumes.files_to_evict().await.unwrap_or_default() {
+                warn!(name, "the disk is full: deleting a build cache");
+                let _ = store.delete(&name).await; // the next round tries again
+            }
+        }
+    }
 }
 
 /// Periodically refreshes the backend records and removes orphaned blobs.

@@ -1,6 +1,6 @@
 //! Starts and stops the tasks of a node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -125,6 +125,24 @@ impl Discoverd {
         let members = &status.view.members;
         let belongs = members.contains_key(&status.view.node);
         members.values().filter(|_| belongs).map(|member| member.host.clone()).collect()
+    }
+
+    /// Returns the host id of each member by its node id, or `None` while no leader is known.
+    pub fn members(&self) -> Option<BTreeMap<u64, String>> {
+        let status = self.node.status.borrow();
+        let members = status.view.members.iter().map(|(id, member)| (*id, member.host.clone()));
+        status.leader.is_some().then(|| members.collect())
+    }
+
+    /// Returns the id that this node's store has.
+    pub fn node_id(&self) -> u64 {
+        self.node.status.borrow().view.node
+    }
+
+    /// Whether a majority may still need this node's vote.
+    pub fn votes(&self) -> bool {
+        let status = self.node.status.borrow();
+        status.leader.is_some() && (status.view.changing || status.view.voters.contains(&status.view.node))
     }
 
     /// Returns the members' addresses. They come from this node's disk, so they need no leader.

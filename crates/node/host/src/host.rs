@@ -63,6 +63,14 @@ pub trait HostResolver: Send + Sync {
     async fn host_url(&self, id: &str) -> Result<Option<String>, String>;
 }
 
+/// The state of the host's fullest disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub used_percent: u8,
+    /// Only the reserve is left.
+    pub is_full: bool,
+}
+
 pub struct Host {
     config: HostConfig,
     runner: Arc<Runner>,
@@ -70,6 +78,7 @@ pub struct Host {
     stats_reader: StatsReader,
     auth_failures: AuthFailureLimiter,
     stopping: AtomicBool,
+    disk: Mutex<Option<DiskUsage>>,
     started_at: DateTime<Utc>,
     network: Mutex<Option<NetworkConfig>>,
     discoverd: Mutex<Option<DiscoverdConfig>>,
@@ -107,6 +116,7 @@ impl Host {
             stats_reader: StatsReader::default(),
             auth_failures: AuthFailureLimiter::default(),
             stopping: AtomicBool::new(false),
+            disk: Mutex::default(),
             started_at: Utc::now(),
             network: Mutex::default(),
             discoverd: Mutex::default(),
@@ -207,6 +217,21 @@ impl Host {
         *self.discoverd.lock() = Some(config);
     }
 
+    /// Publishes the usage in discoverd. A full disk refuses new jobs of apps.
+    pub fn set_disk_usage(&self, usage: DiskUsage) {
+        *self.disk.lock() = Some(usage);
+        self.publish_metadata();
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.disk.lock().is_some_and(|usage| usage.is_full)
+    }
+
+    /// Ends a drain, and waits until that is on disk.
+    pub async fn undrain(&self) -> Result<(), StoreError> {
+        self.change_settings(|settings| (settings.draining, settings.drain_reason) = (false, String::new())).await
+    }
+
     pub fn set_replacer(&self, replacer: Arc<dyn Replacer>) {
         let _ = self.replacer.set(replacer); // set once, at start
     }
@@ -228,6 +253,11 @@ impl Host {
         metadata.insert("max-jobs".into(), MAX_JOBS.to_string());
         if settings.draining {
             metadata.insert("drain".into(), "true".into());
+        }
+        let disk = *self.disk.lock();
+        if let Some(usage) = disk {
+            metadata.insert("disk-used".into(), usage.used_percent.to_string());
+            metadata.extend(usage.is_full.then(|| ("disk-full".into(), "true".into())));
         }
         if self.is_stopping() {
             metadata.insert("shutdown".into(), "true".into());

@@ -23,7 +23,7 @@ mod store;
 mod webhooks;
 
 pub use config::HostConfig;
-pub use host::{Host, HostComponents, HostResolver, Replacer};
+pub use host::{DiskUsage, Host, HostComponents, HostResolver, Replacer};
 pub use jobs::NetworkSlot;
 pub use layers::LayerFetcher;
 pub use settings::Settings;

@@ -147,6 +147,12 @@ impl LogMux {
         flynn_tasks::blocking(move || writer.reset_cursor(&app, &job_id)).await?
     }
 
+    /// Makes room on a full disk. Each app keeps its newest file.
+    pub async fn delete_rotated(&self) {
+        let writer = Arc::clone(&self.core.writer);
+        let _ = flynn_tasks::blocking(move || writer.delete_rotated()).await; // fails only at shutdown
+    }
+
     /// Streams the lines of an app, or of jobs without one if `app_id` is empty. A read error is the last item. A slow
     /// reader blocks no writer, but misses lines that are rotated out before it reads them.
     pub fn stream(&self, app_id: &str, options: StreamOptions) -> BoxStream<'static, Result<LogLine, ReadError>> {

@@ -145,6 +145,14 @@ impl Writer {
         }
     }
 
+    /// Deletes all rotated files, whatever their age.
+    pub(crate) fn delete_rotated(&self) {
+        let _inner = self.lock();
+        for app in apps_in(&self.log_dir).unwrap_or_default() {
+            backups_of(&self.log_dir, &app).unwrap_or_default().iter().for_each(|path| remove(path));
+        }
+    }
+
     fn is_expired(&self, path: &std::path::Path) -> bool {
         let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
         let age = modified.ok().and_then(|modified| SystemTime::now().duration_since(modified).ok());

@@ -5,11 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::response::{IntoResponse as _, Response};
+use axum::{Json, Router};
 use flynn_discoverd_client::Client;
 use flynn_http::ServerOptions;
+use flynn_lifecycle::{Cluster, LifecycleError, Report};
+use flynn_types::error::with_causes;
 use flynn_types::secret::Secret;
 use flynn_types::status::Status;
 use http::{HeaderValue, Method, StatusCode, header};
@@ -22,6 +24,8 @@ use tracing::info;
 use crate::access::Access;
 use crate::components::{COMPONENTS, Component};
 use crate::probe;
+
+const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The service's settings.
 #[derive(Clone, Debug)]
@@ -54,13 +58,35 @@ struct Shared {
     access: Access,
     /// Locked during a probe, so that concurrent requests share its result.
     last: Mutex<Option<(Instant, Status)>>,
+    last_report: Mutex<Option<(Instant, Report)>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Page {
+    Components,
+    Text,
+    Json,
+    Metrics,
+}
+
+impl Page {
+    fn of(request: &Request) -> Self {
+        let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+        match request.uri().path() {
+            "/report" => Self::Text,
+            "/report.json" => Self::Json,
+            "/metrics" => Self::Metrics,
+            "/" if accept.is_some_and(|accept| accept.starts_with("text/html,application/xhtml")) => Self::Text,
+            _ => Self::Components,
+        }
+    }
 }
 
 /// Serves until `shutdown` is cancelled.
 pub async fn serve(config: Config, listener: TcpListener, shutdown: CancellationToken) -> io::Result<()> {
     info!(address = %listener.local_addr()?, "listening");
     let access = Access::new(config.key.clone());
-    let shared = Arc::new(Shared { config, access, last: Mutex::default() });
+    let shared = Arc::new(Shared { config, access, last: Mutex::default(), last_report: Mutex::default() });
     let router = Router::new().fallback(handle).with_state(shared);
     flynn_http::serve(listener, router, shutdown, ServerOptions::default()).await
 }
@@ -73,7 +99,8 @@ async fn handle(
     let mut response = match *request.method() {
         Method::GET | Method::HEAD => {
             if shared.access.allows(peer.ip(), request.headers(), request.uri().query()) {
-                flynn_http::status(&shared.status().await)
+                let page = Page::of(&request);
+                shared.respond(page).await
             } else {
                 StatusCode::UNAUTHORIZED.into_response()
             }
@@ -96,6 +123,39 @@ fn preflight() -> Response {
 }
 
 impl Shared {
+    async fn respond(&self, page: Page) -> Response {
+        if page == Page::Components {
+            return flynn_http::status(&self.status().await);
+        }
+        match self.report().await {
+            Err(err) => (StatusCode::INTERNAL_SERVER_ERROR, with_causes(&err)).into_response(),
+            // Prometheus ignores the content of an error.
+            Ok(report) if page == Page::Metrics => {
+                ([(header::CONTENT_TYPE, METRICS_TYPE)], report.metrics()).into_response()
+            }
+            Ok(report) => {
+                let code = if report.healthy { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR };
+                if page == Page::Json {
+                    (code, Json(report)).into_response()
+                } else {
+                    (code, report.to_string()).into_response()
+                }
+            }
+        }
+    }
+
+    async fn report(&self) -> Result<Report, LifecycleError> {
+        let mut last = self.last_report.lock().await;
+        if let Some((at, report)) = &*last
+            && at.elapsed() < self.config.cache_ttl
+        {
+            return Ok(report.clone());
+        }
+        let report = Cluster::new(self.config.discoverd.clone(), None).report().await?;
+        *last = Some((Instant::now(), report.clone()));
+        Ok(report)
+    }
+
     async fn status(&self) -> Status {
         let mut last = self.last.lock().await;
         if let Some((at, status)) = &*last

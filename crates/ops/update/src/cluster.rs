@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// Returns a client that follows the controller through its own deployment.
-    pub(crate) async fn controller(&self) -> Result<Controller, ClusterError> {
+    pub async fn controller(&self) -> Result<Controller, ClusterError> {
         let instances = self.discoverd.instances("controller").await?;
         let key = instances.iter().find_map(|instance| instance.meta.get(SECRET_META));
         let key = key.ok_or_else(|| ClusterError::Down("the controller".to_owned()))?;

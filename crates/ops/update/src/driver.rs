@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
 
-use flynn_discoverd_client::Watch;
 use flynn_release::{Stamp, Version};
 use flynn_types::error::with_causes;
 use futures_util::future::try_join_all;
@@ -14,10 +13,8 @@ use tracing::{debug, info, warn};
 
 use crate::apps::{self, ArtifactIds};
 use crate::plan::{App, Step, View, plan};
-use crate::{Cluster, ClusterError, SERVICE, State, Store, Update};
+use crate::{Cluster, ClusterError, Leadership, SERVICE, State, Store, Update};
 
-/// The leader of this service drives updates. It has none until the cluster is bootstrapped.
-const MONITORS: &str = "cluster-monitor";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Between the attempts of a step, and between looks at daemons that an operator restarts.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -41,24 +38,12 @@ struct Driver<M> {
 /// only in a program that belongs to no release.
 pub async fn drive(cluster: Cluster, store: Store, own_host: String, members: impl Fn() -> BTreeSet<String>) {
     let Some(own_version) = Stamp::own().map(|stamp| stamp.version) else { return };
-    let mut monitors = cluster.discoverd().watch(MONITORS);
+    let mut leadership = Leadership::new(cluster.discoverd(), own_host.clone());
     let mut updates = cluster.discoverd().watch(SERVICE);
-    let mut driver = Driver {
-        cluster,
-        store,
-        own_host: own_host.clone(),
-        own_version,
-        members,
-        artifacts: None,
-        waiting_since: None,
-    };
-    let leads =
-        |monitors: &Watch| monitors.view().leader.as_ref().is_some_and(|it| it.meta.get("id") == Some(&own_host));
+    let mut driver = Driver { cluster, store, own_host, own_version, members, artifacts: None, waiting_since: None };
     loop {
-        while !leads(&monitors) {
-            driver.waiting_since = None;
-            monitors.next().await;
-        }
+        leadership.wait_until_leading().await;
+        driver.waiting_since = None;
         let work = async {
             loop {
                 match driver.step().await {
@@ -71,14 +56,9 @@ pub async fn drive(cluster: Cluster, store: Store, own_host: String, members: im
                 }
             }
         };
-        let lost_lead = async {
-            while leads(&monitors) {
-                monitors.next().await;
-            }
-        };
         tokio::select! {
             () = work => {}
-            () = lost_lead => {}
+            () = leadership.wait_until_deposed() => {}
         }
     }
 }

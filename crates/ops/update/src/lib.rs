@@ -15,11 +15,13 @@ pub mod api;
 mod apps;
 mod cluster;
 mod driver;
+mod leadership;
 mod plan;
 mod state;
 mod store;
 
 pub use cluster::{Cluster, ClusterError};
 pub use driver::drive;
+pub use leadership::Leadership;
 pub use state::{SERVICE, State, Update};
 pub use store::{HostReleases, Progress, Store};

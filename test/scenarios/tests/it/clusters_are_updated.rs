@@ -22,7 +22,8 @@ const STEPS: usize = 15;
 
 /// Returns a cluster of the first release with an app, and the command that updates it to the second.
 fn cluster(release_second: fn(&Servers, &str) -> anyhow::Result<()>) -> (Servers, App, String) {
-    let servers = Servers::boot(HOSTS.len()).unwrap();
+    let mut servers = Servers::boot(HOSTS.len()).unwrap();
+    servers.platform.client_delay = Duration::from_millis(40);
     servers.release(FIRST).unwrap();
     release_second(&servers, SECOND).unwrap();
     for host in HOSTS {

@@ -104,6 +104,9 @@ fn an_operator_types_the_production_guide_behind_its_firewall() {
     app.run(&format!("mkdir ../backups; {}", cron_command().replace("/backups", "../backups")));
     assert_contains(&app.run("ls ../backups"), &["flynn-20"]);
 
+    assert!(!app.run("flynn-host list").contains("host3"));
+    deploy("on two hosts");
+
     let other = platform.cluster.host(1).ip();
     for (port, path) in HEALTH {
         app.run(&format!("curl --silent --show-error --fail --output answer http://{other}:{port}{path}"));

@@ -7,7 +7,7 @@ use std::io::{self, Seek as _};
 use chrono::Utc;
 use flynn_archive::backup::{self, DUMPS, Dump};
 use flynn_archive::{Archive, Writer};
-use flynn_controller_client::Client;
+use flynn_controller_client::{Client, ClientError};
 use flynn_types::controller::ExpandedFormation;
 
 use crate::context::Context;
@@ -38,8 +38,19 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         Archive::open(file)?.check(&written)?;
     }
     target.commit()?;
+    if let Err(err) = record(&controller).await {
+        output::message(&format!("flynn-host status will not show this backup: {err}"));
+    }
     output::message("Backup complete.");
     Ok(())
+}
+
+/// Notes the time where the cluster's report reads it. The controller only knows of backups that it wrote itself.
+async fn record(controller: &Client) -> Result<(), ClientError> {
+    let Some(app) = controller.app("status").await? else { return Ok(()) };
+    let mut meta = app.meta;
+    meta.insert("last-backup".into(), Utc::now().to_rfc3339());
+    controller.set_app_meta(&app.id, &meta).await.map(drop)
 }
 
 /// Returns the system apps that a restore needs before the database is up.

@@ -105,7 +105,8 @@ impl<'a> Draft<'a> {
         });
     }
 
-    /// Ranks a job for stopping, lowest first: blocked; pending or on a departing host; starting; running. Ties go to
+    /// Ranks a job for stopping, lowest first: blocked; pending, on a departing host or with a decommissioned
+    /// volume; starting; running. Ties go to
     /// the newest. A job that has left its service ranks as starting, because a database peer leaves to be stopped
     /// next.
     fn stop_rank(&self, index: JobIndex) -> (u8, Reverse<(Time, JobUuid)>) {
@@ -114,6 +115,9 @@ impl<'a> Draft<'a> {
             let host = &self.world.hosts[host];
             host.shutting_down || host.draining
         });
+        let mut volumes = job.volumes.iter().filter_map(|mount| self.world.volumes.find(&mount.id));
+        // A lost host that returns resurrects a database peer that has been replaced.
+        let departing = departing || volumes.any(|volume| volume.decommissioned_at.is_some());
         let class = match job.phase {
             Phase::Pending { .. } if job.waiting.as_ref().is_some_and(Reason::blocks) => 0,
             Phase::Pending { .. } => 1,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use flynn_types::controller::VolumeReq;
 use flynn_types::id::{HostId, JobUuid};
+use flynn_types::roster::moving_tag;
 
 use super::draft::{Candidate, Draft};
 use crate::action::VolumeClaim;
@@ -36,7 +37,8 @@ impl<'a> Draft<'a> {
             let count = volumes.iter().flatten().count();
             let in_use = volumes.iter().flatten().filter(|usable| usable.held_by.is_some()).count();
             let is_old = volumes.iter().flatten().all(|usable| self.is_of_unknown_release(usable.volume));
-            (is_old, Reverse(count), self.unfit_reason(host, kind).is_some(), in_use, *host)
+            let is_unfit = self.unfit_reason(host, kind).is_some() || self.moving_reason(volumes).is_some();
+            (is_old, Reverse(count), is_unfit, in_use, *host)
         });
         let Some((host_id, volumes)) = best else {
             return match self.best_host(kind, candidate.avoid) {
@@ -55,7 +57,7 @@ impl<'a> Draft<'a> {
         if let Some(why) = self.unfit_reason(host_id, kind) {
             return self.wait(candidate, Reason::VolumeHost { volume, host: host_id.to_string(), why });
         }
-        if let Some(reason) = in_use_reason(volumes) {
+        if let Some(reason) = self.moving_reason(volumes).or_else(|| in_use_reason(volumes)) {
             return self.wait(candidate, reason);
         }
         let host = self.world.host_ids[*host_id];
@@ -130,6 +132,15 @@ impl<'a> Draft<'a> {
                 (is_singleton || (is_rolling && is_replaced)).then_some(VolumeCandidate { volume, held_by: Some(job) })
             }
         }
+    }
+
+    /// Returns a reason to wait if one of the volumes is the source or the incomplete copy of a move.
+    fn moving_reason(&self, volumes: &[Option<VolumeCandidate<'_>>]) -> Option<Reason> {
+        let is_moving = |volume: &&Volume| {
+            self.world.host(&volume.host).is_some_and(|host| host.tags.contains_key(&moving_tag(&volume.id)))
+        };
+        let volume = volumes.iter().flatten().map(|usable| usable.volume).find(is_moving)?;
+        Some(Reason::VolumeMoving { volume: volume.id.clone() })
     }
 
     /// Returns why the type's jobs cannot run on a host. Draining does not count, because the data is there.

@@ -169,7 +169,7 @@ fn two_hundred_jobs_start_soon_on_a_host_that_takes_four_at_a_time() {
 fn system_apps_start_first_then_apps_with_routes() {
     let mut cluster = Cluster::new(0);
     cluster.event(&Event::RouterUp("router1".into()));
-    let route = Route { id: "route".into(), service: "shop-web".into(), ..Route::default() };
+    let route = Route { id: "route".into(), service: "shop-web".into(), drain_backends: true, ..Route::default() };
     let event = StreamEvent { route: Some(route), ..StreamEvent::new(StreamEventKind::Set) };
     cluster.event(&Event::Router { router: "router1".into(), event });
     cluster.put(formation("batch", "r1", &[("worker", 1)]));
@@ -377,6 +377,40 @@ fn a_decommissioned_volume_is_replaced_by_an_empty_one() {
     cluster.crash(&host, job);
     cluster.settle();
     assert_ne!(volumes(&cluster, "pg", "r1"), volume);
+}
+
+#[test]
+fn a_job_waits_while_its_volume_moves() {
+    let mut cluster = Cluster::new(1);
+    cluster.put(data(formation("box", "r1", &[("db", 1)]), "db"));
+    cluster.settle();
+    let volume = volumes(&cluster, "box", "r1");
+    let (host, job) = cluster.only("box", "r1", "db");
+    cluster.host("host1").tags.insert(flynn_types::roster::moving_tag(&volume[0]), "copying".into());
+    cluster.discovery("host1");
+    cluster.crash(&host, job);
+    cluster.settle();
+    assert_eq!(cluster.reasons(), [format!("its volume {} is moving to another host", volume[0])]);
+    cluster.host("host1").tags.clear();
+    cluster.discovery("host1");
+    cluster.settle();
+    assert_eq!(volumes(&cluster, "box", "r1"), volume);
+}
+
+#[test]
+fn of_two_jobs_the_one_with_a_decommissioned_volume_is_stopped() {
+    let mut cluster = Cluster::new(2);
+    cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
+    cluster.settle();
+    let old = volumes(&cluster, "pg", "r1");
+    let mut record = cluster.controller.volumes[&old[0]].clone();
+    record.decommissioned_at = Some(cluster.now.to_wire());
+    cluster.event(&Event::Volume(Box::new(record)));
+    for count in [2, 1] {
+        cluster.scale("pg", "r1", &[("db", count)]);
+        cluster.settle();
+    }
+    assert_ne!(volumes(&cluster, "pg", "r1"), old);
 }
 
 #[test]

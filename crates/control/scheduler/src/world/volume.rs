@@ -1,4 +1,4 @@
-//! Volumes of apps. A volume never moves to another host.
+//! Volumes of apps. A volume stays on its host; a drain replaces it by a copy with another id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -29,6 +29,8 @@ pub(crate) struct World {
     /// Recent announcements, from members that moved and from nodes that want to join.
     pub(crate) join_requests: BTreeMap<u64, Member>,
     pub(crate) pins: BTreeMap<String, Pin>,
+    /// The nodes of hosts that an operator has removed.
+    pub(crate) removed: BTreeSet<u64>,
     pub(crate) replace_after: Duration,
     pub(crate) forget_after: Duration,
 }
@@ -77,8 +79,9 @@ impl World {
                 id != self.me && (old.silence >= SUPERSEDE_TIMEOUT || (old.member.addr == announced.addr))
             })
         };
-        let (id, announced) =
-            self.join_requests.iter().find(|(id, announced)| !self.members.contains_key(id) && may_join(announced))?;
+        let (id, announced) = self.join_requests.iter().find(|(id, announced)| {
+            !self.members.contains_key(id) && !self.removed.contains(id) && may_join(announced)
+        })?;
         Some(Change::Add(*id, announced.clone()))
     }
 
@@ -122,7 +125,8 @@ impl World {
 
     fn plan_removal(&self) -> Option<Change> {
         let is_removable = |(id, node): &(&u64, &Node)| {
-            !self.voters.contains(id) && (self.is_superseded(**id) || node.silence >= self.forget_after)
+            !self.voters.contains(id)
+                && (self.removed.contains(id) || self.is_superseded(**id) || node.silence >= self.forget_after)
         };
         let (id, _) = self.members.iter().filter(|(id, _)| **id != self.me).find(is_removable)?;
         Some(Change::Remove(*id))
@@ -137,7 +141,7 @@ impl World {
     }
 
     fn pin(&self, id: u64) -> Option<Pin> {
-        self.pins.get(self.host(id)).copied()
+        if self.removed.contains(&id) { Some(Pin::Learner) } else { self.pins.get(self.host(id)).copied() }
     }
 
     fn is_alive(&self, id: u64) -> bool {

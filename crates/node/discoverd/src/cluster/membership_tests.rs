@@ -170,3 +170,12 @@ fn pins_override_the_automatic_choice() {
         assert_eq!(reconcile(&world), expected, "{name}");
     }
 }
+
+#[test]
+fn a_removed_host_loses_its_vote_and_its_membership_and_does_not_join_again() {
+    let without_third = |world: World| reconcile(&World { removed: [3].into(), ..world });
+    assert_eq!(without_third(world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0), (4, 0)])), voters(&[1, 2, 4]));
+    assert_eq!(without_third(world(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0)])), voters(&[1, 2]));
+    assert_eq!(without_third(world(&[1, 2], &[(1, 0), (2, 0), (3, 0)])), Some(Change::Remove(3)));
+    assert_eq!(without_third(world(&[1, 2], &[(1, 0), (2, 0)]).with_join_request(3, member("h3"))), None);
+}

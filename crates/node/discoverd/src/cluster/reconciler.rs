@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_types::roster::{self, Absences};
 use tokio::time::Instant;
 
 use super::membership::{self, Change, World, reconcile};
@@ -93,9 +94,15 @@ fn observe(node: &Node, view: &ConsensusView, leading_since: Instant) -> World {
             join_requests
         },
         pins: node.replica.with(|s| s.registry.pins().clone()),
+        removed: absences(node).removed_nodes,
         replace_after: node.config.timing.replace_after,
         forget_after: node.config.timing.forget_after,
     }
+}
+
+fn absences(node: &Node) -> Absences {
+    let data = node.replica.with(|state| state.registry.meta(roster::SERVICE)).and_then(|meta| meta.data);
+    data.and_then(|data| serde_json::from_str(data.get()).ok()).unwrap_or_default()
 }
 
 async fn apply_change(consensus: &Consensus, change: Change) -> Result<(), String> {

@@ -10,6 +10,7 @@ use flynn_http::{Failure, Json, MAX_BODY};
 use flynn_types::error::{ApiError, ErrorCode};
 use flynn_types::host::Job;
 use flynn_types::id::JobId;
+use flynn_types::roster::moving_tag;
 use serde::Deserialize;
 
 use super::error::failure;
@@ -80,6 +81,14 @@ pub(super) async fn add(
     let Json(mut job) = Json::<Job>::read(body).await?;
     if host.settings().get().draining && query.allow_draining != "true" {
         return Err(ApiError::unavailable("host is draining").into());
+    }
+    // Jobs that can run only here may use the reserve.
+    if host.is_disk_full() && !job.is_system() && query.allow_draining != "true" {
+        return Err(ApiError::unavailable("not enough space: the rest of the disk is kept for running jobs").into());
+    }
+    let tags = host.settings().get().tags.clone();
+    if let Some(binding) = job.config.volumes.iter().find(|binding| tags.contains_key(&moving_tag(&binding.volume))) {
+        return Err(ApiError::unavailable(format!("volume {} is moving to another host", binding.volume)).into());
     }
     let id: JobId =
         id.parse().map_err(|err: flynn_types::id::InvalidJobId| ApiError::validation("", &err.to_string()))?;

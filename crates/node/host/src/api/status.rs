@@ -105,9 +105,7 @@ pub(super) async fn drain(
 }
 
 pub(super) async fn undrain(State(host): State<Arc<Host>>) -> Result<JsonResponse<HostStatus>, Failure> {
-    host.change_settings(|settings| (settings.draining, settings.drain_reason) = (false, String::new()))
-        .await
-        .map_err(failure)?;
+    host.undrain().await.map_err(failure)?;
     Ok(JsonResponse(host.status()))
 }
 

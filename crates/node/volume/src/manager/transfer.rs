@@ -70,7 +70,7 @@ impl VolumeManager {
                 let reason = "it is a snapshot: only volumes can receive".to_owned();
                 return Err(VolumeError::Failed { id, reason });
             }
-            let meta = record.info.meta.clone();
+            let meta = super::volumes::snapshot_meta(&record.info);
             let info =
                 VolumeInfo { id: uuid::Uuid::new_v4().to_string(), kind: VolumeType::Data, meta, created_at: now() };
             let provider = inner.provider(&record.provider)?;

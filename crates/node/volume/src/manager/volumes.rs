@@ -1,9 +1,12 @@
 //! Creates, snapshots and destroys data volumes, and keeps their records.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use flynn_types::controller::volume_meta;
 use flynn_types::host::{VolumeEvent, VolumeEventKind, VolumeInfo, VolumeType};
 use flynn_types::id::{JobId, is_path_safe};
+use flynn_types::roster::SNAPSHOT_OF;
 use tracing::warn;
 
 use super::{Entry, Inner, VolumeManager, now};
@@ -66,7 +69,7 @@ impl VolumeManager {
             let entry = inner.usable(&id)?;
             let provider = inner.provider(&entry.record.provider)?;
             let name = uuid::Uuid::new_v4().to_string();
-            let meta = entry.record.info.meta;
+            let meta = snapshot_meta(&entry.record.info);
             let info = VolumeInfo { id: name.clone(), kind: VolumeType::Data, meta, created_at: now() };
             let of = SnapshotOf { volume: id, name };
             provider.snapshot(&info, &of)?;
@@ -160,6 +163,14 @@ impl Inner {
         let _ = self.events.send(VolumeEvent { kind: VolumeEventKind::Destroy, volume: record.info });
         Ok(())
     }
+}
+
+/// Leaves out the key by which the scheduler would take the snapshot for a volume of an app.
+pub(super) fn snapshot_meta(volume: &VolumeInfo) -> BTreeMap<String, String> {
+    let mut meta = volume.meta.clone();
+    meta.remove(volume_meta::APP);
+    meta.insert(SNAPSHOT_OF.to_owned(), volume.id.clone());
+    meta
 }
 
 fn check_id(id: &str) -> Result<(), VolumeError> {

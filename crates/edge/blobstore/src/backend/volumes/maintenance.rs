@@ -30,6 +30,30 @@ impl Volumes {
         }
     }
 
+    /// Replaces the replicas of hosts that the cluster has lost or removed, without waiting for `lost_after`. Returns
+    /// whether some are left.
+    pub(crate) async fn replace_hosts(&self, hosts: &[String]) -> Result<bool, Error> {
+        let Some(own) = self.shared.own.get() else { return Ok(false) };
+        let has_replicas = rows::mark_hosts_lost(&self.shared.pool, &self.shared.name, hosts).await?;
+        if has_replicas {
+            self.restore_all(own).await?;
+        }
+        Ok(has_replicas)
+    }
+
+    /// Returns for each host how many blobs have their last replica there, once `without` is lost.
+    pub(crate) async fn single_copies(&self, without: &str) -> Result<Vec<(String, i64)>, Error> {
+        Ok(rows::single_copies(&self.shared.pool, &self.shared.name, without).await?)
+    }
+
+    /// Returns the files that builds make again, if this instance's disk is full.
+    pub(crate) async fn files_to_evict(&self) -> Result<Vec<String>, Error> {
+        let Some(own) = self.shared.own.get().filter(|own| own.free().is_ok_and(|free| free == 0)) else {
+            return Ok(Vec::new());
+        };
+        Ok(rows::build_caches(&self.shared.pool, own.id).await?)
+    }
+
     /// Notifies peers that this instance is shutting down.
     pub(crate) async fn leave(&self) {
         if let Some(own) = self.shared.own.get()

@@ -221,6 +221,39 @@ pub(super) async fn mark_lost(pool: &PgPool, backend: &str, after: Duration) -> 
     update.fetch_all(&mut *flynn_database::acquire(pool).await?).await
 }
 
+/// Marks the volumes of these hosts as lost, unless they serve. Returns whether one of them has replicas left.
+pub(super) async fn mark_hosts_lost(pool: &PgPool, backend: &str, hosts: &[String]) -> Result<bool> {
+    let update = sqlx::query_scalar(
+        "WITH marked AS (UPDATE volumes SET lost = true WHERE backend = $1 AND host = ANY($2) AND NOT lost
+                             AND NOT (serves AND seen_at > now() - make_interval(secs => $3)))
+         SELECT EXISTS (SELECT FROM copies JOIN volumes USING (volume_id) WHERE backend = $1 AND host = ANY($2))",
+    );
+    let update = update.bind(backend).bind(hosts).bind(HEARTBEAT_TIMEOUT.as_secs_f64());
+    update.fetch_one(&mut *flynn_database::acquire(pool).await?).await
+}
+
+/// Returns for each host how many blobs have their last replica there, not counting lost hosts and `without`.
+pub(super) async fn single_copies(pool: &PgPool, backend: &str, without: &str) -> Result<Vec<(String, i64)>> {
+    let query = sqlx::query_as(
+        "SELECT host, count(*) FROM (
+             SELECT coalesce(min(host) FILTER (WHERE NOT lost AND host <> $2), min(host) FILTER (WHERE host = $2)) AS host
+             FROM copies JOIN volumes USING (volume_id) WHERE backend = $1 AND state = 'whole'
+                 AND EXISTS (SELECT FROM files WHERE external_id = content_id AND deleted_at IS NULL)
+             GROUP BY content_id HAVING count(DISTINCT host) FILTER (WHERE NOT lost AND host <> $2) < 2
+         ) AS single WHERE host IS NOT NULL GROUP BY host",
+    );
+    query.bind(backend).bind(without).fetch_all(&mut *flynn_database::acquire(pool).await?).await
+}
+
+/// Returns the names of the apps' build caches that a volume has.
+pub(super) async fn build_caches(pool: &PgPool, volume: Uuid) -> Result<Vec<String>> {
+    let query = sqlx::query_scalar(
+        r"SELECT name FROM files JOIN copies ON content_id = external_id
+          WHERE volume_id = $1 AND deleted_at IS NULL AND name ~ '^/[0-9a-f-]{36}-cache\.tgz$'",
+    );
+    query.bind(volume).fetch_all(&mut *flynn_database::acquire(pool).await?).await
+}
+
 /// Deletes the rows of lost replicas that are incomplete or that enough other hosts have. If such a volume returns, it
 /// removes the files.
 pub(super) async fn forget_lost(pool: &PgPool, backend: &str) -> Result<()> {

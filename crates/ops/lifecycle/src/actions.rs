@@ -1,0 +1,88 @@
+//! Carries out the plan's actions.
+
+use std::collections::BTreeMap;
+
+use flynn_host_client::Client as HostClient;
+use flynn_network::Leases;
+use flynn_types::host::{PullCoordinate, VolumeInfo};
+use flynn_types::roster::{Absences, SNAPSHOT_OF, moving_tag};
+
+use crate::plan::{Action, Move, Tags};
+use crate::{Cluster, LifecycleError, cluster, database};
+
+/// The service whose metadata has the hosts' subnets.
+const NETWORK: &str = "flannel";
+
+impl Cluster {
+    pub(crate) async fn execute(&self, action: &Action) -> Result<(), LifecycleError> {
+        match action {
+            Action::HandOver { service, kind, peer } => {
+                database::hand_over(&self.discoverd, service, kind, peer).await?;
+                self.host(&peer.host).await?.stop_job(&peer.job).await?;
+            }
+            Action::Decommission { app, volume } => {
+                self.updates.controller().await?.decommission_volume(app, volume).await?;
+            }
+            Action::SetTags(tags) => self.set_tags(tags).await?,
+            Action::StopJob { host, job } => self.host(host).await?.stop_job(job).await?,
+            Action::Copy(current) => {
+                let (before, after) = current.marks();
+                self.set_tags(&before).await?;
+                self.copy(current).await?;
+                self.set_tags(&after).await?;
+            }
+            Action::DiscardCopy { host, volume } => {
+                let host = self.host(host).await?;
+                destroy(&host, volume).await?;
+                host.set_tags(&BTreeMap::from([(moving_tag(volume), String::new())])).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn set_tags(&self, Tags { host, tags }: &Tags) -> Result<(), LifecycleError> {
+        Ok(self.host(host).await?.set_tags(tags).await?)
+    }
+
+    async fn copy(&self, current: &Move) -> Result<(), LifecycleError> {
+        let (source, target) = (self.host(&current.source).await?, self.host(&current.target).await?);
+        for (volume, copy) in &current.volumes {
+            // An earlier attempt may have left it.
+            destroy(&target, copy).await?;
+            let info = VolumeInfo { id: copy.clone(), ..source.volume(volume).await? };
+            target.create_volume("default", Some(&info)).await?;
+            let snapshot_id = source.snapshot_volume(volume).await?.id;
+            let from = PullCoordinate { host_id: current.source.clone(), snapshot_id };
+            let received = target.pull_snapshot(copy, &from).await;
+            source.destroy_volume(&from.snapshot_id).await?;
+            target.destroy_volume(&received?.id).await?;
+        }
+        let jobs = source.jobs(true).await?;
+        match jobs.values().map(cluster::job).find(|job| job.volumes.iter().any(|id| current.has_source(id))) {
+            Some(job) => Err(LifecycleError::Other(format!("job {} used the volume while it was copied", job.id))),
+            None => Ok(()),
+        }
+    }
+
+    /// Frees the subnets of removed hosts.
+    pub(crate) async fn release_subnets(&self, absences: &Absences) -> Result<(), LifecycleError> {
+        let removed = absences.gone().filter(|host| absences.is_removed(host)).filter_map(|host| host.parse().ok());
+        let removed: Vec<_> = removed.collect();
+        let forget = |leases: Option<Leases>| {
+            let mut leases = leases?;
+            (removed.iter().filter(|host| leases.forget(host)).count() > 0).then_some(leases)
+        };
+        Ok(self.discoverd.document(NETWORK).update(forget).await.map(drop)?)
+    }
+}
+
+/// Destroys a volume with its snapshots, if it exists.
+async fn destroy(host: &HostClient, id: &str) -> Result<(), LifecycleError> {
+    let mut volumes = host.volumes().await?;
+    volumes.retain(|volume| volume.id == id || volume.meta.get(SNAPSHOT_OF).is_some_and(|of| of == id));
+    volumes.sort_by_key(|volume| volume.id == id);
+    for volume in volumes {
+        host.destroy_volume(&volume.id).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,201 @@
+//! Observes the cluster through discoverd, the controller and the hosts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use flynn_discoverd_client::{Client as Discoverd, DiscoverdError, Document};
+use flynn_host_client::Client as HostClient;
+use flynn_http::ClientError;
+use flynn_types::controller::{ExpandedFormation, VolumeState};
+use flynn_types::discoverd::Instance;
+use flynn_types::host::{ActiveJob, metadata};
+use flynn_types::resource::ResourceType;
+use flynn_types::roster;
+use flynn_types::secret::Secret;
+use flynn_types::sirenia::{ClusterState, Role};
+use futures_util::future::join_all;
+
+use crate::database::{self, Database, POSTGRES};
+use crate::view::{Host, Job, Process, View};
+use crate::{Removal, Roster, plan};
+
+pub(crate) const HOSTS: &str = "flynn-host";
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A client of a whole cluster.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    pub(crate) discoverd: Discoverd,
+    pub(crate) updates: flynn_update::Cluster,
+    pub(crate) host_key: Option<Secret>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum LifecycleError {
+    #[error("cannot ask discoverd")]
+    Discovery(#[from] DiscoverdError),
+    #[error(transparent)]
+    Cluster(#[from] flynn_update::ClusterError),
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error(transparent)]
+    Peer(#[from] flynn_sirenia_client::PeerError),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Cluster {
+    /// `host_key` is the key of the host API, if the hosts require one.
+    pub fn new(discoverd: Discoverd, host_key: Option<Secret>) -> Self {
+        Self { updates: flynn_update::Cluster::new(discoverd.clone(), host_key.clone()), discoverd, host_key }
+    }
+
+    pub fn document(&self) -> Document<Roster> {
+        self.discoverd.document(roster::SERVICE)
+    }
+
+    pub async fn roster(&self) -> Result<Roster, LifecycleError> {
+        Ok(self.document().read().await?.map(|revision| revision.value).unwrap_or_default())
+    }
+
+    /// Writes the roster if `change` changes it, and returns the index of that write. `change` may be called again.
+    pub async fn change_roster(&self, mut change: impl FnMut(&mut Roster)) -> Result<Option<u64>, LifecycleError> {
+        let changed = |before: Option<Roster>| {
+            let before = before.unwrap_or_default();
+            let mut after = before.clone();
+            change(&mut after);
+            (after != before).then_some(after)
+        };
+        Ok(self.document().update(changed).await?.map(|revision| revision.index))
+    }
+
+    /// Returns the consequences of removing a host now.
+    pub async fn removal(&self, host: &str) -> Result<Removal, LifecycleError> {
+        Ok(plan::removal(&self.observe().await?, host))
+    }
+
+    /// Returns for each host the number of stored files that have their last copy there, once `without` is gone.
+    pub async fn single_copies(&self, without: &str) -> Result<BTreeMap<String, u64>, LifecycleError> {
+        let path = format!("/.well-known/single-copies/{}", flynn_http::path_segment(without));
+        match self.discoverd.http("http://blobstore.discoverd").get_json(&path).await {
+            Err(err) if err.is_not_found() => Ok(BTreeMap::new()), // an earlier release
+            counts => Ok(counts?),
+        }
+    }
+
+    /// Lets other peers take over if the host has the primary or the sync of PostgreSQL.
+    pub async fn hand_over_database(&self, host: &str) -> Result<(), LifecycleError> {
+        let database = Database::observe(&self.discoverd, POSTGRES, POSTGRES).await?;
+        match database.peer_on(host).filter(|peer| peer.role != Role::Async && database.can_spare_a_peer()) {
+            Some(peer) => database::hand_over(&self.discoverd, POSTGRES, POSTGRES, peer).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the registered hosts by id.
+    pub(crate) async fn registrations(&self) -> Result<BTreeMap<String, Instance>, LifecycleError> {
+        let instances = self.discoverd.instances(HOSTS).await?;
+        Ok(instances.into_iter().filter_map(|host| Some((host.meta.get("id")?.clone(), host))).collect())
+    }
+
+    pub(crate) async fn address(&self, id: &str) -> Result<String, LifecycleError> {
+        let instance = self.registrations().await?.remove(id);
+        instance.map(|instance| instance.addr).ok_or_else(|| LifecycleError::Other(format!("{id} is down")))
+    }
+
+    pub(crate) async fn host(&self, id: &str) -> Result<HostClient, LifecycleError> {
+        Ok(self.client(&self.address(id).await?)?)
+    }
+
+    pub(crate) fn client(&self, address: &str) -> Result<HostClient, ClientError> {
+        HostClient::new(&format!("http://{address}"), self.host_key.as_ref().map(|key| key.expose().as_str()))
+    }
+
+    /// Whether discoverd alone shows that there is nothing to do, which spares controller and hosts the observation.
+    pub(crate) async fn is_at_rest(&self) -> Result<bool, LifecycleError> {
+        let roster = self.roster().await?;
+        let is_busy =
+            |host: &Instance| host.meta.keys().any(|key| key == "drain" || key.contains(roster::MOVING_TAG_PREFIX));
+        let database = self.discoverd.document::<Option<ClusterState>>(POSTGRES).read().await?;
+        let lacks_peer =
+            database.and_then(|it| it.value).is_some_and(|state| !state.singleton && state.asyncs.is_empty());
+        let has_work =
+            roster.absences.gone().next().is_some() || !roster.drains.is_empty() || roster.running_patch().is_some();
+        Ok(!has_work && !lacks_peer && !self.registrations().await?.values().any(is_busy))
+    }
+
+    pub(crate) async fn observe(&self) -> Result<View, LifecycleError> {
+        let controller = self.updates.controller().await?;
+        let apps: BTreeMap<_, _> = controller.apps().await?.into_iter().map(|app| (app.id, app.name)).collect();
+        let processes: Vec<_> = controller.active_formations().await?.iter().flat_map(processes).collect();
+        // Before the hosts' lists, so that a recorded volume that they lack is really missing.
+        let mut volumes = controller.volume_list().await?;
+        volumes.retain(|volume| {
+            let is_lasting = volume.state == VolumeState::Created && !volume.delete_on_stop;
+            is_lasting && !volume.job_type.is_empty() && apps.contains_key(&volume.app_id)
+        });
+        let hosts = self.registrations().await?.into_iter().map(async |(id, instance)| {
+            Some((id, tokio::time::timeout(QUERY_TIMEOUT, self.observe_host(&instance)).await.ok()?.ok()?))
+        });
+        let hosts = join_all(hosts).await.into_iter().flatten().collect();
+        let mut databases: Vec<Database> = Vec::new();
+        for process in &processes {
+            let Some(service) = &process.database else { continue };
+            match databases.iter_mut().find(|database| database.service == *service) {
+                // A deployment replaces the peers. One more than there can be keeps all other changes waiting.
+                Some(database) => database.desired_peers += process.count + 1,
+                None => {
+                    let database = Database::observe(&self.discoverd, service, &process.kind).await?;
+                    databases.push(Database { desired_peers: process.count, ..database });
+                }
+            }
+        }
+        Ok(View { roster: self.roster().await?, hosts, apps, processes, volumes, databases })
+    }
+
+    async fn observe_host(&self, instance: &Instance) -> Result<Host, ClientError> {
+        let client = self.client(&instance.addr)?;
+        // In this order: a copy is tagged before it is created, and a source before its job is stopped.
+        let volumes = client.volumes().await?;
+        let status = client.status().await?;
+        let jobs = if status.draining { client.jobs(true).await? } else { BTreeMap::new() };
+        let is_closed = ["shutdown", "disk-full"].iter().any(|key| instance.meta.contains_key(*key));
+        Ok(Host {
+            is_draining: status.draining,
+            takes_jobs: !status.draining && !is_closed && status.network.is_some(),
+            tags: status.tags,
+            memory_bytes: client.stats().await?.memory_total_bytes.try_into().unwrap_or(i64::MAX),
+            jobs: jobs.values().map(job).collect(),
+            volumes,
+        })
+    }
+}
+
+pub(crate) fn job(active: &ActiveJob) -> Job {
+    let job = &active.job;
+    let kind = if job.meta(metadata::FORMATION) == "true" { job.meta(metadata::TYPE) } else { "" };
+    Job {
+        id: job.id.clone(),
+        app: job.meta(metadata::APP).to_owned(),
+        kind: kind.to_owned(),
+        volumes: job.config.volumes.iter().map(|binding| binding.volume.clone()).collect(),
+    }
+}
+
+fn processes(formation: &ExpandedFormation) -> Vec<Process> {
+    let (Some(app), Some(release)) = (&formation.app, &formation.release) else { return Vec::new() };
+    let process = |(kind, count): (&String, &i64)| {
+        let process = release.processes.get(kind)?;
+        let is_database = release.env.get("SIRENIA_PROCESS") == Some(kind) && !process.service.is_empty();
+        Some(Process {
+            app: app.id.clone(),
+            kind: kind.clone(),
+            count: usize::try_from(*count).ok().filter(|count| *count > 0)?,
+            is_omni: process.omni,
+            database: is_database.then(|| process.service.clone()),
+            tags: formation.tags.get(kind).cloned().unwrap_or_default(),
+            memory_bytes: process.resources.limit(ResourceType::Memory).unwrap_or_default(),
+        })
+    };
+    formation.processes.iter().filter_map(process).collect()
+}

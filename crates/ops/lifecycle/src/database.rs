@@ -1,0 +1,137 @@
+//! The peers of a replicated database.
+
+use std::time::Duration;
+
+use flynn_discoverd_client::Client as Discoverd;
+use flynn_sirenia_client::Client as PeerClient;
+use flynn_types::discoverd::Instance;
+use flynn_types::sirenia::{ClusterState, DatabaseInfo, IdKey, Role};
+use futures_util::future::join_all;
+
+use crate::LifecycleError;
+
+/// The controller's database. Its service and process type have this name.
+pub(crate) const POSTGRES: &str = "postgres";
+/// A primary, its sync, and one peer to replace either.
+const MIN_PEERS: usize = 3;
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this long, a peer that has left exits by itself.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Database {
+    pub(crate) service: String,
+    pub(crate) is_singleton: bool,
+    pub(crate) desired_peers: usize,
+    /// The registered peers that have a role, in the order of replication.
+    pub(crate) peers: Vec<Peer>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Peer {
+    pub(crate) host: String,
+    pub(crate) job: String,
+    pub(crate) role: Role,
+    /// A primary takes writes. A standby has caught up, according to its upstream.
+    pub(crate) is_ready: bool,
+    /// The end of its log in bytes.
+    pub(crate) position: Option<u64>,
+    pub(crate) instance: Instance,
+}
+
+impl Database {
+    pub(crate) async fn observe(discoverd: &Discoverd, service: &str, kind: &str) -> Result<Self, LifecycleError> {
+        let key = IdKey::of_process_type(kind).unwrap_or_else(|| IdKey(String::new()));
+        let state = discoverd.document::<Option<ClusterState>>(service).read().await?;
+        let state = state.and_then(|revision| revision.value).unwrap_or_default();
+        let instances = discoverd.instances(service).await?;
+        let roles = [
+            (Role::Primary, state.primary.as_slice()),
+            (Role::Sync, state.sync.as_slice()),
+            (Role::Async, &state.asyncs),
+        ];
+        let members = roles.into_iter().flat_map(|(role, members)| members.iter().map(move |member| (role, member)));
+        // The older one of a peer's two instances belongs to a job that has exited.
+        let registered =
+            |member: &Instance| instances.iter().filter(|it| key.same(it, member)).max_by_key(|it| it.index);
+        let chain: Vec<_> = members.filter_map(|(role, member)| Some((role, registered(member)?.clone()))).collect();
+        let infos = join_all(chain.iter().map(|(_, instance)| info(instance))).await;
+        let peer = |((role, instance), info): ((Role, Instance), &DatabaseInfo)| {
+            let job = instance.meta.get("FLYNN_JOB_ID").cloned().unwrap_or_default();
+            let mut synced = infos.iter().filter_map(|upstream| upstream.synced_downstream.as_ref());
+            Peer {
+                host: job.split('-').next().unwrap_or_default().to_owned(),
+                job,
+                role,
+                is_ready: if role == Role::Primary {
+                    info.read_write
+                } else {
+                    info.running && synced.any(|it| key.same(it, &instance))
+                },
+                position: parse_position(&info.xlog),
+                instance,
+            }
+        };
+        Ok(Self {
+            service: service.to_owned(),
+            is_singleton: state.singleton,
+            desired_peers: if state.singleton { 1 } else { MIN_PEERS },
+            peers: chain.into_iter().zip(&infos).map(peer).collect(),
+        })
+    }
+
+    pub(crate) fn peer_on(&self, host: &str) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.host == host)
+    }
+
+    pub(crate) fn is_writable(&self) -> bool {
+        let has = |role| self.peers.iter().any(|peer| peer.role == role && peer.is_ready);
+        has(Role::Primary) && (self.is_singleton || has(Role::Sync))
+    }
+
+    pub(crate) fn ready_peers(&self) -> usize {
+        self.peers.iter().filter(|peer| peer.is_ready).count()
+    }
+
+    /// Fails with the number of peers unless all have caught up.
+    pub(crate) fn check_whole(&self) -> Result<(), String> {
+        let (ready, desired) = (self.ready_peers(), self.desired_peers.max(self.peers.len()));
+        if ready >= desired { Ok(()) } else { Err(format!("{} has {ready} of {desired} peers", self.service)) }
+    }
+
+    /// Whether two peers are left without any one of them.
+    pub(crate) fn can_spare_a_peer(&self) -> bool {
+        self.is_writable() && self.ready_peers() >= MIN_PEERS
+    }
+}
+
+/// Asks a peer to leave, and waits until the others take writes. Were its job restarted sooner, it might keep its role.
+pub(crate) async fn hand_over(
+    discoverd: &Discoverd,
+    service: &str,
+    kind: &str,
+    peer: &Peer,
+) -> Result<(), LifecycleError> {
+    let takeover = async {
+        PeerClient::of(&peer.instance)?.stop().await?;
+        while !Database::observe(discoverd, service, kind).await?.is_writable() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    };
+    let timeout = |_| LifecycleError::Other(format!("the other peers of {service} have not taken over yet"));
+    tokio::time::timeout(TAKEOVER_TIMEOUT, takeover).await.map_err(timeout)?
+}
+
+/// A peer that does not respond counts as stopped.
+async fn info(instance: &Instance) -> DatabaseInfo {
+    let status = tokio::time::timeout(STATUS_TIMEOUT, async { PeerClient::of(instance)?.status().await }).await;
+    status.ok().and_then(|status| status.ok()?.database).unwrap_or_default()
+}
+
+/// Reads the `X/Y` at the end of PostgreSQL's position, which may begin with a generation.
+fn parse_position(text: &str) -> Option<u64> {
+    let (high, low) = text.rsplit(|it: char| it != '/' && !it.is_ascii_hexdigit()).next()?.split_once('/')?;
+    Some(u64::from(u32::from_str_radix(high, 16).ok()?) << 32 | u64::from(u32::from_str_radix(low, 16).ok()?))
+}

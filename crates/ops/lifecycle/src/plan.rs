@@ -1,0 +1,223 @@
+//! Chooses the next steps. Pure: the driver may lose, repeat or interrupt any of them.
+
+mod moves;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use flynn_types::controller::Volume;
+use flynn_types::sirenia::Role;
+
+pub(crate) use moves::{Move, abandoned_copy};
+
+use crate::database::{Database, Peer};
+use crate::view::{Job, Process, View};
+use crate::{Outcome, Progress};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Action {
+    /// The peer leaves, and its job is stopped. The scheduler starts the next one.
+    HandOver {
+        service: String,
+        kind: String,
+        peer: Box<Peer>,
+    },
+    Decommission {
+        app: String,
+        volume: String,
+    },
+    SetTags(Tags),
+    StopJob {
+        host: String,
+        job: String,
+    },
+    Copy(Move),
+    DiscardCopy {
+        host: String,
+        volume: String,
+    },
+}
+
+/// Changes to a host's tags. An empty value deletes one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Tags {
+    pub(crate) host: String,
+    pub(crate) tags: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Step {
+    pub(crate) progress: Progress,
+    pub(crate) action: Option<Action>,
+}
+
+/// The consequences of a host's removal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Removal {
+    pub is_running: bool,
+    /// Why a running host cannot be removed yet.
+    pub obstacle: Option<String>,
+    /// The volumes whose data no other host has.
+    pub losses: Vec<String>,
+    /// The other hosts that respond.
+    pub remaining_hosts: usize,
+}
+
+impl Step {
+    fn act(text: String, action: Action) -> Self {
+        Self { progress: Progress::running(text), action: Some(action) }
+    }
+
+    fn wait(reason: &str) -> Self {
+        Self { progress: Progress::running(format!("waiting: {reason}")), action: None }
+    }
+
+    fn end(outcome: Outcome, text: String) -> Self {
+        Self { progress: Progress { text, outcome }, action: None }
+    }
+
+    fn tag(text: String, tags: Tags) -> Self {
+        Self::act(text, Action::SetTags(tags))
+    }
+
+    fn decommission(text: String, volume: &Volume) -> Self {
+        Self::act(text, Action::Decommission { app: volume.app_id.clone(), volume: volume.id.clone() })
+    }
+}
+
+/// Returns the next step on a host that drains, or that has a move left from an earlier drain.
+pub(crate) fn drain(view: &View, id: &str) -> Option<Step> {
+    let host = view.hosts.get(id)?;
+    let failure = view.roster.drains.get(id).filter(|progress| progress.outcome == Outcome::Failed);
+    if let Some(current) = Move::current(id, host) {
+        return Some(current.next_step(view, host.is_draining && failure.is_none()));
+    }
+    if !host.is_draining {
+        return None;
+    }
+    let step = failure.map(|failure| Step { progress: failure.clone(), action: None });
+    let step = step.or_else(|| databases(view).find_map(|(database, process)| drain_peer(view, id, database, process)));
+    // A job that fits nowhere is named before any job is paused.
+    let step = step.or_else(|| host.jobs.iter().find_map(|job| check_room(view, job)));
+    let step = step.or_else(|| moves::begin(view, id)).or_else(|| host.jobs.iter().find_map(|job| wait_for(view, job)));
+    Some(step.unwrap_or_else(|| {
+        let staying = view.databases.iter().filter(|database| database.peer_on(id).is_some());
+        let notes = staying
+            .map(|database| format!("; its {} peer stays as an async, because all hosts have one", database.service));
+        Step::end(Outcome::Done, format!("{id} is drained{}", notes.collect::<String>()))
+    }))
+}
+
+fn databases(view: &View) -> impl Iterator<Item = (&Database, &Process)> {
+    let process =
+        |database: &Database| view.processes.iter().find(|it| it.database.as_ref() == Some(&database.service));
+    view.databases.iter().filter_map(move |database| Some((database, process(database)?)))
+}
+
+fn is_of(volume: &Volume, process: &Process) -> bool {
+    volume.app_id == process.app && volume.job_type == process.kind
+}
+
+fn has_free_host(view: &View, database: &Database, process: &Process) -> bool {
+    view.hosts_for(Some(process)).any(|host| database.peer_on(host).is_none())
+}
+
+fn can_replace_missing_peer(view: &View, database: &Database, process: &Process) -> bool {
+    let lacks_peer = !database.is_singleton && database.is_writable() && database.peers.len() < process.count;
+    lacks_peer && has_free_host(view, database, process)
+}
+
+fn drain_peer(view: &View, id: &str, database: &Database, process: &Process) -> Option<Step> {
+    let service = &database.service;
+    let mut volumes = view.volumes.iter().filter(|volume| volume.host_id == id && is_of(volume, process)).peekable();
+    volumes.peek()?;
+    if database.is_singleton && database.peer_on(id).is_some() {
+        let reason = format!("{service} has no other peer: type flynn cluster scale-out first");
+        return Some(Step::end(Outcome::Blocked, reason));
+    }
+    let live_volume = volumes.find(|volume| volume.decommissioned_at.is_none());
+    let give_up = |volume| Some(Step::decommission(format!("moving the {service} peer to another host"), volume));
+    // This host's peer does not run, as on a full disk.
+    if let Some(volume) =
+        live_volume.filter(|_| database.peer_on(id).is_none() && can_replace_missing_peer(view, database, process))
+    {
+        return give_up(volume);
+    }
+    if let Err(reason) = database.check_whole() {
+        return Some(Step::wait(&reason));
+    }
+    let peer = database.peer_on(id)?;
+    let is_draining = |peer: &&Peer| view.hosts.get(&peer.host).is_none_or(|host| host.is_draining);
+    match live_volume {
+        _ if !database.can_spare_a_peer() => {}
+        Some(volume) if has_free_host(view, database, process) => return give_up(volume),
+        Some(_) if peer.role == Role::Async => return None,
+        Some(_) if database.peers.len() - database.peers.iter().filter(is_draining).count() < 2 => {}
+        _ => {
+            let action =
+                Action::HandOver { service: service.clone(), kind: process.kind.clone(), peer: Box::new(peer.clone()) };
+            return Some(Step::act(format!("the {} of {service} hands over", peer.role), action));
+        }
+    }
+    Some(Step::end(
+        Outcome::Blocked,
+        format!("{service} needs two peers on hosts that do not drain (job {})", peer.job),
+    ))
+}
+
+/// Returns the process type of a job that must go to another host.
+fn process_to_move<'a>(view: &'a View, job: &Job) -> Option<&'a Process> {
+    view.process(&job.app, &job.kind).filter(|process| !process.is_omni && process.database.is_none())
+}
+
+fn check_room(view: &View, job: &Job) -> Option<Step> {
+    let has_no_room = view.hosts_for(Some(process_to_move(view, job)?)).next().is_none();
+    let reason = || format!("no other host can take {} (job {})", view.name(&job.app, &job.kind), job.id);
+    has_no_room.then(|| Step::end(Outcome::Blocked, reason()))
+}
+
+fn wait_for(view: &View, job: &Job) -> Option<Step> {
+    if job.kind.is_empty() {
+        return Some(Step::wait(&format!("the one-off job {0} still runs; flynn-host stop {0} ends it", job.id)));
+    }
+    let stays = view.process(&job.app, &job.kind).is_some() && process_to_move(view, job).is_none();
+    (!stays).then(|| Step::wait(&format!("{} is being replaced", view.name(&job.app, &job.kind))))
+}
+
+/// Returns the next step that replaces data of hosts that are gone.
+pub(crate) fn replace_gone(view: &View) -> Option<Step> {
+    let absences = &view.roster.absences;
+    // A host that was set up again has its name, but not its volumes.
+    let is_gone = |volume: &Volume| {
+        absences.gone().any(|host| host == volume.host_id)
+            || view.hosts.get(&volume.host_id).is_some_and(|host| !host.has_volume(&volume.id))
+    };
+    let of_peer = databases(view).find_map(|(database, process)| {
+        let mut volumes = view.live_volumes().filter(|volume| is_of(volume, process) && is_gone(volume));
+        volumes.next().filter(|_| can_replace_missing_peer(view, database, process))
+    });
+    let is_peers = |volume: &Volume| databases(view).any(|(_, process)| is_of(volume, process));
+    let volume =
+        of_peer.or_else(|| view.live_volumes().find(|it| absences.is_removed(&it.host_id) && !is_peers(it)))?;
+    let name = view.name(&volume.app_id, &volume.job_type);
+    Some(Step::decommission(format!("giving up the volume of {name} on {}", volume.host_id), volume))
+}
+
+pub(crate) fn removal(view: &View, id: &str) -> Removal {
+    let is_running = view.hosts.contains_key(id);
+    let obstacle = match drain(view, id) {
+        None => is_running.then(|| "it is not drained".to_owned()),
+        Some(Step { progress, .. }) => (progress.outcome != Outcome::Done).then_some(progress.text),
+    };
+    let lost = view.live_volumes().filter(|volume| volume.host_id == id && view.is_only_copy(volume));
+    let describe = |volume: &Volume| {
+        format!("the volume {} of {} ({})", volume.path, view.name(&volume.app_id, &volume.job_type), volume.id)
+    };
+    Removal {
+        is_running,
+        obstacle,
+        losses: lost.map(describe).collect(),
+        remaining_hosts: view.hosts.len() - usize::from(is_running),
+    }
+}

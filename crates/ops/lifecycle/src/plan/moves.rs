@@ -1,0 +1,138 @@
+//! Moves volumes off a draining host, those of one process type at a time.
+//!
+//! The state of a move is in host tags, which also keep jobs from the volumes. A source's tag names the target and the
+//! copy, and says when all copies are complete. A copy is tagged before it exists; deleting that tag commits the move.
+
+use flynn_types::controller::Volume;
+use flynn_types::roster::{MOVING_TAG_PREFIX, moving_tag};
+
+use super::{Action, Step, Tags};
+use crate::Outcome;
+use crate::view::{Host, View};
+
+/// The value of a copy's tag.
+const INCOMPLETE: &str = "incomplete";
+const COPYING: &str = "copying";
+const COPIED: &str = "copied";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Move {
+    pub(crate) source: String,
+    pub(crate) target: String,
+    /// The id of each volume with that of its copy.
+    pub(crate) volumes: Vec<(String, String)>,
+    is_copied: bool,
+}
+
+/// Returns the first step of the next move, if the host has volumes that need one.
+pub(super) fn begin(view: &View, source: &str) -> Option<Step> {
+    let is_here = |volume: &&Volume| volume.host_id == source && view.hosts[source].has_volume(&volume.id);
+    let first = view.live_volumes().filter(is_here).find(|volume| view.is_only_copy(volume))?;
+    let of_type = || view.live_volumes().filter(|it| it.app_id == first.app_id && it.job_type == first.job_type);
+    let name = view.name(&first.app_id, &first.job_type);
+    let load = |host: &&str| {
+        let is_there = |volume: &&Volume| volume.host_id == *host;
+        (of_type().filter(is_there).count(), view.live_volumes().filter(is_there).count())
+    };
+    let Some(target) = view.hosts_for(view.process(&first.app_id, &first.job_type)).min_by_key(load) else {
+        return Some(Step::end(Outcome::Blocked, format!("no other host can take the volume of {name}")));
+    };
+    let volumes =
+        of_type().filter(is_here).map(|volume| (volume.id.clone(), uuid::Uuid::new_v4().to_string())).collect();
+    let new = Move { source: source.to_owned(), target: target.to_owned(), volumes, is_copied: false };
+    Some(Step::tag(format!("moving {name} to {target}"), new.tag_sources(COPYING)))
+}
+
+/// Returns the action for a copy that no move will complete.
+pub(crate) fn abandoned_copy(view: &View) -> Option<Action> {
+    let moves: Vec<_> = view.hosts.iter().filter_map(|(id, host)| Move::current(id, host)).collect();
+    let is_awaited = |id: &str| moves.iter().any(|it| it.volumes.iter().any(|(_, copy)| copy == id));
+    view.hosts.iter().find_map(|(id, host)| {
+        let (volume, _) = moving_tags(host).find(|(volume, value)| *value == INCOMPLETE && !is_awaited(volume))?;
+        Some(Action::DiscardCopy { host: id.clone(), volume: volume.to_owned() })
+    })
+}
+
+fn moving_tags(host: &Host) -> impl Iterator<Item = (&str, &str)> {
+    host.tags.iter().filter_map(|(name, value)| Some((name.strip_prefix(MOVING_TAG_PREFIX)?, value.as_str())))
+}
+
+impl Move {
+    pub(super) fn current(id: &str, host: &Host) -> Option<Self> {
+        let mut current = None;
+        for (volume, value) in moving_tags(host) {
+            let [stage, target, copy] = value.split(':').collect::<Vec<_>>()[..] else { continue };
+            let new = || Self {
+                source: id.to_owned(),
+                target: target.to_owned(),
+                volumes: Vec::new(),
+                is_copied: stage == COPIED,
+            };
+            current.get_or_insert_with(new).volumes.push((volume.to_owned(), copy.to_owned()));
+        }
+        current
+    }
+
+    /// Without `may_copy`, a move ends where it began, unless its copies are complete.
+    pub(super) fn next_step(self, view: &View, may_copy: bool) -> Step {
+        let sources = || view.volumes.iter().filter(|volume| self.has_source(&volume.id));
+        let name = sources().next().map(|volume| view.name(&volume.app_id, &volume.job_type)).unwrap_or_default();
+        let (text, target) = (format!("moving {name} to {}", self.target), view.hosts.get(&self.target));
+        let give_up = || Step::tag(format!("{name} stays on {}", self.source), self.tag_sources(""));
+        if !self.is_copied {
+            if !may_copy || !target.is_some_and(|target| target.takes_jobs) {
+                return give_up();
+            }
+            let user =
+                view.hosts[&self.source].jobs.iter().find(|job| job.volumes.iter().any(|id| self.has_source(id)));
+            let stop = user.map(|job| Action::StopJob { host: self.source.clone(), job: job.id.clone() });
+            return Step::act(text, stop.unwrap_or_else(|| Action::Copy(self.clone())));
+        }
+        let Some(target) = target else {
+            // The job may already have written to the copy.
+            let is_removed = view.roster.absences.is_removed(&self.target);
+            return if is_removed {
+                give_up()
+            } else {
+                Step::wait(&format!("{} has the data of {name}, and is down", self.target))
+            };
+        };
+        let copies = || self.volumes.iter().map(|(_, copy)| copy);
+        if !copies().all(|copy| target.has_volume(copy)) {
+            return give_up();
+        }
+        // The scheduler writes these records. If it did not know the copies, the job would get an empty volume.
+        if !copies().all(|copy| view.volumes.iter().any(|volume| volume.id == *copy)) {
+            return Step { progress: crate::Progress::running(text), action: None };
+        }
+        if copies().any(|copy| target.tags.contains_key(&moving_tag(copy))) {
+            return Step::tag(text, self.tag_copies(""));
+        }
+        match sources().find(|volume| volume.decommissioned_at.is_none()) {
+            Some(volume) => Step::decommission(text, volume),
+            None => Step::tag(format!("{name} has moved to {}", self.target), self.tag_sources("")),
+        }
+    }
+
+    pub(crate) fn has_source(&self, id: &str) -> bool {
+        self.volumes.iter().any(|(source, _)| source == id)
+    }
+
+    /// Returns the changes before and after the copying.
+    pub(crate) fn marks(&self) -> (Tags, Tags) {
+        (self.tag_copies(INCOMPLETE), self.tag_sources(COPIED))
+    }
+
+    /// An empty stage deletes the tags.
+    fn tag_sources(&self, stage: &str) -> Tags {
+        let value =
+            |copy: &str| if stage.is_empty() { String::new() } else { format!("{stage}:{}:{copy}", self.target) };
+        let tags = self.volumes.iter().map(|(source, copy)| (moving_tag(source), value(copy))).collect();
+        Tags { host: self.source.clone(), tags }
+    }
+
+    fn tag_copies(&self, value: &str) -> Tags {
+        let tags = self.volumes.iter().map(|(_, copy)| (moving_tag(copy), value.to_owned())).collect();
+        Tags { host: self.target.clone(), tags }
+    }
+}

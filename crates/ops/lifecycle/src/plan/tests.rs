@@ -1,0 +1,160 @@
+//! Plans for small clusters, with the actions applied as hosts and the scheduler would.
+
+use flynn_types::controller::VolumeState;
+use flynn_types::host::VolumeInfo;
+use flynn_types::roster::{Absence, moving_tag};
+use flynn_types::time::GoTime;
+
+use super::*;
+use crate::view::Host;
+
+/// Returns hosts `a`, `b`, … with a primary, a sync and an async on the first three. `a` drains.
+fn cluster(hosts: &[&str]) -> View {
+    let hosts = hosts.iter().map(|id| ((*id).to_owned(), Host { takes_jobs: true, ..Host::default() })).collect();
+    let mut view = View { hosts, ..View::default() };
+    set_draining(&mut view, "a", true);
+    let database = Some("pg".to_owned());
+    view.processes.push(Process { app: "pg".into(), kind: "peer".into(), count: 3, database, ..Process::default() });
+    let peers = [("a", Role::Primary), ("b", Role::Sync), ("c", Role::Async)].map(|(host, role)| {
+        add_volume(&mut view, host, &format!("pg-{host}"), "pg", "peer");
+        Peer { host: host.into(), role, is_ready: true, ..Peer::default() }
+    });
+    view.databases.push(Database { service: "pg".into(), is_singleton: false, desired_peers: 3, peers: peers.into() });
+    view
+}
+
+/// Returns a cluster in which only `box.web` with its volume is left on `a`.
+fn with_box() -> View {
+    let mut view = cluster(&["a", "b", "c"]);
+    view.databases[0].peers[0].role = Role::Async;
+    view.databases[0].peers[2].role = Role::Primary;
+    view.processes.push(Process { app: "box".into(), kind: "web".into(), count: 1, ..Process::default() });
+    add_volume(&mut view, "a", "data", "box", "web");
+    let job = Job { id: "a-1".into(), app: "box".into(), kind: "web".into(), volumes: vec!["data".into()] };
+    host(&mut view, "a").jobs.push(job);
+    view
+}
+
+fn host<'a>(view: &'a mut View, id: &str) -> &'a mut Host {
+    view.hosts.get_mut(id).unwrap()
+}
+
+fn set_draining(view: &mut View, id: &str, is_draining: bool) {
+    (host(view, id).is_draining, host(view, id).takes_jobs) = (is_draining, !is_draining);
+}
+
+fn add_volume(view: &mut View, host_id: &str, id: &str, app: &str, kind: &str) {
+    host(view, host_id).volumes.push(VolumeInfo { id: id.into(), ..VolumeInfo::default() });
+    let (host_id, app_id, job_type) = (host_id.into(), app.into(), kind.into());
+    view.volumes.push(Volume {
+        id: id.into(),
+        host_id,
+        app_id,
+        job_type,
+        state: VolumeState::Created,
+        ..Volume::default()
+    });
+}
+
+fn apply(view: &mut View, action: Action) {
+    match action {
+        Action::SetTags(Tags { host: id, tags }) => {
+            host(view, &id).tags.extend(tags);
+            host(view, &id).tags.retain(|_, value| !value.is_empty());
+        }
+        Action::StopJob { host: id, job } => host(view, &id).jobs.retain(|it| it.id != job),
+        Action::Copy(current) => {
+            assert!(view.hosts["a"].jobs.is_empty(), "the job still writes");
+            let (before, after) = current.marks();
+            apply(view, Action::SetTags(before));
+            add_volume(view, &current.target, &current.volumes[0].1, "box", "web");
+            apply(view, Action::SetTags(after));
+        }
+        Action::Decommission { volume, .. } => {
+            view.volumes.iter_mut().find(|it| it.id == volume).unwrap().decommissioned_at = Some(GoTime::default());
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Applies at most `limit` actions, and returns the text of the next step.
+fn run(view: &mut View, limit: usize) -> String {
+    for _ in 0..limit {
+        let Some(action) = drain(view, "a").and_then(|step| step.action) else { break };
+        apply(view, action);
+    }
+    drain(view, "a").map(|step| step.progress.text).unwrap_or_default()
+}
+
+/// Returns the hosts on which a job of `box` could start.
+fn usable(view: &View) -> Vec<&str> {
+    let is_free = |volume: &&Volume| !view.hosts[&volume.host_id].tags.contains_key(&moving_tag(&volume.id));
+    view.live_volumes().filter(|volume| volume.app_id == "box").filter(is_free).map(|volume| &*volume.host_id).collect()
+}
+
+#[test]
+fn a_peer_hands_over_and_gets_a_new_volume_only_on_a_host_without_one() {
+    let mut view = cluster(&["a", "b", "c"]);
+    assert_eq!(run(&mut view, 0), "the primary of pg hands over");
+    view.databases[0].peers[2].is_ready = false;
+    assert_eq!(run(&mut view, 0), "waiting: pg has 2 of 3 peers");
+
+    let mut view = cluster(&["a", "b", "c", "d"]);
+    assert_eq!(run(&mut view, 1), "the primary of pg hands over");
+    assert!(view.live_volumes().all(|volume| volume.host_id != "a"));
+}
+
+#[test]
+fn a_drain_stops_and_names_what_fits_nowhere() {
+    let mut view = cluster(&["a", "b", "c"]);
+    set_draining(&mut view, "b", true);
+    assert!(run(&mut view, 0).starts_with("pg needs two peers"));
+
+    let mut view = with_box();
+    view.processes[1].tags.insert("disk".into(), "ssd".into());
+    assert_eq!(run(&mut view, 9), "no other host can take box.web (job a-1)");
+    assert_eq!(removal(&view, "a").losses, ["the volume  of box.web (data)"]);
+}
+
+#[test]
+fn an_operator_undoes_a_drain_at_any_step_and_the_app_has_exactly_one_volume() {
+    for (steps, expected) in ["a", "a", "a", "b", "b", "b", "b"].into_iter().enumerate() {
+        let mut view = with_box();
+        run(&mut view, steps);
+        assert!(usable(&view).len() <= 1, "after {steps} steps");
+        set_draining(&mut view, "a", false);
+        assert_eq!((run(&mut view, 9).as_str(), usable(&view)), ("", vec![expected]), "after {steps} steps");
+    }
+}
+
+#[test]
+fn a_move_waits_for_a_target_that_may_have_newer_data() {
+    let mut view = with_box();
+    run(&mut view, 3);
+    view.hosts.remove("b");
+    assert_eq!(run(&mut view, 9), "waiting: b has the data of box.web, and is down");
+}
+
+#[test]
+fn a_copy_that_its_move_has_left_behind_is_discarded() {
+    let mut view = with_box();
+    run(&mut view, 3);
+    assert_eq!(abandoned_copy(&view), None);
+    host(&mut view, "a").tags.clear();
+    assert!(matches!(abandoned_copy(&view), Some(Action::DiscardCopy { host, .. }) if host == "b"));
+}
+
+#[test]
+fn silence_costs_a_database_its_volume_but_only_a_removal_costs_an_app_one() {
+    let mut view = with_box();
+    view.hosts.remove("a");
+    view.databases[0].peers.remove(0);
+    let mut next = |absence, has_free_host: bool| {
+        view.roster.absences.absent.insert("a".into(), absence);
+        view.hosts.insert("d".into(), Host { takes_jobs: has_free_host, ..Host::default() });
+        replace_gone(&view).map(|step| step.progress.text)
+    };
+    assert_eq!([next(Absence::Down, true), next(Absence::Lost, false)], [None, None]);
+    assert_eq!(next(Absence::Lost, true).unwrap(), "giving up the volume of pg.peer on a");
+    assert_eq!(next(Absence::Removed, false).unwrap(), "giving up the volume of box.web on a");
+}

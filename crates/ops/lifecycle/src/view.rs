@@ -1,0 +1,99 @@
+//! An observation of the cluster, which the plan judges.
+
+use std::collections::BTreeMap;
+
+use flynn_types::controller::Volume;
+use flynn_types::host::VolumeInfo;
+
+use crate::Roster;
+use crate::database::Database;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct View {
+    pub(crate) roster: Roster,
+    /// The hosts that respond, by id.
+    pub(crate) hosts: BTreeMap<String, Host>,
+    /// The names of apps by id.
+    pub(crate) apps: BTreeMap<String, String>,
+    pub(crate) processes: Vec<Process>,
+    /// The controller's records of the apps' lasting volumes.
+    pub(crate) volumes: Vec<Volume>,
+    pub(crate) databases: Vec<Database>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Host {
+    pub(crate) is_draining: bool,
+    pub(crate) takes_jobs: bool,
+    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) memory_bytes: i64,
+    /// The active jobs; listed only if the host drains.
+    pub(crate) jobs: Vec<Job>,
+    pub(crate) volumes: Vec<VolumeInfo>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Job {
+    pub(crate) id: String,
+    pub(crate) app: String,
+    /// Empty unless the job is part of a formation.
+    pub(crate) kind: String,
+    pub(crate) volumes: Vec<String>,
+}
+
+/// A process type that has jobs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Process {
+    pub(crate) app: String,
+    pub(crate) kind: String,
+    pub(crate) count: usize,
+    pub(crate) is_omni: bool,
+    /// The service of its peers, if it is a database.
+    pub(crate) database: Option<String>,
+    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) memory_bytes: i64,
+}
+
+impl Host {
+    pub(crate) fn has_volume(&self, id: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.id == id)
+    }
+}
+
+impl View {
+    pub(crate) fn process(&self, app: &str, kind: &str) -> Option<&Process> {
+        self.processes.iter().find(|process| process.app == app && process.kind == kind)
+    }
+
+    /// Returns `APP.TYPE`.
+    pub(crate) fn name(&self, app: &str, kind: &str) -> String {
+        format!("{}.{kind}", self.apps.get(app).map_or(app, String::as_str))
+    }
+
+    /// Returns the hosts that would take a new job. `None` stands for a type that is scaled to zero.
+    pub(crate) fn hosts_for<'a>(&'a self, process: Option<&'a Process>) -> impl Iterator<Item = &'a str> {
+        let fits = move |host: &Host| {
+            process.is_none_or(|process| {
+                process.memory_bytes <= host.memory_bytes
+                    && process.tags.iter().all(|(key, value)| host.tags.get(key) == Some(value))
+            })
+        };
+        let open = self
+            .hosts
+            .iter()
+            .filter(move |(id, host)| host.takes_jobs && fits(host) && !self.roster.absences.is_removed(id));
+        open.map(|(id, _)| id.as_str())
+    }
+
+    /// Returns the volumes that the scheduler still gives to jobs.
+    pub(crate) fn live_volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.iter().filter(|volume| volume.decommissioned_at.is_none())
+    }
+
+    /// Whether a volume has the only copy of its data. Databases and the blob store replicate theirs, and an omni type has
+    /// a volume on each host.
+    pub(crate) fn is_only_copy(&self, volume: &Volume) -> bool {
+        self.process(&volume.app_id, &volume.job_type)
+            .is_none_or(|process| !process.is_omni && process.database.is_none())
+    }
+}

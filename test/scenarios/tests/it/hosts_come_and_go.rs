@@ -1,0 +1,280 @@
+//! A year of a cluster under constant requests and writes, by the commands of `docs/hosts.md`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use flynn_documents::blocks;
+use flynn_harness::{Cluster, ClusterOptions, Daemon, Host, wait_until};
+use flynn_scenarios::{
+    CHANGE_TIMEOUT, Node, Platform, User, block_on, busybox, server, subnets, under_load, while_writing,
+};
+use flynn_types::controller::{App, JobState};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::users_push_code::{Repository, assert_contains};
+
+const PAGE: &str = include_str!("../../../../docs/hosts.md");
+/// Serves the list of its starts from its volume.
+const DIARY: &str = "echo start >>/data/index.html; exec httpd -f -p 8080 -h /data";
+
+/// Works on the first host, whose router also gets all requests.
+struct Operator<'a> {
+    platform: &'a Platform,
+    repository: Repository<'a>,
+    diary: App,
+    /// The command lines so far, without the numbers of hosts.
+    typed: Mutex<BTreeSet<String>>,
+}
+
+fn without_numbers(line: &str) -> String {
+    line.split(" #").next().unwrap_or_default().trim().replace(|it: char| it.is_ascii_digit(), "")
+}
+
+impl Operator<'_> {
+    fn host(&self, index: usize) -> Host<'_> {
+        self.platform.cluster.host(index)
+    }
+
+    #[expect(clippy::print_stderr, reason = "shown when the test fails")]
+    fn run(&self, line: &str) -> String {
+        self.typed.lock().insert(without_numbers(line));
+        let started_at = Instant::now();
+        let output = self.repository.run(line);
+        eprintln!("$ {line} # {:.1?}\n{output}", started_at.elapsed());
+        output
+    }
+
+    /// Waits until the report satisfies `check`, and returns it.
+    fn wait_for_report(&self, what: &str, check: impl Fn(&Value) -> bool) -> Value {
+        self.typed.lock().insert("flynn-host status --json".to_owned());
+        let report = wait_until(CHANGE_TIMEOUT, what, || {
+            let (_, output) = self.repository.attempt("flynn-host status --json");
+            serde_json::from_str(&output).ok().filter(&check).ok_or(output)
+        });
+        report.unwrap()
+    }
+
+    /// Returns the hosts of the three peers once they have caught up, the primary's first.
+    fn peers(&self) -> Vec<usize> {
+        let peers = |report: &Value| report["peers"].as_array().unwrap().clone();
+        let report = self.wait_for_report("three peers", |report| {
+            let peers = peers(report);
+            report["healthy"] == true && peers.len() == 3 && peers.iter().all(|peer| peer["ready"] == true)
+        });
+        let hosts: Vec<_> = peers(&report).iter().map(|peer| self.index_of(peer["host"].as_str().unwrap())).collect();
+        assert_eq!(hosts.iter().collect::<BTreeSet<_>>().len(), 3, "{report}");
+        hosts
+    }
+
+    fn index_of(&self, id: &str) -> usize {
+        self.platform.cluster.hosts().position(|host| host.id() == id).unwrap()
+    }
+
+    fn wait_for_state(&self, index: usize, state: &str) {
+        let id = self.host(index).id();
+        let has_state = |host: &Value| host["id"] == id && host["state"] == state;
+        self.wait_for_report(&format!("{id} is {state}"), |report| {
+            report["hosts"].as_array().unwrap().iter().any(has_state)
+        });
+    }
+
+    fn join(&self, index: usize) {
+        self.host(index).start().unwrap();
+        self.wait_for_state(index, "active");
+    }
+
+    /// Returns the host of the app with a volume, and the number of its starts.
+    fn diary(&self) -> (usize, usize) {
+        let found = wait_until(CHANGE_TIMEOUT, "the diary answers", || {
+            let jobs = self.platform.jobs(&self.diary).map_err(|err| err.to_string())?;
+            let job = jobs.iter().find(|job| job.state == Some(JobState::Up)).ok_or("no job")?;
+            let response = self.platform.get("diary", "/").map_err(|err| err.to_string())?;
+            let starts = response.text().matches("start\n").count();
+            if starts > 0 { Ok((self.index_of(&job.host_id), starts)) } else { Err(response.text()) }
+        });
+        found.unwrap()
+    }
+
+    fn one_host_becomes_three(&self) {
+        assert_contains(&self.repository.refused("flynn cluster scale-out"), &["1 of 3 hosts"]);
+        assert_contains(
+            &self.repository.refused("flynn-host patch </dev/null"),
+            &["all apps pause", "nothing was changed"],
+        );
+        assert_contains(&self.repository.refused("flynn-host drain host1"), &["flynn cluster scale-out"]);
+        self.run("flynn-host drain --undo host1");
+        self.join(1);
+        self.join(2);
+        self.run("flynn cluster scale-out");
+        self.peers();
+        let single = wait_until(CHANGE_TIMEOUT, "each file has two copies", || {
+            let counts = self.platform.blobstore_request(&[], "/.well-known/single-copies/none").unwrap_or_default();
+            if counts == "{}" { Ok(()) } else { Err(counts) }
+        });
+        single.unwrap();
+    }
+
+    fn a_host_is_drained(&self) {
+        assert_contains(&self.repository.refused("flynn-host remove host1"), &["not drained"]);
+        let output = self.run("flynn-host drain host1");
+        assert_contains(
+            &output,
+            &["the primary of postgres hands over", "diary.web has moved", "pause of", "host1 is drained"],
+        );
+        let jobs = block_on(Node::of(self.host(0)).api().jobs(true)).unwrap();
+        let apps: BTreeSet<_> = jobs.values().map(|job| job.job.meta("flynn-controller.app_name").to_owned()).collect();
+        assert_eq!((jobs.len(), apps), (3, ["blobstore", "controller", "router"].map(str::to_owned).into()));
+        assert!(!self.peers().contains(&0));
+        assert!(matches!(self.diary(), (1.., 2)), "{:?}", self.diary());
+        self.run("flynn-host drain --undo host1");
+    }
+
+    fn a_host_is_patched(&self) {
+        let host = self.host(self.peers()[0]);
+        let request = host.dir().join("reboot-request");
+        let output = std::thread::scope(|scope| {
+            let patch = scope.spawn(|| self.run(&format!("flynn-host patch --reboot {}", host.id())));
+            wait_until(CHANGE_TIMEOUT, "the reboot", || {
+                if request.exists() || patch.is_finished() { Ok(()) } else { Err(()) }
+            })
+            .unwrap();
+            host.stop_daemon().unwrap();
+            host.kill().unwrap();
+            host.start().unwrap();
+            patch.join().unwrap()
+        });
+        assert_contains(&output, &["hands over", &format!("rebooting {}", host.id()), "The hosts are patched"]);
+        assert_eq!(std::fs::read_to_string(host.dir().join("log/patch.log")).unwrap(), "updated\n");
+        assert!(!Node::of(host).status().unwrap().draining);
+
+        std::fs::write(host.dir().join("broken"), "").unwrap();
+        let failure = self.repository.refused(&format!("flynn-host patch {}", host.id()));
+        assert_contains(&failure, &["the patch stopped", "no such package"]);
+        assert!(!Node::of(host).status().unwrap().draining);
+    }
+
+    /// Returns the lost host. Each remaining one has a peer or drains, so the third peer must wait for the new host.
+    fn a_host_is_lost_and_replaced(&self) -> usize {
+        let peers = self.peers();
+        let spare = (0..4).find(|host| !peers.contains(host)).unwrap();
+        self.run(&format!("flynn-host drain {}", self.host(spare).id()));
+        let lost = *peers.iter().find(|host| ![0, self.diary().0].contains(host)).unwrap();
+        self.host(lost).kill().unwrap();
+        self.wait_for_state(lost, "lost");
+        assert_contains(
+            &self.repository.attempt("flynn-host status").1,
+            &["2 of 3 peers", "flynn-host remove --force"],
+        );
+        assert_contains(&self.platform.get("status", "/").unwrap().text(), &["2 of 3 peers"]);
+        self.join(4);
+        assert!(self.peers().contains(&4));
+        self.run(&format!("flynn-host drain --undo {}", self.host(spare).id()));
+        lost
+    }
+
+    fn hosts_are_removed(&self, lost: usize) {
+        let id = self.host(lost).id();
+        assert_contains(&self.repository.refused(&format!("flynn-host remove {id}")), &["--force"]);
+        self.run(&format!("flynn-host remove --force {id}"));
+        // It learns of its removal when it returns.
+        self.host(lost).boot().unwrap();
+        self.host(lost).launch_daemon().unwrap();
+        wait_until_retired(self.host(lost));
+
+        let host = self.host(*self.peers().iter().find(|host| **host != 0).unwrap());
+        self.run(&format!("flynn-host drain {}", host.id()));
+        self.run(&format!("flynn-host remove {}", host.id()));
+        wait_until_retired(host);
+        let counts = wait_until(CHANGE_TIMEOUT, "three hosts have a vote and a subnet", || {
+            let node = Node::of(self.host(0));
+            let counts = (block_on(node.discoverd().raft_peers()).unwrap().len(), subnets(node).unwrap().len());
+            if counts == (3, 3) { Ok(()) } else { Err(counts) }
+        });
+        counts.unwrap();
+
+        host.output(["flynn-host", "init"]).unwrap();
+        host.restart_daemon().unwrap();
+        self.wait_for_state(self.index_of(&host.id()), "active");
+    }
+}
+
+/// Waits until a removed host has stopped its jobs and forgotten its cluster.
+fn wait_until_retired(host: Host<'_>) {
+    let check = format!(
+        "test -e /etc/flynn/removed.txt -a ! -e {}/state/discoverd.redb && ! grep -s containerinit /proc/[0-9]*/comm && ! ip link show flynnbr0",
+        host.dir().display()
+    );
+    wait_until(CHANGE_TIMEOUT, "the host has retired", || host.output(["sh", "-c", &check])).unwrap();
+}
+
+fn first_of_five_hosts() -> Platform {
+    let args = [
+        ["--peer-ips", "10.99.0.11"],
+        ["--lost-after", "20"],
+        ["--on-exit", "stop"],
+        ["--patch-command", "if [ -e {dir}/broken ]; then echo no such package; exit 100; fi; echo updated"],
+        ["--reboot-command", "touch {dir}/reboot-request"],
+    ];
+    let args = args.as_flattened().iter().map(|word| (*word).to_owned()).collect();
+    let daemon = Daemon { args, omitted: vec!["--peer-ips".to_owned()], ..Daemon::default() };
+    let options = ClusterOptions { hosts: 5, daemon, start_daemons: false, ..ClusterOptions::default() };
+    let mut platform = Platform::on(Cluster::up(options).unwrap()).unwrap();
+    platform.client_delay = Duration::from_millis(100);
+    platform.cluster.hosts().skip(1).for_each(|host| host.kill().unwrap());
+    platform.cluster.start_daemons().unwrap();
+    platform.bootstrap().unwrap();
+    platform
+}
+
+#[test]
+fn a_cluster_grows_is_patched_loses_a_host_and_shrinks_without_losing_a_write() {
+    let platform = first_of_five_hosts();
+    let user = User::at(&platform).unwrap();
+    let files = Repository::new(&platform, &user, "site");
+    files.commit("index.html", "pushed");
+    files.run("flynn create site; git push flynn main");
+    let start = |name: &str, script: &str, volumes: Value, count| {
+        let app = platform.create_app(name).unwrap();
+        let mut web = Platform::web(&app, script);
+        web["volumes"] = volumes;
+        let release = platform.release_of(&app, busybox(), web).unwrap();
+        platform.set_release(&app, &release).unwrap();
+        platform.scale(&app, &release, "web", count).unwrap();
+        app
+    };
+    let shop = start("shop", &server("shop"), json!([]), 2);
+    let diary = start("diary", DIARY, json!([{"path": "/data"}]), 1);
+    let operator = Operator { platform: &platform, repository: files, diary, typed: Mutex::default() };
+
+    let ((loss, load), writes) = while_writing(&platform, &shop, &[0], |writer| {
+        under_load(&platform, "shop", || {
+            operator.one_host_becomes_three();
+            operator.join(3);
+            operator.a_host_is_drained();
+            operator.a_host_is_patched();
+            let began_at = Instant::now();
+            let lost = operator.a_host_is_lost_and_replaced();
+            let loss = began_at..Instant::now();
+            operator.hosts_are_removed(lost);
+            writer.wait_for_new_write(CHANGE_TIMEOUT).unwrap();
+            loss
+        })
+    });
+    assert_eq!(writes.lost(&platform, &shop).unwrap(), [0_u64; 0]);
+    assert!(load.failed.iter().all(|failure| loss.contains(&failure.at)), "{:?}", load.failed);
+    operator.peers();
+    assert!(operator.diary().1 >= 2);
+    platform.wait_for_response("site", "pushed", CHANGE_TIMEOUT).unwrap();
+
+    operator.run("flynn cluster backup --file ../backup.tar");
+    operator.wait_for_report("the backup is recorded", |report| !report["last_backup"].is_null());
+    assert_contains(&operator.run("flynn-host status"), &["primary", "0 bytes", "removed", "Last backup: 20"]);
+    assert_contains(&operator.run("flynn-host status --metrics"), &["flynn_postgres_ready_peers 3"]);
+    assert_contains(&platform.get("status", "/metrics").unwrap().text(), &["flynn_healthy 1"]);
+    assert_contains(&platform.get("status", "/report").unwrap().text(), &["POSTGRES"]);
+    let text: String = blocks(PAGE).into_iter().map(|block| block.text).collect();
+    let untyped: Vec<_> = text.lines().filter(|line| !operator.typed.lock().contains(&without_numbers(line))).collect();
+    assert_eq!(untyped, [""; 0]);
+    platform.cluster.down().unwrap();
+}
