@@ -5,12 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use flynn_scenarios::{CHANGE_TIMEOUT, Servers, under_load_via, while_writing};
 
+use crate::failover::CLIENTS;
 use crate::table::Table;
 
 const FIRST: &str = "v20270101.0";
 const SECOND: &str = "v20270201.0";
-/// The routers of the clients, each of which sends up to 100 requests per second.
-const CLIENTS: [usize; 7] = [0, 1, 2, 0, 1, 2, 0];
 
 pub(crate) fn measure(_rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     install(1, 60.0, table)?.platform.cluster.down()?;
@@ -48,13 +47,11 @@ fn update(servers: &Servers, table: &mut Table) -> anyhow::Result<()> {
             servers.run(0, &command).and_then(|_| writer.wait_for_new_write(CHANGE_TIMEOUT))
         })
     });
-    let seconds = started_at.elapsed().as_secs_f64();
+    let elapsed = started_at.elapsed();
     output?;
     ensure!(writes.lost(platform, &shop)?.is_empty(), "the update lost writes");
-    let count = |number: usize| f64::from(u32::try_from(number).unwrap_or(u32::MAX));
-    table.bound("update of three hosts, s", seconds, 180.0);
-    let failed = format!("failed requests, at {:.0} per second", count(load.succeeded) / seconds);
-    table.bound(&failed, count(load.failed.len()), 0.0);
+    table.bound("update of three hosts, s", elapsed.as_secs_f64(), 180.0);
+    table.failed_requests(&load, elapsed);
     let paused = format!("sum of {} pauses of writes above 0.25 s, s", writes.pauses.len());
     table.bound(&paused, writes.pauses.iter().sum::<Duration>().as_secs_f64(), 2.0);
     Ok(())

@@ -12,6 +12,7 @@ mod discovery;
 mod dns;
 mod docker;
 mod dockerfiles;
+mod failover;
 mod fixture;
 mod idle;
 mod install;
@@ -52,9 +53,9 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, platform, install, recovery, cold-start, thousand, push,
-    /// controller, scheduler, blobstore, docker, logs, client, router, or parts of the router: router-memory, router-http,
-    /// router-tls, router-http2, router-changes, router-thousands. Only if named: dockerfiles
+    /// Only these: start, many, memory, discovery, dns, platform, install, failover, recovery, cold-start, thousand,
+    /// push, controller, scheduler, blobstore, docker, logs, client, router, or parts of the router: router-memory,
+    /// router-http, router-tls, router-http2, router-changes, router-thousands. Only if named: dockerfiles
     only: Vec<String>,
 }
 
@@ -68,6 +69,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("dns", dns::compare),
     ("platform", platform::measure),
     ("install", install::measure),
+    ("failover", failover::measure),
     ("recovery", recovery::measure),
     ("cold-start", many_jobs::cold_start),
     ("thousand", many_jobs::thousand),

@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use flynn_scenarios::Load;
+
 /// Measurements of one thing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Series(Vec<f64>);
@@ -79,6 +81,13 @@ impl Table {
             "-".to_owned(),
             format!("≤ {limit} {verdict}"),
         ]);
+    }
+
+    /// The failed requests of a load that ran for this long, of which there must be none.
+    pub(crate) fn failed_requests(&mut self, load: &Load, time: Duration) {
+        let count = |number: usize| f64::from(u32::try_from(number).unwrap_or(u32::MAX));
+        let rate = count(load.succeeded) / time.as_secs_f64();
+        self.bound(&format!("failed requests meanwhile, at {rate:.0} per second"), count(load.failed.len()), 0.0);
     }
 
     /// A figure for information.

@@ -1,0 +1,73 @@
+//! The pause of writes when the host of the database's primary is drained, and when it loses power.
+
+use anyhow::{anyhow, ensure};
+use flynn_harness::ClusterOptions;
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, server, under_load_via, while_writing};
+use flynn_types::controller::App;
+
+use crate::table::{Series, Table};
+
+const DRAINS: usize = 20;
+/// The routers of the clients, each of which sends up to 100 requests per second.
+pub(crate) const CLIENTS: [usize; 7] = [0, 1, 2, 0, 1, 2, 0];
+
+/// Each round is one loss of power.
+pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
+    let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() })?;
+    let shop = platform.create_app("shop")?;
+    let release = platform.release(&shop, &server("shop"))?;
+    platform.set_release(&shop, &release)?;
+    platform.scale(&shop, &release, "web", 3)?;
+
+    let started_at = std::time::Instant::now();
+    let (planned, load) = under_load_via(&platform, &CLIENTS, "shop", || pauses(&platform, &shop, DRAINS, drain));
+    table.bound(
+        &format!("drain of the primary's host: pause of writes, median of {DRAINS}, s"),
+        planned?.median(),
+        1.0,
+    );
+    table.failed_requests(&load, started_at.elapsed());
+
+    let unplanned = pauses(&platform, &shop, rounds, cut_power)?;
+    table.note(
+        &format!("loss of the primary's host: pause of writes, median of {rounds}, s"),
+        &format!("{:.2}", unplanned.median()),
+        "-",
+    );
+    table.bound("the same, 99th percentile, s", unplanned.quantile(0.99), 8.0);
+    platform.cluster.down()
+}
+
+type Fault = fn(&Platform, usize) -> anyhow::Result<()>;
+
+/// Returns the longest pause of each round.
+fn pauses(platform: &Platform, app: &App, rounds: usize, fault: Fault) -> anyhow::Result<Series> {
+    let mut pauses = Series::default();
+    for _ in 0..rounds {
+        platform.wait_until_converged(CHANGE_TIMEOUT)?;
+        let primary = platform.database().ok().and_then(|state| state.primary).ok_or_else(|| anyhow!("no primary"))?;
+        let index = platform.host_of(&primary);
+        let others: Vec<_> = (0..platform.cluster.len()).filter(|host| *host != index).collect();
+        platform.use_router_of(others[0]);
+        let (result, writes) = while_writing(platform, app, &others, |writer| {
+            writer.wait_for_new_write(CHANGE_TIMEOUT)?;
+            fault(platform, index)?;
+            writer.wait_for_new_write(CHANGE_TIMEOUT)
+        });
+        result?;
+        ensure!(writes.lost(platform, app)?.is_empty(), "writes were lost");
+        pauses.push(writes.longest_pause.as_secs_f64());
+        let host = platform.cluster.host(index);
+        if host.is_up() { host.output(["flynn-host", "drain", "--undo", &host.id()]).map(drop)? } else { host.start()? }
+    }
+    Ok(pauses)
+}
+
+fn drain(platform: &Platform, index: usize) -> anyhow::Result<()> {
+    let host = platform.cluster.host(index);
+    host.output(["timeout", "120", "flynn-host", "drain", &host.id()]).map(drop)
+}
+
+fn cut_power(platform: &Platform, index: usize) -> anyhow::Result<()> {
+    platform.cluster.host(index).kill()
+}
