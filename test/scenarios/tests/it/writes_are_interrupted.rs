@@ -354,12 +354,19 @@ fn a_failed_sync_is_reported_and_never_counts_as_success() {
         let failed = tracer.calls().iter().any(|call| call.injected);
         drop(tracer);
         failures += usize::from(failed);
-        let output = format!("{}{}", &log(workload.node)[before..], refused.as_deref().unwrap_or_default());
         eprintln!("round {round}: {point:?}: {refused:?}, failed: {failed}");
-        assert!(
-            !failed || output.contains("Input/output error") || output.contains("os error 5"),
-            "the error was not reported: {output}"
-        );
+        if failed {
+            // No request waits for the last write of the workload, so its failure may be logged later.
+            wait_until(SETTLE_TIMEOUT, "the error is reported", || {
+                let output = format!("{}{}", &log(workload.node)[before..], refused.as_deref().unwrap_or_default());
+                if output.contains("Input/output error") || output.contains("os error 5") {
+                    Ok(())
+                } else {
+                    Err(output)
+                }
+            })
+            .unwrap();
+        }
         let works = |workload: &mut Workload<'_>| if workload.is_dead() { Ok(()) } else { workload.work() };
         // Not in every round, because a later successful sync could hide an ignored failure.
         if round % 2 == 0 {
