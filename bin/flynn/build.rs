@@ -1,4 +1,4 @@
-//! Gives a client from `cargo install` the version of its commit: the date, and the hash after a dash.
+//! Sets `FLYNN_COMMIT_VERSION` from the commit, such as `v20270101.0-1a2b3c4d`, for clients built by `cargo install`.
 
 use std::process::Command;
 

@@ -9,7 +9,7 @@ use crate::users_push_code::assert_contains;
 const PUBLIC_NETWORK: &str = "ip link add public type veth peer name nowhere; ip link set nowhere up; \
                               ip address add 203.0.113.7/24 dev public; ip link set public up; \
                               ip route replace default via 203.0.113.1";
-/// Gives the host's firmware a UUID, which not every machine has.
+/// Mounts a writable DMI directory, so that the test can set the machine's UUID.
 const FIRMWARE: &str = "mount -t tmpfs firmware /sys/class; mkdir -p /sys/class/dmi/id";
 
 fn run(host: Host<'_>, line: &str) -> String {

@@ -362,15 +362,19 @@ fn data_on_a_host_that_is_gone_is_waited_for() {
     cluster.check();
 }
 
+fn decommission(cluster: &mut Cluster, volume: &str) {
+    let mut record = cluster.controller.volumes[volume].clone();
+    record.decommissioned_at = Some(cluster.now.to_wire());
+    cluster.event(&Event::Volume(Box::new(record)));
+}
+
 #[test]
 fn a_decommissioned_volume_is_replaced_by_an_empty_one() {
     let mut cluster = Cluster::new(1);
     cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
     cluster.settle();
     let volume = volumes(&cluster, "pg", "r1");
-    let mut record = cluster.controller.volumes[&volume[0]].clone();
-    record.decommissioned_at = Some(cluster.now.to_wire());
-    cluster.event(&Event::Volume(Box::new(record)));
+    decommission(&mut cluster, &volume[0]);
     cluster.settle();
     assert_eq!(volumes(&cluster, "pg", "r1"), volume, "the job that uses it is not disturbed");
     let (host, job) = cluster.only("pg", "r1", "db");
@@ -403,9 +407,7 @@ fn of_two_jobs_the_one_with_a_decommissioned_volume_is_stopped() {
     cluster.put(data(formation("pg", "r1", &[("db", 1)]), "db"));
     cluster.settle();
     let old = volumes(&cluster, "pg", "r1");
-    let mut record = cluster.controller.volumes[&old[0]].clone();
-    record.decommissioned_at = Some(cluster.now.to_wire());
-    cluster.event(&Event::Volume(Box::new(record)));
+    decommission(&mut cluster, &old[0]);
     for count in [2, 1] {
         cluster.scale("pg", "r1", &[("db", count)]);
         cluster.settle();
