@@ -116,6 +116,13 @@ impl PendingFile {
         &self.temporary_path
     }
 
+    /// Moves the content to its destination without syncing it: for a file that is written again after every restart.
+    pub fn commit_unsynced(mut self) -> io::Result<()> {
+        fs::rename(&self.temporary_path, &self.destination)?;
+        self.is_renamed = true;
+        Ok(())
+    }
+
     /// Syncs the content and moves it to its destination.
     pub fn commit(mut self) -> io::Result<()> {
         self.file.sync_all()?;

@@ -8,6 +8,7 @@ use flynn_tasks::Backoff;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
 use sqlx::{PgPool, Postgres, Transaction};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -19,6 +20,9 @@ const TOTAL_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(25);
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for a connection's health check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a new connection waits for its server to accept writes, and how often it asks.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(1);
+const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Idle connections are closed early, because each is a server process with its own memory. The pool uses them in
 /// rotation, so as many stay open as there are requests within this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,7 +64,7 @@ pub fn pool_with(
         .after_connect(move |connection, _| {
             let log = Arc::clone(&connect_log);
             Box::pin(async move {
-                let result = check(connection).await;
+                let result = wait_for_promotion(connection).await;
                 log.record(&result);
                 result
             })
@@ -128,7 +132,7 @@ where
     F: Future<Output = Result<T, sqlx::Error>>,
 {
     let cancel = CancellationToken::new(); // the caller drops this future instead
-    let backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
+    let backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
     let is_transient = |err: &sqlx::Error| matches!(err, sqlx::Error::PoolTimedOut | sqlx::Error::Io(_));
     flynn_tasks::retry(backoff, TOTAL_ACQUIRE_TIMEOUT, &cancel, is_transient, connect).await
 }
@@ -138,6 +142,19 @@ pub async fn wait_writable(pool: &PgPool) -> Result<PoolConnection<Postgres>, sq
     let cancel = CancellationToken::new(); // the caller drops this future instead
     let backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
     flynn_tasks::retry(backoff, STARTUP_TIMEOUT, &cancel, |_| true, || pool.acquire()).await
+}
+
+/// A new primary is the leader shortly before it accepts writes. Connecting again and again would slow it down.
+async fn wait_for_promotion(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+    let deadline = Instant::now() + PROMOTION_TIMEOUT;
+    loop {
+        match check(connection).await {
+            Err(sqlx::Error::Protocol(_)) if Instant::now() < deadline => {
+                tokio::time::sleep(PROMOTION_POLL_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
 }
 
 async fn check(connection: &mut PgConnection) -> Result<(), sqlx::Error> {

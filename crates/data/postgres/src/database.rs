@@ -38,7 +38,10 @@ const MAX_START_RETRIES: u32 = 10;
 /// Settings of administrative connections to the local server.
 const ADMIN_SETTINGS: [(&str, &str); 3] =
     [("default_transaction_read_only", "off"), ("synchronous_commit", "local"), ("statement_timeout", "120s")];
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a primary that is about to stop waits for its checkpoint.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Short, because a takeover polls about twenty times in a row while writes wait.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
 /// Where a server runs, and as which user.
 #[derive(Clone)]
@@ -251,15 +254,15 @@ impl Postgres {
         self.configuration(state, mode, limits).raised()
     }
 
-    /// Writes the server's configuration files.
+    /// Writes the server's configuration files. They need not survive a power cut: every start writes them again.
     fn write_configuration(&self, state: &mut ServerState, mode: &Mode) -> Result<(), PostgresError> {
         state.revision += 1;
         let configuration = self.configuration(state, mode, &state.limits);
         let at = |name: &str| self.volume_dir.database().join(name);
-        self.volume_dir.write(&at("pg_hba.conf"), &configuration.pg_hba_conf())?;
+        self.volume_dir.write_unsynced(&at("pg_hba.conf"), &configuration.pg_hba_conf())?;
         // This file overrides ours, so an `ALTER SYSTEM` could disable the settings that protect commits.
-        self.volume_dir.write(&at("postgresql.auto.conf"), "")?;
-        self.volume_dir.write(&at("postgresql.conf"), &configuration.postgresql_conf())?;
+        self.volume_dir.write_unsynced(&at("postgresql.auto.conf"), "")?;
+        self.volume_dir.write_unsynced(&at("postgresql.conf"), &configuration.postgresql_conf())?;
         Ok(())
     }
 
@@ -361,6 +364,19 @@ impl flynn_sirenia::Database<WalPosition> for Postgres {
 
     async fn open(&self) -> Result<(), String> {
         self.accept_writes().await.map_err(|err| with_causes(&err))
+    }
+
+    /// The server's last checkpoint then has little left to write.
+    async fn prepare_to_stop(&self) {
+        let checkpoint = async {
+            let mut sql = self.sql().await?;
+            if !sql.in_recovery().await? {
+                sql.execute("CHECKPOINT").await?;
+            }
+            sql.close().await;
+            Ok::<_, PostgresError>(())
+        };
+        let _ = tokio::time::timeout(CHECKPOINT_TIMEOUT, checkpoint).await; // the stop only takes longer without it
     }
 
     async fn info(&self) -> DatabaseInfo {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use flynn_discoverd_client::{Client, DiscoverdError};
 use flynn_http::ServerOptions;
 use flynn_sirenia::driver::PeerFailed;
-use flynn_sirenia::{Backends, Handle, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api};
+use flynn_sirenia::{Backends, Database as _, Handle, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{IdKey, Role};
 use tokio::net::TcpListener;
@@ -108,8 +108,9 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
             failed = monitor_primary(&database, &handle) => Err(failed.into()),
             never = service.evict_unreachable_partner(&handle) => match never {},
         };
-        if let Err(err) = &result {
-            error!(err = err as &dyn std::error::Error, "the peer leaves its cluster");
+        match &result {
+            Ok(()) => database.prepare_to_stop().await,
+            Err(err) => error!(err = err as &dyn std::error::Error, "the peer leaves its cluster"),
         }
         if tokio::time::timeout(LEAVE_TIMEOUT, handle.stop()).await.is_err() {
             error!(limit_s = LEAVE_TIMEOUT.as_secs(), "the peer could not leave in time: its registration will expire");

@@ -17,7 +17,8 @@ use crate::setup;
 use crate::sql::{Sql, SqlError};
 
 /// How often to check the downstream's position. Writes wait meanwhile.
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(40);
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(15);
+const PROMOTE_TIMEOUT: Duration = Duration::from_secs(100);
 /// How long to retry until a probe commit blocks, which proves that the fence holds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -89,9 +90,7 @@ impl Postgres {
             check_position(&own, initial)?;
             self.run_as(state, &read_only).await?;
             info!("promoting the server");
-            if !sql.query_bool("SELECT pg_promote(true, 100)").await? {
-                return Err(PostgresError::NotPromoted);
-            }
+            promote(&mut sql).await?;
         } else if !unchanged {
             self.run_as(state, &read_only).await?;
         }
@@ -230,6 +229,19 @@ impl Postgres {
         }
         Err(PostgresError::NotFenced)
     }
+}
+
+/// Polls by itself, because `pg_promote` checks only ten times a second.
+async fn promote(sql: &mut Sql) -> Result<(), PostgresError> {
+    let deadline = Instant::now() + PROMOTE_TIMEOUT;
+    let is_requested = sql.query_bool("SELECT pg_promote(false)").await?;
+    while sql.in_recovery().await? {
+        if !is_requested || Instant::now() > deadline {
+            return Err(PostgresError::NotPromoted);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 fn check_position(own: &WalPosition, initial: &WalPosition) -> Result<(), PostgresError> {

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use flynn_durable::AtomicFile;
+use flynn_durable::{AtomicFile, PendingFile};
 
 use crate::account::Account;
 
@@ -139,13 +139,22 @@ impl VolumeDir {
 
     /// Atomically writes a file owned by the server's account.
     pub(crate) fn write(&self, path: &Path, text: &str) -> io::Result<()> {
+        self.start_writing(path, text)?.commit()
+    }
+
+    /// Like [`Self::write`], but a power cut may damage the file.
+    pub(crate) fn write_unsynced(&self, path: &Path, text: &str) -> io::Result<()> {
+        self.start_writing(path, text)?.commit_unsynced()
+    }
+
+    fn start_writing(&self, path: &Path, text: &str) -> io::Result<PendingFile> {
         use std::io::Write as _;
-        AtomicFile::new(path).private().write_with(|file| {
-            if let Some(account) = self.account {
-                account.chown(file)?;
-            }
-            file.write_all(text.as_bytes())
-        })
+        let pending = AtomicFile::new(path).private().start()?;
+        if let Some(account) = self.account {
+            account.chown(pending.as_file())?;
+        }
+        pending.as_file().write_all(text.as_bytes())?;
+        Ok(pending)
     }
 
     fn sync(&self) -> io::Result<()> {

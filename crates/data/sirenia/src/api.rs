@@ -83,6 +83,7 @@ async fn well_known<P: crate::Position>(State(api): Shared<P>) -> Response {
 }
 
 async fn stop<P: crate::Position>(State(api): Shared<P>) {
+    api.database.prepare_to_stop().await;
     let peer = api.peer.clone();
     // In its own task: a client that hangs up must not leave a database that runs without a registration.
     let _ = tokio::spawn(async move { peer.stop().await }).await;

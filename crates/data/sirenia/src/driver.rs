@@ -68,6 +68,9 @@ pub trait Database<P>: Send + Sync + 'static {
     /// Makes the configured primary accept writes.
     async fn open(&self) -> Result<(), String>;
 
+    /// Does the slow part of a planned stop while the database still accepts writes. Returns within seconds.
+    async fn prepare_to_stop(&self) {}
+
     /// Returns the database's status. The driver fills in `config` and `synced_downstream`.
     async fn info(&self) -> DatabaseInfo;
 }
