@@ -2,7 +2,7 @@
 
 use anyhow::{anyhow, ensure};
 use flynn_harness::ClusterOptions;
-use flynn_scenarios::{CHANGE_TIMEOUT, Platform, server, under_load_via, while_writing};
+use flynn_scenarios::{CHANGE_TIMEOUT, Platform, under_load_via, while_writing};
 use flynn_types::controller::App;
 
 use crate::table::{Series, Table};
@@ -14,10 +14,7 @@ pub(crate) const CLIENTS: [usize; 7] = [0, 1, 2, 0, 1, 2, 0];
 /// Each round is one loss of power.
 pub(crate) fn measure(rounds: usize, table: &mut Table) -> anyhow::Result<()> {
     let platform = Platform::up(ClusterOptions { hosts: 3, ..ClusterOptions::default() })?;
-    let shop = platform.create_app("shop")?;
-    let release = platform.release(&shop, &server("shop"))?;
-    platform.set_release(&shop, &release)?;
-    platform.scale(&shop, &release, "web", 3)?;
+    let shop = platform.start_shop(&Platform::image("slugrunner")?, 3)?;
 
     let started_at = std::time::Instant::now();
     let (planned, load) = under_load_via(&platform, &CLIENTS, "shop", || pauses(&platform, &shop, DRAINS, drain));

@@ -250,6 +250,17 @@ impl Platform {
         Ok(serde_json::from_value(self.call(Method::POST, "/releases", release)?)?)
     }
 
+    /// Starts the app `shop` as a static site in the image `slugrunner`, which serves many requests at little cost.
+    pub fn start_shop(&self, slugrunner: &Artifact, jobs: usize) -> anyhow::Result<App> {
+        let shop = self.create_app("shop")?;
+        let script = "mkdir /tmp/www; echo shop >/tmp/www/index.html; exec /runner/static /tmp/www";
+        let release = self.release_of(&shop, slugrunner, Self::web(&shop, script))?;
+        self.set_release(&shop, &release)?;
+        self.scale(&shop, &release, "web", jobs)?;
+        self.wait_for_response("shop", "shop", CHANGE_TIMEOUT)?;
+        Ok(shop)
+    }
+
     /// Makes a release the current one without a deployment.
     pub fn set_release(&self, app: &App, release: &Release) -> anyhow::Result<()> {
         self.call(Method::PUT, &format!("/apps/{}/release", app.id), json!({"id": release.id})).map(drop)

@@ -125,15 +125,8 @@ impl Servers {
 
     /// Starts the app `shop` with two jobs that respond with its name.
     pub fn start_shop(&self) -> anyhow::Result<App> {
-        let platform = &self.platform;
-        let shop = platform.create_app("shop")?;
-        let script = "mkdir /tmp/www; echo shop >/tmp/www/index.html; exec /runner/static /tmp/www";
         let image = serde_json::from_str(&self.run(0, "cat /etc/flynn/images/slugrunner.json")?)?;
-        let release = platform.release_of(&shop, &image, Platform::web(&shop, script))?;
-        platform.set_release(&shop, &release)?;
-        platform.scale(&shop, &release, "web", 2)?;
-        platform.wait_for_response("shop", "shop", CHANGE_TIMEOUT)?;
-        Ok(shop)
+        self.platform.start_shop(&image, 2)
     }
 
     /// Returns the stored state of the running or the last update.
