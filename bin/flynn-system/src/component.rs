@@ -41,6 +41,15 @@ pub(crate) fn var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
+/// Returns the keys of a comma-separated list. There are several while one is rotated; the first is the new one.
+pub(crate) fn keys(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|key| !key.is_empty())
+}
+
+pub(crate) fn first_key(list: &str) -> Option<String> {
+    keys(list).next().map(str::to_owned)
+}
+
 /// Returns the address at which other processes reach this one.
 pub(crate) fn address() -> anyhow::Result<IpAddr> {
     let ip = ["EXTERNAL_IP", "LISTEN_IP"].into_iter().find_map(var);

@@ -171,7 +171,7 @@ fn blobstore() -> Blobstore {
 fn config() -> anyhow::Result<Config> {
     let required = |name: &str| var(name).ok_or_else(|| anyhow!("missing {name} env var"));
     let memory = var("SLUGBUILDER_DEFAULT_MEMORY_LIMIT");
-    let key = required("CONTROLLER_KEY")?;
+    let key = component::first_key(&required("CONTROLLER_KEY")?).context("CONTROLLER_KEY holds no key")?;
     let images = flynn_http::Client::new(&var("TARRECEIVE_URL").unwrap_or_else(|| IMAGES.to_owned()));
     Ok(Config {
         controller: Client::new(&controller(), &key),

@@ -2,8 +2,10 @@
 //! key, if they require one.
 
 use anyhow::Context as _;
+use flynn_discoverd_client::Client as Discoverd;
 use flynn_http::ServerOptions;
 use flynn_scheduler::driver::{Config, Scheduler, router};
+use flynn_types::discoverd::SECRET_META;
 
 use crate::component::{self, Component, var};
 
@@ -17,11 +19,13 @@ pub(crate) fn run() -> anyhow::Result<()> {
 }
 
 async fn start(component: Component) -> anyhow::Result<()> {
-    let key = var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
+    let keys = var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
     let discoverd = component.discovery()?.context("DISCOVERD is not set: it must list the discoverd servers")?;
+    let key = accepted_key(&discoverd, &keys).await.context("AUTH_KEY holds no key")?;
     let listener = component.listen(DEFAULT_PORT).await?;
+    let identities = flynn_identity::Identities::new(Some(&discoverd));
     let config = Config {
-        controller: flynn_controller_client::Client::over(discoverd.http(CONTROLLER), &key),
+        controller: flynn_controller_client::Client::over(discoverd.http(CONTROLLER), key),
         discoverd,
         host_auth_key: var("FLYNN_HOST_AUTH_KEY").map(Into::into),
         instance: component.instance("http", listener.local_addr()?.port())?,
@@ -31,7 +35,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     // The API and the scheduler stop together.
     let stop = component.shutdown.child_token();
     let scheduler = Scheduler::new(config, &stop);
-    let api = router(scheduler.handle(), crate::version());
+    let api = router(scheduler.handle(), crate::version(), identities);
     let serving = async {
         let served = flynn_http::serve(listener, api, stop.clone(), ServerOptions::default()).await;
         stop.cancel();
@@ -43,4 +47,13 @@ async fn start(component: Component) -> anyhow::Result<()> {
     };
     let (served, ()) = tokio::join!(serving, scheduling);
     served.context("serve the API")
+}
+
+/// A deployment replaces the schedulers before the controllers, which may not know the first key yet. So this prefers the
+/// key that the oldest controller publishes.
+async fn accepted_key<'a>(discoverd: &Discoverd, list: &'a str) -> Option<&'a str> {
+    let keys: Vec<_> = component::keys(list).collect();
+    let oldest = if keys.len() > 1 { discoverd.leader("controller").await.ok().flatten() } else { None };
+    let published = oldest.as_ref().and_then(|controller| controller.meta.get(SECRET_META));
+    keys.iter().find(|key| published.is_some_and(|published| published == **key)).or(keys.first()).copied()
 }

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use flynn_controller_client::Client;
 use flynn_worker::{Config, Discovery, SLOTS, serve};
 
-use crate::component::{self, Component, var};
+use crate::component::{self, Component, first_key, var};
 
 /// Port of the status without `PORT`.
 const DEFAULT_PORT: u16 = 3000;
@@ -22,10 +22,10 @@ pub(crate) fn run() -> anyhow::Result<()> {
 async fn start(component: Component) -> anyhow::Result<()> {
     let database = flynn_database::options_from_vars(&var)?;
     let keys = var("AUTH_KEY").context("AUTH_KEY is not set: it must be a controller key")?;
-    let key = first(&keys).context("AUTH_KEY holds no key")?;
-    let controller = Client::new(&var("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()), key);
+    let key = first_key(&keys).context("AUTH_KEY holds no key")?;
+    let controller = Client::new(&var("CONTROLLER_URL").unwrap_or_else(|| CONTROLLER.to_owned()), &key);
     let blobstore = var("BLOBSTORE_URL").unwrap_or_else(|| BLOBSTORE.to_owned());
-    let blobstore_key = var("BLOBSTORE_KEY").as_deref().and_then(first).map(Into::into);
+    let blobstore_key = var("BLOBSTORE_KEY").as_deref().and_then(first_key).map(Into::into);
     let version = crate::version().to_owned();
     let config = Config { controller, blobstore, blobstore_key, slots: SLOTS, version };
     let listener = component.listen(DEFAULT_PORT).await?;
@@ -37,9 +37,4 @@ async fn start(component: Component) -> anyhow::Result<()> {
         None => None,
     };
     Ok(serve(config, database, listener, discovery, component.shutdown).await?)
-}
-
-/// Returns the first key of a comma-separated list.
-fn first(keys: &str) -> Option<&str> {
-    keys.split(',').map(str::trim).find(|key| !key.is_empty())
 }

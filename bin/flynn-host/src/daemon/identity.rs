@@ -67,7 +67,7 @@ impl Identity {
             return Ok(());
         }
         let (path, json) = (path(options), serde_json::to_vec_pretty(self)?);
-        let written = std::fs::create_dir_all(options.state_dir()).and_then(|()| AtomicFile::new(&path).write(json));
+        let written = options.create_state_dir().and_then(|()| AtomicFile::new(&path).write(json));
         written.with_context(|| format!("write {}", path.display()))
     }
 

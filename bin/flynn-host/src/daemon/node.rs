@@ -64,7 +64,9 @@ impl Node {
         let stop = CancellationToken::new();
         let stop_on_error = stop.clone().drop_guard();
         let runtime = runtime(settings)?;
-        std::fs::create_dir_all(&settings.state_dir)
+        settings
+            .options
+            .create_state_dir()
             .with_context(|| format!("create the state directory {}", settings.state_dir.display()))?;
         let state = settings.options.state.clone();
         let database = flynn_tasks::blocking(move || Database::open(&state)).await?.context("open the node's state")?;

@@ -133,6 +133,19 @@ impl Options {
         self.state.parent().map_or_else(|| PathBuf::from("."), PathBuf::from)
     }
 
+    /// Creates that directory for root alone. An existing one is closed only if it is Flynn's by its name: `--state` may
+    /// name a file in a directory that others use.
+    pub(super) fn create_state_dir(&self) -> std::io::Result<()> {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = self.state_dir();
+        let is_ours = dir.ends_with("flynn") || !dir.exists();
+        std::fs::create_dir_all(&dir)?;
+        if is_ours {
+            std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))?;
+        }
+        Ok(())
+    }
+
     /// Whether a daemon of any version has run with this state.
     pub(super) fn has_run(&self) -> bool {
         self.state.exists()

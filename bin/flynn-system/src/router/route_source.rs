@@ -52,7 +52,8 @@ impl RouteOptions {
         if let Some(path) = &self.routes {
             return Ok(RouteSource::File(path.clone()));
         }
-        let key = ["CONTROLLER_KEY", "AUTH_KEY"].into_iter().find_map(vars);
+        let key =
+            ["CONTROLLER_KEY", "AUTH_KEY"].into_iter().find_map(vars).as_deref().and_then(crate::component::first_key);
         let cache = self.routes_kept.clone().or_else(|| vars("ROUTES_KEPT").map(PathBuf::from)).map(RouteCache::new);
         let fixed = match self.controller.clone().or_else(|| vars("CONTROLLER_URL")) {
             Some(url) => {

@@ -140,6 +140,14 @@ impl Drop for PendingFile {
     }
 }
 
+/// Lets only the owner read a file that a database writes in place. Creates it empty if it is missing.
+#[cfg(unix)]
+pub fn make_private(path: &Path) -> io::Result<()> {
+    use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+    let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
+    file.set_permissions(fs::Permissions::from_mode(0o600))
+}
+
 /// Syncs the directory that holds `path`, which makes a rename to that path durable. Only Unix can; elsewhere it does
 /// nothing.
 pub fn sync_parent(path: &Path) -> io::Result<()> {

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use crate::host::{is_default, null_as_default};
 
 /// Platform services. Apps can look them up, but cannot join or change them.
-const PLATFORM_SERVICES: [&str; 17] = [
+const PLATFORM_SERVICES: [&str; 18] = [
     "blobstore",
     "cluster-monitor",
     "controller",
@@ -19,6 +19,7 @@ const PLATFORM_SERVICES: [&str; 17] = [
     "discoverd",
     "flannel",
     "flynn-host",
+    crate::roster::SERVICE,
     "flynn-update",
     "gitreceive",
     "logaggregator",

@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use flynn_discoverd_client::{Client, DiscoverdError};
 use flynn_http::ServerOptions;
+use flynn_identity::Identities;
 use flynn_sirenia::driver::PeerFailed;
-use flynn_sirenia::{Backends, Database as _, Handle, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api};
+use flynn_sirenia::{
+    Backends, Database as _, Handle, LocalPeer, Peer, Service, State, Volume, VolumeError, VolumeFiles, api,
+};
 use flynn_types::discoverd::Instance;
 use flynn_types::sirenia::{IdKey, Role};
 use tokio::net::TcpListener;
@@ -98,7 +101,8 @@ pub async fn run(config: PeerConfig, listener: TcpListener, shutdown: Cancellati
         default_tunables: tunables::defaults(),
     };
     let stop_serving = CancellationToken::new();
-    let serving = flynn_http::serve(listener, api::router(api), stop_serving.clone(), ServerOptions::default());
+    let router = api::router(api, Identities::new(Some(&config.discovery)));
+    let serving = flynn_http::serve(listener, router, stop_serving.clone(), ServerOptions::default());
     let lifecycle = async {
         let result = tokio::select! {
             () = shutdown.cancelled() => Ok(()),

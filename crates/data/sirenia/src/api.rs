@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
-use flynn_http::{Failure, with_text_fallbacks};
+use flynn_http::Failure;
+use flynn_identity::{Allow, Component, Endpoints, Identities, Rule};
 use flynn_types::error::ApiError;
 use flynn_types::sirenia::{DatabaseInfo, IdKey, Role, Status, Tunables};
 use serde_json::json;
@@ -36,14 +36,23 @@ pub struct Api<P> {
 
 type Shared<P> = State<Arc<Api<P>>>;
 
+fn endpoints<P: crate::Position>() -> Endpoints<Arc<Api<P>>> {
+    Endpoints::default()
+        .route(Method::GET, "/.well-known/status", Allow::Anyone, well_known::<P>)
+        .route(Method::GET, "/status", Allow::Anyone, status::<P>)
+        .route(Method::POST, "/stop", Allow::HostsAnd(&[Component::Worker]), stop::<P>)
+        .route(Method::GET, "/tunables", Allow::HOSTS, tunables::<P>)
+        .route(Method::POST, "/tunables", Allow::HOSTS, tune::<P>)
+}
+
 /// The API's routes.
-pub fn router<P: crate::Position>(api: Api<P>) -> Router {
-    let routes = Router::new()
-        .route("/.well-known/status", get(well_known::<P>))
-        .route("/status", get(status::<P>))
-        .route("/stop", post(stop::<P>))
-        .route("/tunables", get(tunables::<P>).post(tune::<P>));
-    with_text_fallbacks(routes).with_state(Arc::new(api))
+pub fn router<P: crate::Position>(api: Api<P>, identities: Identities) -> Router {
+    endpoints().into_router(Arc::new(api), identities)
+}
+
+/// Returns who may call the API.
+pub fn rules<P: crate::Position>() -> Vec<Rule> {
+    endpoints::<P>().into_rules()
 }
 
 impl<P: crate::Position> Api<P> {

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, Query as Parameters, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
 use flynn_http::Failure;
+use flynn_identity::{Allow, Component, Endpoints, Identities, Rule};
 use flynn_types::host::SinkCursor;
 use flynn_types::status::Status;
 use futures_util::{Stream, StreamExt as _};
-use http::header;
+use http::{Method, header};
 use tokio_util::sync::CancellationToken;
 
 use crate::frames;
@@ -34,14 +34,27 @@ struct Shared {
     shutdown: CancellationToken,
 }
 
-pub(crate) fn router(store: Arc<Store>, version: String, shutdown: CancellationToken) -> Router {
-    let router = Router::new()
-        .route("/log/{channel}", get(log).delete(delete_log))
-        .route("/cursors", get(cursors))
-        .route("/snapshot", get(snapshot))
-        .route("/.well-known/status", get(status))
-        .with_state(Shared { store, version, shutdown });
-    flynn_http::with_text_fallbacks(router)
+fn endpoints() -> Endpoints<Shared> {
+    Endpoints::default()
+        .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
+        .route(Method::GET, "/log/{channel}", Allow::HostsAnd(&[Component::Controller]), log)
+        .route(Method::DELETE, "/log/{channel}", Allow::HostsAnd(&[Component::Worker]), delete_log)
+        .route(Method::GET, "/cursors", Allow::HOSTS, cursors)
+        .route(Method::GET, "/snapshot", Allow::HostsAnd(&[Component::LogAggregator]), snapshot)
+}
+
+pub(crate) fn router(
+    store: Arc<Store>,
+    version: String,
+    shutdown: CancellationToken,
+    identities: Identities,
+) -> Router {
+    endpoints().into_router(Shared { store, version, shutdown }, identities)
+}
+
+/// Returns who may call the HTTP API.
+pub fn rules() -> Vec<Rule> {
+    endpoints().into_rules()
 }
 
 async fn log(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use flynn_identity::{Allow, Identities};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,14 +27,14 @@ const READ_BUFFER_BYTES: usize = 64 * 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Receives messages until `stop` is cancelled.
-pub(crate) async fn listen(listener: TcpListener, store: Arc<Store>, stop: CancellationToken) {
+pub(crate) async fn listen(listener: TcpListener, store: Arc<Store>, identities: Identities, stop: CancellationToken) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let tasks = TaskTracker::new();
     let accepting = async {
         loop {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
             let (stream, peer) = flynn_tasks::accept("syslog", || listener.accept()).await;
-            let connection = connection(stream, peer, Arc::clone(&store));
+            let connection = connection(stream, peer, Arc::clone(&store), identities.clone());
             let stop = stop.clone();
             tasks.spawn(async move {
                 stop.run_until_cancelled(connection).await;
@@ -46,7 +47,12 @@ pub(crate) async fn listen(listener: TcpListener, store: Arc<Store>, stop: Cance
     tasks.wait().await;
 }
 
-async fn connection(stream: TcpStream, peer: SocketAddr, store: Arc<Store>) {
+async fn connection(stream: TcpStream, peer: SocketAddr, store: Arc<Store>, identities: Identities) {
+    // A line names its app, so a job could write to the log of any other.
+    if let Err(err) = identities.check(peer.ip(), Allow::HOSTS).await {
+        debug!(%peer, %err, "closing a connection");
+        return;
+    }
     debug!(%peer, "a host connected");
     // Without it, dead hosts keep their slots.
     let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE_INTERVAL));

@@ -20,4 +20,5 @@ mod serve;
 mod snapshot;
 mod store;
 
+pub use api::rules;
 pub use serve::{Config, Discovery, serve};

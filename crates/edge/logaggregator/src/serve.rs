@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use flynn_discoverd_client::Client;
 use flynn_http::ServerOptions;
+use flynn_identity::Identities;
 use flynn_types::discoverd::Instance;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -66,11 +67,12 @@ pub async fn serve(
         }
     }
     info!(api = %api.local_addr()?, syslog = %syslog.local_addr()?, "listening");
+    let identities = Identities::new(discovery.as_ref().map(|it| &it.client));
     // Hosts connect as soon as it is registered, and ask for cursors first.
     let registration = discovery.map(|it| it.client.register(&config.service, it.instance));
-    let router = api::router(Arc::clone(&store), config.version, shutdown.clone());
+    let router = api::router(Arc::clone(&store), config.version, shutdown.clone(), identities.clone());
     let serving = flynn_http::serve(api, router, shutdown.clone(), ServerOptions::default());
-    let ingesting = ingest::listen(syslog, store, shutdown.clone());
+    let ingesting = ingest::listen(syslog, store, identities, shutdown.clone());
     let leaving = async {
         shutdown.cancelled().await;
         if let Some(registration) = registration {

@@ -51,7 +51,8 @@ pub(crate) fn chain(config: &Config, lease: &Lease) -> String {
         {platform} return
         {apps} ip daddr {gateway} tcp dport {discovery} return
         ip daddr {network} ip daddr & {number_in_subnet} > 0.0.0.1 return
-        reject with tcp reset
+        meta l4proto tcp reject with tcp reset
+        drop
     }}
 "#,
         platform = Access::Platform.matches(),

@@ -23,7 +23,12 @@ pub(crate) fn rules(config: &Config, lease: &Lease) -> String {
     let platform = access::chain(config, lease);
     let subnets: Vec<_> = lease.subnets().map(|subnet| subnet.to_string()).collect();
     let subnets = subnets.join(", ");
-    let guarded = format!(r#"iifname "{bridge}" tcp dport {{ {discovery_port}, {host_port} }} jump platform"#);
+    // A job that reached the overlay's port could send packets with any source address.
+    let guarded = format!(
+        r#"iifname "{bridge}" tcp dport {{ {discovery_port}, {host_port} }} jump platform
+        iifname "{bridge}" udp dport {overlay_port} jump platform"#,
+        overlay_port = lease.vxlan_port,
+    );
     // Traffic between containers is not masqueraded, so services see their callers' addresses. TCP segments are clamped
     // to the overlay's MTU (maxseg), even if a peer's underlay has a larger one. This host routes between its own
     // subnets; an ICMP redirect would let that traffic bypass connection tracking.

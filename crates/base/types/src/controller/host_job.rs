@@ -10,7 +10,7 @@ use crate::id::{HostId, JobId};
 use crate::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
 
 /// Partition of the platform's own jobs.
-const SYSTEM_PARTITION: &str = "system";
+pub const SYSTEM_PARTITION: &str = "system";
 /// The only artifact type that hosts run; the others are legacy.
 const FLYNN: &str = "flynn";
 

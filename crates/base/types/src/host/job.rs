@@ -26,6 +26,33 @@ pub const TERM_HEADER: &str = "Flynn-Scheduler-Term";
 /// Partition of jobs that do not specify one.
 pub const DEFAULT_PARTITION: &str = "user";
 
+/// The capabilities of a job that does not specify its own.
+pub const DEFAULT_CAPABILITIES: [&str; 12] = [
+    "CAP_NET_BIND_SERVICE",
+    "CAP_AUDIT_READ",
+    "CAP_AUDIT_WRITE",
+    "CAP_DAC_OVERRIDE",
+    "CAP_SETFCAP",
+    "CAP_SETPCAP",
+    "CAP_SETGID",
+    "CAP_SETUID",
+    "CAP_CHOWN",
+    "CAP_FOWNER",
+    "CAP_FSETID",
+    "CAP_KILL",
+];
+
+/// The job behind an address of the containers' network: the response of `GET /host/addresses/IP`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobIdentity {
+    pub app_name: String,
+    /// Empty for most one-off jobs.
+    pub process_type: String,
+    /// Whether the job belongs to a system app, and is not a build.
+    pub is_trusted: bool,
+}
+
 /// The specification of a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -51,6 +78,19 @@ pub struct Job {
 }
 
 impl Job {
+    /// Whether the job builds an app's code, and therefore runs whatever that code's dependencies bring.
+    pub fn is_build(&self) -> bool {
+        self.meta(metadata::TYPE) == "slugbuilder"
+    }
+
+    pub fn identity(&self) -> JobIdentity {
+        JobIdentity {
+            app_name: self.meta(metadata::APP_NAME).to_owned(),
+            process_type: self.meta(metadata::TYPE).to_owned(),
+            is_trusted: self.is_system() && !self.is_build(),
+        }
+    }
+
     /// Value of a metadata key, empty when absent.
     pub fn meta(&self, key: &str) -> &str {
         self.metadata.get(key).map_or("", String::as_str)

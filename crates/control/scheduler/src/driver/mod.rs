@@ -36,7 +36,7 @@ const MAX_BATCH: usize = 1024;
 /// The maximum number of consecutive plans before events are applied again.
 const MAX_PLAN_ROUNDS: usize = 8;
 
-pub use api::router;
+pub use api::{router, rules};
 
 /// The name of schedulers in discovery.
 pub const SERVICE: &str = "controller-scheduler";

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use axum::Json;
 use axum::extract::{Query, State};
-use axum::routing::{get, post};
-use axum::{Json, Router};
-use flynn_http::{Failure, with_text_fallbacks};
+use axum::http::Method;
+use flynn_http::Failure;
+use flynn_identity::{Allow, Component, Endpoints};
 use flynn_types::error::{ApiError, with_causes};
 use flynn_types::secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -14,9 +15,11 @@ use super::provision::{Credentials, ResourceId, create, remove};
 use super::{Database, ProviderError};
 use crate::sql::SqlError;
 
-pub(super) fn router(database: Arc<Database>) -> Router {
-    let routes = Router::new().route("/databases", post(provision).delete(deprovision)).route("/ping", get(ping));
-    with_text_fallbacks(routes).with_state(database)
+pub(super) fn endpoints() -> Endpoints<Arc<Database>> {
+    Endpoints::default()
+        .route(Method::GET, "/ping", Allow::Anyone, ping)
+        .route(Method::POST, "/databases", Allow::HostsAnd(&[Component::Controller]), provision)
+        .route(Method::DELETE, "/databases", Allow::HostsAnd(&[Component::Controller]), deprovision)
 }
 
 /// A resource for the controller.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use flynn_discoverd_client::{Client, DiscoverdError};
 use flynn_http::ServerOptions;
+use flynn_identity::{Identities, Rule};
 use flynn_tasks::Backoff;
 use flynn_types::discoverd::Instance;
 use flynn_types::error::with_causes;
@@ -62,8 +63,8 @@ pub async fn run(config: ProviderConfig, listener: TcpListener, shutdown: Cancel
         password: config.password,
         discovery: config.discovery.clone().with_retry_timeout(LEADER_TIMEOUT),
     });
-    let serving =
-        flynn_http::serve(listener, api::router(database.clone()), shutdown.clone(), ServerOptions::default());
+    let router = api::endpoints().into_router(database.clone(), Identities::new(Some(&config.discovery)));
+    let serving = flynn_http::serve(listener, router, shutdown.clone(), ServerOptions::default());
     let registered = async {
         if shutdown.run_until_cancelled(database.wait_until_writable()).await.is_some() {
             info!(service = name, "registering");
@@ -74,6 +75,11 @@ pub async fn run(config: ProviderConfig, listener: TcpListener, shutdown: Cancel
     };
     let (served, ()) = tokio::join!(serving, registered);
     served
+}
+
+/// Returns who may call the provider's API.
+pub fn rules() -> Vec<Rule> {
+    api::endpoints().into_rules()
 }
 
 /// Connects to the current primary.

@@ -96,7 +96,12 @@ impl Cluster {
             default_tunables: tunables(0, "max_connections"),
         };
         let stop = CancellationToken::new();
-        tokio::spawn(flynn_http::serve(listener, api::router(api), stop.clone(), ServerOptions::default()));
+        tokio::spawn(flynn_http::serve(
+            listener,
+            api::router(api, flynn_identity::Identities::new(None)),
+            stop.clone(),
+            ServerOptions::default(),
+        ));
         let client = Client::of(&instance).unwrap();
         Node { instance, client, _peer: peer, _server: stop.drop_guard(), _directory: directory }
     }

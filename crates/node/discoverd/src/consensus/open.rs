@@ -88,8 +88,12 @@ pub(super) fn open(path: &Path, mode: OpenMode) -> Result<Store, OpenError> {
 
 /// Returns `None` if the file is damaged.
 fn open_database(path: &Path) -> Result<Option<Database>, OpenError> {
+    let open = || {
+        flynn_durable::make_private(path)?; // the controllers' instances hold their key
+        Database::builder().set_cache_size(CACHE_BYTES).create(path)
+    };
     // redb may panic on files that were torn by a loss of power
-    let opened = catch_unwind(AssertUnwindSafe(|| Database::builder().set_cache_size(CACHE_BYTES).create(path)));
+    let opened = catch_unwind(AssertUnwindSafe(open));
     let damaged = |what: &str| {
         tracing::error!(path = %path.display(), what, "the store is damaged and will be moved aside");
         Ok(None)
@@ -112,7 +116,7 @@ fn open_database(path: &Path) -> Result<Option<Database>, OpenError> {
 
 /// Replaces the file by a copy that is on disk.
 fn rewrite(path: &Path) -> io::Result<()> {
-    AtomicFile::new(path).write_with(|file| copy(path, file))
+    AtomicFile::new(path).private().write_with(|file| copy(path, file))
 }
 
 /// Copies by reading and writing, because a reflink would share the blocks that were never written.

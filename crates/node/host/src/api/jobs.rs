@@ -1,5 +1,6 @@
 //! `/host/jobs…`
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::HttpBody as _;
@@ -8,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use flynn_http::{Failure, Json, MAX_BODY};
 use flynn_types::error::{ApiError, ErrorCode};
-use flynn_types::host::Job;
+use flynn_types::host::{Job, JobIdentity};
 use flynn_types::id::JobId;
 use flynn_types::roster::moving_tag;
 use serde::Deserialize;
@@ -57,6 +58,14 @@ pub(super) async fn get(
     }
     let job = host.runner().registry.find(&id).await.ok_or_else(unknown)?;
     Ok(axum::Json(job).into_response())
+}
+
+/// Tells components who calls them. It needs no key: discovery shows as much.
+pub(super) async fn identify(
+    State(host): State<Arc<Host>>,
+    Path(ip): Path<IpAddr>,
+) -> Result<axum::Json<JobIdentity>, Failure> {
+    host.runner().registry.identify(ip).map(axum::Json).ok_or_else(unknown)
 }
 
 #[derive(Debug, Default, Deserialize)]

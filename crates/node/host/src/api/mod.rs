@@ -23,7 +23,7 @@ use crate::host::Host;
 
 /// All endpoints.
 pub(crate) fn router(host: Arc<Host>) -> Router {
-    let open = Router::new().route("/host/status", get(status::get));
+    let open = Router::new().route("/host/status", get(status::get)).route("/host/addresses/{ip}", get(jobs::identify));
     let guarded = Router::new()
         .route("/host/jobs", get(jobs::list))
         .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))

@@ -33,7 +33,7 @@ impl Runner {
     ) -> Result<ContainerSpec, String> {
         let run_dir = self.run_dir(id);
         let mut init = self.init_config(id, job);
-        let is_build = job.job.meta(metadata::TYPE) == "slugbuilder";
+        let is_build = job.job.is_build();
         let access = if is_build {
             Access::Nothing
         } else if job.job.is_system() {

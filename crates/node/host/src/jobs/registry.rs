@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_types::error::with_causes;
-use flynn_types::host::{ActiveJob, Job, JobEvent};
+use flynn_types::host::{ActiveJob, Job, JobEvent, JobIdentity};
 use flynn_types::id::JobId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast;
@@ -194,6 +194,11 @@ impl JobRegistry {
     /// Whether the active job with this address belongs to a system app.
     pub(crate) fn is_system_address(&self, ip: IpAddr) -> bool {
         self.table().user_of_address(&ip.to_string()).is_some_and(Job::is_system)
+    }
+
+    /// Returns the identity of the active job with this address.
+    pub(crate) fn identify(&self, ip: IpAddr) -> Option<JobIdentity> {
+        self.table().user_of_address(&ip.to_string()).map(Job::identity)
     }
 
     /// The active job that has a volume.

@@ -264,7 +264,9 @@ fn open_checked(path: &Path) -> Result<redb::Database, OpenFailure> {
 }
 
 fn prepare(path: &Path) -> Result<redb::Database, OpenFailure> {
-    let database = match redb::Database::create(path) {
+    // Jobs' environments hold all keys of the cluster.
+    let created = flynn_durable::make_private(path).map_err(Into::into).and_then(|()| redb::Database::create(path));
+    let database = match created {
         Ok(database) => database,
         Err(redb::DatabaseError::DatabaseAlreadyOpen) => {
             return Err(OpenFailure::Other(StoreError::Locked(path.to_owned())));

@@ -1,0 +1,76 @@
+//! Asks the cluster who has an address.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
+use flynn_http::ClientError;
+use flynn_types::error::{ApiError, ErrorCode, with_causes};
+use flynn_types::host::JobIdentity;
+use tracing::warn;
+
+use crate::leases::{self, Leases, Owner};
+use crate::{Allow, Caller};
+
+const HOST_SERVICE: &str = "flynn-host";
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Identifies callers. It caches nothing: guarded requests are rare, and addresses are reused.
+#[derive(Clone, Debug)]
+pub struct Identities {
+    discoverd: Option<Discoverd>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LookupError {
+    #[error(transparent)]
+    Discovery(#[from] DiscoverdError),
+    #[error("its host {0} is down")]
+    HostDown(String),
+    #[error("its host does not answer")]
+    Host(#[from] ClientError),
+}
+
+impl Identities {
+    /// Without discovery, there is no cluster, and all callers but those on loopback are strangers.
+    pub fn new(discoverd: Option<&Discoverd>) -> Self {
+        Self { discoverd: discoverd.map(|client| client.clone().with_retry_timeout(QUERY_TIMEOUT)) }
+    }
+
+    /// Fails with 403 unless the caller at this address is allowed, or with 503 if the cluster cannot say who it is.
+    pub async fn check(&self, ip: IpAddr, allow: Allow) -> Result<(), ApiError> {
+        if allow == Allow::Anyone {
+            return Ok(());
+        }
+        let unknown = |err| ApiError::unavailable(format!("cannot identify the caller at {ip}: {}", with_causes(&err)));
+        let caller = self.identify(ip.to_canonical()).await.map_err(unknown)?;
+        if allow.admits(&caller) {
+            return Ok(());
+        }
+        warn!(%ip, ?caller, "refusing a caller");
+        Err(ApiError::new(ErrorCode::Forbidden, format!("{caller} may not do this; a host of the cluster may")))
+    }
+
+    async fn identify(&self, ip: IpAddr) -> Result<Caller, LookupError> {
+        let (Some(discoverd), IpAddr::V4(ip), false) = (&self.discoverd, ip, ip.is_loopback()) else {
+            return Ok(if ip.is_loopback() { Caller::Host } else { Caller::Stranger });
+        };
+        let leases = discoverd.document::<Leases>(leases::SERVICE).read().await?;
+        match leases.as_ref().and_then(|leases| leases.value.owner(ip)) {
+            None => Ok(Caller::Stranger),
+            Some(Owner::Host) => Ok(Caller::Host),
+            Some(Owner::ContainerOf(host)) => ask_host(discoverd, host, ip).await,
+        }
+    }
+}
+
+async fn ask_host(discoverd: &Discoverd, id: &str, ip: Ipv4Addr) -> Result<Caller, LookupError> {
+    let hosts = discoverd.instances(HOST_SERVICE).await?;
+    let host = hosts.iter().find(|host| host.meta.get("id").is_some_and(|candidate| candidate == id));
+    let host = host.ok_or_else(|| LookupError::HostDown(id.to_owned()))?;
+    let client = flynn_http::Client::new(&format!("http://{}", host.addr)).with_timeout(QUERY_TIMEOUT);
+    match client.get_json::<JobIdentity>(&format!("/host/addresses/{ip}")).await {
+        Err(err) if err.is_not_found() => Ok(Caller::Stranger),
+        job => Ok(job?.into()),
+    }
+}

@@ -1,0 +1,21 @@
+//! Who calls an internal API, and who may.
+//!
+//! An API declares its [`Endpoints`], each with the callers that it [`Allow`]s. [`Identities`] finds the [`Caller`]
+//! behind the source address of a connection: the subnet leases say which host it belongs to, and that host knows the
+//! job. No secret has to be handed out or rotated, and components of earlier releases are recognised too.
+//!
+//! The address is proof because apps' jobs lack the capabilities to forge one, and traffic between containers is never
+//! masqueraded. Traffic to a host's own address is, so a server in a host's network cannot rely on this.
+//!
+//! **Invariant:** an endpoint cannot be added without a rule. **Invariant:** a caller who cannot be identified is refused.
+
+#![forbid(unsafe_code)]
+
+mod caller;
+mod endpoints;
+mod identities;
+mod leases;
+
+pub use caller::{Allow, Caller, Component};
+pub use endpoints::{Endpoints, Rule};
+pub use identities::Identities;
