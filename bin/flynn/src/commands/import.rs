@@ -133,7 +133,7 @@ impl Import<'_> {
                 artifact_id: String::new(),
                 ..release
             };
-            let release = controller.create_release(&new).await?;
+            let release = controller.restore_release(&new).await?;
             controller.set_app_release(&app.id, &release.id).await?;
             if let Some(formation) = self.contents.formation.clone() {
                 let app_id = app.id.clone();

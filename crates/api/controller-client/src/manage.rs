@@ -41,6 +41,11 @@ impl Client {
         self.http.send_json(Method::POST, "/releases", release).await
     }
 
+    /// Creates a release from a backup or an export. It keeps its host folders, capabilities and devices.
+    pub async fn restore_release(&self, release: &Release) -> Result<Release, ClientError> {
+        self.http.send_json(Method::POST, "/releases?restored=true", release).await
+    }
+
     /// The current release of an app; 404 if it has none.
     pub async fn current_release(&self, app: &str) -> Result<Release, ClientError> {
         self.http.get_json(&format!("/apps/{}/release", path_segment(app))).await

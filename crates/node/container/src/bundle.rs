@@ -22,7 +22,7 @@ pub(crate) const SUPERVISOR_CONFIG: &str = "supervisor.json";
 const SUPERVISOR_CONFIG_NEW: &str = "supervisor.json.tmp";
 /// Standard error of the supervisor, and later of the monitor.
 pub(crate) const SUPERVISOR_LOG: &str = "supervisor.log";
-/// Directory that job and host share, bound to `/.container-shared`.
+/// Directory that earlier releases bound to `/.container-shared`.
 pub(crate) const SHARED: &str = "shared";
 /// Directory of libcontainer's state.
 pub(crate) const RUNTIME: &str = "runtime";

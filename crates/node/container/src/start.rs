@@ -114,7 +114,6 @@ impl Runtime {
         let log = blocking(move || {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
             remove_files(&directory);
-            std::fs::create_dir(directory.join(bundle::SHARED))?;
             bundle::save(&directory, &config)?;
             bundle::open_log(&directory)
         });

@@ -154,10 +154,10 @@ impl<'a> Restore<'a> {
                     let app_id = app.id.clone();
                     let mut new = Release { app_id, artifact_ids, created_at: None, ..release.clone() };
                     new.artifact_id.clear();
-                    match client.create_release(&new).await {
+                    match client.restore_release(&new).await {
                         Err(err) if has_code(&err, ErrorCode::ObjectExists) => {
                             new.id = String::new();
-                            client.create_release(&new).await.with_context(creating)
+                            client.restore_release(&new).await.with_context(creating)
                         }
                         created => created.with_context(creating),
                     }

@@ -1,12 +1,18 @@
 //! Releases.
 
 mod delete;
+mod privileges;
 mod rules;
 
+pub(super) use privileges::Granted;
+
+use std::collections::BTreeMap;
+
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use flynn_types::controller::{App, AppRelease, EventType, NewJob, Release};
 use flynn_types::error::{ApiError, ErrorCode};
+use sqlx::PgConnection;
 use uuid::Uuid;
 
 use crate::api::endpoints::Endpoints;
@@ -19,7 +25,7 @@ use crate::store::{self, AppUuid, ArtifactUuid, DeploymentUuid, HasUuid as _, Re
 pub(super) fn endpoints() -> Endpoints {
     Endpoints::new()
         .get("/releases", "All releases, newest first", list)
-        .post("/releases", "Create a release", create)
+        .post("/releases", "Create a release; ?restored=true keeps the privileges that it had elsewhere", create)
         .request::<Release>()
         .get("/releases/{id}", "A release", read)
         .get("/apps/{app}/releases", "Releases of an app, newest first", list_of_app)
@@ -43,7 +49,11 @@ async fn list_of_app(State(api): State<ApiState>, Path(app): Path<String>) -> Re
     Ok(Json(store::release::of_app(&mut sql, app.uuid()?).await?))
 }
 
-async fn create(State(api): State<ApiState>, Input(release): Input<Release>) -> Result<Json<Release>> {
+async fn create(
+    State(api): State<ApiState>,
+    Query(parameters): Query<BTreeMap<String, String>>,
+    Input(release): Input<Release>,
+) -> Result<Json<Release>> {
     let release = normalized(release)?;
     let uuid = |field: &'static str, text: &str| {
         text.parse::<Uuid>().map_err(|_| invalid(field, format!("must hold UUIDs, not {text:?}")))
@@ -57,11 +67,14 @@ async fn create(State(api): State<ApiState>, Input(release): Input<Release>) -> 
         Error::NotFound => invalid("app_id", format!("names no app: {app_id}")),
         err => err,
     })?;
-    if let Ok(current) = ReleaseUuid::parse(&app.release_id) {
-        let current = store::release::get_including_deleted(change.sql(), current).await?;
-        check(&release, Some(&current))?;
-    } else {
-        check(&release, None)?;
+    let current = current_of(change.sql(), &app).await?;
+    check(&release, current.as_ref())?;
+    if parameters.get("restored").is_none_or(|restored| restored != "true") {
+        let granted = Granted::to(&app, current.as_ref());
+        release
+            .processes
+            .iter()
+            .try_for_each(|(kind, process)| granted.check(&format!("processes.{kind}."), process))?;
     }
     let existing = store::artifact::lock_all(change.sql(), &artifacts).await?;
     if let Some(unknown) = artifacts.iter().find(|id| !existing.contains(id)) {
@@ -80,6 +93,14 @@ async fn create(State(api): State<ApiState>, Input(release): Input<Release>) -> 
     change.emit(NewEvent::new(EventType::Release, id, &created).app(app_id));
     change.commit().await?;
     Ok(Json(created))
+}
+
+/// Returns the app's current release, if it has one.
+pub(super) async fn current_of(sql: &mut PgConnection, app: &App) -> Result<Option<Release>> {
+    match ReleaseUuid::parse(&app.release_id) {
+        Ok(id) => Ok(Some(store::release::get_including_deleted(sql, id).await?)),
+        Err(_) => Ok(None),
+    }
 }
 
 /// Refuses a release that could never run.
@@ -152,10 +173,7 @@ pub(super) async fn of_app(change: &mut Change, app: &App, id: &str) -> Result<R
 
 /// Sets the app's current release and emits the event.
 pub(super) async fn make_current(change: &mut Change, app: &App, release: &Release) -> Result<()> {
-    let prev_release = match ReleaseUuid::parse(&app.release_id) {
-        Ok(id) => Some(store::release::get_including_deleted(change.sql(), id).await?),
-        Err(_) => None,
-    };
+    let prev_release = current_of(change.sql(), app).await?;
     store::app::set_release(change.sql(), app.uuid()?, release.uuid()?).await?;
     let data = AppRelease { prev_release, release: Some(release.clone()) };
     change.emit(NewEvent::new(EventType::AppRelease, &release.id, &data).app_str(&app.id));

@@ -74,6 +74,16 @@ async fn an_app_token_cannot_gain_cluster_access() {
     assert_eq!(changed.meta["k"], "v");
     let devices = "giving a job host devices requires a cluster key";
     post("/jobs", json!({ "release": release.id, "profiles": ["loop"] })).await.error(403, devices);
+    let other = controller.release(&controller.app("bank").await, &["web"]).await;
+    let image = controller.artifact("http://images.example.com/bank").await;
+    for job in [json!({ "release": other.id }), json!({ "release": release.id, "artifacts": [image.id] })] {
+        post("/jobs", job).await.error(403, "running another app's release or image requires a cluster key");
+    }
+    for (field, value) in [("partition", json!("system")), ("meta", json!({ "flynn-controller.type": "slugbuilder" }))]
+    {
+        let text = "choosing a job's process type or the system partition requires a cluster key";
+        post("/jobs", json!({ "release": release.id, field: value })).await.error(403, text);
+    }
     let hosts = json!({ "type": "http", "domain": "hosts.example.com", "service": "flynn-host" });
     post("/routes", hosts).await.error(400, "service flynn-host is the platform's own, and shop is not");
 }

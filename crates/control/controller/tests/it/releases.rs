@@ -182,3 +182,47 @@ async fn build_artifacts_are_deleted_with_their_unshared_layers() {
     let expected = json!({ "AppID": app.id, "ReleaseID": "", "FileURIs": files });
     assert_eq!(jobs.fetch_all(&mut sql).await.unwrap(), [("release_cleanup".to_owned(), sqlx::types::Json(expected))]);
 }
+
+#[tokio::test]
+async fn an_app_keeps_its_privileges_but_only_system_apps_get_new_ones() {
+    let controller = Controller::start().await;
+    let shop = controller.app("shop").await;
+    let tools = controller.post("/apps", &json!({ "name": "tools", "meta": { "flynn-system-app": "true" } })).await;
+    let tools: App = tools.json();
+    let post = async |path: &str, app: &App, process: &Value| {
+        controller.post(path, &json!({ "app_id": app.id, "processes": { "web": process } })).await
+    };
+    let folder =
+        |writeable: bool| json!({ "mounts": [{ "location": "/a", "target": "/srv", "writeable": writeable }] });
+    let refusal = |text: &str| {
+        format!(
+            "processes.web.{text}, which only system apps may have. To give the app control of the cluster, type: \
+             flynn -a shop meta set flynn-system-app=true"
+        )
+    };
+    let disk = json!({ "type": 98, "major": 8, "minor": 0, "permissions": "rw", "allow": true });
+    for (process, text) in [
+        (folder(false), "mounts asks for read access to the host's /srv"),
+        (json!({ "linux_capabilities": ["CAP_KILL", "CAP_SYS_ADMIN"] }), "linux_capabilities asks for CAP_SYS_ADMIN"),
+        (json!({ "allowed_devices": [disk] }), "allowed_devices asks for the device b 8:0 (rw)"),
+        (json!({ "profiles": ["kvm"] }), "profiles asks for the devices of kvm"),
+        (json!({ "writeable_cgroups": true }), "writeable_cgroups asks for write access to its limits"),
+    ] {
+        post("/releases", &shop, &process).await.error(400, &refusal(text));
+        post("/releases", &tools, &process).await.json::<Release>();
+    }
+    let scratch = json!({ "location": "/a", "target": "tmpfs", "device": "tmpfs" });
+    post("/releases", &shop, &json!({ "linux_capabilities": ["CAP_KILL"], "mounts": [scratch] }))
+        .await
+        .json::<Release>();
+
+    let restored: Release = post("/releases?restored=true", &shop, &folder(false)).await.json();
+    controller.put("/apps/shop/release", &json!({ "id": restored.id })).await.json::<Release>();
+    post("/releases", &shop, &folder(false)).await.json::<Release>();
+    let more = refusal("mounts asks for write access to the host's /srv");
+    post("/releases", &shop, &folder(true)).await.error(400, &more);
+
+    let of_tools: Release = post("/releases", &tools, &folder(true)).await.json();
+    let job = json!({ "release": of_tools.id, "mounts_from": "web" });
+    controller.post("/apps/shop/jobs", &job).await.error(400, more.trim_start_matches("processes.web."));
+}

@@ -1,5 +1,7 @@
 //! Selects a container's capabilities.
 
+use flynn_types::host::DEFAULT_CAPABILITIES;
+
 use super::InvalidSpec;
 use crate::profile::ProfileGrants;
 use crate::spec::ContainerSpec;
@@ -49,21 +51,6 @@ const NAMES: [&str; 41] = [
     "CAP_CHECKPOINT_RESTORE",
 ];
 
-/// The capabilities of a job that does not specify its own.
-pub const DEFAULT_CAPABILITIES: [&str; 12] = [
-    "CAP_NET_BIND_SERVICE",
-    "CAP_AUDIT_READ",
-    "CAP_AUDIT_WRITE",
-    "CAP_DAC_OVERRIDE",
-    "CAP_SETFCAP",
-    "CAP_SETPCAP",
-    "CAP_SETGID",
-    "CAP_SETUID",
-    "CAP_CHOWN",
-    "CAP_FOWNER",
-    "CAP_FSETID",
-    "CAP_KILL",
-];
 /// Image builders create device nodes and change the root directory.
 const BUILDER: [&str; 2] = ["CAP_MKNOD", "CAP_SYS_CHROOT"];
 /// The Go implementation granted these to all jobs.

@@ -11,7 +11,7 @@ mod seccomp;
 #[cfg(test)]
 mod tests;
 
-pub use capabilities::DEFAULT_CAPABILITIES;
+pub use flynn_types::host::DEFAULT_CAPABILITIES;
 use flynn_types::init;
 use serde_json::{Value, json};
 
@@ -26,8 +26,9 @@ use crate::spec::ContainerSpec;
 const APPARMOR_PROFILE: &str = "flynn-default";
 
 /// Hidden from the container.
-const MASKED_PATHS: [&str; 11] = [
+const MASKED_PATHS: [&str; 12] = [
     "/proc/kcore",
+    "/proc/interrupts",
     "/proc/acpi",
     "/proc/asound",
     "/proc/keys",
@@ -73,9 +74,9 @@ pub(crate) fn config(
         "capabilities": {
             "bounding": capabilities,
             "effective": capabilities,
-            "inheritable": capabilities,
             "permitted": capabilities,
-            "ambient": capabilities,
+            "inheritable": [],
+            "ambient": [],
         },
         "noNewPrivileges": true,
     });
@@ -123,6 +124,10 @@ fn namespaces(spec: &ContainerSpec) -> Result<Vec<Value>, InvalidSpec> {
     let mut namespaces = vec![json!({ "type": "mount" }), json!({ "type": "uts" }), json!({ "type": "ipc" })];
     if !spec.host_pid {
         namespaces.push(json!({ "type": "pid" }));
+    }
+    // A job that manages control groups needs their real paths.
+    if !spec.writeable_cgroups {
+        namespaces.push(json!({ "type": "cgroup" }));
     }
     if let Some(path) = &spec.netns {
         namespaces.push(json!({ "type": "network", "path": text(path)? }));

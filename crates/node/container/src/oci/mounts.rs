@@ -88,7 +88,8 @@ fn flynn_mounts(spec: &ContainerSpec, host: &HostFacts) -> Result<Vec<Value>, In
     let mut mounts = vec![
         mount("bind", text(&host.init_binary)?, init::INIT_PATH, &FILE),
         mount("bind", text(&in_run_dir(bundle::INIT_CONFIG))?, init::CONFIG_PATH, &FILE),
-        mount("bind", text(&in_run_dir(bundle::SHARED))?, init::SHARED_PATH, &["bind", "nosuid", "nodev", "rw"]),
+        // Not a directory of the host, whose disk the job could fill.
+        mount("tmpfs", "tmpfs", init::SHARED_PATH, &["nosuid", "nodev", "mode=755", "size=1m"]),
     ];
     if let Some(upper) = &host.upper_dir {
         mounts.push(mount("bind", text(upper)?, init::DIFF_PATH, &FILE));

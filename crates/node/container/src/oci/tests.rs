@@ -50,7 +50,7 @@ fn configured(change: impl FnOnce(&mut ContainerSpec)) -> Value {
 
 fn capabilities(config: &Value) -> Vec<&str> {
     let sets = &config["process"]["capabilities"];
-    for set in ["effective", "inheritable", "permitted", "ambient"] {
+    for set in ["effective", "permitted"] {
         assert_eq!(sets[set], sets["bounding"], "{set}");
     }
     sets["bounding"].as_array().unwrap().iter().map(|name| name.as_str().unwrap()).collect()
@@ -98,10 +98,10 @@ fn namespaces_are_private_unless_asked_otherwise() {
         let namespaces = config["linux"]["namespaces"].as_array().unwrap();
         namespaces.iter().map(|namespace| namespace["type"].as_str().unwrap().to_owned()).collect()
     };
-    assert_eq!(kinds(&configured(|_| {})), ["mount", "uts", "ipc", "pid", "network"]);
-    assert_eq!(kinds(&configured(|spec| spec.host_pid = true)), ["mount", "uts", "ipc", "network"]);
+    assert_eq!(kinds(&configured(|_| {})), ["mount", "uts", "ipc", "pid", "cgroup", "network"]);
+    assert_eq!(kinds(&configured(|spec| spec.host_pid = true)), ["mount", "uts", "ipc", "cgroup", "network"]);
     let shared = configured(|spec| spec.netns = None);
-    assert_eq!(kinds(&shared), ["mount", "uts", "ipc", "pid"]);
+    assert_eq!(kinds(&shared), ["mount", "uts", "ipc", "pid", "cgroup"]);
     assert!(shared.get("hostname").is_none(), "the host's name stays with host networking");
 }
 

@@ -86,12 +86,14 @@ async fn a_fork_bomb_does_not_affect_other_jobs() {
 #[tokio::test]
 async fn a_job_cannot_do_more_than_it_should() {
     let sandbox = Sandbox::new();
-    let script = "grep -E '^(CapEff|CapBnd|NoNewPrivs|Seccomp):' /proc/self/status
+    let script = "grep -E '^(CapInh|CapEff|CapBnd|NoNewPrivs|Seccomp):' /proc/self/status
         mount -t tmpfs none /tmp 2>/dev/null && echo mounted
         unshare -m true 2>/dev/null && echo unshared
         mknod /tmp/sda b 8 0 2>/dev/null && echo made a disk
         head -c 1 /proc/kcore 2>/dev/null | grep -q . && echo read the kernel
         echo 1 > /proc/sys/kernel/panic 2>/dev/null && echo wrote a setting
+        head -c 2000000 /dev/zero 2>/dev/null > /.container-shared/big && echo filled the disk
+        grep -v ':/$' /proc/self/cgroup
         ls -A /sys/firmware
         echo $$ ; ls /proc/self/fd | wc -l; umask";
     let job = sandbox.run(sandbox.shell(script)).await;
@@ -106,6 +108,7 @@ async fn a_job_cannot_do_more_than_it_should() {
     let expected = [
         format!("CapBnd:\t{capabilities:016x}"),
         format!("CapEff:\t{capabilities:016x}"),
+        format!("CapInh:\t{:016x}", 0),
         "NoNewPrivs:\t1".into(),
         "Seccomp:\t2".into(),
     ];

@@ -8,10 +8,11 @@ use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use flynn_host_client::{AttachError, AttachReceiver, Client};
 use flynn_tasks::Backoff;
-use flynn_types::controller::{App, Job, NewJob, Release};
+use flynn_types::controller::SYSTEM_PARTITION;
+use flynn_types::controller::{App, Job, NewJob, ProcessType, Release};
 use flynn_types::error::ApiError;
 use flynn_types::host::attach::{FLAG_STDERR, FLAG_STDIN, FLAG_STDOUT, FLAG_STREAM, Frame, PROTOCOL, STREAM_STDIN};
-use flynn_types::host::{AttachRequest, VolumeBinding, VolumeInfo, VolumeType, resumable};
+use flynn_types::host::{AttachRequest, VolumeBinding, VolumeInfo, VolumeType, metadata, resumable};
 use flynn_types::image::Artifact;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -80,6 +81,9 @@ pub(super) async fn run(
         return Err(forbidden("giving a job host devices requires a cluster key"));
     }
     let plan = plan(&api, &app, new).await?;
+    if !is_admin {
+        plan.check_stays_within_app(&api).await?;
+    }
     let (job, connection) = plan.start_anywhere(&api, mode).await?;
     Ok(match connection.zip(upgrade) {
         Some((connection, upgrade)) => attach::upgrade_and_relay(&api, &job.id, connection, upgrade),
@@ -107,6 +111,11 @@ async fn plan(api: &ApiState, app: &str, new: NewJob) -> Result<JobPlan> {
         return Err(Error::NotFound);
     }
     let release = store::release::get(&mut sql, release_id).await?;
+    let mounts = release.processes.get(&new.mounts_from).map(|process| process.mounts.clone()).unwrap_or_default();
+    if !mounts.is_empty() || !new.profiles.is_empty() {
+        let asked = ProcessType { mounts, profiles: new.profiles.clone(), ..ProcessType::default() };
+        release::Granted::to(&app, release::current_of(&mut sql, &app).await?.as_ref()).check("", &asked)?;
+    }
     let ids = if new.artifact_ids.is_empty() { &release.artifact_ids } else { &new.artifact_ids };
     if ids.is_empty() {
         return Err(invalid("release.ArtifactIDs", "cannot be empty"));
@@ -120,6 +129,18 @@ async fn plan(api: &ApiState, app: &str, new: NewJob) -> Result<JobPlan> {
 }
 
 impl JobPlan {
+    /// Refuses what would take a token for one app beyond it: another app's code, or the treatment of a platform job.
+    async fn check_stays_within_app(&self, api: &ApiState) -> Result<()> {
+        let is_own = store::release::belongs_to(&mut *api.sql().await?, self.release.uuid()?, self.app.uuid()?).await?;
+        if !is_own || self.new.artifact_ids.iter().any(|id| !self.release.artifact_ids.contains(id)) {
+            return Err(forbidden("running another app's release or image requires a cluster key"));
+        }
+        if self.new.partition == SYSTEM_PARTITION || self.new.meta.contains_key(metadata::TYPE) {
+            return Err(forbidden("choosing a job's process type or the system partition requires a cluster key"));
+        }
+        Ok(())
+    }
+
     /// Starts the job on the first host that accepts it. Skips hosts that are shutting down or unreachable.
     async fn start_anywhere(&self, api: &ApiState, mode: AttachMode) -> Result<(Job, Option<Connection>)> {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
