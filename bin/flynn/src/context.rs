@@ -92,6 +92,15 @@ impl Context {
         Ok(config.write(&Self::config_path())?)
     }
 
+    /// Replaces the saved cluster of this name.
+    pub(crate) fn save_cluster(&self, changed: &Cluster) -> Result<(), Failure> {
+        let mut config = self.config()?;
+        if let Some(stored) = config.clusters.iter_mut().find(|stored| stored.name == changed.name) {
+            stored.clone_from(changed);
+        }
+        self.save(&config)
+    }
+
     fn selection(&self) -> Result<&Selection, Failure> {
         if let Some(selection) = self.selection.get() {
             return Ok(selection);

@@ -1,5 +1,8 @@
 //! Creates and deploys releases.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 pub(crate) use flynn_controller_client::event_data as data;
 use flynn_controller_client::{Client, DeployError};
 use flynn_types::controller::{DeploymentEvent, Release};
@@ -8,6 +11,8 @@ use flynn_types::id::ReleaseId;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::{self, Style};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The current release of an app as a base for the next one, or an empty one.
 pub(crate) async fn base(controller: &Client, app: &str) -> Result<Release, Failure> {
@@ -66,6 +71,25 @@ pub(crate) async fn create(controller: &Client, app: &str, release: Release) -> 
     let id = ReleaseId::new(controller.create_release(&new).await?.id);
     deploy(controller, app, &id).await?;
     Ok(id)
+}
+
+/// Deploys a change of an app's environment unless it changes nothing, and returns the result. First waits for a running
+/// deployment, which an interrupted command may have started.
+pub(crate) async fn change_env(
+    controller: &Client,
+    app: &str,
+    change: impl FnOnce(&mut BTreeMap<String, String>),
+) -> Result<BTreeMap<String, String>, Failure> {
+    while controller.deployments(app).await?.iter().any(|it| !it.finished_at.is_some_and(|at| at.is_set())) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let release = base(controller, app).await?;
+    let mut env = release.env.clone();
+    change(&mut env);
+    if env != release.env {
+        create(controller, app, Release { env: env.clone(), ..release }).await?;
+    }
+    Ok(env)
 }
 
 /// Deploys a release and waits, without a timeout, until the deployment finishes.

@@ -85,6 +85,12 @@ impl Terminal {
         }
     }
 
+    /// Waits until the job exits, and returns its remaining output.
+    pub fn read_to_end(mut self) -> anyhow::Result<String> {
+        while self.next().context("wait for the job's end")?.is_none() {}
+        Ok(self.unread)
+    }
+
     /// Reads the next frame. Returns the exit status if it is an exit frame.
     fn next(&mut self) -> anyhow::Result<Option<i32>> {
         let read = async {

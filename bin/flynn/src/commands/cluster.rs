@@ -3,11 +3,13 @@
 mod add;
 mod backup;
 mod build_env;
+mod certificate;
 mod domain;
 pub(super) mod git;
 mod log_sink;
 mod pin;
 mod restore;
+mod rotate_key;
 mod scale_out;
 
 use serde_json::json;
@@ -26,6 +28,9 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster default [<cluster-name>]
        flynn cluster migrate-domain [-y] <domain>
        flynn cluster update-pin [--clear]
+       flynn cluster certificate
+       flynn cluster certificate --tls-cert=<file> --tls-key=<file> [--ca-cert=<file>]
+       flynn cluster rotate-key
        flynn cluster log-sink [--json]
        flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url>
          [<prefix>]
@@ -51,6 +56,9 @@ how new hosts become the old cluster.
 
 `build-env` has the variables that the builds of all apps see, such as HTTPS_PROXY or mirrors.
 `scale-out` replicates the database and the platform of a single host that two others have joined.
+`certificate` replaces the certificate of the cluster's domain by yours, or by a new self-issued one.
+`rotate-key` replaces the cluster's key. Apps keep running during both; after an interruption, type
+the command again.
 
 Options:
   -f, --force              replace a cluster of this name or address
@@ -67,7 +75,9 @@ Options:
   --use-ids                name apps and jobs by their ids
   --insecure               do not check the syslog server's certificate
   --format=<format>        rfc6587, newline or prefixed_newline
-  --ca-cert=<file>         certificate authorities for builds to trust, as CA_CERTIFICATE
+  --tls-cert=<file>        certificate for *.<domain> with its chain, as PEM
+  --tls-key=<file>         its private key
+  --ca-cert=<file>         certificate authority for git to trust, or for builds (CA_CERTIFICATE)
   --file=<file>            instead of standard output or input
   --check                  change nothing
   -q, --quiet              without progress
@@ -82,6 +92,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["default"] => default(context, name()),
         ["migrate-domain"] => domain::run(context, arguments).await,
         ["update-pin"] => pin::run(context, arguments.has("--clear")).await,
+        ["certificate"] => certificate::run(context, arguments).await,
+        ["rotate-key"] => rotate_key::run(context).await,
         ["log-sink", ..] => log_sink::run(context, arguments).await,
         ["build-env", ..] => build_env::run(context, arguments).await,
         ["backup"] => backup::run(context, arguments).await,

@@ -1,6 +1,6 @@
 //! `flynn route`
 
-mod certificate;
+pub(super) mod certificate;
 mod domain;
 
 use std::io::IsTerminal as _;

@@ -4,6 +4,7 @@
 //! function named like a test, sometimes in another file. It may depend on the stories before it, and runs only through
 //! the `#[test]` that calls it.
 
+mod apps_are_kept_out;
 mod backups_are_restored;
 mod bad_input_is_refused;
 mod builds_use_a_proxy;
@@ -31,6 +32,7 @@ mod hosts_come_and_go;
 mod hosts_join_and_leave;
 mod hosts_keep_their_identity;
 mod images_are_pushed;
+mod keys_are_rotated;
 mod one_host_runs_jobs;
 mod platforms_deploy_themselves;
 mod platforms_survive;

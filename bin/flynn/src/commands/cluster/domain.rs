@@ -44,12 +44,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     if !changed.tls_pin.is_empty() {
         changed.tls_pin = certificate.pin;
     }
-    let mut config = context.config()?;
-    if let Some(stored) = config.clusters.iter_mut().find(|stored| stored.name == cluster.name) {
-        stored.clone_from(&changed);
-    }
     // Save first: the client cannot reach the cluster with the old URLs any more.
-    context.save(&config)?;
+    context.save_cluster(&changed)?;
     if !cluster.git_url.is_empty() {
         git::remove_config(context, &cluster);
         git::set_up(context, &changed, &certificate.ca_cert)?;

@@ -42,10 +42,8 @@ pub(super) async fn run(context: &Context, clear: bool) -> Result<(), Failure> {
 
 /// Returns the pin of the cluster's current certificate, and prints its details for the user to check.
 async fn current(url: &str) -> Result<String, Failure> {
-    let limit = Timeouts::from_env()?.response;
-    let certificate = tokio::time::timeout(limit, flynn_http_client::certificate_of(url)).await;
-    let certificate = certificate.map_err(|_| ClientError::Timeout { url: url.to_owned(), after: limit })??;
-    let pin = base64::prelude::BASE64_STANDARD.encode(Sha256::digest(&certificate));
+    let certificate = fetch_certificate(url).await?;
+    let pin = of(&certificate);
     if let Ok((_, parsed)) = X509Certificate::from_der(&certificate) {
         let until = chrono::DateTime::from_timestamp(parsed.validity().not_after.timestamp(), 0).unwrap_or_default();
         output::print(&format!(
@@ -57,4 +55,15 @@ async fn current(url: &str) -> Result<String, Failure> {
     }
     output::print_line(&format!("New Pin: {pin}"))?;
     Ok(pin)
+}
+
+/// Returns the certificate that a server presents, in DER, without verifying it.
+pub(super) async fn fetch_certificate(url: &str) -> Result<Vec<u8>, Failure> {
+    let limit = Timeouts::from_env()?.response;
+    let certificate = tokio::time::timeout(limit, flynn_http_client::certificate_of(url)).await;
+    Ok(certificate.map_err(|_| ClientError::Timeout { url: url.to_owned(), after: limit })??)
+}
+
+pub(super) fn of(certificate: &[u8]) -> String {
+    base64::prelude::BASE64_STANDARD.encode(Sha256::digest(certificate))
 }

@@ -13,6 +13,14 @@ pub(super) fn read(arguments: &Arguments) -> Result<Option<(String, String)>, Fa
     if arguments.has("--auto-tls") && (certificate.is_some() || key.is_some()) {
         return Err(Failure::new("--auto-tls cannot be used with --tls-cert or --tls-key"));
     }
+    read_files(certificate, key)
+}
+
+/// Like [`read`], from these paths. `-` is standard input.
+pub(in crate::commands) fn read_files(
+    certificate: Option<&str>,
+    key: Option<&str>,
+) -> Result<Option<(String, String)>, Failure> {
     let (certificate, key) = match (certificate, key) {
         (None, None) => return Ok(None),
         (Some(certificate), Some(key)) => (certificate, key),

@@ -11,7 +11,8 @@ const SERVICE: &str = "controller";
 /// The instance metadata entry that holds an API key.
 const AUTH_KEY: &str = "AUTH_KEY";
 
-/// Publishes the controllers in discoverd until all receivers are dropped. `key` overrides the keys in their metadata.
+/// Publishes the controllers in discoverd until all receivers are dropped. `key` is for those without one in
+/// their metadata; it is outdated after a rotation.
 pub async fn locate(client: Client, key: Option<Secret>, endpoints: watch::Sender<Vec<Endpoint>>) {
     let mut watch = client.watch(SERVICE);
     let mut complete = false;
@@ -36,7 +37,7 @@ pub async fn locate(client: Client, key: Option<Secret>, endpoints: watch::Sende
 /// Skips instances without a key.
 fn endpoints_of(view: &View, key: Option<&str>) -> Vec<Endpoint> {
     let usable = view.instances.values().filter_map(|instance| {
-        let key = key.or_else(|| instance.meta.get(AUTH_KEY).map(String::as_str))?;
+        let key = instance.meta.get(AUTH_KEY).map(String::as_str).or(key)?;
         Some(Endpoint::new(&format!("http://{}", instance.addr), key))
     });
     usable.collect()
@@ -51,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_come_with_the_controllers_unless_one_is_given() {
+    fn keys_come_with_the_controllers_that_publish_one() {
         let meta = BTreeMap::from([(AUTH_KEY.to_owned(), "k".to_owned())]);
         let [with, without] = [("10.0.0.1:3000", meta), ("10.0.0.2:3000", BTreeMap::new())]
             .map(|(address, meta)| Instance::new("http", address, meta));
         let instances = [&with, &without].map(|instance| (instance.id.clone(), instance.clone())).into();
         let view = View { instances, ..View::default() };
         assert_eq!(endpoints_of(&view, None), [Endpoint::new("http://10.0.0.1:3000", "k")]);
-        let both = ["http://10.0.0.1:3000", "http://10.0.0.2:3000"].map(|url| Endpoint::new(url, "g"));
+        let both = [Endpoint::new("http://10.0.0.1:3000", "k"), Endpoint::new("http://10.0.0.2:3000", "g")];
         assert_eq!(endpoints_of(&view, Some("g")), both);
     }
 }

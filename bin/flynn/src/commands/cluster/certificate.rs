@@ -1,0 +1,96 @@
+//! `flynn cluster certificate`
+
+use std::time::Duration;
+
+use flynn_controller_client::Client;
+use flynn_types::controller::TlsCert;
+use flynn_types::router::{Route, RouteKind};
+use tokio::time::Instant;
+
+use super::{git, pin};
+use crate::commands::route::certificate;
+use crate::context::{self, Context};
+use crate::failure::Failure;
+use crate::usage::Arguments;
+use crate::{deploy, output, text_file};
+
+/// The apps whose routes have the cluster's certificate from its bootstrap on.
+const PLATFORM_APPS: [&str; 3] = ["gitreceive", "tarreceive", "controller"];
+/// How long the routers may take to serve the new certificate.
+const ROUTER_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Each step can be repeated. The routes come first, because the controller checks the certificate there.
+pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
+    let mut cluster = context.cluster()?.clone();
+    let controller = context.controller().await?;
+    let domain = controller.current_release("controller").await?.env.remove("DEFAULT_ROUTE_DOMAIN").unwrap_or_default();
+    let new = choose(arguments, &domain)?;
+    let old = controller.current_release("router").await?.env.remove("TLSCERT").unwrap_or_default();
+    let routes = routes_to_change(&controller, &old, &domain).await?;
+    let is_served_to_us = routes.last().is_some_and(|(app, _)| *app == "controller");
+    for (app, route) in routes {
+        let route = Route { certificate: None, tls_cert: new.cert.clone(), tls_key: new.key.clone(), ..route };
+        controller.update_route(&app, "http", &route.id, &route).await?;
+    }
+    if is_served_to_us {
+        if !cluster.tls_pin.is_empty() {
+            cluster.tls_pin.clone_from(&new.pin);
+            context.save_cluster(&cluster)?;
+        }
+        git::remove_config(context, &cluster);
+        git::set_up(context, &cluster, &new.ca_cert)?;
+        wait_until_served(&cluster.controller_url, &new.pin).await?;
+        output::print_line("restarting the controller")?;
+        let controller = context::controller(&cluster).await?;
+        deploy::change_env(&controller, "controller", |env| drop(env.insert("CA_CERT".into(), new.ca_cert))).await?;
+    }
+    output::print_line("restarting the routers")?;
+    let pair = [("TLSCERT".to_owned(), new.cert), ("TLSKEY".to_owned(), new.key)];
+    deploy::change_env(&context::controller(&cluster).await?, "router", |env| env.extend(pair)).await?;
+    output::print_line(&format!("The certificate's pin is now {}. Others type `flynn cluster update-pin`.", new.pin))
+}
+
+/// Returns the user's certificate, or else issues one.
+fn choose(arguments: &Arguments, domain: &str) -> Result<TlsCert, Failure> {
+    let failed = |err: flynn_certificate::CertificateError| Failure::new(err.to_string());
+    let Some((cert, key)) = certificate::read_files(arguments.value("--tls-cert"), arguments.value("--tls-key"))?
+    else {
+        return flynn_certificate::issue(&[domain.to_owned(), format!("*.{domain}")]).map_err(failed);
+    };
+    let read = |path| text_file::read(path).map_err(|err| Failure::new(format!("{path}: {err}")));
+    let ca_cert = arguments.value("--ca-cert").map(read).transpose()?.unwrap_or_default();
+    Ok(TlsCert { ca_cert, pin: flynn_certificate::pin(&cert).map_err(failed)?, cert, key })
+}
+
+/// Returns the routes with their apps. Those of the controller are last: the client's pin fails once they have changed.
+async fn routes_to_change(controller: &Client, old: &str, domain: &str) -> Result<Vec<(String, Route)>, Failure> {
+    let is_in_domain = |route: &Route| route.domain.split_once('.').is_some_and(|(_, rest)| rest == domain);
+    let can_change = |route: &Route| {
+        route.kind == RouteKind::Http && route.managed_certificate_domain.is_empty() && is_in_domain(route)
+    };
+    let mut apps = controller.apps().await?;
+    apps.sort_by_key(|app| app.name == "controller");
+    let mut routes = Vec::new();
+    for app in apps {
+        let has_old = |route: &Route| {
+            PLATFORM_APPS.contains(&app.name.as_str())
+                || route.key_pair().is_some_and(|(it, _)| it.trim() == old.trim())
+        };
+        let of_app = controller.app_routes(&app.id).await?.into_iter().filter(|it| can_change(it) && has_old(it));
+        routes.extend(of_app.map(|route| (app.name.clone(), route)));
+    }
+    Ok(routes)
+}
+
+async fn wait_until_served(url: &str, expected: &str) -> Result<(), Failure> {
+    let deadline = Instant::now() + ROUTER_TIMEOUT;
+    while pin::of(&pin::fetch_certificate(url).await?) != expected {
+        if Instant::now() > deadline {
+            let text = format!("{url} does not serve the new certificate");
+            return Err(Failure::new(text).hint("does a load balancer in front of the cluster have its own?"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
