@@ -12,6 +12,7 @@ mod disk;
 mod external_ip;
 mod host_id;
 mod identity;
+mod isolation;
 mod leases;
 mod lifecycle;
 mod machine;

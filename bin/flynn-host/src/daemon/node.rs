@@ -30,7 +30,7 @@ use super::peers::DiscoverdPeers;
 use super::releases::{self, ThisDaemon};
 use super::settings::{DISCOVERD_PORT, Settings};
 use super::sockets::Sockets;
-use super::{allow_list, disk, maintenance, removal, stale_instances};
+use super::{allow_list, disk, isolation, maintenance, removal, stale_instances};
 
 /// How long requests may continue during shutdown. A replacement is itself a request that outlives its node.
 const API_GRACE_PERIOD: Duration = Duration::from_secs(150);
@@ -133,6 +133,8 @@ impl Node {
         let members = discoverd.clone();
         let updates = flynn_update::drive(cluster, store, settings.id.to_string(), move || members.hosts());
         tokio::spawn(stop.clone().run_until_cancelled_owned(updates));
+        let isolation = isolation::Enforcer::new(settings, Arc::clone(&host), &discoverd, client.clone())?;
+        tokio::spawn(stop.clone().run_until_cancelled_owned(isolation.run(network_sender.subscribe())));
         maintenance::start(&client, &logs, &volumes, &stop);
         let disk = disk::watch(Arc::clone(&host), volumes.clone(), logs.clone(), Arc::clone(settings));
         tokio::spawn(stop.clone().run_until_cancelled_owned(disk));

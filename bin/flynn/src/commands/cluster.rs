@@ -7,6 +7,7 @@ mod certificate;
 mod domain;
 pub(super) mod git;
 mod log_sink;
+mod network;
 mod pin;
 mod restore;
 mod rotate_key;
@@ -39,6 +40,11 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster build-env set <var>=<val>...
        flynn cluster build-env set --ca-cert=<file> [<var>=<val>...]
        flynn cluster build-env unset <var>...
+       flynn cluster network [--json]
+       flynn cluster network allow <cidr>
+       flynn cluster network disallow <cidr>
+       flynn cluster network isolate [-y]
+       flynn cluster network open
        flynn cluster backup [-q] [--file <file>]
        flynn cluster restore [-y] [-q] [--file <file>]
        flynn cluster restore --check [--file <file>]
@@ -56,6 +62,8 @@ how new hosts become the old cluster.
 
 `build-env` has the variables that the builds of all apps see, such as HTTPS_PROXY or mirrors.
 `scale-out` replicates the database and the platform of a single host that two others have joined.
+`network` shows what apps may connect to. `allow` opens a private network to all of them. `isolate`
+lists the connections that would fail, and asks before it keeps apps apart; `open` undoes that.
 `certificate` replaces the certificate of the cluster's domain by yours, or by a new self-issued one.
 `rotate-key` replaces the cluster's key. Apps keep running during both; after an interruption, type
 the command again.
@@ -96,6 +104,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         ["rotate-key"] => rotate_key::run(context).await,
         ["log-sink", ..] => log_sink::run(context, arguments).await,
         ["build-env", ..] => build_env::run(context, arguments).await,
+        ["network", ..] => network::run(context, arguments).await,
         ["backup"] => backup::run(context, arguments).await,
         ["restore"] => restore::run(context, arguments).await,
         ["scale-out"] => scale_out::run(context).await,

@@ -18,6 +18,7 @@ mod info;
 mod install;
 mod kill;
 mod limit;
+mod link;
 mod log;
 mod login;
 mod meta;
@@ -88,6 +89,8 @@ pub(crate) const ALL: &[Command] = &[
     command!("limit", limit),
     command!("meta", meta),
     command!("route", route),
+    command!("link", link),
+    command!("unlink", link::UNLINK_HELP, link::unlink, Order::Anywhere, true),
     command!("pg", databases::POSTGRES, databases::postgres, Order::Anywhere, true),
     command!("mysql", databases::MYSQL, databases::mysql, Order::Anywhere, true),
     command!("mongodb", databases::MONGODB, databases::mongodb, Order::Anywhere, true),

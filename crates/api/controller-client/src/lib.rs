@@ -16,6 +16,7 @@ mod endpoints;
 mod feed;
 mod last_output;
 mod manage;
+mod network;
 mod routes;
 
 pub use client::Client;
@@ -23,6 +24,7 @@ pub use deployment::{DeployError, event_data};
 pub use endpoints::{Endpoint, Endpoints};
 pub use feed::{Feed, FeedEvent, Head, Listed};
 pub use flynn_http_client::ClientError;
+pub use network::NetworkRule;
 pub use routes::{RouteChange, RouteEvent, UnreadableRoute};
 
 /// The released name of [`FeedEvent`]. A type alias would break `use Fed::Item`.

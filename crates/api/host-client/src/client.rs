@@ -123,6 +123,11 @@ impl Client {
         self.http.get_json("/host/stats").await
     }
 
+    /// Returns the TCP connections that the jobs of apps have opened.
+    pub async fn connections(&self) -> Result<Vec<flynn_types::network::Connection>, ClientError> {
+        self.http.get_json("/host/connections").await
+    }
+
     pub async fn job_stats(&self, id: &str) -> Result<JobStats, ClientError> {
         self.http.get_json(&job_path(id, "/stats")).await
     }

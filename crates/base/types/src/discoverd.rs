@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use crate::host::{is_default, null_as_default};
 
 /// Platform services. Apps can look them up, but cannot join or change them.
-const PLATFORM_SERVICES: [&str; 18] = [
+const PLATFORM_SERVICES: [&str; 19] = [
     "blobstore",
     "cluster-monitor",
     "controller",
@@ -20,6 +20,7 @@ const PLATFORM_SERVICES: [&str; 18] = [
     "flannel",
     "flynn-host",
     crate::roster::SERVICE,
+    crate::network::SERVICE,
     "flynn-update",
     "gitreceive",
     "logaggregator",

@@ -4,7 +4,8 @@
 //! apps, releases and jobs, [`router`] for routes, [`acme`] for managed certificates, [`build`] for the protocol
 //! between a build job and its receiver, [`image`] for artifacts and manifests, [`init`] for the protocol between
 //! daemon, monitor and `flynn-init`, [`sirenia`] for the high availability of databases, [`status`] for the health of
-//! components, [`roster`] for hosts that have left. Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
+//! components, [`roster`] for hosts that have left, [`network`] for what jobs may connect to.
+//! Doc comments of types that derive `JsonSchema` appear in `docs/openapi.json`.
 //!
 //! **Invariant:** no I/O, no clock, no environment: this crate compiles for every platform the client runs on.
 //! **Invariant:** the JSON of these types is what existing clients send and expect, quirks included; the tests beside
@@ -21,6 +22,7 @@ pub mod host;
 pub mod id;
 pub mod image;
 pub mod init;
+pub mod network;
 pub mod resource;
 pub mod roster;
 pub mod router;

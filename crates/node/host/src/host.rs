@@ -13,7 +13,7 @@ use chrono::{DateTime, Utc};
 use flynn_container::Runtime;
 use flynn_logmux::LogMux;
 use flynn_network::Network;
-use flynn_types::host::{Command, DiscoverdConfig, HostStatus, JobEvent, NetworkConfig};
+use flynn_types::host::{ActiveJob, Command, DiscoverdConfig, HostStatus, JobEvent, NetworkConfig};
 use flynn_types::id::{HostId, JobId};
 use flynn_volume::{LayerSource, VolumeManager};
 use parking_lot::Mutex;
@@ -133,6 +133,12 @@ impl Host {
     pub fn job_addresses(&self) -> Vec<(JobId, std::net::Ipv4Addr)> {
         let jobs = self.runner.registry.list(true).into_iter();
         jobs.filter_map(|(id, job)| Some((id, job.internal_ip.parse().ok()?))).collect()
+    }
+
+    /// Returns the active jobs that have an address in the containers' network.
+    pub fn networked_jobs(&self) -> Vec<(std::net::Ipv4Addr, ActiveJob)> {
+        let jobs = self.runner.registry.list(true).into_values();
+        jobs.filter_map(|job| Some((job.internal_ip.parse().ok()?, job))).collect()
     }
 
     /// Whether `ip` is the address of a local container that does not belong to a system app.

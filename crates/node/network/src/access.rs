@@ -33,7 +33,7 @@ impl Access {
     }
 
     /// Returns an nftables expression that matches the MAC addresses of containers with this access.
-    fn matches(self) -> String {
+    pub(crate) fn matches(self) -> String {
         format!("ether saddr & ff:ff:00:00:00:00 == fe:{:02x}:00:00:00:00", self.mark())
     }
 }

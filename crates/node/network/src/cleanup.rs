@@ -44,6 +44,7 @@ impl Network {
         for table in [&config.nft_table, &crate::public_access::table(config)] {
             record(firewall::remove(table).await.map_err(Into::into));
         }
+        record(crate::isolation::remove(config).await.map_err(Into::into));
         if let Err(err) = other_firewalls::withdraw().await {
             warn!(%err, "cannot remove our rules from another program's firewall");
         }

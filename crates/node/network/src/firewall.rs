@@ -75,14 +75,18 @@ pub(crate) async fn apply(config: &Config, lease: &Lease) -> Result<Option<Strin
 
 /// Runs a script that replaces `table`, and returns the table's listing.
 pub(crate) async fn replace(table: &str, script: String) -> Result<Option<String>, FirewallError> {
-    check_status(table, &nft(&["-f", "-"], Some(script)).await?)?;
+    run(table, script).await?;
     list("ip", table).await
+}
+
+/// Runs a script that changes `table`, as one transaction.
+pub(crate) async fn run(table: &str, script: String) -> Result<(), FirewallError> {
+    check_status(table, &nft(&["-f", "-"], Some(script)).await?)
 }
 
 /// Removes the table if it exists.
 pub(crate) async fn remove(table: &str) -> Result<(), FirewallError> {
-    let output = nft(&["-f", "-"], Some(format!("add table ip {table}\ndelete table ip {table}\n"))).await?;
-    check_status(table, &output)
+    run(table, format!("add table ip {table}\ndelete table ip {table}\n")).await
 }
 
 fn check_status(table: &str, output: &Output) -> Result<(), FirewallError> {

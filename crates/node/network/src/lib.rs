@@ -7,7 +7,7 @@
 //! Kernel state, by file: `bridge`, `overlay` (VXLAN device, routes, neighbours, forwarding entries), `firewall` (one
 //! nftables table), `access` (which containers reach the platform's APIs), `attachment` (a container's interface),
 //! `namespace` (network namespaces). `reconciler` repairs it. `public_access` guards the ports between hosts,
-//! and `other_firewalls` lets our devices through those of other programs.
+//! `isolation` keeps apps apart, and `other_firewalls` lets our devices through those of other programs.
 //!
 //! **Invariant**: a lease belongs to a host id and does not expire, even if the host is unreachable. Another host takes
 //! over the subnet only if no other is free, the cluster has removed the host, and nothing responds at its address.
@@ -29,6 +29,7 @@ mod cleanup;
 mod config;
 mod firewall;
 mod firewall_events;
+mod isolation;
 mod kernel;
 pub mod lease;
 mod namespace;
@@ -48,6 +49,7 @@ pub use attachment::{AttachError, Attachment};
 pub use cleanup::CleanUpError;
 pub use config::{Config, OVERLAY_DEVICE, OVERLAY_PORT};
 pub use firewall::FirewallError;
+pub use isolation::{AppRules, Isolation, IsolationRules};
 pub use kernel::KernelError;
 pub use lease::{InvalidSettings, Lease, LeaseEntry, Leases, OutOfSubnets, Settings};
 pub use net::{InvalidNet, Ipv4Net, MacAddr};

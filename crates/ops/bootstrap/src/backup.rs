@@ -123,6 +123,8 @@ impl Backup {
         let fields = Map::from_iter([("images".to_owned(), Value::Object(images(steps)))]);
         let step = Step { id: RESTORE_STEP.into(), action: "restore".into(), fields };
         steps.insert(at + 1, step);
+        // The apps may depend on each other, and a backup has no links.
+        steps.retain(|step| step.action != "isolate-apps");
         Ok(())
     }
 }

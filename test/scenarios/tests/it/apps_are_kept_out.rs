@@ -7,6 +7,9 @@ use flynn_types::controller::{App, Release};
 use http::Method;
 use serde_json::json;
 
+use crate::apps_are_isolated::{
+    apps_reach_only_what_they_are_linked_to, isolating_lists_the_connections_that_would_fail, wait_until_tables,
+};
 use crate::keys_are_rotated::{the_certificate_is_replaced, the_key_is_replaced};
 
 /// Defines `ask METHOD IP PORT PATH`, which prints the status of the response. The pipe keeps the connection open.
@@ -23,13 +26,18 @@ fn three_hosts_keep_apps_out_of_the_platform_and_change_their_keys() {
     let shop = platform.create_app("shop").unwrap();
     let release = platform.release(&shop, &server("shop")).unwrap();
     platform.set_release(&shop, &release).unwrap();
-    platform.scale(&shop, &release, "web", 2).unwrap();
+    platform.scale(&shop, &release, "web", 3).unwrap();
     platform.wait_until_converged(CHANGE_TIMEOUT).unwrap();
 
+    apps_reach_only_what_they_are_linked_to(&platform, &user);
+    // The APIs must hold without the firewall.
+    user.flynn(["cluster", "network", "open"]).unwrap();
+    wait_until_tables(&platform, false);
     every_endpoint_follows_its_rule(&platform, &release);
     only_hosts_write_logs(&platform, &user, &shop);
     apps_cannot_change_the_roster_of_hosts(&user);
     the_state_is_for_root_alone(&platform);
+    isolating_lists_the_connections_that_would_fail(&platform, &user);
     let ((), load) = under_load(&platform, "shop", || {
         the_certificate_is_replaced(&platform, &user);
         the_key_is_replaced(&platform, &user);
@@ -38,7 +46,7 @@ fn three_hosts_keep_apps_out_of_the_platform_and_change_their_keys() {
     platform.cluster.down().unwrap();
 }
 
-fn addresses(platform: &Platform, service: &str) -> Vec<String> {
+pub(crate) fn addresses(platform: &Platform, service: &str) -> Vec<String> {
     let instances = block_on(Node::of(platform.cluster.host(0)).discoverd().instances(service)).unwrap();
     assert!(instances.len() > 1, "{service} runs on the caller's host and on another");
     instances.iter().map(|instance| instance.host_port().unwrap().0.to_owned()).collect()

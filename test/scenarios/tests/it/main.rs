@@ -4,6 +4,7 @@
 //! function named like a test, sometimes in another file. It may depend on the stories before it, and runs only through
 //! the `#[test]` that calls it.
 
+mod apps_are_isolated;
 mod apps_are_kept_out;
 mod backups_are_restored;
 mod bad_input_is_refused;

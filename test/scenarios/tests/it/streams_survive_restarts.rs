@@ -56,6 +56,7 @@ fn read(mut from: impl Read, count: &AtomicU64) {
 /// Returns the printed step numbers and the remaining output.
 fn push(user: &User<'_>, dir: &Path, build_started: &AtomicBool) -> (Vec<u64>, String) {
     let line = "flynn create -r '' steady
+        flynn -a steady link shop
         flynn -a steady env set BUILDPACK_URL=http://shop-web.discoverd:8080/steady.tgz
         git push $(git remote get-url flynn | sed s/shop/steady/) main; echo ended well";
     let mut push = user.shell(dir, line).unwrap().stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();

@@ -280,7 +280,7 @@ fn a_build_ends_with_its_push(platform: &Platform, site: &Repository<'_>) {
         "flynn env set BUILDPACK_URL=http://site-web.discoverd:8080/nosy.tgz; git commit -q --allow-empty -m again",
     );
     let output = site.push_until("hanging", "git push flynn main && exit 1 || true");
-    assert_contains(&output, &["Another push to this app", "answers: 000 000 401"]);
+    assert_contains(&output, &["Another push to this app", "answers: 000 000 000"]);
     assert!(!output.contains("KEY="), "{output}");
     wait_until(Duration::from_secs(10), "the build's job is down", || no_build(platform)).unwrap();
     // The receiver stores the log while the job exits. Until then, the last build is the one before.

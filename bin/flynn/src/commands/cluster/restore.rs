@@ -10,7 +10,7 @@ use flynn_archive::Archive;
 use flynn_archive::backup::{self, DUMPS};
 use flynn_archive::restore::{CONFIRMED, FINISHED, Plan, RestoreAction, RestoreRequest};
 use flynn_controller_client::Client;
-use flynn_types::controller::{ExpandedFormation, NewJob, Release};
+use flynn_types::controller::{App, ExpandedFormation, NewJob, Release};
 use parking_lot::Mutex;
 
 use crate::attach::{self, Source};
@@ -30,6 +30,7 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         return backup.print_summary(path);
     }
     let controller = context.controller().await?;
+    let is_new_cluster = controller.apps().await?.iter().all(App::is_system);
     let order = backup.order(&controller).await?;
     let dump = backup.archive.member(DUMPS[0].member).ok_or_else(|| missing(DUMPS[0].member))?;
     let mut first = serde_json::to_vec(&order).map_err(|err| Failure::new(err.to_string()))?;
@@ -52,6 +53,9 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     let release = controller.current_release(APPLIANCE).await?;
     let result = attach::pipe(&controller, APPLIANCE, job(&release), input, Box::new(job_output)).await;
     let outcome = *outcome.lock();
+    if is_new_cluster && matches!(outcome, Outcome::Confirmed | Outcome::Finished) {
+        super::network::open_after_restore(&controller).await?;
+    }
     match outcome {
         Outcome::Unanswered => {
             Err(Failure::new("nothing was changed: no confirmation was entered; use -y to skip the prompt"))

@@ -16,6 +16,7 @@ mod formation;
 mod job;
 mod log;
 mod managed_certificate;
+mod network;
 mod openapi;
 mod release;
 mod resource;
@@ -57,6 +58,7 @@ fn endpoints() -> Endpoints {
         .merge(job::endpoints())
         .merge(log::endpoints())
         .merge(managed_certificate::endpoints())
+        .merge(network::endpoints())
         .merge(release::endpoints())
         .merge(resource::endpoints())
         .merge(route::endpoints())

@@ -272,7 +272,11 @@ async fn bad_values_in_any_field_are_refused_by_name() {
 }
 
 /// Endpoints that take no body.
-const BODILESS: [&str; 5] = [
+const BODILESS: [&str; 9] = [
+    "/network/allowed-networks/{network}",
+    "/network/isolation",
+    "/network/links/{app}/{target}",
+    "/network/public-services/{service}",
     "/apps/{app}/gc",
     "/apps/{app}/jobs/{job}/attach",
     "/apps/{app}/push",
@@ -302,8 +306,9 @@ async fn odd_paths_and_queries_cause_no_server_error() {
                 ];
                 let response = controller.raw(method.clone(), &url, &headers, &body.to_string()).await;
                 let status = response.status.as_u16();
-                // Without discovery there are no hosts, no logs and no backups.
-                let lacks_others = ["/hosts", "stats", "/log", "/backup"].iter().any(|part| path.contains(part));
+                // Without discovery there are no hosts, no logs, no backups and no network policy.
+                let lacks_others =
+                    ["/hosts", "stats", "/log", "/backup", "/network"].iter().any(|part| path.contains(part));
                 assert!(status < 500 || lacks_others, "{method} {url:.100}: {status} {}", response.text());
             }
         }

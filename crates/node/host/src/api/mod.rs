@@ -2,6 +2,7 @@
 
 mod attach;
 mod auth;
+mod connections;
 mod error;
 mod jobs;
 mod router;
@@ -37,6 +38,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/drain", put(status::drain).delete(status::undrain))
         .route("/host/update", post(update::update))
         .route("/host/router/events", get(router::events))
+        .route("/host/connections", get(connections::list))
         .route("/host/stats", get(stats::host))
         .route("/host/jobs-stats", get(stats::jobs))
         .route("/host/jobs/{id}/stats", get(stats::job))

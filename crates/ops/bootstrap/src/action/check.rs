@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use flynn_types::discoverd::{ServiceConfig, ServiceMeta};
 use flynn_types::host::Port;
+use flynn_types::network::{self, NetworkPolicy};
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
@@ -131,6 +132,24 @@ impl ClusterMonitor {
             .set_meta(MONITOR_SERVICE, &meta)
             .await
             .with_context(|| format!("write the metadata of {MONITOR_SERVICE}"))?;
+        Ok(Outcome::empty())
+    }
+}
+
+/// Isolates the apps of a new cluster from each other.
+#[derive(Deserialize)]
+pub(crate) struct IsolateApps {}
+
+impl IsolateApps {
+    pub(super) async fn run(self, context: &mut Context<'_>) -> Result<Outcome> {
+        let discoverd = &context.cluster.discoverd;
+        let failed = || "write the network policy".to_owned();
+        // The monitor is enabled last. A cluster that has it is from an earlier release, and keeps its open network.
+        if discoverd.meta(MONITOR_SERVICE).await.with_context(failed)?.is_none() {
+            let first =
+                |stored: Option<_>| stored.is_none().then(|| NetworkPolicy { isolated: true, ..Default::default() });
+            discoverd.document(network::SERVICE).update(first).await.with_context(failed)?;
+        }
         Ok(Outcome::empty())
     }
 }

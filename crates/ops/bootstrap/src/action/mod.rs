@@ -58,6 +58,7 @@ actions! {
     "enable-acme" => EnableAcme(acme::EnableAcme),
     "gen-random" => GenRandom(secret::GenRandom),
     "gen-tls-cert" => GenTlsCert(certificate::GenTlsCert),
+    "isolate-apps" => IsolateApps(check::IsolateApps),
     "log" => Log(check::Log),
     "require-env" => RequireEnv(check::RequireEnv),
     "resource-check" => ResourceCheck(check::ResourceCheck),

@@ -1,0 +1,150 @@
+//! Enforces the cluster's network policy on this host, and tells the other hosts about its jobs.
+
+mod build_endpoints;
+mod directory;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use flynn_discoverd::{Discoverd, EventKinds, RegistryHandle, Subscription};
+use flynn_discoverd_client::{Client, Registration};
+use flynn_host::Host;
+use flynn_network::{Isolation, IsolationRules, Network};
+use flynn_types::discoverd::Instance;
+use flynn_types::network::{NetworkPolicy, SERVICE};
+use futures_util::FutureExt as _;
+use futures_util::future::select_all;
+use tokio::sync::watch;
+use tracing::warn;
+
+use self::build_endpoints::BuildEndpoints;
+use self::directory::Directory;
+use super::discovery::own_instance;
+use super::settings::Settings;
+
+/// Repairs the tables after another program has changed them.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(30);
+/// While jobs start and stop without a pause, this task rests for so many times its work.
+const REST_FACTOR: u32 = 3;
+
+pub(super) struct Enforcer {
+    host: Arc<Host>,
+    discoverd: Discoverd,
+    registry: RegistryHandle,
+    client: Client,
+    instance: Instance,
+    isolation: Isolation,
+    build_endpoints: BuildEndpoints,
+    registration: Option<Registration>,
+    /// By service name.
+    subscriptions: BTreeMap<String, Subscription>,
+}
+
+impl Enforcer {
+    pub(super) fn new(
+        settings: &Settings,
+        host: Arc<Host>,
+        discoverd: &Discoverd,
+        client: Client,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            host,
+            discoverd: discoverd.clone(),
+            registry: discoverd.registry(),
+            client,
+            instance: own_instance(settings, settings.options.http_port),
+            isolation: Isolation::new(settings.network_config())?,
+            build_endpoints: BuildEndpoints::default(),
+            registration: None,
+            subscriptions: BTreeMap::new(),
+        })
+    }
+
+    /// Never returns. The tables stay when it is dropped.
+    pub(super) async fn run(mut self, network: watch::Receiver<Option<Arc<Network>>>) {
+        let mut last_error = None;
+        loop {
+            // Subscribe before reading, so that no change is missed.
+            let mut jobs = self.host.subscribe();
+            let started_at = Instant::now();
+            let network = network.borrow().clone();
+            let error = self.enforce(network.as_deref()).await.err().map(|err| format!("{err:#}"));
+            if let Some(err) = error.as_ref().filter(|_| error != last_error) {
+                warn!(err, "cannot apply the network policy");
+            }
+            last_error = error;
+            tokio::time::sleep(started_at.elapsed().saturating_mul(REST_FACTOR).min(POLL_INTERVAL)).await;
+            let services = self.subscriptions.values_mut().map(|subscription| Box::pin(subscription.next()));
+            tokio::select! {
+                _ = jobs.recv() => {}
+                _ = select_all(services) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+            }
+            tokio::time::sleep(DEBOUNCE_DELAY).await;
+        }
+    }
+
+    /// Follows exactly these services, and discards their past events.
+    fn follow<'a>(&mut self, services: impl Iterator<Item = &'a str>) {
+        let mut earlier = std::mem::take(&mut self.subscriptions);
+        for service in services {
+            let kept = earlier.remove(service).and_then(drained);
+            let subscription = kept.unwrap_or_else(|| self.registry.subscribe(service, EventKinds::ALL));
+            self.subscriptions.insert(service.to_owned(), subscription);
+        }
+    }
+
+    async fn enforce(&mut self, network: Option<&Network>) -> anyhow::Result<()> {
+        let followed = self.policy().unwrap_or_default();
+        self.follow(followed.open_services().chain([SERVICE]));
+        let lease = network.and_then(|network| network.lease().borrow().clone());
+        // Until then, the rules of the previous daemon are the best that there are.
+        let Some(lease) = lease.filter(|_| self.registry.has_synced()) else { return Ok(()) };
+        let policy = self.policy().context("read the network policy")?;
+        if !policy.isolated {
+            self.registration = None;
+            return Ok(self.isolation.apply(&lease, None).await?);
+        }
+        let rules = self.exchange_directories(&policy).await;
+        Ok(self.isolation.apply(&lease, Some(&rules)).await?)
+    }
+
+    fn policy(&self) -> serde_json::Result<NetworkPolicy> {
+        let data = self.registry.meta(SERVICE).and_then(|meta| meta.data);
+        data.map_or(Ok(None), |data| serde_json::from_str(data.get())).map(Option::unwrap_or_default)
+    }
+
+    /// Publishes this host's jobs, and returns the rules that follow from those of all hosts.
+    async fn exchange_directories(&mut self, policy: &NetworkPolicy) -> IsolationRules {
+        let jobs = self.host.networked_jobs();
+        let own = Directory::of(&jobs, self.build_endpoints.of(&jobs).await);
+        let instance = Instance { meta: own.to_meta(), ..self.instance.clone() };
+        match &self.registration {
+            Some(registration) => registration.update(instance),
+            None => self.registration = Some(self.client.register(SERVICE, instance)),
+        }
+        let others = self.registry.instances(SERVICE).into_iter().filter(|other| other.id != self.instance.id);
+        let all = others.fold(own, |all, other| all.with(&other.meta));
+        let instances = policy.open_services().flat_map(|service| self.registry.instances(service));
+        let hosts = self.discoverd.member_addresses().into_iter();
+        IsolationRules {
+            hosts: hosts.filter_map(|address| address.ip().to_string().parse().ok()).collect(),
+            allowed_networks: policy.allowed_networks.iter().filter_map(|network| network.parse().ok()).collect(),
+            services: instances.filter_map(|instance| instance.addr.parse().ok()).collect(),
+            apps: all.app_rules(&jobs, policy),
+            receivers: all.receivers,
+            build_endpoints: all.build_endpoints,
+        }
+    }
+}
+
+/// Returns `None` if the subscription has ended.
+fn drained(mut subscription: Subscription) -> Option<Subscription> {
+    while let Some(event) = subscription.next().now_or_never() {
+        event.ok()?;
+    }
+    Some(subscription)
+}

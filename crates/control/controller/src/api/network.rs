@@ -1,0 +1,139 @@
+//! The network policy. It is stored in discoverd, where hosts read it even while the database is down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::Method;
+use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
+use flynn_types::discoverd::validate_service_name;
+use flynn_types::error::ApiError;
+use flynn_types::host::metadata;
+use flynn_types::network::{Connection, NetworkPolicy, PRIVATE_NETWORKS, ROUTER_PORTS, SERVICE};
+use ipnet::Ipv4Net;
+
+use crate::api::endpoints::Endpoints;
+use crate::error::{Error, Result, invalid};
+use crate::state::ApiState;
+use crate::{hosts, store};
+
+/// DNS and discovery, which jobs reach on their own host.
+const OWN_HOST_PORTS: [u16; 2] = [53, 1111];
+
+pub(super) fn endpoints() -> Endpoints {
+    Endpoints::new()
+        .get("/network", "What the jobs of apps may connect to", read)
+        .get("/network/connections", "Recent connections of jobs that isolation does not allow", connections)
+        .put("/network/isolation", "Let apps reach only what the policy names", isolation)
+        .delete("/network/isolation", "Let apps reach everything", isolation)
+        .put("/network/links/{app}/{target}", "Let an app reach another", link)
+        .delete("/network/links/{app}/{target}", "Remove a link", link)
+        .put("/network/public-services/{service}", "Let all apps reach a service", public_service)
+        .delete("/network/public-services/{service}", "Make a service private again", public_service)
+        .put("/network/allowed-networks/{network}", "Let all apps reach a private network", allowed_network)
+        .delete("/network/allowed-networks/{network}", "Close a private network again", allowed_network)
+}
+
+fn discoverd(api: &ApiState) -> Result<&Discoverd> {
+    Ok(api.discoverd.as_ref().ok_or_else(|| ApiError::unavailable("there is no network policy without discoverd"))?)
+}
+
+fn unavailable(err: DiscoverdError) -> Error {
+    ApiError::unavailable(format!("cannot ask discoverd for the network policy: {err}")).into()
+}
+
+async fn read(State(api): State<ApiState>) -> Result<Json<NetworkPolicy>> {
+    let stored = discoverd(&api)?.document(SERVICE).read().await.map_err(unavailable)?;
+    Ok(Json(stored.map(|revision| revision.value).unwrap_or_default()))
+}
+
+async fn change(api: &ApiState, edit: impl Fn(&mut NetworkPolicy)) -> Result<()> {
+    let edited = |stored: Option<NetworkPolicy>| {
+        let mut policy = stored.unwrap_or_default();
+        edit(&mut policy);
+        Some(policy)
+    };
+    discoverd(api)?.document(SERVICE).update(edited).await.map(drop).map_err(unavailable)
+}
+
+/// `PUT` adds the item, and `DELETE` removes it.
+fn toggle(set: &mut BTreeSet<String>, method: &Method, item: &str) {
+    set.remove(item);
+    set.extend((method == Method::PUT).then(|| item.to_owned()));
+}
+
+async fn isolation(State(api): State<ApiState>, method: Method) -> Result<()> {
+    change(&api, |policy| policy.isolated = method == Method::PUT).await
+}
+
+async fn link(State(api): State<ApiState>, method: Method, Path((app, target)): Path<(String, String)>) -> Result<()> {
+    let mut sql = api.sql().await?;
+    let (app, target) = (store::app::get(&mut sql, &app).await?, store::app::get(&mut sql, &target).await?);
+    drop(sql);
+    change(&api, |policy| {
+        toggle(policy.links.entry(app.id.clone()).or_default(), &method, &target.id);
+        policy.links.retain(|_, targets| !targets.is_empty());
+    })
+    .await
+}
+
+async fn public_service(State(api): State<ApiState>, method: Method, Path(service): Path<String>) -> Result<()> {
+    validate_service_name(&service)
+        .map_err(|_| invalid("service", "must have only lower case letters, digits and dashes"))?;
+    change(&api, |policy| toggle(&mut policy.public_services, &method, &service)).await
+}
+
+async fn allowed_network(State(api): State<ApiState>, method: Method, Path(text): Path<String>) -> Result<()> {
+    let network = text.parse::<Ipv4Net>().ok().or_else(|| text.parse::<Ipv4Addr>().ok().map(Into::into));
+    let network =
+        network.ok_or_else(|| invalid("network", "must be an IPv4 address, or a network such as 10.1.0.0/16"))?;
+    change(&api, |policy| toggle(&mut policy.allowed_networks, &method, &network.trunc().to_string())).await
+}
+
+async fn connections(State(api): State<ApiState>) -> Result<Json<BTreeSet<Connection>>> {
+    let Json(policy) = read(State(api.clone())).await?;
+    let mut cluster = Addresses::default();
+    for service in policy.open_services() {
+        let instances = discoverd(&api)?.instances(service).await.unwrap_or_default();
+        cluster.services.extend(instances.iter().filter_map(|instance| instance.addr.parse::<SocketAddrV4>().ok()));
+    }
+    let mut connections = Vec::new();
+    for host in hosts::all(&api).await? {
+        let failed = |err| ApiError::unavailable(format!("host {} is down or not updated yet: {err}", host.id));
+        connections.extend(host.client.connections().await.map_err(failed)?);
+        let jobs = host.client.jobs(true).await.map_err(failed)?.into_values();
+        cluster
+            .jobs
+            .extend(jobs.filter_map(|it| Some((it.internal_ip.parse().ok()?, it.job.meta(metadata::APP).to_owned()))));
+        cluster.hosts.extend(host.addr.parse::<SocketAddrV4>().ok().map(|address| *address.ip()));
+    }
+    let with_app =
+        |it: Connection| Connection { destination_app: cluster.jobs.get(it.destination.ip()).cloned(), ..it };
+    Ok(Json(connections.into_iter().map(with_app).filter(|it| !cluster.allows(&policy, it)).collect()))
+}
+
+#[derive(Default)]
+struct Addresses {
+    hosts: BTreeSet<Ipv4Addr>,
+    /// With the ids of their apps.
+    jobs: BTreeMap<Ipv4Addr, String>,
+    /// The instances of the services for all apps.
+    services: BTreeSet<SocketAddrV4>,
+}
+
+impl Addresses {
+    /// Predicts the verdict of the hosts' firewalls.
+    fn allows(&self, policy: &NetworkPolicy, connection: &Connection) -> bool {
+        let (ip, port) = (connection.destination.ip(), connection.destination.port());
+        if let Some(target) = &connection.destination_app {
+            return policy.connects(&connection.app, target) || self.services.contains(&connection.destination);
+        }
+        let has_ip = |network: &str| network.parse::<Ipv4Net>().is_ok_and(|network| network.contains(ip));
+        let is_open = match self.hosts.contains(ip) {
+            true => ROUTER_PORTS.iter().any(|ports| ports.contains(&port)),
+            false => !PRIVATE_NETWORKS.into_iter().any(has_ip) || OWN_HOST_PORTS.contains(&port),
+        };
+        is_open || policy.allowed_networks.iter().any(|network| has_ip(network))
+    }
+}
