@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use flynn_discoverd_client::{Client, own_instance};
 use flynn_telemetry::LogConfig;
 use flynn_types::discoverd::Instance;
+use flynn_types::resource::{ResourceType, parse_value};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -39,6 +40,13 @@ pub(crate) fn run<F: Future<Output = anyhow::Result<()>>>(
 /// Reads an environment variable. An empty one counts as unset.
 pub(crate) fn var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Reads a size such as `8GB` from an environment variable, in bytes.
+pub(crate) fn size(name: &str, default: u64) -> anyhow::Result<u64> {
+    let Some(text) = var(name) else { return Ok(default) };
+    let bytes = parse_value(ResourceType::TempDisk, &text).ok().and_then(|bytes| u64::try_from(bytes).ok());
+    bytes.filter(|bytes| *bytes > 0).with_context(|| format!("{name} is {text:?}, it must be a size such as 8GB"))
 }
 
 /// Returns the keys of a comma-separated list. There are several while one is rotated; the first is the new one.

@@ -20,6 +20,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
     let config = Config {
         blobstore: Blobstore::new(&url("BLOBSTORE_URL", DISCOVERED), var("BLOBSTORE_KEY").as_deref()),
         controller: url("CONTROLLER_URL", CONTROLLER),
+        max_layer_bytes: component::size("MAX_LAYER_SIZE", flynn_docker_receive::MAX_LAYER_SIZE)?,
         work_dir: std::env::temp_dir(),
         version: crate::version().to_owned(),
     };

@@ -25,6 +25,7 @@ const DEFAULT_PORT: u16 = 5000;
 const CONTROLLER: &str = "http://controller.discoverd";
 /// The default of `TARRECEIVE_URL`.
 const IMAGES: &str = "http://tarreceive.discoverd";
+const DEFAULT_MAX_PUSH_BYTES: u64 = 8 << 30;
 /// Covers pulling a base image from a registry and packing layers.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(1800);
 
@@ -77,6 +78,7 @@ async fn start(component: Component) -> anyhow::Result<()> {
         controller: controller(),
         receiver,
         peers: component.discovery()?.zip(var("FLYNN_JOB_ID")).map(|(discoverd, job_id)| Peers { discoverd, job_id }),
+        max_push_bytes: component::size("MAX_PUSH_SIZE", DEFAULT_MAX_PUSH_BYTES)?,
         work_dir: std::env::temp_dir(),
         program: std::env::current_exe().context("find the program itself")?,
         version: crate::version().to_owned(),

@@ -13,6 +13,8 @@ use tracing::warn;
 use super::acme::AcmeOptions;
 use super::route_source::RouteOptions;
 
+const API_REQUESTS: &str = "MAX_API_REQUESTS_PER_MINUTE";
+
 /// Options of the router. Environment variables supply the other settings.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -107,6 +109,13 @@ impl Options {
             limits: Limits {
                 drain: Duration::from_secs(self.drain_seconds),
                 connections_per_client: self.connections_per_client,
+                api_requests_per_minute: match vars(API_REQUESTS) {
+                    Some(text) => {
+                        text.parse().with_context(|| format!("{API_REQUESTS} is {text:?}, it must be a number"))?
+                    }
+                    None => Limits::default().api_requests_per_minute,
+                },
+                refuses_cleartext_keys: vars("REFUSE_CLEARTEXT_KEYS").is_some_and(|text| text == "true"),
                 body_timeout: Duration::from_secs(self.body_pause_seconds),
                 write_timeout: Duration::from_secs(self.response_pause_seconds),
                 backend_silence: Duration::from_secs(self.backend_silence_seconds),

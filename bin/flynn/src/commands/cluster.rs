@@ -64,7 +64,7 @@ how new hosts become the old cluster.
 `scale-out` replicates the database and the platform of a single host that two others have joined.
 `network` shows what apps may connect to. `allow` opens a private network to all of them. `isolate`
 lists the connections that would fail, and asks before it keeps apps apart; `open` undoes that.
-`certificate` replaces the certificate of the cluster's domain by yours, or by a new self-issued one.
+`certificate` replaces the certificate of the cluster's domain by yours or a self-issued one.
 `rotate-key` replaces the cluster's key. Apps keep running during both; after an interruption, type
 the command again.
 

@@ -9,6 +9,8 @@ use crate::auth::{Keys, TokenError, TokenKey};
 /// Longer than the database's statement timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 
+const DEFAULT_MAX_OBJECTS: i64 = 100_000;
+
 /// The controller's settings, except for its database.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -35,6 +37,8 @@ pub struct Config {
     pub log_aggregator: String,
     /// Reported by the status endpoint; `dev` by default.
     pub version: String,
+    pub max_routes_per_app: i64,
+    pub max_jobs_per_process_type: i64,
     /// Timeout for requests that depend only on the database.
     pub request_timeout: Duration,
 }
@@ -61,6 +65,8 @@ pub mod vars {
     pub const AUTO_TLS: &str = "AUTO_TLS";
     /// Hex of 10 bytes.
     pub const NAME_SEED: &str = "NAME_SEED";
+    pub const MAX_ROUTES_PER_APP: &str = "MAX_ROUTES_PER_APP";
+    pub const MAX_JOBS_PER_PROCESS_TYPE: &str = "MAX_JOBS_PER_PROCESS_TYPE";
     pub const AUDIT_LOG: &str = "AUDIT_LOG";
     pub const CORS_ALLOWED_ORIGINS: &str = "CORS_ALLOWED_ORIGINS";
     /// Key of the hosts' API.
@@ -83,6 +89,8 @@ pub enum ConfigError {
     NameSeed(String),
     #[error("{name} is {text:?}, it must be ports separated by commas")]
     Port { name: &'static str, text: String },
+    #[error("{name} is {text:?}, it must be a positive number")]
+    Limit { name: &'static str, text: String },
 }
 
 impl Config {
@@ -101,6 +109,8 @@ impl Config {
             host_key: None,
             log_aggregator: "http://logaggregator.discoverd".into(),
             version: "dev".into(),
+            max_routes_per_app: DEFAULT_MAX_OBJECTS,
+            max_jobs_per_process_type: DEFAULT_MAX_OBJECTS,
             request_timeout: REQUEST_TIMEOUT,
         }
     }
@@ -130,6 +140,10 @@ impl Config {
             let parts = list(&var(name)).into_iter();
             parts.map(|text| text.parse::<u16>().map_err(|_| ConfigError::Port { name, text })).collect()
         };
+        let limit = |name: &'static str| match var(name) {
+            text if text.is_empty() => Ok(DEFAULT_MAX_OBJECTS),
+            text => text.parse().ok().filter(|limit| *limit > 0).ok_or(ConfigError::Limit { name, text }),
+        };
         let origins = list(&var(vars::CORS_ALLOWED_ORIGINS));
         Ok(Self {
             keys,
@@ -142,6 +156,8 @@ impl Config {
             cors_origins: Some(origins).filter(|origins| !origins.is_empty()),
             ports: Ports { http: ports(vars::ADDITIONAL_HTTP_PORTS)?, https: ports(vars::ADDITIONAL_HTTPS_PORTS)? },
             host_key: Some(var(vars::FLYNN_HOST_AUTH_KEY)).filter(|key| !key.is_empty()).map(Secret::new),
+            max_routes_per_app: limit(vars::MAX_ROUTES_PER_APP)?,
+            max_jobs_per_process_type: limit(vars::MAX_JOBS_PER_PROCESS_TYPE)?,
             ..Self::new("")
         })
     }

@@ -42,6 +42,8 @@ pub struct Config {
     pub blobstore: Blobstore,
     /// Address of the controller.
     pub controller: String,
+    /// The limit of an uncompressed layer.
+    pub max_layer_bytes: u64,
     /// For temporary files. Needs twice the size of the largest layer.
     pub work_dir: PathBuf,
     /// Shown in the status.
@@ -60,7 +62,7 @@ struct Shared {
 /// Fails if the listener fails.
 pub async fn serve(config: Config, listener: TcpListener, shutdown: CancellationToken) -> io::Result<()> {
     info!(address = %listener.local_addr()?, "listening");
-    let layers = Layers::new(config.blobstore.clone(), config.work_dir.clone());
+    let layers = Layers::new(config.blobstore.clone(), config.work_dir.clone(), config.max_layer_bytes);
     let shared = Arc::new(Shared { controller: Client::new(&config.controller), layers, config });
     let router = Router::new()
         .route("/layer/{id}", get(find).post(receive))

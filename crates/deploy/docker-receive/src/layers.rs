@@ -38,14 +38,15 @@ pub(crate) struct Layers {
     blobstore: Blobstore,
     /// For temporary files.
     dir: PathBuf,
+    max_bytes: u64,
     conversions: Semaphore,
     /// One lock per layer id, so that concurrent uploads convert a layer once.
     locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl Layers {
-    pub(crate) fn new(blobstore: Blobstore, dir: PathBuf) -> Self {
-        Self { blobstore, dir, conversions: Semaphore::new(MAX_CONVERSIONS), locks: Mutex::default() }
+    pub(crate) fn new(blobstore: Blobstore, dir: PathBuf, max_bytes: u64) -> Self {
+        Self { blobstore, dir, max_bytes, conversions: Semaphore::new(MAX_CONVERSIONS), locks: Mutex::default() }
     }
 
     /// Returns a layer if both its description and its squashfs exist.
@@ -70,8 +71,10 @@ impl Layers {
         body: impl Stream<Item = std::io::Result<Bytes>> + Send + Unpin + 'static,
     ) -> Result<StoredLayer, Error> {
         let reader = SyncIoBridge::new(StreamReader::new(body));
-        let dir = self.dir.clone();
-        let tar = blocking(move || Tar::receive(reader, &dir)).await.map_err(|_| Error::ShuttingDown)??;
+        let (dir, max_bytes) = (self.dir.clone(), self.max_bytes);
+        let tar = blocking(move || Tar::receive_at_most(reader, &dir, max_bytes))
+            .await
+            .map_err(|_| Error::ShuttingDown)??;
         if tar.id.hex() != id {
             return Err(Error::Mismatch { expected: id.to_owned(), found: tar.id });
         }

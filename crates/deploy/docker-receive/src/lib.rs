@@ -16,3 +16,4 @@ mod image;
 mod layers;
 
 pub use api::{Config, serve};
+pub use flynn_layer::MAX_LAYER_SIZE;

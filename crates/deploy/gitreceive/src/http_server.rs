@@ -39,6 +39,8 @@ pub struct ServerConfig {
     pub receiver: Config,
     /// Other instances of this service, if there may be any.
     pub peers: Option<Peers>,
+    /// The limit of one push's pack.
+    pub max_push_bytes: u64,
     /// For copies of repositories.
     pub work_dir: PathBuf,
     /// The binary to install as git's `pre-receive` hook.
@@ -62,6 +64,7 @@ struct Shared {
     repositories: Arc<RepositoryStore>,
     hooks: PathBuf,
     push_locks: PushLocks,
+    max_push_bytes: u64,
     version: String,
 }
 
@@ -79,6 +82,7 @@ pub async fn serve(config: ServerConfig, listener: TcpListener, shutdown: Cancel
         receiver: config.receiver,
         hooks,
         push_locks: PushLocks::new(config.peers),
+        max_push_bytes: config.max_push_bytes,
         version: config.version,
     };
     let router = Router::new().route("/.well-known/status", get(status)).fallback(handle).with_state(Arc::new(shared));
@@ -180,7 +184,7 @@ async fn dispatch(shared: &Arc<Shared>, request: Request) -> Result<Response, Re
     let push = push_lock.map(|push_lock| {
         let repositories = Arc::clone(&shared.repositories);
         let hooks = shared.hooks.clone();
-        Push { app_id: AppId::new(&app.id), repositories, hooks, push_lock }
+        Push { app_id: AppId::new(&app.id), repositories, hooks, push_lock, max_bytes: shared.max_push_bytes }
     });
     let request = GitRequest { method: parts.method, path, query, headers: parts.headers, body };
     http_backend::handle(copy, request, push).await.map_err(|err| internal(&err))

@@ -22,7 +22,7 @@ use std::io;
 pub use accounts::{Accounts, UnknownUser, User};
 pub use compression::decompressed;
 pub use convert::ConvertedLayer;
-pub use tar_file::Tar;
+pub use tar_file::{MAX_LAYER_SIZE, Tar};
 
 /// Why a layer cannot be converted.
 #[derive(Debug, thiserror::Error)]

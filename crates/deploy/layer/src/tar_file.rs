@@ -10,8 +10,8 @@ use sha2::{Digest as _, Sha256};
 use crate::{LayerError, decompressed};
 
 const BUFFER_SIZE: usize = 256 << 10;
-/// The limit of an uncompressed layer, which protects the disk from decompression bombs.
-const MAX_LAYER_SIZE: u64 = 64 << 30;
+/// The default limit of an uncompressed layer, which protects the disk from decompression bombs.
+pub const MAX_LAYER_SIZE: u64 = 64 << 30;
 
 /// An uncompressed layer, in a file without a name.
 #[derive(Debug)]
@@ -28,10 +28,12 @@ impl Tar {
     /// # Errors
     /// Fails if the input is truncated or too large, or if the disk is full.
     pub fn receive(input: impl Read, dir: &Path) -> Result<Self, LayerError> {
-        Self::spool(decompressed(input).map_err(LayerError::Read)?, dir)
+        Self::receive_at_most(input, dir, MAX_LAYER_SIZE)
     }
 
-    fn spool(mut input: impl Read, dir: &Path) -> Result<Self, LayerError> {
+    /// Like [`Self::receive`], with another limit.
+    pub fn receive_at_most(input: impl Read, dir: &Path, max_bytes: u64) -> Result<Self, LayerError> {
+        let mut input = decompressed(input).map_err(LayerError::Read)?;
         let mut file = tempfile::tempfile_in(dir).map_err(LayerError::Disk)?;
         let mut hash = Sha256::new();
         let mut length = 0;
@@ -44,8 +46,8 @@ impl Tar {
                 Err(err) => return Err(LayerError::Read(err)),
             };
             length += bytes.len() as u64;
-            if length > MAX_LAYER_SIZE {
-                return Err(LayerError::TooLong(MAX_LAYER_SIZE));
+            if length > max_bytes {
+                return Err(LayerError::TooLong(max_bytes));
             }
             hash.update(bytes);
             file.write_all(bytes).map_err(LayerError::Disk)?;

@@ -68,6 +68,7 @@ impl Router {
             metrics: RouterMetrics::new(metrics),
             events: Events::new(),
             limiter: ConnectionLimiter::new(),
+            platform_api: Default::default(),
             controller_status: Arc::default(),
             drain: OnceLock::new(),
             https_port: OnceLock::new(),

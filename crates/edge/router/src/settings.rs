@@ -42,6 +42,10 @@ pub struct Limits {
     /// Connections of one client (IPv4 address or IPv6 /64) to all HTTP and HTTPS ports. Unlimited by default, because
     /// a load balancer that hides its clients' addresses looks like a single client.
     pub connections_per_client: Option<u32>,
+    /// Requests of one client to the platform's APIs.
+    pub api_requests_per_minute: u32,
+    /// Whether those APIs refuse credentials that a public address sends over plain HTTP. Otherwise that is only logged.
+    pub refuses_cleartext_keys: bool,
     /// Timeout for the next [`min_body_bytes`](Self::min_body_bytes) bytes of a request body. It counts only time in which the
     /// backend would accept more, and stops applying once the response head arrives.
     pub body_timeout: Duration,
@@ -76,6 +80,8 @@ impl Default for Limits {
             drain_handed_over: Duration::from_secs(3600),
             connections: 100_000,
             connections_per_client: None,
+            api_requests_per_minute: 60_000,
+            refuses_cleartext_keys: false,
             // Go Flynn has no limit. These abort only stuck transfers, not uploads that pause.
             body_timeout: Duration::from_secs(300),
             min_body_bytes: 1024,

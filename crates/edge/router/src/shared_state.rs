@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::event_stream::Events;
 use crate::guard::ConnectionLimiter;
+use crate::http::platform_api::PlatformApiGuard;
 use crate::metrics::RouterMetrics;
 use crate::settings::Settings;
 use crate::source::controller::ControllerStatus;
@@ -46,6 +47,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: RouterMetrics,
     pub(crate) events: Arc<Events>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
+    pub(crate) platform_api: PlatformApiGuard,
     /// Used only if routes come from the controller.
     pub(crate) controller_status: Arc<ControllerStatus>,
     /// Set before `draining` is cancelled.

@@ -201,6 +201,16 @@ fn a_push_deploys_an_app() {
     a_build_ends_with_its_push(&platform, &site);
     a_build_that_exceeds_its_limits_fails(&platform, &site);
     assert_contains(&site.run("flynn build"), &["  deployed  ", "  failed    "]);
+    oversized_uploads_are_refused(&site);
+}
+
+fn oversized_uploads_are_refused(site: &Repository<'_>) {
+    site.run("flynn -a gitreceive env set MAX_PUSH_SIZE=1MB & flynn -a tarreceive env set MAX_LAYER_SIZE=1MB; wait $!");
+    site.run("head -c 40000000 /dev/urandom >big; git add big; git commit -qm big");
+    assert_contains(&site.refused("git push flynn main"), &["pack exceeds maximum allowed size"]);
+    let image = format!("mkdir -p ../big/one; mv big ../big/one; cd ../big; {}", crate::images_are_pushed::IMAGE);
+    let output = site.refused(&format!("{image}flynn -a site docker push image.tar"));
+    assert_contains(&output, &["the layer is longer than 1048576 bytes"]);
 }
 
 fn a_deployment_continues_without_its_push(platform: &Platform, site: &Repository<'_>) {

@@ -105,7 +105,7 @@ async fn set(
     }
     let update =
         FormationUpdate { processes: Some(processes), tags: Some(formation.tags).filter(|tags| !tags.is_empty()) };
-    scale::check(&update, &release, "processes")?;
+    scale::check(&api.config, &update, &release, "processes")?;
     scale::apply(&mut change, &app, &release, update).await?;
     let stored = store::formation::find(change.sql(), app.uuid()?, release.uuid()?).await?;
     change.commit().await?;
@@ -135,7 +135,7 @@ async fn put_request(
         if update.processes.is_none() && update.tags.is_none() {
             return Err(invalid("", "scale request must have either processes or tags set"));
         }
-        scale::check(&update, &release, "new_processes")?;
+        scale::check(&api.config, &update, &release, "new_processes")?;
         scale::apply(&mut change, &app, &release, update).await?
     } else {
         scale::finish(&mut change, &app, &release, &request).await?

@@ -88,6 +88,11 @@ async fn insert(api: &ApiState, change: &mut Change, app: &App, input: Route, dr
     let mut route = Route { parent_ref: parent_ref(app), ..input };
     let pair = certificate::pair(&route)?;
     store::route::lock_all(change.sql()).await?;
+    let limit = api.config.max_routes_per_app;
+    if store::route::count(change.sql(), &route.parent_ref).await? >= limit {
+        let text = format!("an app may have {limit} routes; the controller's MAX_ROUTES_PER_APP sets that");
+        return Err(crate::error::invalid("", text));
+    }
     rules::check_names(&mut route, None)?;
     rules::normalize(&mut route)?;
     rules::check_service(&route, app)?;

@@ -128,6 +128,14 @@ pub(crate) async fn has_http(
     Ok(exists.bind(domain).bind(i32::from(port)).bind(path).bind(except).fetch_one(sql).await?)
 }
 
+pub(crate) async fn count(sql: &mut PgConnection, parent_ref: &str) -> Result<i64> {
+    let count = sqlx::query_scalar(
+        "SELECT (SELECT count(*) FROM http_routes WHERE parent_ref = $1 AND deleted_at IS NULL)
+            + (SELECT count(*) FROM tcp_routes WHERE parent_ref = $1 AND deleted_at IS NULL)",
+    );
+    Ok(count.bind(parent_ref).fetch_one(sql).await?)
+}
+
 /// Whether routes of other paths need this one.
 pub(crate) async fn has_dependents(sql: &mut PgConnection, route: &Route) -> Result<bool> {
     if route.kind != RouteKind::Http || route.path != "/" {

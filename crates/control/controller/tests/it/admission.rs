@@ -152,3 +152,18 @@ async fn the_api_describes_itself() {
     assert_eq!((parameters.len(), &parameters[1]["name"]), (2, &json!("job")));
     assert!(paths.len() > 45, "{} paths", paths.len());
 }
+
+#[tokio::test]
+async fn an_app_cannot_exceed_its_numbers_of_routes_and_jobs() {
+    let controller =
+        Controller::start_with(|config| (config.max_routes_per_app, config.max_jobs_per_process_type) = (1, 2)).await;
+    let release = controller.release(&controller.app("shop").await, &["web"]).await;
+    let route = |domain: &str| json!({ "type": "http", "domain": domain, "service": "shop-web" });
+    controller.post("/apps/shop/routes", &route("a.example.com")).await.json::<Value>();
+    let text = "an app may have 1 routes; the controller's MAX_ROUTES_PER_APP sets that";
+    controller.post("/apps/shop/routes", &route("b.example.com")).await.error(400, text);
+    let path = format!("/apps/shop/formations/{}", release.id);
+    controller.put(&path, &json!({ "processes": { "web": 2 } })).await.json::<Value>();
+    let text = "processes may have 2 jobs of web; the controller's MAX_JOBS_PER_PROCESS_TYPE sets that";
+    controller.put(&path, &json!({ "processes": { "web": 3 } })).await.error(400, text);
+}

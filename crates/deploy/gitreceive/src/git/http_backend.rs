@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -27,6 +28,8 @@ use crate::git::repository_store::{LocalCopy, RepositoryStore};
 /// Response chunks that may wait for a slow client.
 const MAX_QUEUED_CHUNKS: usize = 8;
 const CHUNK_SIZE: usize = 64 << 10;
+/// How long the rest of a request is read after git has exited.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client's request for a repository.
 pub(crate) struct GitRequest {
@@ -46,6 +49,7 @@ pub(crate) struct Push {
     pub(crate) hooks: PathBuf,
     /// The app's push lock, or the reason for rejecting this push.
     pub(crate) push_lock: Result<PushLock, String>,
+    pub(crate) max_bytes: u64,
 }
 
 /// Starts git and returns once the response headers are ready. A separate task does the rest, even if the client
@@ -56,12 +60,14 @@ pub(crate) async fn handle(copy: Arc<LocalCopy>, request: GitRequest, push: Opti
     let missing = || io::Error::other("git has no input or output");
     let stdin = child.stdin.take().ok_or_else(missing)?;
     let stdout = child.stdout.take().ok_or_else(missing)?;
-    let input = tokio::spawn(send(request.body, stdin));
+    let mut input = tokio::spawn(send(request.body, stdin));
     let mut stdout = BufReader::with_capacity(CHUNK_SIZE, stdout);
     let (status, headers) = read_headers(&mut stdout).await?;
     let (chunks, body) = mpsc::channel(MAX_QUEUED_CHUNKS);
     tokio::spawn(async move {
         let packets = relay(stdout, &chunks, cancel_socket).await;
+        // A client shows git's reason for a refusal only if it could send its whole request.
+        let _ = tokio::time::timeout(DISCARD_TIMEOUT, &mut input).await;
         input.abort();
         let succeeded = child.wait().await.is_ok_and(|status| status.success());
         let mut end = packets.end(succeeded, push.is_some());
@@ -97,7 +103,9 @@ fn start(
     cancel_socket: Option<&CancelSocket>,
 ) -> io::Result<Child> {
     let hooks = push.map(|push| push.hooks.display().to_string());
-    let mut command = git(copy.dir(), &[("core.hooksPath", hooks.as_deref().unwrap_or("/dev/null"))]);
+    let max_bytes = push.map_or(0, |push| push.max_bytes).to_string();
+    let settings = [("core.hooksPath", hooks.as_deref().unwrap_or("/dev/null")), ("receive.maxInputSize", &max_bytes)];
+    let mut command = git(copy.dir(), &settings);
     let text = |name: HeaderName| request.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     command
         .arg("http-backend")
@@ -134,7 +142,9 @@ async fn send(body: Body, mut stdin: ChildStdin) {
             Err(err) => return debug!(%err, "cannot read the request body"),
         };
         if let Err(err) = written {
-            return debug!(%err, "git stopped reading the request body");
+            debug!(%err, "git stopped reading the request body");
+            while let Some(Ok(_)) = chunks.next().await {}
+            return;
         }
     }
 }

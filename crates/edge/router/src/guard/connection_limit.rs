@@ -61,7 +61,7 @@ impl Drop for ConnectionPermit {
 }
 
 /// Returns the key that identifies a client: its IPv4 address or its IPv6 /64.
-fn client(address: IpAddr) -> IpAddr {
+pub(crate) fn client(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
         address => address,

@@ -12,7 +12,7 @@ mod write_timeout;
 
 use tokio::net::TcpStream;
 
-pub(crate) use connection_limit::ConnectionLimiter;
+pub(crate) use connection_limit::{ConnectionLimiter, client};
 pub(crate) use connection_state::{ConnectionState, RequestGuard};
 pub(crate) use http1_socket::GuardedHttp1;
 pub(crate) use http1_validator::{MAX_HEAD, MAX_HEADERS};

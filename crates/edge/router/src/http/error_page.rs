@@ -28,6 +28,10 @@ pub(crate) enum Reason {
     /// The body arrives below the minimum rate.
     BodyTooSlow,
     NoTunnels,
+    /// Of one client to the platform's APIs.
+    TooManyRequests,
+    /// Credentials for those APIs came over plain HTTP from the internet.
+    CleartextKey,
     Refused(Refusal),
     /// `OPTIONS *`
     OptionsOfRouter,
@@ -43,6 +47,8 @@ impl Reason {
             Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::BodyTooSlow => StatusCode::REQUEST_TIMEOUT,
             Self::ClientGone => StatusCode::from_u16(499).expect("499 is a status"),
+            Self::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
+            Self::CleartextKey => StatusCode::FORBIDDEN,
             Self::NoTunnels => StatusCode::METHOD_NOT_ALLOWED,
             Self::Refused(Refusal::HeadTooLarge) => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
             Self::Refused(_) => StatusCode::BAD_REQUEST,
@@ -58,6 +64,8 @@ impl Reason {
             Self::BodyTooLarge => "Content Too Large\n",
             Self::BodyTooSlow => "Request Timeout\n",
             Self::ClientGone | Self::OptionsOfRouter => "",
+            Self::TooManyRequests => "Too Many Requests: try again in a minute\n",
+            Self::CleartextKey => "Forbidden: send keys over HTTPS only, and rotate this one\n",
             Self::NoTunnels => "Method Not Allowed\n",
             Self::Refused(Refusal::NoHost) => "400 Bad Request: missing required Host header",
             Self::Refused(Refusal::HeadTooLarge) => "431 Request Header Fields Too Large",
@@ -75,6 +83,10 @@ impl Reason {
             Self::Maintenance => Some(("maintenance", "the app is down for maintenance and will be back soon")),
             Self::BodyTooLarge => Some(("validation_error", "the request's body is larger than the app takes")),
             Self::BodyTooSlow => Some(("validation_error", "the request's body came too slowly")),
+            Self::TooManyRequests => {
+                Some(("ratelimited", "too many requests from this address, try again in a minute"))
+            }
+            Self::CleartextKey => Some(("forbidden", "send keys over HTTPS only, and rotate this one")),
             Self::NoTunnels => Some(("validation_error", "this server opens no tunnels")),
             Self::Refused(Refusal::NoHost) => Some(("validation_error", "the request has no Host header")),
             Self::Refused(Refusal::HeadTooLarge) => Some(("validation_error", "the request's headers are too large")),
@@ -126,7 +138,7 @@ pub(crate) fn page(
     let format = format(accept);
     let (kind, body) = match (reason.code_and_message(), format, unavailable) {
         (Some((code, message)), Format::Json, _) => {
-            let retry = matches!(reason, Reason::Unavailable | Reason::Maintenance);
+            let retry = matches!(reason, Reason::Unavailable | Reason::Maintenance | Reason::TooManyRequests);
             let id = request_id.to_str().unwrap_or_default();
             let json = serde_json::json!({"code": code, "message": message, "retry": retry, "request_id": id});
             ("application/json", Bytes::from(json.to_string()))

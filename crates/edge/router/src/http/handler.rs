@@ -103,7 +103,10 @@ fn decide(context: &ConnectionContext, request: &Request<Incoming>) -> Decision 
         }
         return match redirect_to(context, route, request, host) {
             Some(location) => Decision::Redirect(Arc::clone(route), location),
-            None => Decision::Relay(Arc::clone(route)),
+            None => shared
+                .platform_api
+                .check(&shared.settings, &context.origin, &route.service.name, request.headers())
+                .map_or_else(|| Decision::Relay(Arc::clone(route)), Decision::Page),
         };
     }
     if path == HEALTH_PATH {

@@ -7,6 +7,7 @@ mod error_page;
 mod handler;
 mod host_and_request_id;
 pub(crate) mod https_redirect;
+pub(crate) mod platform_api;
 mod relay;
 mod response_body;
 mod retry;

@@ -207,3 +207,26 @@ async fn connections_per_client_are_limited() {
     };
     eventually(true, again).await;
 }
+
+#[tokio::test]
+async fn the_platforms_apis_refuse_keys_in_clear_text_and_too_many_requests() {
+    let backend = Backend::named("b").await;
+    for (refuses_cleartext_keys, with_key) in [(true, 403), (false, 200)] {
+        let limits = Limits { api_requests_per_minute: 2, refuses_cleartext_keys, ..Limits::default() };
+        let routes = vec![route("api.example.com", "controller"), route("app.example.com", "s")];
+        let services = ["controller", "s"].map(|service| members(service, &[backend.address])).into();
+        let rig = Rig::with(Settings { limits, proxy_protocol: true, ..settings() }, routes, services).await;
+        let key = "Authorization: Basic OmtleQ==\r\n";
+        for (client, host, header, expected) in [
+            ("192.0.2.1", "api", key, with_key),
+            ("192.0.2.1", "api", "", 200),
+            ("192.0.2.1", "api", "", 429),
+            ("192.0.2.1", "app", key, 200),
+            ("10.0.0.1", "api", key, 200),
+        ] {
+            let proxy = format!("PROXY TCP4 {client} 192.0.2.9 1000 80\r\n");
+            let request = format!("{proxy}GET / HTTP/1.1\r\nHost: {host}.example.com\r\n{header}\r\n");
+            assert_eq!(rig.client().await.round_trip(request).await.status, expected, "{client} {host} {header}");
+        }
+    }
+}

@@ -4,6 +4,7 @@ use flynn_types::controller::{
     App, EventType, Processes, Release, Scale, ScaleRequest, ScaleRequestEvent, ScaleRequestState, Tags,
 };
 
+use crate::config::Config;
 use crate::database::{Change, NewEvent, Op};
 use crate::error::{Error, Result, invalid};
 use crate::store::{self, HasUuid as _};
@@ -15,7 +16,7 @@ pub(super) struct FormationUpdate {
 }
 
 /// Fails if a process type is not in the release, a count is out of range, or a tag has no name.
-pub(super) fn check(update: &FormationUpdate, release: &Release, field: &str) -> Result<()> {
+pub(super) fn check(config: &Config, update: &FormationUpdate, release: &Release, field: &str) -> Result<()> {
     let processes = update.processes.iter().flatten();
     let unknown =
         processes.clone().map(|(kind, _)| kind.as_str()).filter(|kind| !release.processes.contains_key(*kind));
@@ -28,11 +29,17 @@ pub(super) fn check(update: &FormationUpdate, release: &Release, field: &str) ->
     if update.tags.iter().flatten().any(|(_, tags)| tags.contains_key("")) {
         return Err(invalid(&field.replace("processes", "tags"), "must have names: no host has a tag without one"));
     }
-    let mut counts = processes;
-    match counts.find(|(_, count)| **count < 0 || i32::try_from(**count).is_err()) {
-        Some((kind, count)) => Err(invalid(field, format!("must hold numbers of jobs, not {count} for {kind}"))),
-        None => Ok(()),
+    let limit = config.max_jobs_per_process_type;
+    for (kind, count) in processes {
+        if *count < 0 || i32::try_from(*count).is_err() {
+            return Err(invalid(field, format!("must hold numbers of jobs, not {count} for {kind}")));
+        }
+        if *count > limit {
+            let text = format!("may have {limit} jobs of {kind}; the controller's MAX_JOBS_PER_PROCESS_TYPE sets that");
+            return Err(invalid(field, text));
+        }
     }
+    Ok(())
 }
 
 /// Cancels older requests, records the new one, and changes the formation, merging it with what is there.
