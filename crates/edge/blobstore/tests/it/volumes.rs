@@ -102,6 +102,13 @@ async fn replicas_of_a_lost_host_are_restored_elsewhere_and_removed_when_it_retu
     for (number, content) in contents.iter().enumerate() {
         assert!(third.blobstore.get(&format!("/{number}")).await.body == *content);
     }
+    // Until its replicas are forgotten, it would return with a third one, and any host might remove its own.
+    let mut connection = database.connect().await;
+    let deadline = tokio::time::Instant::now() + flynn_test_support::timeout::seconds(60);
+    while sqlx::query_scalar::<_, i64>("SELECT count(*) FROM copies").fetch_one(&mut connection).await.unwrap() > 40 {
+        assert!(tokio::time::Instant::now() < deadline, "the lost host's replicas are not forgotten");
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
     // It comes back at another address, with a file that was deleted meanwhile.
     second.blobstore.delete("/0").await;
     let blobstore = Host::start(&database, volume.path()).await;
