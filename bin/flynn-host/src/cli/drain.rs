@@ -31,8 +31,10 @@ impl Drain {
             print(&format!("{id} takes jobs again\n"));
             return Ok(ExitCode::SUCCESS);
         }
-        host.drain("flynn-host drain").await?;
         let cluster = cluster.lifecycle();
+        if let Some(handover) = cluster.begin_drain(id, "flynn-host drain").await? {
+            print(&format!("{handover}\n"));
+        }
         // The result of an earlier drain must not count.
         let index = cluster.change_roster(|roster| drop(roster.drains.remove(id))).await?.unwrap_or_default();
         let mut revisions = cluster.document().watch();

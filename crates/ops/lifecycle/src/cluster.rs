@@ -15,7 +15,7 @@ use flynn_types::secret::Secret;
 use flynn_types::sirenia::{ClusterState, Role};
 use futures_util::future::join_all;
 
-use crate::database::{self, Database, POSTGRES};
+use crate::database::{self, Database, POSTGRES, Peer};
 use crate::view::{Host, Job, Process, View};
 use crate::{Removal, Roster, plan};
 
@@ -85,11 +85,36 @@ impl Cluster {
 
     /// Lets other peers take over if the host has the primary or the sync of PostgreSQL.
     pub async fn hand_over_database(&self, host: &str) -> Result<(), LifecycleError> {
-        let database = Database::observe(&self.discoverd, POSTGRES, POSTGRES).await?;
-        match database.peer_on(host).filter(|peer| peer.role != Role::Async && database.can_spare_a_peer()) {
-            Some(peer) => database::hand_over(&self.discoverd, POSTGRES, POSTGRES, peer).await,
+        match self.writing_peer(host).await? {
+            Some(peer) => database::hand_over(&self.discoverd, POSTGRES, POSTGRES, &peer).await,
             None => Ok(()),
         }
+    }
+
+    /// Returns the host's peer of PostgreSQL if commits wait for it and another peer can take its place.
+    async fn writing_peer(&self, host: &str) -> Result<Option<Peer>, LifecycleError> {
+        let database = Database::observe(&self.discoverd, POSTGRES, POSTGRES).await?;
+        Ok(database.peer_on(host).filter(|peer| peer.role != Role::Async && database.can_spare_a_peer()).cloned())
+    }
+
+    /// Marks a host as draining. Its database peer hands over before that: the scheduler then replaces all jobs at once,
+    /// which would make the pause of writes twice as long. Returns a description of the handover, if there was one.
+    pub async fn begin_drain(&self, id: &str, reason: &str) -> Result<Option<String>, LifecycleError> {
+        let host = self.host(id).await?;
+        let handover = async {
+            // With several drains, the plan decides whether enough peers remain.
+            if self.registrations().await?.values().any(|host| host.meta.contains_key("drain")) {
+                return Ok(None);
+            }
+            let Some(peer) = self.writing_peer(id).await? else { return Ok(None) };
+            database::hand_over(&self.discoverd, POSTGRES, POSTGRES, &peer).await?;
+            host.stop_job(&peer.job).await?;
+            Ok::<_, LifecycleError>(Some(format!("the {} of {POSTGRES} hands over", peer.role)))
+        };
+        // After a failure, the plan tries again and reports why it waits.
+        let description = handover.await.unwrap_or_default();
+        host.drain(reason).await?;
+        Ok(description)
     }
 
     /// Returns the registered hosts by id.

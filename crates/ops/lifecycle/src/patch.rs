@@ -73,8 +73,7 @@ impl Cluster {
         }
         let draining = (Phase::Drain, format!("draining {host}"));
         let Some(step) = plan::drain(view, host) else {
-            self.host(host).await?.drain("patch").await?;
-            return Ok(draining);
+            return Ok(self.begin_drain(host, "patch").await?.map_or(draining, |handover| (Phase::Drain, handover)));
         };
         let Progress { text, outcome } = step.progress;
         Ok(match outcome {
