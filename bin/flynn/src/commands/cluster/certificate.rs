@@ -34,7 +34,8 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
         controller.update_route(&app, "http", &route.id, &route).await?;
     }
     if is_served_to_us {
-        if !cluster.tls_pin.is_empty() {
+        // Without a pin, the client trusts only public authorities.
+        if !cluster.tls_pin.is_empty() || !new.ca_cert.is_empty() {
             cluster.tls_pin.clone_from(&new.pin);
             context.save_cluster(&cluster)?;
         }
