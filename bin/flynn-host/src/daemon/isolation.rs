@@ -103,6 +103,7 @@ impl Enforcer {
         let lease = network.and_then(|network| network.lease().borrow().clone());
         // Until then, the rules of the previous daemon are the best that there are.
         let Some(lease) = lease.filter(|_| self.registry.has_synced()) else { return Ok(()) };
+        // Read it again: `follow` has discarded the event of any change since the first read.
         let policy = self.policy().context("read the network policy")?;
         if !policy.isolated {
             self.registration = None;

@@ -27,7 +27,7 @@ pub enum Component {
     Other,
 }
 
-/// Who may call an endpoint.
+/// The callers that an endpoint accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allow {
     /// For endpoints that change nothing and show no secret.

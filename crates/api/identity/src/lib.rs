@@ -1,4 +1,4 @@
-//! Who calls an internal API, and who may.
+//! Authentication and authorization for the internal APIs.
 //!
 //! An API declares its [`Endpoints`], each with the callers that it [`Allow`]s. [`Identities`] finds the [`Caller`]
 //! behind the source address of a connection: the subnet leases say which host it belongs to, and that host knows the

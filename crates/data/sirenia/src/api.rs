@@ -50,7 +50,7 @@ pub fn router<P: crate::Position>(api: Api<P>, identities: Identities) -> Router
     endpoints().into_router(Arc::new(api), identities)
 }
 
-/// Returns who may call the API.
+/// Returns the access rules of the API.
 pub fn rules<P: crate::Position>() -> Vec<Rule> {
     endpoints::<P>().into_rules()
 }

@@ -52,7 +52,7 @@ pub(crate) fn router(
     endpoints().into_router(Shared { store, version, shutdown }, identities)
 }
 
-/// Returns who may call the HTTP API.
+/// Returns the access rules of the HTTP API.
 pub fn rules() -> Vec<Rule> {
     endpoints().into_rules()
 }

@@ -129,16 +129,19 @@ impl Host {
         Ok(Arc::new(host))
     }
 
-    /// Addresses of active jobs in the containers' network.
-    pub fn job_addresses(&self) -> Vec<(JobId, std::net::Ipv4Addr)> {
-        let jobs = self.runner.registry.list(true).into_iter();
-        jobs.filter_map(|(id, job)| Some((id, job.internal_ip.parse().ok()?))).collect()
-    }
-
     /// Returns the active jobs that have an address in the containers' network.
     pub fn networked_jobs(&self) -> Vec<(std::net::Ipv4Addr, ActiveJob)> {
-        let jobs = self.runner.registry.list(true).into_values();
-        jobs.filter_map(|job| Some((job.internal_ip.parse().ok()?, job))).collect()
+        self.with_addresses().map(|(_, ip, job)| (ip, job)).collect()
+    }
+
+    /// Like [`Self::networked_jobs`], with only their ids.
+    pub fn job_addresses(&self) -> Vec<(JobId, std::net::Ipv4Addr)> {
+        self.with_addresses().map(|(id, ip, _)| (id, ip)).collect()
+    }
+
+    fn with_addresses(&self) -> impl Iterator<Item = (JobId, std::net::Ipv4Addr, ActiveJob)> {
+        let jobs = self.runner.registry.list(true).into_iter();
+        jobs.filter_map(|(id, job)| Some((id, job.internal_ip.parse().ok()?, job)))
     }
 
     /// Whether `ip` is the address of a local container that does not belong to a system app.

@@ -27,7 +27,7 @@ pub fn router(handle: Handle, version: &str, identities: Identities) -> Router {
     endpoints(version).into_router(handle, identities)
 }
 
-/// Returns who may call the API.
+/// Returns the access rules of the API.
 pub fn rules() -> Vec<Rule> {
     endpoints("").into_rules()
 }

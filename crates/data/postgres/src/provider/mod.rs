@@ -77,7 +77,7 @@ pub async fn run(config: ProviderConfig, listener: TcpListener, shutdown: Cancel
     served
 }
 
-/// Returns who may call the provider's API.
+/// Returns the access rules of the provider's API.
 pub fn rules() -> Vec<Rule> {
     api::endpoints().into_rules()
 }

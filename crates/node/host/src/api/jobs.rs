@@ -60,7 +60,7 @@ pub(super) async fn get(
     Ok(axum::Json(job).into_response())
 }
 
-/// Tells components who calls them. It needs no key: discovery shows as much.
+/// Returns the identity of the job at an address. It needs no key, because discovery shows the same data.
 pub(super) async fn identify(
     State(host): State<Arc<Host>>,
     Path(ip): Path<IpAddr>,
