@@ -1,4 +1,4 @@
-//! What the jobs of apps may connect to.
+//! The network policy: the destinations that the jobs of apps may connect to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;

@@ -20,7 +20,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Matches the MAC addresses of [`Access::Discovery`] and [`Access::Nothing`].
 const FROM_APP: &str = "ether saddr & ff:fe:00:00:00:00 == fe:02:00:00:00:00";
 
-/// What the jobs of apps on this host may reach, besides DNS, discovery, the routers and the internet.
+/// The destinations that the jobs of apps on this host may reach, besides DNS, discovery, the routers and the internet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IsolationRules {
     /// The cluster's hosts, whose addresses may be public ones.

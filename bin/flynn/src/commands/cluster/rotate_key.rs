@@ -15,8 +15,8 @@ const KEYS: &str = "AUTH_KEY";
 const KEY_NAMES: &str = "AUTH_KEY_IDS";
 /// Set while the second key is the one that is being replaced, so that another run can continue.
 const IS_ROTATING: &str = "AUTH_KEY_ROTATING";
-/// The platform's apps that have the key as `CONTROLLER_KEY`. No others get the new one: whoever had the old key may have
-/// created them.
+/// The platform's apps that have the key as `CONTROLLER_KEY`. No others get the new one: anyone with the old key may
+/// have created them.
 const CLIENTS: [&str; 3] = ["router", "gitreceive", "taffy"];
 
 type Env = BTreeMap<String, String>;
