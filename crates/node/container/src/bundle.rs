@@ -68,6 +68,16 @@ pub(crate) struct SupervisorConfig {
     pub(crate) host_network: bool,
     /// Number of the loop device that was made for the job.
     pub(crate) loop_device: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user_namespace: Option<UserNamespaceConfig>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UserNamespaceConfig {
+    pub(crate) path: PathBuf,
+    pub(crate) rootfs: PathBuf,
+    /// The upper directory of `rootfs`.
+    pub(crate) upper_dir: Option<PathBuf>,
 }
 
 /// One line for one file of a cgroup.

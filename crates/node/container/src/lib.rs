@@ -27,6 +27,7 @@ mod start;
 mod stats;
 mod supervisor;
 mod sys;
+mod user_namespace;
 mod wire;
 
 pub use client::{CallError, Container};
@@ -37,3 +38,4 @@ pub use spec::{ContainerSpec, Limits, Mount};
 pub use start::{StartError, Supervisor};
 pub use stats::StatsError;
 pub use supervisor::supervise;
+pub use user_namespace::UserNamespace;

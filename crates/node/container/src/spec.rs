@@ -7,6 +7,8 @@ use flynn_types::host;
 use flynn_types::id::JobId;
 use flynn_types::init::InitConfig;
 
+use crate::UserNamespace;
+
 /// The complete configuration of a container.
 #[derive(Clone, Debug)]
 pub struct ContainerSpec {
@@ -21,6 +23,8 @@ pub struct ContainerSpec {
     /// Pinned network namespace; `None` shares the host's network.
     pub netns: Option<PathBuf>,
     pub host_pid: bool,
+    /// The root file system must be an overlay of layers that are id-mapped for it, and so must the volumes be.
+    pub user_namespace: Option<UserNamespace>,
     /// Name of an existing partition.
     pub partition: String,
     pub limits: Limits,

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, ChildStdin, Command};
 use tracing::debug;
 
-use crate::bundle::{self, Outcome, SupervisorConfig};
+use crate::bundle::{self, Outcome, SupervisorConfig, UserNamespaceConfig};
 use crate::cgroup::CgroupError;
 use crate::client::Container;
 use crate::destroy::remove_files;
@@ -167,6 +167,11 @@ impl Runtime {
             apparmor: oci::apparmor_profile_loaded(),
             init_binary: self.inner.config.init_binary.clone(),
         };
+        supervisor.user_namespace = spec.user_namespace.as_ref().map(|namespace| UserNamespaceConfig {
+            path: namespace.path(),
+            rootfs: spec.rootfs.clone(),
+            upper_dir: host.upper_dir.clone(),
+        });
         let config = oci::config(spec, &grants, &supervisor.cgroup, &host)?;
         supervisor.filter = oci::filter(spec, &grants, &host)?.map(|policy| policy.program());
         bundle::save(run_dir, &supervisor).map_err(in_run_dir)?;

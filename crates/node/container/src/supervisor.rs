@@ -16,6 +16,7 @@ use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use flynn_types::error::with_causes;
 use flynn_types::init::{CONTROL_FD, INHERITED_FDS, JOB_STDERR_FD, JOB_STDIN_FD, JOB_STDOUT_FD};
@@ -28,9 +29,9 @@ use rustix::fs::{Mode, OFlags};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::pipe::PipeFlags;
 
-use crate::bundle::{self, Outcome, SupervisorConfig};
+use crate::bundle::{self, Outcome, SupervisorConfig, UserNamespaceConfig};
 use crate::filter::Instruction;
-use crate::{sys, wire};
+use crate::{sys, user_namespace, wire};
 
 /// Descriptors below this number are laid out for container and monitor; all others are made above it.
 const FIRST_FREE_FD: i32 = 20;
@@ -106,6 +107,9 @@ fn run(run_dir: &Path, report: &OwnedFd) -> Result<Cancelled, SuperviseError> {
     let finished = (|| {
         bundle::write_private(&run_dir.join(bundle::CONTAINER_PID), format!("{pid}\n").as_bytes())
             .map_err(io("record the container's process"))?;
+        if let Some(namespace) = &config.user_namespace {
+            give_to_job(run_dir, namespace, &streams).map_err(io("give the job its files"))?;
+        }
         apply_limits(&config)?;
         let oom_events = out_of_memory_events(&config)?;
         container.start().map_err(|err| SuperviseError::Container(with_causes(&err)))?;
@@ -225,28 +229,48 @@ fn build(
     let stdout = duplicate(&streams.log.1)?;
     let stderr = duplicate(&streams.log.1)?;
     let inherited = i32::try_from(INHERITED_FDS).unwrap_or(4);
+    let open = |namespace: &UserNamespaceConfig| {
+        let file = File::open(&namespace.path).map_err(io("open the user namespace"))?;
+        move_above_reserved(file.into()).map(Arc::new)
+    };
+    let user_namespace = config.user_namespace.as_ref().map(open).transpose()?;
+    let executor = ConfiningExecutor { user_namespace, filter: config.filter.clone() };
     let built = ContainerBuilder::new(config.container_id.clone(), SyscallType::default())
         .with_root_path(run_dir.join(bundle::RUNTIME))
         .map(|builder| builder.with_stdin(stdin).with_stdout(stdout).with_stderr(stderr).with_preserved_fds(inherited))
-        .map(|builder| builder.with_executor(SeccompExecutor { filter: config.filter.clone() }))
+        .map(|builder| builder.with_executor(executor))
         .and_then(|builder| builder.as_init(run_dir).with_systemd(false).with_detach(false).build());
     built.map_err(|err| SuperviseError::Container(with_causes(&err)))
 }
 
-/// Runs the container's init under its system call filter.
+/// Makes the job's root the owner of what the host's root has created for it.
+fn give_to_job(run_dir: &Path, namespace: &UserNamespaceConfig, streams: &Streams) -> io::Result<()> {
+    let root = Some(user_namespace::host_id(0));
+    // Programs reopen their streams as `/dev/stdout`.
+    for pipe in [&streams.stdin.0, &streams.stdout.1, &streams.stderr.1] {
+        std::os::unix::fs::fchown(pipe, root, root)?;
+    }
+    std::os::unix::fs::chown(run_dir.join(bundle::INIT_CONFIG), root, root)?;
+    namespace.upper_dir.as_ref().map_or(Ok(()), |upper| user_namespace::adopt_files(upper, &namespace.rootfs))
+}
+
+/// Runs the container's init in its user namespace, and under its system call filter.
 #[derive(Clone)]
-struct SeccompExecutor {
+struct ConfiningExecutor {
+    user_namespace: Option<Arc<OwnedFd>>,
     filter: Option<Vec<Instruction>>,
 }
 
-impl Executor for SeccompExecutor {
+impl Executor for ConfiningExecutor {
     /// Runs in the container's process, as the last step that can fail the creation. Installing the filter needs no
     /// capability, because `no_new_privs` is set.
     fn validate(&self, spec: &Spec) -> Result<(), ExecutorValidationError> {
+        let failed = |action: &str, err| ExecutorValidationError::ArgValidationError(format!("{action}: {err}"));
+        if let Some(namespace) = &self.user_namespace {
+            user_namespace::enter(namespace, spec).map_err(|err| failed("enter the user namespace", err))?;
+        }
         if let Some(filter) = &self.filter {
-            sys::install_filter(filter).map_err(|err| {
-                ExecutorValidationError::ArgValidationError(format!("restrict the job's system calls: {err}"))
-            })?;
+            sys::install_filter(filter).map_err(|err| failed("restrict the job's system calls", err))?;
         }
         get_executor().validate(spec)
     }

@@ -60,6 +60,13 @@ pub(crate) fn install_filter(filter: &[Instruction]) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
+pub(crate) fn start_in_new_user_namespace(command: &mut std::process::Command) {
+    use std::os::unix::process::CommandExt as _;
+    let unshare = || Ok(nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWUSER)?);
+    // SAFETY: between fork and exec, the closure makes one system call and allocates nothing.
+    unsafe { command.pre_exec(unshare) };
+}
+
 pub(crate) fn kill_and_reap(pid: i32) {
     let Some(pid) = rustix::process::Pid::from_raw(pid) else { return };
     let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);

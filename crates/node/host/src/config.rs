@@ -36,6 +36,8 @@ pub struct HostConfig {
     pub auth_key: Option<Secret>,
     /// Whether host networking and the host's process namespace are for system jobs only.
     pub restrict_privileges: bool,
+    /// Whether the jobs of apps get a user namespace, where the kernel can do that.
+    pub user_namespaces: bool,
     /// 1 or 2.
     pub cgroup_version: u8,
 }

@@ -1,4 +1,4 @@
-//! System calls without a safe wrapper: loop devices and ext4 shutdown.
+//! System calls without a safe wrapper: loop devices, id-mapped mounts and ext4 shutdown.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -142,4 +142,21 @@ pub(crate) fn shut_down_ext4(dir: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: the request reads one `__u32` at the pointer, which is valid for the call; the descriptor is open.
     unsafe { ext4_ioc_shutdown(dir.as_fd().as_raw_fd(), &mut flags) }?;
     Ok(())
+}
+
+/// Makes a detached mount show its files' owners as a user namespace maps them. See mount_setattr(2).
+pub(crate) fn map_ids(mount: BorrowedFd<'_>, user_namespace: BorrowedFd<'_>) -> io::Result<()> {
+    use nix::libc;
+    let attributes = libc::mount_attr {
+        attr_set: libc::MOUNT_ATTR_IDMAP,
+        attr_clr: 0,
+        propagation: libc::MS_PRIVATE,
+        userns_fd: u64::try_from(user_namespace.as_raw_fd()).map_err(io::Error::other)?,
+    };
+    let (flags, size) = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE, size_of::<libc::mount_attr>());
+    // SAFETY: the kernel only reads the empty path and `size` bytes of the attributes, which outlive the call.
+    let result = unsafe {
+        libc::syscall(libc::SYS_mount_setattr, mount.as_raw_fd(), c"".as_ptr(), flags, &raw const attributes, size)
+    };
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

@@ -6,9 +6,9 @@ use flynn_types::{host, init};
 use serde_json::{Value, json};
 
 use super::{HostFacts, InvalidSpec, text};
-use crate::bundle;
 use crate::profile::ProfileGrants;
 use crate::spec::{ContainerSpec, Mount};
+use crate::{bundle, user_namespace};
 
 pub(super) const CGROUP_PATH: &str = "/sys/fs/cgroup";
 
@@ -44,7 +44,26 @@ pub(super) fn all(spec: &ContainerSpec, grants: &ProfileGrants, host: &HostFacts
         // No `nodev`: the profile exists to expose these devices.
         mounts.push(mount("bind", text(source)?, text(target)?, &["rbind", "rnosuid", access]));
     }
+    if spec.user_namespace.is_some() {
+        mounts.iter_mut().for_each(map_owners);
+    }
     Ok(mounts)
+}
+
+/// The host's root mounts these file systems, so their options need the host's ids.
+fn map_owners(mount: &mut Value) {
+    let defaults: &[&str] = match mount["type"].as_str() {
+        Some("tmpfs") => &["uid=0", "gid=0"],
+        Some("devpts") => &[],
+        _ => return,
+    };
+    let map = |option: &str| match option.split_once('=').map(|(name, id)| (name, id.parse())) {
+        Some((name @ ("uid" | "gid"), Ok(id))) => format!("{name}={}", user_namespace::host_id(id)),
+        _ => option.to_owned(),
+    };
+    // Of two equal options, the later one counts.
+    let options = mount["options"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    mount["options"] = defaults.iter().copied().chain(options).map(map).collect();
 }
 
 fn kernel(mqueue: bool) -> Vec<Value> {

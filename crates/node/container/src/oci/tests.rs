@@ -23,6 +23,7 @@ fn spec() -> ContainerSpec {
         allowed_devices: None,
         created_devices: None,
         writeable_cgroups: false,
+        user_namespace: None,
         system: false,
         builder: false,
         profiles: vec![],

@@ -185,6 +185,7 @@ pub(crate) fn spec(id: &str, run_dir: &Path, rootfs: PathBuf, args: &[&str]) -> 
         allowed_devices: None,
         created_devices: None,
         writeable_cgroups: false,
+        user_namespace: None,
         system: false,
         builder: false,
         profiles: Vec::new(),

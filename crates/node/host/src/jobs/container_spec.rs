@@ -3,7 +3,7 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::{MetadataExt as _, chown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use flynn_container::{ContainerSpec, Limits};
@@ -13,7 +13,9 @@ use flynn_types::error::with_causes;
 use flynn_types::host::{ActiveJob, ContainerConfig, Mountspec, metadata};
 use flynn_types::id::JobId;
 use flynn_types::init::{self, InitConfig};
+use flynn_volume::{IdMapping, Rootfs};
 use futures_util::future::try_join_all;
+use tracing::info;
 
 use super::prepare;
 use super::runner::Runner;
@@ -47,10 +49,22 @@ impl Runner {
             let attachment = network.attach(id, address, access, &path).await.map_err(|err| with_causes(&err))?;
             Ok::<_, String>(Some((attachment, path)))
         };
+        let mut volumes = self.volume_mounts(id, job)?;
+        let user_namespace = self.user_namespace.as_ref().filter(|_| prepare::suits_user_namespace(&job.job));
+        let mapping = user_namespace.map(|namespace| IdMapping {
+            user_namespace: namespace.fd(),
+            volumes: volumes.iter().map(|volume| volume.source.clone()).collect(),
+        });
         // Wait for both even if one fails: abandoned work could create resources after the cleanup has run.
-        let (root, attached) = tokio::join!(self.root_file_system(id, job), attached);
+        let (root, attached) = tokio::join!(self.root_file_system(id, job, mapping), attached);
         let root = root?;
         let attached = attached?;
+        if user_namespace.is_some() && root.mapped_volumes.is_none() {
+            info!("the job gets no user namespace, because the kernel cannot map the owners of its layers or volumes");
+        }
+        for (volume, mapped) in volumes.iter_mut().zip(root.mapped_volumes.iter().flatten()) {
+            volume.source.clone_from(mapped);
+        }
         let netns = attached.map(|(attachment, path)| {
             init.mac = attachment.mac.to_string();
             init.ip = format!("{}/{}", attachment.ip, attachment.prefix_len);
@@ -61,7 +75,8 @@ impl Runner {
         Ok(ContainerSpec {
             job_id: id.clone(),
             run_dir,
-            rootfs: root,
+            user_namespace: root.mapped_volumes.and(user_namespace.cloned()),
+            rootfs: root.path,
             hostname: id.hostname().to_owned(),
             resolv_conf: netns.is_some().then(|| self.config.resolv_conf.clone()),
             netns,
@@ -73,7 +88,7 @@ impl Runner {
                 processes: prepare::processes(&job.job),
             },
             mounts: config.mounts.clone(),
-            volumes: self.volume_mounts(id, job)?,
+            volumes,
             capabilities: config.linux_capabilities.clone(),
             allowed_devices: config.allowed_devices.clone(),
             created_devices: config.auto_created_devices.clone(),
@@ -88,22 +103,26 @@ impl Runner {
         })
     }
 
-    async fn root_file_system(&self, id: &JobId, job: &ActiveJob) -> Result<PathBuf, String> {
+    async fn root_file_system(
+        &self,
+        id: &JobId,
+        job: &ActiveJob,
+        mapping: Option<IdMapping>,
+    ) -> Result<Rootfs, String> {
         let layers = try_join_all(job.job.mountspecs.iter().map(|spec| self.layer(spec))).await?;
         let mounted = self
             .volumes
-            .rootfs(id, &layers, prepare::scratch_bytes(&job.job), self.mount_dir(id))
+            .mapped_rootfs(id, &layers, prepare::scratch_bytes(&job.job), self.mount_dir(id), mapping)
             .await
             .map_err(|err| with_causes(&err))?;
-        let root = mounted.path;
         let overrides = self.config.bin_overrides.clone();
         let own_network = !job.job.config.host_network;
         flynn_tasks::blocking(move || {
             if own_network {
-                rootfs::make_resolv_conf_mountable(&root)?;
+                rootfs::make_resolv_conf_mountable(&mounted.path)?;
             }
-            rootfs::override_binaries(&root, &overrides)?;
-            Ok(root)
+            rootfs::override_binaries(&mounted.path, &overrides)?;
+            Ok(mounted)
         })
         .await
         .map_err(|err| err.to_string())?

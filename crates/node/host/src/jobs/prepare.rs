@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use flynn_types::host::{ContainerConfig, Job};
+use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job};
 use flynn_types::id::JobId;
 use flynn_types::resource::ResourceType;
 
@@ -55,6 +55,18 @@ pub(crate) fn check(job: &Job, partitions: &[String]) -> Result<(), InvalidJob> 
         Some(port) => Err(InvalidJob::Proto(port.proto.clone())),
         None => Ok(()),
     }
+}
+
+/// Whether the job asks for nothing that only the host's root can use.
+pub(crate) fn suits_user_namespace(job: &Job) -> bool {
+    let config = &job.config;
+    let is_default = |capability: &String| DEFAULT_CAPABILITIES.contains(&capability.as_str());
+    let has_devices = config.allowed_devices.iter().chain(&config.auto_created_devices).flatten().any(|it| it.allow);
+    let uses_host = config.host_network || config.host_pid_namespace || config.writeable_cgroups || has_devices;
+    !(job.is_system() || job.is_build() || uses_host)
+        && job.profiles.is_empty()
+        && config.mounts.iter().all(|mount| mount.device == "tmpfs")
+        && config.linux_capabilities.iter().flatten().all(is_default)
 }
 
 /// Assigns port numbers and adds `PORT…` and, for jobs with an address of their own, `EXTERNAL_IP` to the job's

@@ -91,6 +91,8 @@ pub(crate) struct Runner {
     pub(crate) attach_gate: AttachGate,
     pub(crate) handles: JobHandles,
     pub(crate) runtime: Runtime,
+    /// For the jobs of apps.
+    pub(crate) user_namespace: Option<flynn_container::UserNamespace>,
     pub(crate) volumes: VolumeManager,
     pub(crate) layer_source: Arc<dyn LayerSource>,
     pub(crate) logs: LogMux,

@@ -191,6 +191,7 @@ impl TestHost {
             init_log_level: "info".into(),
             auth_key: options.auth_key.clone().map(Into::into),
             restrict_privileges: options.restrict_privileges,
+            user_namespaces: true,
             cgroup_version: 2,
         };
         std::fs::write(dir.join("resolv.conf"), "nameserver 127.0.0.1\n").unwrap();

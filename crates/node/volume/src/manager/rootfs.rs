@@ -8,7 +8,7 @@ use tracing::warn;
 use super::VolumeManager;
 use crate::error::RootfsError;
 use crate::layer::LayerGuard;
-use crate::rootfs::{Rootfs, RootfsTable};
+use crate::rootfs::{IdMapping, Rootfs, RootfsTable};
 
 impl VolumeManager {
     /// Creates `target` and mounts a job's root file system there: `layers`, bottom first, under a scratch space of
@@ -20,9 +20,21 @@ impl VolumeManager {
         scratch_bytes: u64,
         target: PathBuf,
     ) -> Result<Rootfs, RootfsError> {
+        self.mapped_rootfs(job, layers, scratch_bytes, target, None).await
+    }
+
+    /// Like [`Self::rootfs`], for a user namespace if the kernel can do that: see [`Rootfs::mapped_volumes`].
+    pub async fn mapped_rootfs(
+        &self,
+        job: &JobId,
+        layers: &[LayerGuard],
+        scratch_bytes: u64,
+        target: PathBuf,
+        mapping: Option<IdMapping>,
+    ) -> Result<Rootfs, RootfsError> {
         let job = job.clone();
         let layers = layers.to_vec();
-        self.run_rootfs_operation(move |table| table.create(&job, &layers, scratch_bytes, &target)).await
+        self.run_rootfs_operation(move |table| table.create(&job, &layers, scratch_bytes, &target, mapping)).await
     }
 
     /// The root file system that a job has, for example from before a restart.

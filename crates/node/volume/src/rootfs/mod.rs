@@ -2,6 +2,7 @@
 //!
 //! The directory `scratch` is the source of truth: a job's `<job>.json` is written first and removed last.
 
+mod id_mapping;
 mod scratch;
 
 use std::collections::HashMap;
@@ -22,6 +23,8 @@ use crate::error::RootfsError;
 use crate::layer::{LayerGuard, LayerStore};
 use crate::mount;
 use crate::sys;
+pub use id_mapping::IdMapping;
+use id_mapping::MappedMounts;
 use scratch::ScratchImages;
 
 /// Maximum number of layers of one root file system (`OVL_MAX_STACK` in the kernel).
@@ -42,6 +45,8 @@ pub struct Rootfs {
     pub upper: PathBuf,
     /// Size of the scratch space in bytes.
     pub scratch_bytes: u64,
+    /// Set if the layers are id-mapped: the mapped mounts of [`IdMapping::volumes`].
+    pub mapped_volumes: Option<Vec<PathBuf>>,
 }
 
 /// `<job>.json`
@@ -53,9 +58,26 @@ struct Plan {
     target: PathBuf,
     /// Bottom first.
     layers: Vec<String>,
+    /// Set if the layers are id-mapped: the volumes that are, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mapped_volumes: Option<Vec<PathBuf>>,
 }
 
 const PLAN_FORMAT: u32 = 1;
+
+impl Plan {
+    /// Stands for a file that is missing or damaged.
+    fn unknown() -> Self {
+        Self {
+            format: PLAN_FORMAT,
+            created_at: GoTime::UNSET,
+            scratch_bytes: 0,
+            target: PathBuf::new(),
+            layers: Vec::new(),
+            mapped_volumes: None,
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Entry {
@@ -103,13 +125,7 @@ impl RootfsTable {
                 continue;
             }
             let plan = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice::<Plan>(&bytes).ok());
-            let plan = plan.unwrap_or_else(|| Plan {
-                format: PLAN_FORMAT,
-                created_at: GoTime::UNSET,
-                scratch_bytes: 0,
-                target: PathBuf::new(),
-                layers: Vec::new(),
-            });
+            let plan = plan.unwrap_or_else(Plan::unknown);
             let mounted = mounts.get(&plan.target).is_some_and(|kind| kind == "overlay")
                 && mounts.contains_key(&dir.join("mnt").join(job.as_str()));
             let acquired: Vec<_> =
@@ -171,6 +187,7 @@ impl RootfsTable {
         layers: &[LayerGuard],
         scratch_bytes: u64,
         target: &Path,
+        mapping: Option<IdMapping>,
     ) -> Result<Rootfs, RootfsError> {
         if layers.is_empty() {
             return Err(RootfsError::NoLayers);
@@ -184,9 +201,14 @@ impl RootfsTable {
         let slot = self.slot(job);
         let mut slot = slot.lock();
         let ids: Vec<_> = layers.iter().map(|l| l.id().to_owned()).collect();
+        let lowers: Vec<_> = layers.iter().rev().map(|layer| layer.path().to_owned()).collect();
+        let mapped = mapping.as_ref().map_or(Ok(None), |mapping| mapping.map(&lowers));
+        let mapped = mapped.map_err(RootfsError::io("map the owners of the files for", target))?;
+        let mapped_volumes = mapping.filter(|_| mapped.is_some()).map(|mapping| mapping.volumes);
         if let Some(entry) = &*slot {
             let plan = &entry.plan;
-            if entry.mounted && plan.target == target && plan.layers == ids && plan.scratch_bytes == scratch_bytes {
+            let has_same_files = plan.layers == ids && plan.mapped_volumes == mapped_volumes;
+            if entry.mounted && plan.target == target && has_same_files && plan.scratch_bytes == scratch_bytes {
                 return Ok(self.rootfs(job, plan));
             }
             self.tear_down(job, plan)?;
@@ -199,8 +221,9 @@ impl RootfsTable {
             scratch_bytes,
             target: target.to_owned(),
             layers: ids,
+            mapped_volumes,
         };
-        let built = self.build(job, layers, &plan);
+        let built = self.build(job, lowers, mapped, &plan);
         if let Err(err) = built {
             if let Err(err) = self.tear_down(job, &plan) {
                 warn!(job_id = %job, error = %err, "a partly created root file system could not be removed");
@@ -216,8 +239,14 @@ impl RootfsTable {
     }
 
     fn rootfs(&self, job: &JobId, plan: &Plan) -> Rootfs {
-        let upper = self.mount_path(job).join(UPPER);
-        Rootfs { path: plan.target.clone(), upper, scratch_bytes: plan.scratch_bytes }
+        let scratch = self.mount_path(job);
+        let mapped_volumes = plan.mapped_volumes.as_ref().map(|all| id_mapping::volume_paths(&scratch, all.len()));
+        Rootfs {
+            path: plan.target.clone(),
+            upper: scratch.join(UPPER),
+            scratch_bytes: plan.scratch_bytes,
+            mapped_volumes,
+        }
     }
 
     pub(crate) fn get(&self, job: &JobId) -> Option<Rootfs> {
@@ -239,7 +268,14 @@ impl RootfsTable {
         }
     }
 
-    fn build(&self, job: &JobId, layers: &[LayerGuard], plan: &Plan) -> Result<(), RootfsError> {
+    /// `lowers` has the topmost layer first.
+    fn build(
+        &self,
+        job: &JobId,
+        lowers: Vec<PathBuf>,
+        mapped: Option<MappedMounts>,
+        plan: &Plan,
+    ) -> Result<(), RootfsError> {
         let plan_path = self.plan_path(job);
         // Not synced: after a power cut there are no mounts either, and leftovers are found by their names.
         let json = serde_json::to_vec(plan).map_err(|err| RootfsError::io("write", &plan_path)(err.into()))?;
@@ -260,15 +296,18 @@ impl RootfsTable {
         for dir in [&upper, &work] {
             fs::create_dir(dir).map_err(RootfsError::io("create directory", dir))?;
         }
+        let lowers = mapped.map_or(Ok(lowers), |mounts| mounts.attach(&scratch));
+        let lowers = lowers.map_err(RootfsError::io("mount the mapped layers and volumes in", &scratch))?;
         // The root directory of an overlay has the attributes of the upper one.
-        if let Some(meta) = layers.last().and_then(|top| fs::metadata(top.path()).ok()) {
+        if let Some(meta) = lowers.first().and_then(|top| fs::metadata(top).ok()) {
             let set = std::os::unix::fs::chown(&upper, Some(meta.uid()), Some(meta.gid()))
                 .and_then(|()| fs::set_permissions(&upper, fs::Permissions::from_mode(meta.mode() & 0o7777)));
             set.map_err(RootfsError::io("set permissions of", &upper))?;
         }
         make_dir(&plan.target)?;
-        let lowers: Vec<_> = layers.iter().rev().map(|l| l.path().to_owned()).collect();
-        mount::overlay(&lowers, &upper, &work, &plan.target).map_err(|err| RootfsError::Mount {
+        let mounted = mount::overlay(&lowers, &upper, &work, &plan.target);
+        id_mapping::detach_layers(&scratch);
+        mounted.map_err(|err| RootfsError::Mount {
             action: "mount the root file system at",
             path: plan.target.clone(),
             reason: err.to_string(),
@@ -299,6 +338,7 @@ impl RootfsTable {
             mount::release(&plan.target).map_err(RootfsError::io("unmount", &plan.target))?;
             let _ = fs::remove_dir(&plan.target); // the caller may keep other files there
         }
+        id_mapping::detach_all(&scratch);
         if let Ok(dir) = mount::open_dir(&scratch.join(UPPER))
             && let Err(err) = sys::shut_down_ext4(std::os::fd::AsFd::as_fd(&dir))
         {
@@ -332,15 +372,8 @@ impl RootfsTable {
             }
         }
         for job in orphans {
-            let plan = Plan {
-                format: PLAN_FORMAT,
-                created_at: GoTime::UNSET,
-                scratch_bytes: 0,
-                target: PathBuf::new(),
-                layers: Vec::new(),
-            };
             warn!(job_id = %job, "removing scratch space of a job that is gone");
-            errors.extend(self.tear_down(&job, &plan).err());
+            errors.extend(self.tear_down(&job, &Plan::unknown()).err());
         }
         errors
     }
