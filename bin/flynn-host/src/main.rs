@@ -17,5 +17,8 @@ fn main() -> ExitCode {
         let code = flynn_container::supervise(std::path::Path::new(run_dir));
         return ExitCode::from(u8::try_from(code).unwrap_or(1));
     }
+    if args.get(1).map(String::as_str) == Some("tunnel") {
+        return if flynn_wireguard::serve().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
     cli::main(&args)
 }

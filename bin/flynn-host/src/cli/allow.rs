@@ -9,7 +9,7 @@ use flynn_network::Ipv4Net;
 use super::{Outcome, print};
 use crate::daemon::allow_list;
 
-/// Let public addresses reach this host's ports 1111, 1113 and 5002, and refuse all others. Without an address, list them
+/// Let addresses outside of the cluster use this host's ports 1111 and 1113, and so control it. Without one, list them
 #[derive(Args)]
 pub(super) struct Allow {
     /// Take the addresses off the list
@@ -22,12 +22,7 @@ pub(super) struct Allow {
 
 impl Allow {
     pub(super) fn run(self) -> Outcome {
-        let list = allow_list::read()?;
-        if list.is_none() && self.addresses.is_empty() {
-            print("The ports are open to all addresses.\n");
-            return Ok(ExitCode::SUCCESS);
-        }
-        let mut list = list.unwrap_or_default();
+        let mut list = allow_list::read()?.unwrap_or_default();
         for address in &self.addresses {
             if self.remove {
                 ensure!(list.remove(address), "{address} is not on the list");
@@ -39,7 +34,7 @@ impl Allow {
             allow_list::write(&list)?;
         }
         let lines: String = list.iter().map(|network| format!("{network}\n")).collect();
-        print(&format!("The ports are open to private addresses, members and --peer-ips.\n{lines}"));
+        print(&format!("Once the cluster has a secret, the ports are open only to members and to this list.\n{lines}"));
         Ok(ExitCode::SUCCESS)
     }
 }

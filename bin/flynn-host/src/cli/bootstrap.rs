@@ -46,6 +46,9 @@ pub(super) struct Bootstrap {
     /// Restore the cluster from this file of `flynn cluster backup`
     #[arg(long, value_name = "FILE")]
     from_backup: Option<PathBuf>,
+    /// File with the age key for a backup that was made with --recipient
+    #[arg(long, value_name = "FILE", requires = "from_backup")]
+    identity: Option<PathBuf>,
     /// Get certificates from Let's Encrypt for the platform and all apps; accepts its terms of service
     #[arg(long, value_name = "ADDRESS", conflicts_with = "from_backup", value_parser = parse_email)]
     email: Option<String>,
@@ -92,6 +95,7 @@ impl Bootstrap {
             steps: self.steps,
             state: self.state,
             backup: self.from_backup,
+            identity: self.identity,
             show_secrets: self.show_secrets,
         };
         // The manifest reads the address as a variable. Only the option accepts the terms, so the real one is ignored.

@@ -12,6 +12,7 @@ mod drain;
 mod fix;
 mod hosts;
 mod jobs;
+mod join;
 mod patch;
 mod remove;
 mod run;
@@ -48,8 +49,12 @@ enum Command {
     Download(download::Download),
     /// Update all hosts and system apps
     Update(update::Update),
-    /// Let public addresses reach the ports that only hosts need
+    /// Let operators and monitoring reach the ports that only hosts need
     Allow(allow::Allow),
+    /// Let new hosts join from a private network
+    AllowJoin(join::AllowJoin),
+    /// Print a token with which a host joins from anywhere
+    JoinToken,
     /// Write the daemon's configuration file
     Init(setup::Init),
     /// Start the daemon
@@ -181,6 +186,8 @@ fn run(command: Command, args: &[String]) -> Outcome {
         Command::Download(command) => block_on(command.run()),
         Command::Update(command) => block_on(command.run()),
         Command::Allow(command) => command.run(),
+        Command::AllowJoin(command) => block_on(command.run()),
+        Command::JoinToken => block_on(join::print_token()),
         Command::Init(command) => command.run(),
         Command::Daemon(options) => daemon::main(*options, args.get(2..).unwrap_or_default().to_vec()),
         Command::Bootstrap(command) => block_on(command.run()),
@@ -232,10 +239,10 @@ mod tests {
     #[test]
     fn documented_command_lines_parse() {
         let mut wrong = Vec::new();
-        // `supervise` is an internal command that starts containers.
+        // These internal commands start containers and encrypt.
         let examples = flynn_documents::documented_commands("flynn-host")
             .into_iter()
-            .filter(|example| example.words != ["supervise"]);
+            .filter(|example| example.words != ["supervise"] && example.words != ["tunnel"]);
         for example in examples {
             let words = std::iter::once("flynn-host").chain(example.words.iter().map(String::as_str));
             let Err(err) = Cli::try_parse_from(words) else { continue };

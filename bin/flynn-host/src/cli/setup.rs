@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::Args;
+use flynn_durable::AtomicFile;
+use flynn_membership::{InvalidToken, JoinToken};
 use flynn_release::Stamp;
 
 use super::{Outcome, print};
@@ -31,6 +33,9 @@ pub(super) struct Init {
     /// Comma separated addresses of other hosts of the cluster
     #[arg(long, value_name = "IPLIST")]
     peer_ips: Option<String>,
+    /// Token of `flynn-host join-token`, for a host that may not join by its address
+    #[arg(long, value_name = "TOKEN", value_parser = check_token)]
+    join_token: Option<String>,
     /// Address published in service discovery
     #[arg(long, value_name = "IP")]
     external_ip: Option<String>,
@@ -42,13 +47,20 @@ pub(super) struct Init {
     file: PathBuf,
 }
 
+fn check_token(text: &str) -> Result<String, InvalidToken> {
+    text.parse::<JoinToken>().map(|_| text.trim().to_owned())
+}
+
 impl Init {
     pub(super) fn run(&self) -> Outcome {
         let mut config = ConfigFile::default();
         let network = self.network.map(String::from);
-        for (flag, value) in
-            [("--external-ip", &self.external_ip), ("--peer-ips", &self.peer_ips), ("--network", &network)]
-        {
+        for (flag, value) in [
+            ("--external-ip", &self.external_ip),
+            ("--peer-ips", &self.peer_ips),
+            ("--join-token", &self.join_token),
+            ("--network", &network),
+        ] {
             if let Some(value) = value {
                 config.args.extend([flag.to_owned(), value.clone()]);
             }
@@ -60,7 +72,9 @@ impl Init {
         if let Some(directory) = self.file.parent() {
             std::fs::create_dir_all(directory).with_context(|| format!("create directory {}", directory.display()))?;
         }
-        std::fs::write(&self.file, text).with_context(|| format!("write {}", self.file.display()))?;
+        let file = AtomicFile::new(&self.file);
+        let file = if self.join_token.is_some() { file.private() } else { file };
+        file.write(text).with_context(|| format!("write {}", self.file.display()))?;
         if std::fs::remove_file(crate::daemon::removal_marker(&self.file)).is_ok() {
             print("This host may join a cluster again. systemd restarts its daemon; otherwise, start it yourself.\n");
         }

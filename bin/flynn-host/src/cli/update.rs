@@ -1,15 +1,21 @@
 //! `flynn-host update`. The daemons carry the update out; this command starts and follows it.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
+use flynn_membership::api::OUTSIDE_CALLERS_PATH;
 use flynn_release::Version;
 use flynn_update::{Cluster, State};
 
 use super::download::{ReleaseOptions, Request, download};
 use super::{Outcome, print};
 use crate::daemon;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Update all hosts and system apps, one at a time. The cluster goes on if this command is interrupted; run it again to watch
 #[derive(Args)]
@@ -37,7 +43,10 @@ impl Update {
             let started = document.compare_and_set(index, state).await;
             index = started.context("start the update; another one may have started meanwhile")?.index;
         }
-        follow(&cluster, index).await
+        tokio::select! {
+            outcome = follow(&cluster, index) => outcome,
+            outcome = list_outside_callers() => outcome,
+        }
     }
 
     /// Checks the cluster and downloads the release. Returns `None` if there is nothing to do.
@@ -97,5 +106,24 @@ async fn follow(cluster: &Cluster, index: u64) -> Outcome {
             }
             *shown = line;
         }
+    }
+}
+
+/// Prints the addresses that lose their access if the cluster gets its secret after the update. Daemons of earlier releases
+/// record none, so they appear in the course of the update.
+async fn list_outside_callers() -> Outcome {
+    let (cluster, mut shown) = (super::cluster::Cluster::connect()?, BTreeSet::new());
+    loop {
+        for host in cluster.hosts().await.unwrap_or_default() {
+            let callers: Vec<IpAddr> = cluster.api(&host).get_json(OUTSIDE_CALLERS_PATH).await.unwrap_or_default();
+            for caller in callers.into_iter().filter(|caller| shown.insert((host.id.clone(), *caller))) {
+                print(&format!(
+                    "{caller} uses the ports of host {}, which close after the update. To keep its access, type there: \
+                     flynn-host allow {caller}\n",
+                    host.id
+                ));
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

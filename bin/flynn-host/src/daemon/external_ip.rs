@@ -1,7 +1,7 @@
 //! Chooses the address at which other hosts reach this one.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -51,8 +51,16 @@ fn private_source(peer: IpAddr) -> Option<Ipv4Addr> {
 
 /// A refusal is a response too: the peer's daemon may start later.
 pub(super) fn responds(peer: IpAddr) -> bool {
-    let connection = TcpStream::connect_timeout(&(peer, DISCOVERD_PORT).into(), PEER_TIMEOUT);
-    connection.err().is_none_or(|err| err.kind() == ErrorKind::ConnectionRefused)
+    let IpAddr::V4(peer) = peer else { return false };
+    let connect = async move {
+        let connection =
+            flynn_membership::connect_as_stranger(Ipv4Addr::UNSPECIFIED, SocketAddrV4::new(peer, DISCOVERD_PORT));
+        let connection = tokio::time::timeout(PEER_TIMEOUT, connection).await;
+        connection.is_ok_and(|result| result.err().is_none_or(|err| err.kind() == ErrorKind::ConnectionRefused))
+    };
+    // Callers may be in a runtime or not.
+    let probe = || tokio::runtime::Builder::new_current_thread().enable_all().build().map(|it| it.block_on(connect));
+    std::thread::spawn(probe).join().is_ok_and(|responded| responded.unwrap_or(false))
 }
 
 /// Returns the global unicast addresses with their interfaces.

@@ -1,6 +1,6 @@
 //! Chooses the id of a host that has none on record.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -36,15 +36,23 @@ fn is_ambiguous(name: &str) -> bool {
 
 async fn is_taken(id: &str, own_ip: Ipv4Addr, options: &Options) -> anyhow::Result<bool> {
     let peers = options::peer_ips(&options.peer_ips)?.into_iter().filter(|peer| *peer != own_ip);
-    let known = join_all(peers.map(|peer| hosts_known_to(peer, options.http_port))).await;
+    let known = join_all(peers.map(|peer| hosts_known_to(peer, own_ip, options))).await;
     Ok(known.into_iter().flatten().any(|(other, ip)| other == id && ip != own_ip))
 }
 
 /// Returns the ids and addresses of a peer and of its cluster's hosts. A peer without a quorum knows only itself.
-async fn hosts_known_to(peer: IpAddr, api_port: u16) -> Vec<(String, IpAddr)> {
+async fn hosts_known_to(peer: IpAddr, own_ip: Ipv4Addr, options: &Options) -> Vec<(String, IpAddr)> {
+    if let IpAddr::V4(peer) = peer {
+        let member = SocketAddrV4::new(peer, DISCOVERD_PORT);
+        let hosts = flynn_membership::hosts_of(member, own_ip, options.join_token.clone()).await;
+        if !hosts.is_empty() {
+            return hosts.into_iter().map(|(id, ip)| (id, ip.into())).collect();
+        }
+    }
+    // A peer without a secret answers anyone.
     let client =
         |port| flynn_http::Client::new(&format!("http://{}", SocketAddr::new(peer, port))).with_timeout(PEER_TIMEOUT);
-    let (api, discoverd) = (client(api_port), client(DISCOVERD_PORT));
+    let (api, discoverd) = (client(options.http_port), client(DISCOVERD_PORT));
     let path = format!("/services/{HOST_SERVICE}/instances");
     let (status, hosts) =
         tokio::join!(api.get_json::<HostStatus>("/host/status"), discoverd.get_json::<Vec<Instance>>(&path));

@@ -17,6 +17,7 @@ mod leases;
 mod lifecycle;
 mod machine;
 mod maintenance;
+mod membership;
 mod mounts;
 mod network;
 mod node;

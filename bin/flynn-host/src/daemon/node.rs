@@ -1,5 +1,5 @@
 //! Starts and stops the daemon's components. They start from local state, in this order: state, volumes, logs,
-//! discovery, network, DNS, jobs, API. Only a host that never had a network waits for others, and its API serves
+//! tunnel, discovery, network, DNS, jobs, API. Only a host that never had a network waits for others, and its API serves
 //! meanwhile.
 
 use std::path::PathBuf;
@@ -14,7 +14,8 @@ use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher, Repla
 use flynn_http::ServerOptions;
 use flynn_lifecycle::patch_api;
 use flynn_logmux::{LogMux, MuxConfig};
-use flynn_network::PublicAccess;
+use flynn_membership::Membership;
+use flynn_network::PortGuard;
 use flynn_release::Stamp;
 use flynn_volume::{VolumeConfig, VolumeManager};
 use tokio::sync::{Mutex, watch};
@@ -30,7 +31,7 @@ use super::peers::DiscoverdPeers;
 use super::releases::{self, ThisDaemon};
 use super::settings::{DISCOVERD_PORT, Settings};
 use super::sockets::Sockets;
-use super::{allow_list, disk, isolation, maintenance, removal, stale_instances};
+use super::{allow_list, disk, isolation, maintenance, membership, removal, stale_instances};
 
 /// How long requests may continue during shutdown. A replacement is itself a request that outlives its node.
 const API_GRACE_PERIOD: Duration = Duration::from_secs(150);
@@ -92,10 +93,7 @@ impl Node {
         let host = Host::open(host_config(settings), parts).context("read the recorded jobs")?;
         host.set_host_resolver(Arc::new(DiscoverdPeers(client.clone())));
         host.set_replacer(Arc::clone(&replacer));
-        let discoverd = start_discoverd(settings, &host, sockets.discoverd).await?;
-        let access = PublicAccess::new(settings.network_config())?;
-        let enforce = allow_list::enforce(access, settings.peers.clone(), discoverd.clone());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(enforce));
+        let (discoverd, membership) = join_cluster(settings, &host, &client, sockets.discoverd, &stop).await?;
         let registrations = Registrations::start(&client, settings, &host, stop.clone());
 
         let starter = NetworkStarter {
@@ -125,8 +123,12 @@ impl Node {
         host.restore(!settings.options.no_resurrect).await;
         let store = releases::store(&settings.options)?;
         let cluster = flynn_update::Cluster::new(client.clone(), settings.auth_key.clone());
-        let releases = flynn_update::api::router(store.clone(), cluster.clone(), ThisDaemon(replacer));
-        let api = host.router().merge(host.guard(releases.merge(patch_api::router(patch_commands(settings)))));
+        let releases =
+            flynn_update::api::router(store.clone(), cluster.clone(), ThisDaemon(replacer), host.identities());
+        let patches = patch_api::router(patch_commands(settings), host.identities());
+        let api =
+            releases.merge(patches).merge(flynn_membership::api::router(Arc::clone(&membership), host.identities()));
+        let api = flynn_membership::api::for_members(host.router().merge(host.guard(api)), membership);
         for listener in sockets.http {
             serve(listener, api.clone(), &stop)?;
         }
@@ -250,9 +252,28 @@ fn log_config(settings: &Settings) -> MuxConfig {
     config
 }
 
+/// Starts the tunnel, discovery, and the guard of the ports.
+async fn join_cluster(
+    settings: &Settings,
+    host: &Arc<Host>,
+    client: &Client,
+    listeners: Vec<std::net::TcpListener>,
+    stop: &CancellationToken,
+) -> anyhow::Result<(Discoverd, Arc<Membership>)> {
+    let membership = membership::open(settings).await?;
+    let discoverd = start_discoverd(settings, host, Arc::clone(&membership), listeners).await?;
+    let run = membership::run(Arc::clone(&membership), discoverd.clone(), client.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(run));
+    let guard = PortGuard::new(settings.network_config())?;
+    let enforce = allow_list::enforce(guard, settings.peers.clone(), discoverd.clone(), Arc::clone(&membership));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(enforce));
+    Ok((discoverd, membership))
+}
+
 async fn start_discoverd(
     settings: &Settings,
     host: &Arc<Host>,
+    membership: Arc<Membership>,
     listeners: Vec<std::net::TcpListener>,
 ) -> anyhow::Result<Discoverd> {
     let advertise = (settings.external_ip, DISCOVERD_PORT).into();
@@ -264,8 +285,10 @@ async fn start_discoverd(
         peers,
     );
     config.version = Stamp::own_version().to_owned();
-    let host = Arc::clone(host);
-    config.trust = Trust::new(move |client| !host.is_app_address(client));
+    config.admission = Some(membership);
+    let (host, same_host) = (Arc::clone(host), Arc::clone(host));
+    config.trust = Trust::new(move |client| !host.is_app_address(client))
+        .with_app_names(move |client| same_host.app_name_at(client));
     if let Some(seconds) = settings.options.replace_voters_after {
         config.timing.replace_after = Duration::from_secs(seconds);
     }
@@ -290,6 +313,7 @@ fn host_config(settings: &Settings) -> HostConfig {
         init_log_level: settings.options.init_log_level.clone(),
         auth_key: settings.auth_key.clone(),
         restrict_privileges: !settings.options.privileged_apps,
+        user_namespaces: !settings.options.no_user_namespaces,
         cgroup_version: cgroup_version(),
     }
 }

@@ -70,6 +70,15 @@ pub(crate) struct Options {
     /// Comma separated addresses of other hosts of the cluster
     #[arg(long, value_name = "IPLIST", default_value = "")]
     pub(crate) peer_ips: String,
+    /// Token of `flynn-host join-token`, for a host that may not join by its address
+    #[arg(long, value_name = "TOKEN")]
+    pub(crate) join_token: Option<flynn_membership::JoinToken>,
+    /// Keep a cluster that has no secret without one: no encryption between hosts or in the database
+    #[arg(long)]
+    pub(crate) no_encryption: bool,
+    /// Run the jobs of apps without a user namespace, so that their root is the host's
+    #[arg(long)]
+    pub(crate) no_user_namespaces: bool,
     /// Bridge of the containers
     #[arg(long, value_name = "NAME", default_value = "flynnbr0")]
     pub(crate) bridge_name: String,
@@ -153,7 +162,7 @@ impl Options {
 }
 
 /// Options whose values are secrets.
-const SECRET_OPTIONS: [&str; 1] = ["--auth-key"];
+const SECRET_OPTIONS: [&str; 2] = ["--join-token", "--auth-key"];
 /// Options whose values may contain secrets.
 const COMMAND_OPTIONS: [&str; 2] = ["--patch-command", "--reboot-command"];
 

@@ -78,7 +78,7 @@ pub(super) async fn wait_until_removed(discoverd: Discoverd, client: Client) {
 /// Forgets the cluster, and waits for `flynn-host init`. Volumes stay.
 pub(super) async fn wait_for_init(settings: &Settings) -> anyhow::Result<()> {
     super::cleanup::clean_up(settings).await?;
-    for path in MEMBERSHIP_FILES.map(|name| settings.state_dir.join(name)) {
+    for path in MEMBERSHIP_FILES.iter().chain(&flynn_membership::FILES).map(|name| settings.state_dir.join(name)) {
         match std::fs::remove_file(&path) {
             Err(err) if err.kind() == ErrorKind::NotFound => {}
             removed => removed.with_context(|| format!("remove {}", path.display()))?,

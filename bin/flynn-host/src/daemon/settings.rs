@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use anyhow::{Context as _, bail};
 use flynn_network::Ipv4Net;
+use flynn_release::Stamp;
 use flynn_types::id::HostId;
 use flynn_types::secret::Secret;
 use flynn_volume::ProviderChoice;
@@ -37,6 +40,8 @@ pub(super) struct Settings {
     pub(super) run_root: PathBuf,
     pub(super) log_file: PathBuf,
     pub(super) auth_key: Option<Secret>,
+    /// Shared by all configurations of the network.
+    encrypted: Arc<AtomicBool>,
 }
 
 impl Settings {
@@ -65,6 +70,7 @@ impl Settings {
             peers: options::peer_ips(&options.peer_ips)?,
             auth_key: key.filter(|key| !key.expose().is_empty()),
             run_root: state_dir.clone(),
+            encrypted: Arc::default(),
             arguments,
             id: identity.id.clone(),
             external_ip: identity.external_ip,
@@ -84,13 +90,16 @@ impl Settings {
 
     /// Settings of the network crate.
     pub(super) fn network_config(&self) -> flynn_network::Config {
+        let mut defaults = flynn_network::Config::new(self.id.clone(), self.external_ip);
+        Stamp::own_version().clone_into(&mut defaults.tunnel_helper.version);
         flynn_network::Config {
             bridge_name: self.options.bridge_name.clone(),
             network: self.network,
             discovery_port: DISCOVERD_PORT,
             host_port: self.options.http_port,
             pins_dir: self.run_root.join("container"),
-            ..flynn_network::Config::new(self.id.clone(), self.external_ip)
+            encrypted: Arc::clone(&self.encrypted),
+            ..defaults
         }
     }
 }

@@ -158,6 +158,12 @@ impl Client {
         optional(self.get(&path).await)
     }
 
+    /// Returns the key for the secrets in the controller's database, or `None` while the cluster has none. Only for hosts
+    /// and system apps.
+    pub async fn database_key(&self) -> Result<Option<flynn_types::secret::Secret>, DiscoverdError> {
+        optional(self.get("/cluster/database-key").await)
+    }
+
     /// Writes metadata if its index is still the current one (0: if there is none); returns it with its new index.
     ///
     /// # Errors

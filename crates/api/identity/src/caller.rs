@@ -32,6 +32,10 @@ pub enum Component {
 pub enum Allow {
     /// For endpoints that change nothing and show no secret.
     Anyone,
+    /// Any address. The API checks a key of its own, and answers 401 without it.
+    KeyHolders,
+    /// Hosts, and the jobs of all system apps.
+    Platform,
     /// Hosts, the operators' own system apps, and these components.
     HostsAnd(&'static [Component]),
 }
@@ -45,7 +49,8 @@ impl Allow {
 
     pub fn admits(self, caller: &Caller) -> bool {
         match (self, caller) {
-            (Self::Anyone, _) | (_, Caller::Host | Caller::SystemApp) => true,
+            (Self::Anyone | Self::KeyHolders, _) | (_, Caller::Host | Caller::SystemApp) => true,
+            (Self::Platform, Caller::Component(_)) => true,
             (Self::HostsAnd(components), Caller::Component(component)) => components.contains(component),
             (_, Caller::Stranger | Caller::AppJob(_)) => false,
         }

@@ -49,13 +49,26 @@ impl<S: Clone + Send + Sync + 'static> Endpoints<S> {
         self
     }
 
+    /// Sends all other requests to a handler that enforces these rules itself.
+    #[must_use]
+    pub fn fallback<T: 'static>(mut self, rules: impl IntoIterator<Item = Rule>, handler: impl Handler<T, S>) -> Self {
+        self.router = self.router.fallback(handler);
+        self.rules.extend(rules);
+        self
+    }
+
     pub fn into_rules(self) -> Vec<Rule> {
         self.rules
     }
 
     /// Returns a router for [`flynn_http::serve`].
     pub fn into_router(self, state: S, identities: Identities) -> Router {
-        with_text_fallbacks(self.router).layer(Extension(identities)).with_state(state)
+        with_text_fallbacks(self.into_routes(state, identities))
+    }
+
+    /// Like [`Self::into_router`], for merging with other routes: adds no responses for unknown paths.
+    pub fn into_routes(self, state: S, identities: Identities) -> Router {
+        self.router.layer(Extension(identities)).with_state(state)
     }
 }
 

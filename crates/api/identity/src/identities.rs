@@ -1,6 +1,8 @@
 //! Asks the cluster who has an address.
 
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use flynn_discoverd_client::{Client as Discoverd, DiscoverdError};
@@ -16,9 +18,19 @@ const HOST_SERVICE: &str = "flynn-host";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Identifies callers. It caches nothing: guarded requests are rare, and addresses are reused.
-#[derive(Clone, Debug)]
-pub struct Identities {
-    discoverd: Option<Discoverd>,
+#[derive(Clone)]
+pub struct Identities(Source);
+
+#[derive(Clone)]
+enum Source {
+    Cluster(Option<Discoverd>),
+    Local(Arc<dyn Fn(IpAddr) -> Caller + Send + Sync>),
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Identities")
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -34,12 +46,17 @@ enum LookupError {
 impl Identities {
     /// Without discovery, there is no cluster, and all callers but those on loopback are strangers.
     pub fn new(discoverd: Option<&Discoverd>) -> Self {
-        Self { discoverd: discoverd.map(|client| client.clone().with_retry_timeout(QUERY_TIMEOUT)) }
+        Self(Source::Cluster(discoverd.map(|client| client.clone().with_retry_timeout(QUERY_TIMEOUT))))
+    }
+
+    /// For a server in a host's network, where the jobs of other hosts have their host's address.
+    pub fn local(identify: impl Fn(IpAddr) -> Caller + Send + Sync + 'static) -> Self {
+        Self(Source::Local(Arc::new(identify)))
     }
 
     /// Fails with 403 unless the caller at this address is allowed, or with 503 if the cluster cannot say who it is.
     pub async fn check(&self, ip: IpAddr, allow: Allow) -> Result<(), ApiError> {
-        if allow == Allow::Anyone {
+        if allow.admits(&Caller::Stranger) {
             return Ok(());
         }
         let unknown = |err| ApiError::unavailable(format!("cannot identify the caller at {ip}: {}", with_causes(&err)));
@@ -52,7 +69,11 @@ impl Identities {
     }
 
     async fn identify(&self, ip: IpAddr) -> Result<Caller, LookupError> {
-        let (Some(discoverd), IpAddr::V4(ip), false) = (&self.discoverd, ip, ip.is_loopback()) else {
+        let discoverd = match &self.0 {
+            Source::Cluster(discoverd) => discoverd,
+            Source::Local(identify) => return Ok(identify(ip)),
+        };
+        let (Some(discoverd), IpAddr::V4(ip), false) = (discoverd, ip, ip.is_loopback()) else {
             return Ok(if ip.is_loopback() { Caller::Host } else { Caller::Stranger });
         };
         let leases = discoverd.document::<Leases>(leases::SERVICE).read().await?;

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use crate::host::{is_default, null_as_default};
 
 /// Platform services. Apps can look them up, but cannot join or change them.
-const PLATFORM_SERVICES: [&str; 19] = [
+const PLATFORM_SERVICES: [&str; 20] = [
     "blobstore",
     "cluster-monitor",
     "controller",
@@ -21,6 +21,7 @@ const PLATFORM_SERVICES: [&str; 19] = [
     "flynn-host",
     crate::roster::SERVICE,
     crate::network::SERVICE,
+    MEMBERSHIP_SERVICE,
     "flynn-update",
     "gitreceive",
     "logaggregator",
@@ -31,6 +32,21 @@ const PLATFORM_SERVICES: [&str; 19] = [
     "status-web",
     "tarreceive",
 ];
+
+/// Its metadata says whether the hosts have a secret, and from where others may join.
+pub const MEMBERSHIP_SERVICE: &str = "flynn-membership";
+/// Its metadata is a [`ControllerMeta`].
+pub const CONTROLLER_SERVICE: &str = "controller";
+
+/// The controller's information for components that do not use its API.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ControllerMeta {
+    /// The name of its database, to which a backup adds the key.
+    pub database: String,
+    /// The names of the apps whose releases declare a service. Only their jobs may change it.
+    pub service_owners: BTreeMap<String, std::collections::BTreeSet<String>>,
+}
 
 pub fn is_platform_service(name: &str) -> bool {
     PLATFORM_SERVICES.contains(&name)

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::Admission;
+
 /// Settings of one node.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -23,6 +25,8 @@ pub struct Config {
     pub register: bool,
     /// By default, no container is trusted.
     pub trust: Trust,
+    /// Without it, nobody is a stranger.
+    pub admission: Option<Arc<dyn Admission>>,
     pub timing: Timing,
 }
 
@@ -41,6 +45,7 @@ impl Config {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             register: true,
             trust: Trust::new(|_| false),
+            admission: None,
             timing: Timing::default(),
         }
     }
@@ -49,16 +54,29 @@ impl Config {
 /// Decides which clients of a container-facing address are trusted. Other clients see no secrets, and can change
 /// neither the platform's services nor the registrations of other containers.
 #[derive(Clone)]
-pub struct Trust(Arc<dyn Fn(IpAddr) -> bool + Send + Sync>);
+pub struct Trust {
+    includes: Arc<dyn Fn(IpAddr) -> bool + Send + Sync>,
+    app_name: Arc<dyn Fn(IpAddr) -> Option<String> + Send + Sync>,
+}
 
 impl Trust {
     /// `includes` is called with a client's address when it connects.
     pub fn new(includes: impl Fn(IpAddr) -> bool + Send + Sync + 'static) -> Self {
-        Self(Arc::new(includes))
+        Self { includes: Arc::new(includes), app_name: Arc::new(|_| None) }
+    }
+
+    /// Names the app of an untrusted client, which may then change the services that belong to this app.
+    #[must_use]
+    pub fn with_app_names(self, app_name: impl Fn(IpAddr) -> Option<String> + Send + Sync + 'static) -> Self {
+        Self { app_name: Arc::new(app_name), ..self }
     }
 
     pub(crate) fn includes(&self, client: IpAddr) -> bool {
-        (self.0)(client)
+        (self.includes)(client)
+    }
+
+    pub(crate) fn app_name(&self, client: IpAddr) -> Option<String> {
+        (self.app_name)(client)
     }
 }
 

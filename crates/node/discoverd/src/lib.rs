@@ -9,7 +9,7 @@
 //! Every node holds the whole registry and serves reads and streams from it. A read with `?consistent=true` first waits
 //! until the node has every write that was acknowledged before. Followers forward writes to the leader, except that
 //! clients of the advertised address are redirected, as by the Go server. Containers of apps see no secrets, and can
-//! register only themselves.
+//! register only themselves, in services that belong to no other app. Strangers can only ask to join ([`Admission`]).
 //!
 //! **Invariant:** a write is acknowledged only after a majority of the voters has it on disk.
 //! **Invariant:** an instance is only dropped by a log entry of a leader that a majority follows, and never because
@@ -18,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod cluster;
 mod config;
 mod consensus;
@@ -29,6 +30,8 @@ mod registry;
 mod replica;
 mod runtime;
 
+pub use self::http::{Audience, rules};
+pub use admission::Admission;
 pub use config::{Config, Timing, Trust};
 pub use replica::{EventKinds, RegistryHandle, SUBSCRIBER_QUEUE, SharedEvent, Subscription, SubscriptionError};
 pub use runtime::{Discoverd, StartError};

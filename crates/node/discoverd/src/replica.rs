@@ -360,6 +360,11 @@ impl RegistryHandle {
         self.replica.with(|s| s.registry.meta(service))
     }
 
+    /// Returns the index of [`Self::meta`] without copying the document.
+    pub fn meta_index(&self, service: &str) -> Option<u64> {
+        self.replica.with(|s| s.registry.meta_index(service))
+    }
+
     pub fn leader_type(&self, service: &str) -> Option<LeaderType> {
         self.replica.with(|s| s.registry.leader_type(service))
     }

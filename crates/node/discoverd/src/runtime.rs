@@ -150,6 +150,18 @@ impl Discoverd {
         self.node.status.borrow().view.members.values().filter_map(|member| member.addr.parse().ok()).collect()
     }
 
+    /// Returns the addresses of members, of former members, and of the nodes that try to join.
+    pub fn known_addresses(&self) -> BTreeSet<std::net::SocketAddr> {
+        let mut addresses = self.node.contacts.announce_targets();
+        addresses.extend(self.member_addresses());
+        addresses
+    }
+
+    /// Returns the id of the cluster, once this node has received it.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.node.replica.with(|s| s.registry.cluster().map(str::to_owned))
+    }
+
     /// The Raft leader's address while one is known: the cluster is usable.
     pub fn leader_addr(&self) -> watch::Receiver<Option<std::net::SocketAddr>> {
         self.leader.clone()

@@ -10,7 +10,8 @@ use async_trait::async_trait;
 use axum::Router;
 use axum::response::Response;
 use chrono::{DateTime, Utc};
-use flynn_container::Runtime;
+use flynn_container::{Runtime, UserNamespace};
+use flynn_identity::{Caller, Identities};
 use flynn_logmux::LogMux;
 use flynn_network::Network;
 use flynn_types::host::{ActiveJob, Command, DiscoverdConfig, HostStatus, JobEvent, NetworkConfig};
@@ -93,12 +94,15 @@ impl Host {
     pub fn open(config: HostConfig, components: HostComponents) -> Result<Arc<Self>, StoreError> {
         let settings = SettingsStore::open(components.database.clone())?;
         let registry = JobRegistry::open(components.database, config.id.as_str(), Utc::now())?;
-
+        let no_namespace =
+            |err: &std::io::Error| tracing::warn!(%err, "jobs get no user namespace: their root is the host's");
+        let user_namespace = config.user_namespaces.then(|| UserNamespace::create().inspect_err(no_namespace).ok());
         let runner = Runner {
             registry,
             attach_gate: AttachGate::default(),
             handles: JobHandles::default(),
             runtime: components.runtime,
+            user_namespace: user_namespace.flatten(),
             volumes: components.volumes,
             layer_source: components.layers,
             logs: components.logs,
@@ -149,6 +153,18 @@ impl Host {
         let is_local = |network: &Arc<Network>| matches!(ip, IpAddr::V4(ip) if network.contains(ip));
         // Before the network is up, any address may belong to a container that the previous daemon started.
         self.runner.network.borrow().as_ref().is_none_or(is_local) && !self.runner.registry.is_system_address(ip)
+    }
+
+    /// Identifies the callers of the host API. All that are not jobs of this host count as hosts: the daemon lets only
+    /// members in, and their firewalls stop their apps.
+    pub fn identities(self: &Arc<Self>) -> Identities {
+        let host = Arc::clone(self);
+        Identities::local(move |ip| host.runner.registry.identify(ip).map_or(Caller::Host, Caller::from))
+    }
+
+    /// Returns the name of the app whose local container has this address.
+    pub fn app_name_at(&self, ip: IpAddr) -> Option<String> {
+        self.runner.registry.identify(ip).map(|job| job.app_name)
     }
 
     /// Subscribes to future job events.

@@ -22,6 +22,7 @@ mod stats;
 mod store;
 mod webhooks;
 
+pub use api::rules;
 pub use config::HostConfig;
 pub use host::{DiskUsage, Host, HostComponents, HostResolver, Replacer};
 pub use jobs::NetworkSlot;

@@ -20,8 +20,8 @@ pub enum CleanUpError {
 }
 
 impl Network {
-    /// Removes the bridge, the containers' interfaces, the VXLAN device (with its routes, neighbours and forwarding
-    /// entries), the firewall tables and rules, and the pinned namespaces. The lease remains, and IP forwarding stays enabled
+    /// Removes the bridge, the containers' interfaces, the overlay device (with its routes and routing rules, and
+    /// its process), the firewall tables and rules, and the pinned namespaces. The lease remains, and IP forwarding stays enabled
     /// because other programs may rely on it. Continues after errors and returns the first one.
     pub async fn clean_up(config: &Config) -> Result<(), CleanUpError> {
         let mut first_error: Option<CleanUpError> = None;
@@ -31,17 +31,18 @@ impl Network {
             }
         };
         let netlink = Netlink::open()?;
+        record(crate::tunnel::remove(&netlink, config).await.map_err(Into::into));
         let links = netlink.links().await?;
         let named = |name: &str| links.iter().find(|link| link.name == name).map(|link| link.index);
         let bridge = named(&config.bridge_name);
         let ports = links
             .iter()
             .filter(|link| link.kind == Some(InfoKind::Veth) && bridge.is_some() && link.controller == bridge);
-        let indexes = ports.map(|port| port.index).chain(bridge).chain(named(&config.vxlan_name));
+        let indexes = ports.map(|port| port.index).chain(bridge).chain(named(&config.overlay_name));
         for index in indexes {
             record(netlink.delete_link(index).await.map_err(Into::into));
         }
-        for table in [&config.nft_table, &crate::public_access::table(config)] {
+        for table in [&config.nft_table, &crate::port_guard::table(config)] {
             record(firewall::remove(table).await.map_err(Into::into));
         }
         record(crate::isolation::remove(config).await.map_err(Into::into));

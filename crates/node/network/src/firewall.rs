@@ -1,5 +1,6 @@
 //! Our nftables table: masquerading of outbound traffic, forwarding, and access to the platform's APIs.
 
+use std::fmt::Display;
 use std::io;
 use std::process::{Output, Stdio};
 
@@ -18,7 +19,7 @@ pub enum FirewallError {
 
 /// Returns a script that creates or replaces the table atomically.
 pub(crate) fn rules(config: &Config, lease: &Lease) -> String {
-    let Config { nft_table: table, bridge_name: bridge, vxlan_name: vxlan, discovery_port, host_port, .. } = config;
+    let Config { nft_table: table, bridge_name: bridge, overlay_name: overlay, discovery_port, host_port, .. } = config;
     let network = lease.network;
     let platform = access::chain(config, lease);
     let subnets: Vec<_> = lease.subnets().map(|subnet| subnet.to_string()).collect();
@@ -52,14 +53,25 @@ table ip {table} {{
     chain forward {{
         type filter hook forward priority filter; policy accept;
         {guarded}
-        oifname "{vxlan}" tcp flags syn tcp option maxseg size set rt mtu
+        oifname "{overlay}" tcp flags syn tcp option maxseg size set rt mtu
         iifname "{bridge}" accept
-        iifname "{vxlan}" oifname "{bridge}" accept
+        iifname "{overlay}" oifname "{bridge}" accept
         oifname "{bridge}" ct state established,related accept
     }}
 }}
 "#
     )
+}
+
+pub(crate) fn join(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// Declares a named set, which unlike an anonymous one may be empty.
+pub(crate) fn set(name: &str, kind: &str, items: impl IntoIterator<Item = impl Display>) -> String {
+    let items = join(items);
+    let elements = if items.is_empty() { String::new() } else { format!("elements = {{ {items} }};") };
+    format!("set {name} {{ type {kind}; {elements} }}")
 }
 
 /// Returns the table as nft lists it, or `None` if it does not exist.

@@ -6,12 +6,13 @@
 //! than the rules is sent again. All other packets are routed, and filtered in the family `ip`.
 
 use std::collections::BTreeSet;
-use std::fmt::{Display, Write as _};
+use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
 use flynn_types::network::{PRIVATE_NETWORKS, ROUTER_PORTS};
 
+use crate::firewall::{join, set};
 use crate::firewall_events::FirewallEvents;
 use crate::{Access, Config, FirewallError, Ipv4Net, KernelError, Lease, firewall};
 
@@ -92,17 +93,6 @@ fn deletion(table: &str) -> String {
     ["ip", "bridge"].map(|family| format!("add table {family} {table}\ndelete table {family} {table}\n")).concat()
 }
 
-fn join(items: impl IntoIterator<Item = impl Display>) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
-}
-
-/// Declares a named set, which unlike an anonymous one may be empty.
-fn set(name: &str, kind: &str, items: impl IntoIterator<Item = impl Display>) -> String {
-    let items = join(items);
-    let elements = if items.is_empty() { String::new() } else { format!("elements = {{ {items} }};") };
-    format!("set {name} {{ type {kind}; {elements} }}")
-}
-
 fn endpoints(name: &str, endpoints: &BTreeSet<SocketAddrV4>) -> String {
     set(name, "ipv4_addr . inet_service", endpoints.iter().map(|it| format!("{} . {}", it.ip(), it.port())))
 }
@@ -119,7 +109,7 @@ fn to_host(lease: &Lease) -> String {
 }
 
 fn routed(config: &Config, lease: &Lease, rules: &IsolationRules) -> String {
-    let Config { bridge_name: bridge, vxlan_name: vxlan, discovery_port, .. } = config;
+    let Config { bridge_name: bridge, overlay_name: overlay, discovery_port, .. } = config;
     let (network, gateway, to_host) = (lease.network, lease.gateway(), to_host(lease));
     let hosts = set("hosts", "ipv4_addr", &rules.hosts);
     let allowed = set("allowed", "ipv4_addr; flags interval; auto-merge", &rules.allowed_networks);
@@ -158,7 +148,7 @@ chain forward {{
     type filter hook forward priority filter; policy accept;
     ct state established,related accept
     iifname "{bridge}" {FROM_APP} goto from_app
-    oifname "{bridge}" iifname != {{ "{bridge}", "{vxlan}" }} ip saddr != @allowed drop
+    oifname "{bridge}" iifname != {{ "{bridge}", "{overlay}" }} ip saddr != @allowed drop
 }}
 "#
     )

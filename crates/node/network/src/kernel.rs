@@ -8,7 +8,7 @@ use nix::errno::Errno;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::link::{InfoData, InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol, RouteScope};
-use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
+use rtnetlink::{Handle, LinkGetRequest, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
 use tokio::task::AbortHandle;
 
 use crate::{Ipv4Net, MacAddr};
@@ -46,6 +46,10 @@ impl KernelError {
 
     fn is_busy(&self) -> bool {
         self.errno() == Some(Errno::EBUSY)
+    }
+
+    pub(crate) fn is_unsupported(&self) -> bool {
+        self.errno() == Some(Errno::EOPNOTSUPP)
     }
 
     pub(crate) fn is_already_exists(&self) -> bool {
@@ -156,7 +160,15 @@ impl Netlink {
     }
 
     pub(crate) async fn link(&self, name: &str) -> Result<Option<Link>, KernelError> {
-        let found = self.handle.link().get().match_name(name).execute().try_next().await;
+        Self::find_link(self.handle.link().get().match_name(name), name).await
+    }
+
+    pub(crate) async fn link_at(&self, index: u32) -> Result<Option<Link>, KernelError> {
+        Self::find_link(self.handle.link().get().match_index(index), &index.to_string()).await
+    }
+
+    async fn find_link(request: LinkGetRequest, name: &str) -> Result<Option<Link>, KernelError> {
+        let found = request.execute().try_next().await;
         match found.map_err(|err| KernelError::from_netlink(format!("look up interface {name}"), err)) {
             Err(err) if err.is_not_found() => Ok(None),
             found => Ok(found?.map(Link::from)),
@@ -228,11 +240,11 @@ impl Netlink {
         Ok(changed)
     }
 
-    /// Returns the IPv4 routes of the main table, except those that the kernel created itself.
-    pub(crate) async fn routes(&self) -> Result<Vec<RouteMessage>, KernelError> {
+    /// Returns the IPv4 routes of a table, except those that the kernel created itself.
+    pub(crate) async fn routes(&self, table: u8) -> Result<Vec<RouteMessage>, KernelError> {
         let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let mut routes = dump("routes", || self.handle.route().get(query.clone()).execute()).await?;
-        routes.retain(|route| route.header.protocol != RouteProtocol::Kernel && route.header.table == 254);
+        routes.retain(|route| route.header.protocol != RouteProtocol::Kernel && route.header.table == table);
         Ok(routes)
     }
 

@@ -1,12 +1,13 @@
 //! The containers' network of one node: a subnet leased in the cluster, a bridge with an address for every container,
-//! and a VXLAN overlay to the other nodes.
+//! and an overlay to the other nodes: the encrypted [`Tunnel`], or VXLAN in a cluster that has no secret.
 //!
 //! Entry points: [`Network::start`], then [`Network::allocate`] and [`Network::attach`] for each job. The hosts share
 //! one lease document behind [`LeaseStore`]; the decisions about it are pure and live in [`lease`].
 //!
 //! Kernel state, by file: `bridge`, `overlay` (VXLAN device, routes, neighbours, forwarding entries), `firewall` (one
 //! nftables table), `access` (which containers reach the platform's APIs), `attachment` (a container's interface),
-//! `namespace` (network namespaces). `reconciler` repairs it. `public_access` guards the ports between hosts,
+//! `namespace` (network namespaces). `reconciler` repairs it. `tunnel` has the WireGuard device and the routing rules,
+//! which exist before the host has a subnet. `port_guard` guards the ports between hosts,
 //! `isolation` keeps apps apart, and `other_firewalls` lets our devices through those of other programs.
 //!
 //! **Invariant**: a lease belongs to a host id and does not expire, even if the host is unreachable. Another host takes
@@ -38,11 +39,13 @@ mod network;
 mod other_firewalls;
 mod overlay;
 mod pool;
+mod port_guard;
 mod proc_sys;
-mod public_access;
 mod reconciler;
+mod routes;
 mod status;
 mod store;
+mod tunnel;
 
 pub use access::Access;
 pub use attachment::{AttachError, Attachment};
@@ -55,7 +58,8 @@ pub use lease::{InvalidSettings, Lease, LeaseEntry, Leases, OutOfSubnets, Settin
 pub use net::{InvalidNet, Ipv4Net, MacAddr};
 pub use network::{Network, StartError};
 pub use pool::AllocateError;
-pub use public_access::PublicAccess;
+pub use port_guard::{PortGuard, Restriction};
 pub use reconciler::ReconcileError;
 pub use status::{PeerStatus, Status};
 pub use store::{CasError, LeaseStore, LeaseStoreError};
+pub use tunnel::{JOIN_SOURCE_PORT, Tunnel, TunnelPeer};

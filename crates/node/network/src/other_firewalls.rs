@@ -37,12 +37,12 @@ pub(crate) async fn withdraw() -> io::Result<()> {
 
 /// Returns the commands that add the rules which a listing lacks.
 fn insertions(listing: &str, config: &Config) -> Vec<String> {
-    let Config { bridge_name: bridge, vxlan_name: vxlan, .. } = config;
+    let Config { bridge_name: bridge, overlay_name: overlay, .. } = config;
     let needed = [
         ("INPUT", format!("-i {bridge}")),
-        ("INPUT", format!("-i {vxlan}")),
+        ("INPUT", format!("-i {overlay}")),
         ("FORWARD", format!("-i {bridge}")),
-        ("FORWARD", format!("-i {vxlan} -o {bridge}")),
+        ("FORWARD", format!("-i {overlay} -o {bridge}")),
         ("FORWARD", format!("-o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED")),
     ];
     let missing = needed.iter().filter(|(chain, matches)| !listing.contains(&format!("-A {chain} {matches} {ACCEPT}")));
@@ -68,7 +68,7 @@ async fn admit_to_firewalld(config: &Config) -> io::Result<()> {
     };
     // A device that is named there has a zone, perhaps one of the operator's choice.
     for device in
-        [&config.bridge_name, &config.vxlan_name].into_iter().filter(|name| !table.contains(&format!("{name:?}")))
+        [&config.bridge_name, &config.overlay_name].into_iter().filter(|name| !table.contains(&format!("{name:?}")))
     {
         run("firewall-cmd", &format!("--zone=trusted --add-interface={device}")).await?;
     }

@@ -1,57 +1,79 @@
-//! The overlay between hosts: a VXLAN device and, for each other host, a route, a neighbour and a forwarding entry.
+//! The overlay between hosts: a route to each other host's subnet. Through the tunnel, that is all. Without it, there is a
+//! VXLAN device, with a neighbour and a forwarding entry for each host.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use nix::errno::Errno;
+use rtnetlink::LinkVxlan;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::link::{InfoData, InfoKind, InfoVxlan};
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteFlags, RouteMessage};
-use rtnetlink::{LinkVxlan, RouteMessageBuilder};
 
 use crate::bridge::missing;
 use crate::kernel::{Link, Netlink, change, dump, netlink_error};
 use crate::lease::Peer;
-use crate::{Config, Ipv4Net, KernelError, Lease, MacAddr, proc_sys};
+use crate::routes::{self, Route};
+use crate::{Config, KernelError, Lease, MacAddr, proc_sys, tunnel};
 
 /// Bytes that VXLAN over IPv4 adds to a packet: Ethernet 14, IPv4 20, UDP 8, VXLAN 8 (RFC 7348).
-const OVERHEAD: u32 = 50;
+const VXLAN_OVERHEAD: u32 = 50;
 
 /// The interface that carries the overlay's packets.
 pub(crate) struct Underlay {
     pub(crate) index: u32,
-    /// The interface's MTU minus the VXLAN overhead.
+    /// The interface's MTU minus the overlay's headers.
     pub(crate) overlay_mtu: u32,
 }
 
 /// Finds the interface that has this host's address.
-pub(crate) async fn underlay(netlink: &Netlink, external_ip: Ipv4Addr) -> Result<Underlay, KernelError> {
+pub(crate) async fn underlay(netlink: &Netlink, config: &Config) -> Result<Underlay, KernelError> {
+    let external_ip = config.external_ip;
     let addresses = netlink.addresses(None).await?;
     let index = addresses.iter().find(|(address, ..)| *address == external_ip).map(|(.., found)| found.header.index);
     let link = match index {
-        Some(index) => netlink.links().await?.into_iter().find(|link| link.index == index),
+        Some(index) => netlink.link_at(index).await?,
         None => None,
     };
     let link = link.ok_or_else(|| {
         let attempt = format!("find the interface with the external address {external_ip} (see --external-ip)");
         KernelError::new(attempt, Errno::EADDRNOTAVAIL)
     })?;
-    // The loopback MTU of 64 KiB exceeds the maximum of a VXLAN device.
-    Ok(Underlay { index: link.index, overlay_mtu: link.mtu.saturating_sub(OVERHEAD).clamp(576, 65_000) })
+    let overhead = if config.is_encrypted() { flynn_wireguard::OVERHEAD } else { VXLAN_OVERHEAD };
+    // The loopback MTU of 64 KiB exceeds the maximum of either device.
+    Ok(Underlay { index: link.index, overlay_mtu: link.mtu.saturating_sub(overhead).clamp(576, 65_000) })
 }
 
-/// Creates or repairs the VXLAN device. An existing one is replaced only if an immutable attribute differs.
+/// Returns the overlay's device with its addresses, and whether anything changed.
 pub(crate) async fn ensure_device(
     netlink: &Netlink,
     config: &Config,
     lease: &Lease,
     underlay: &Underlay,
 ) -> Result<(Link, bool), KernelError> {
-    let name = &config.vxlan_name;
-    let what = format!("VXLAN device {}", config.vxlan_name);
+    let (device, changed) = if config.is_encrypted() {
+        let device = netlink.link(&config.overlay_name).await?.filter(tunnel::is_device);
+        (device.ok_or_else(|| KernelError::new("find the tunnel to the other hosts", Errno::ENODEV))?, false)
+    } else {
+        ensure_vxlan(netlink, config, lease, underlay).await?
+    };
+    // The base of each subnet: the source of this host's own packets, and the next hop of other hosts' VXLAN routes.
+    let addresses: Vec<_> = lease.subnets().map(|subnet| (subnet.address(), 32)).collect();
+    let has_new_addresses = netlink.set_addresses(&device, &addresses).await?;
+    Ok((device, changed || has_new_addresses))
+}
+
+/// Creates or repairs the VXLAN device. An existing one is replaced only if an immutable attribute differs.
+async fn ensure_vxlan(
+    netlink: &Netlink,
+    config: &Config,
+    lease: &Lease,
+    underlay: &Underlay,
+) -> Result<(Link, bool), KernelError> {
+    let name = &config.overlay_name;
+    let what = format!("VXLAN device {}", config.overlay_name);
     let desired = [
         InfoVxlan::Id(lease.vni),
         InfoVxlan::Link(underlay.index),
@@ -86,18 +108,17 @@ pub(crate) async fn ensure_device(
         netlink.set_link(&what, message).await?;
         changed = true;
     }
-    if device.mtu != underlay.overlay_mtu {
-        netlink.set_link(&what, change(device.index).mtu(underlay.overlay_mtu).build()).await?;
-        changed = true;
-    }
-    if !device.is_up {
-        netlink.set_link(&what, change(device.index).up().build()).await?;
-        changed = true;
-    }
-    // The base of each subnet: the next hop of other hosts' routes.
-    let addresses: Vec<_> = lease.subnets().map(|subnet| (subnet.address(), 32)).collect();
-    changed |= netlink.set_addresses(&device, &addresses).await?;
+    changed |= bring_up(netlink, &device, underlay).await?;
     Ok((device, changed))
+}
+
+/// Returns whether the device was down or had another MTU.
+pub(crate) async fn bring_up(netlink: &Netlink, device: &Link, underlay: &Underlay) -> Result<bool, KernelError> {
+    let differs = device.mtu != underlay.overlay_mtu || !device.is_up;
+    if differs {
+        netlink.set_link(&device.name, change(device.index).mtu(underlay.overlay_mtu).up().build()).await?;
+    }
+    Ok(differs)
 }
 
 fn is_same(link: &Link, desired: &[InfoVxlan]) -> bool {
@@ -110,14 +131,19 @@ fn is_same(link: &Link, desired: &[InfoVxlan]) -> bool {
 /// Adds the entries for all peers and removes stale ones. Returns the number of changes. Writes only what differs, so
 /// that no packets are dropped.
 pub(crate) async fn apply_peers(netlink: &Netlink, device: &Link, peers: &[Peer]) -> Result<usize, KernelError> {
+    if tunnel::is_device(device) {
+        let routes = peers.iter().map(|peer| (peer.subnet, Route::default())).collect();
+        return routes::apply(netlink, device, routes::MAIN_TABLE, &routes).await;
+    }
     let forwarding: BTreeMap<MacAddr, Ipv4Addr> = peers.iter().map(|peer| (peer.vtep_mac, peer.public_ip)).collect();
     let neighbours: BTreeMap<Ipv4Addr, MacAddr> =
         peers.iter().map(|peer| (peer.subnet.address(), peer.vtep_mac)).collect();
-    let routes: BTreeMap<Ipv4Net, Ipv4Addr> = peers.iter().map(|peer| (peer.subnet, peer.subnet.address())).collect();
+    let route = |peer: &Peer| (peer.subnet, Route { gateway: Some(peer.subnet.address()), ..Route::default() });
+    let routes = peers.iter().map(route).collect();
     // This order ensures that a route never points to a missing neighbour.
     let mut changes = apply_forwarding(netlink, device, &forwarding).await?;
     changes += apply_neighbours(netlink, device, &neighbours).await?;
-    changes += apply_routes(netlink, device, &routes).await?;
+    changes += routes::apply(netlink, device, routes::MAIN_TABLE, &routes).await?;
     Ok(changes)
 }
 
@@ -188,51 +214,6 @@ async fn apply_neighbours(
         changes += 1;
     }
     Ok(changes)
-}
-
-async fn apply_routes(
-    netlink: &Netlink,
-    device: &Link,
-    desired: &BTreeMap<Ipv4Net, Ipv4Addr>,
-) -> Result<usize, KernelError> {
-    let mut up_to_date = BTreeMap::new();
-    let mut changes = 0;
-    for route in netlink.routes().await? {
-        let Some((to, via, index)) = route_parts(&route) else { continue };
-        if index != device.index {
-            continue;
-        }
-        if via.is_some() && desired.get(&to) == via.as_ref() {
-            up_to_date.insert(to, via);
-        } else if !desired.contains_key(&to) {
-            netlink.delete_route(route).await?;
-            changes += 1;
-        }
-    }
-    for (to, via) in desired.iter().filter(|(to, _)| !up_to_date.contains_key(to)) {
-        let mut message = RouteMessageBuilder::<Ipv4Addr>::new()
-            .destination_prefix(to.address(), to.prefix_len())
-            .gateway(*via)
-            .output_interface(device.index)
-            .build();
-        message.header.flags |= RouteFlags::Onlink;
-        netlink.add_route(message, *to).await?;
-        changes += 1;
-    }
-    Ok(changes)
-}
-
-fn route_parts(route: &RouteMessage) -> Option<(Ipv4Net, Option<Ipv4Addr>, u32)> {
-    let (mut to, mut via, mut index) = (None, None, None);
-    for attribute in &route.attributes {
-        match attribute {
-            RouteAttribute::Destination(RouteAddress::Inet(address)) => to = Some(*address),
-            RouteAttribute::Gateway(RouteAddress::Inet(address)) => via = Some(*address),
-            RouteAttribute::Oif(oif) => index = Some(*oif),
-            _ => {}
-        }
-    }
-    Some((Ipv4Net::containing(to?, route.header.destination_prefix_length)?, via, index?))
 }
 
 async fn entries(

@@ -26,3 +26,12 @@ pub(crate) fn disable_ipv6(interface: &str) {
         debug!(path = %path.display(), %err, "cannot disable IPv6");
     }
 }
+
+/// Accepts packets on an interface even if the route to their source is another one's.
+pub(crate) fn loosen_reverse_path_filter(interface: &str) -> Result<(), KernelError> {
+    let path = format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter");
+    if fs::read_to_string(&path).is_ok_and(|value| value.trim() == "2") {
+        return Ok(());
+    }
+    fs::write(&path, "2").map_err(|err| KernelError::new(format!("write {path}"), err))
+}

@@ -197,7 +197,7 @@ impl Reconciler {
             (state.lease.clone(), state.peers.clone())
         };
         let mut repairs: u64 = 0;
-        let underlay = overlay::underlay(netlink, config.external_ip).await?;
+        let underlay = overlay::underlay(netlink, config).await?;
         let (bridge, bridge_changed) =
             bridge::ensure(netlink, &config.bridge_name, &lease, underlay.overlay_mtu).await?;
         {

@@ -7,9 +7,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use axum::extract::{Query, State};
-use axum::routing::{get, post};
+use axum::http::Method;
 use axum::{Json, Router};
 use flynn_http::Failure;
+use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_types::error::ApiError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -52,10 +53,23 @@ struct Shared {
     is_rebooting: Mutex<bool>,
 }
 
-pub fn router(commands: Commands) -> Router {
-    let status = async || Json(PatchStatus { needs_reboot: Path::new(REBOOT_REQUIRED).exists() });
-    let routes = Router::new().route(PATCH_PATH, get(status).post(patch)).route(REBOOT_PATH, post(reboot));
-    routes.with_state(Arc::new(Shared { commands, is_rebooting: Mutex::new(false) }))
+fn endpoints() -> Endpoints<Arc<Shared>> {
+    Endpoints::default()
+        .route(Method::GET, PATCH_PATH, Allow::Platform, status)
+        .route(Method::POST, PATCH_PATH, Allow::Platform, patch)
+        .route(Method::POST, REBOOT_PATH, Allow::Platform, reboot)
+}
+
+pub fn rules() -> Vec<Rule> {
+    endpoints().into_rules()
+}
+
+pub fn router(commands: Commands, identities: Identities) -> Router {
+    endpoints().into_routes(Arc::new(Shared { commands, is_rebooting: Mutex::new(false) }), identities)
+}
+
+async fn status() -> Json<PatchStatus> {
+    Json(PatchStatus { needs_reboot: Path::new(REBOOT_REQUIRED).exists() })
 }
 
 async fn patch(State(shared): State<Arc<Shared>>, Query(query): Query<PatchQuery>) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ mod render;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use flynn_controller_client::Client as Controller;
-use flynn_types::discoverd::Instance;
+use flynn_types::discoverd::{Instance, MEMBERSHIP_SERVICE};
 use flynn_types::error::with_causes;
 use flynn_types::roster::Absence;
 use futures_util::future::join_all;
@@ -80,6 +80,11 @@ impl Cluster {
         report.add_hosts(hosts, &self.roster().await?);
         let update = self.updates.document().read().await?.and_then(|state| state.value.running().cloned());
         report.activities.extend(update.map(|update| format!("update to {}: {}", update.version, update.progress)));
+        let membership = self.discoverd.document::<serde_json::Value>(MEMBERSHIP_SERVICE).read().await?;
+        if membership.is_none_or(|policy| policy.value["has_secret"] != true) {
+            let remedy = "update all hosts; each needs WireGuard or /dev/net/tun, and no --no-encryption";
+            report.warn("traffic between hosts is not encrypted", remedy);
+        }
         match database {
             Ok(database) => report.add_database(&database),
             Err(err) => {

@@ -8,9 +8,10 @@ use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
+use axum::http::Method;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post, put};
 use flynn_http::Failure;
+use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_release::{ReleaseError, Repository, Source, Version};
 use flynn_types::error::{ApiError, with_causes};
 use flynn_types::id::is_path_safe;
@@ -35,16 +36,23 @@ struct ApiState {
     daemon: Box<dyn Daemon>,
 }
 
+fn endpoints() -> Endpoints<Arc<ApiState>> {
+    Endpoints::default()
+        .route(Method::GET, "/host/releases", Allow::Platform, list)
+        .route(Method::PUT, "/host/releases/{version}", Allow::Platform, download)
+        .route(Method::POST, "/host/releases/{version}/start", Allow::Platform, start)
+        .route(Method::POST, "/host/releases/{version}/install", Allow::Platform, install)
+        .route(Method::GET, "/host/repository/{*path}", Allow::Platform, repository_file)
+        .route(Method::GET, "/host/layers/{name}", Allow::Platform, layer)
+}
+
+pub fn rules() -> Vec<Rule> {
+    endpoints().into_rules()
+}
+
 /// Returns the endpoints. The caller adds the check of the host's key.
-pub fn router(store: Store, cluster: Cluster, daemon: impl Daemon) -> Router {
-    Router::new()
-        .route("/host/releases", get(list))
-        .route("/host/releases/{version}", put(download))
-        .route("/host/releases/{version}/start", post(start))
-        .route("/host/releases/{version}/install", post(install))
-        .route("/host/repository/{*path}", get(repository_file))
-        .route("/host/layers/{name}", get(layer))
-        .with_state(Arc::new(ApiState { store, cluster, daemon: Box::new(daemon) }))
+pub fn router(store: Store, cluster: Cluster, daemon: impl Daemon, identities: Identities) -> Router {
+    endpoints().into_routes(Arc::new(ApiState { store, cluster, daemon: Box::new(daemon) }), identities)
 }
 
 fn internal(err: impl std::error::Error) -> Failure {

@@ -126,6 +126,11 @@ async fn try_bootstrap(node: &Node, consensus: &Consensus, responses: &BTreeMap<
     let listed = node.config.peers.iter().copied().collect();
     match step(node.config.advertise, &listed, responses) {
         Step::CreateCluster => {
+            if let Some(admission) = &node.config.admission
+                && let Err(err) = admission.prepare_cluster().await
+            {
+                return tracing::debug!(err, "not creating a cluster");
+            }
             tracing::info!(host_id = node.config.host_id, addr = %node.config.advertise, "creating a new cluster");
             let addr = node.config.advertise.to_string();
             let member = Member { addr, host: node.config.host_id.clone() };

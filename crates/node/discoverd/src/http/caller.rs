@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use flynn_types::discoverd::{Instance, is_platform_service};
 use flynn_types::error::{ApiError, ErrorCode};
 
-use super::route::Route;
+use super::route::{Audience, Route};
 use crate::config::Trust;
 
 /// The kind of client on a connection.
@@ -21,6 +21,8 @@ pub(super) enum Caller {
     Platform,
     /// Any other container, with its address.
     App(IpAddr),
+    /// An address that has not proved that it belongs to the cluster.
+    Stranger,
 }
 
 impl Caller {
@@ -36,9 +38,15 @@ impl Caller {
         }
     }
 
-    /// Whether the route exists for this caller.
+    /// Whether this caller may use the route.
     pub(super) fn can_access(self, route: &Route) -> bool {
-        self == Self::Node || route.is_for_containers()
+        matches!(
+            (self, route.audience()),
+            (Self::Node, _)
+                | (Self::Platform, Audience::Platform | Audience::Apps)
+                | (Self::App(_), Audience::Apps)
+                | (Self::Stranger, Audience::Strangers)
+        )
     }
 
     /// Whether this caller has only read access to the service, without the secrets in instance metadata.
@@ -68,7 +76,7 @@ impl Caller {
     }
 }
 
-fn refused(message: String) -> ApiError {
+pub(super) fn refused(message: String) -> ApiError {
     ApiError::new(ErrorCode::Forbidden, message)
 }
 
@@ -116,6 +124,9 @@ mod tests {
             assert!(Caller::Platform.check(&route).is_ok());
         }
         assert!(!app.can_access(&Route::Shutdown) && !Caller::Platform.can_access(&Route::Promote));
+        assert!(!app.can_access(&Route::DatabaseKey) && Caller::Platform.can_access(&Route::DatabaseKey));
+        assert!(!app.can_access(&Route::Join) && Caller::Stranger.can_access(&Route::Join));
+        assert!(!Caller::Stranger.can_access(&Route::Services));
         assert!(app.check_instance(&instance("100.100.3.3:80")).is_ok());
         for addr in ["100.100.3.4:80", "10.0.0.1:1113", "127.0.0.1:1113", "host:1113", ":1113", ""] {
             assert!(app.check_instance(&instance(addr)).is_err(), "{addr}");

@@ -1,8 +1,10 @@
 //! The HTTP API on port 1111.
 
+mod admission;
 mod body;
 mod caller;
 mod compact;
+mod owners;
 mod raft;
 mod response;
 mod route;
@@ -10,4 +12,5 @@ mod server;
 mod services;
 mod stream;
 
+pub use route::{Audience, rules};
 pub(crate) use server::serve;

@@ -26,6 +26,8 @@ pub(super) enum Route {
     Demote,
     Shutdown,
     Message,
+    Join,
+    DatabaseKey,
 }
 
 /// The result of routing a request.
@@ -56,13 +58,64 @@ impl Route {
         self.changed_service().is_some() || matches!(self, Self::AddPeer(_) | Self::RemovePeer(_))
     }
 
-    /// Whether containers may ask for it.
-    pub(super) fn is_for_containers(&self) -> bool {
-        !matches!(
-            self,
-            Self::AddPeer(_) | Self::RemovePeer(_) | Self::Promote | Self::Demote | Self::Shutdown | Self::Message
-        )
+    /// Returns the least trusted callers that may use the route.
+    pub(super) fn audience(&self) -> Audience {
+        match self {
+            Self::Join => Audience::Strangers,
+            Self::Status | Self::Ping | Self::Services | Self::RaftLeader | Self::RaftPeers => Audience::Apps,
+            Self::WatchService(_) | Self::Meta(_) | Self::Instances(_) | Self::Leader(_) => Audience::Apps,
+            Self::AddService(_) | Self::RemoveService(_) | Self::SetMeta(_) | Self::SetLeader(_) => Audience::Apps,
+            Self::PutInstance(_) | Self::RemoveInstance(..) => Audience::Apps,
+            Self::DatabaseKey => Audience::Platform,
+            Self::AddPeer(_) | Self::RemovePeer(_) | Self::Promote | Self::Demote => Audience::Nodes,
+            Self::Shutdown | Self::Message => Audience::Nodes,
+        }
     }
+}
+
+/// The callers of a route. Nodes may use every route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// No containers.
+    Strangers,
+    /// All containers.
+    Apps,
+    /// The containers of system apps.
+    Platform,
+    Nodes,
+}
+
+/// A request for each route.
+const EXAMPLES: [(Method, &str); 23] = [
+    (Method::GET, "/.well-known/status"),
+    (Method::GET, "/ping"),
+    (Method::GET, "/services"),
+    (Method::PUT, "/services/{name}"),
+    (Method::DELETE, "/services/{name}"),
+    (Method::GET, "/services/{name}"),
+    (Method::PUT, "/services/{name}/meta"),
+    (Method::GET, "/services/{name}/meta"),
+    (Method::GET, "/services/{name}/instances"),
+    (Method::PUT, "/services/{name}/instances/{id}"),
+    (Method::DELETE, "/services/{name}/instances/{id}"),
+    (Method::PUT, "/services/{name}/leader"),
+    (Method::GET, "/services/{name}/leader"),
+    (Method::GET, "/raft/leader"),
+    (Method::GET, "/raft/peers"),
+    (Method::PUT, "/raft/peers/{address}"),
+    (Method::DELETE, "/raft/peers/{address}"),
+    (Method::POST, "/raft/promote"),
+    (Method::POST, "/raft/demote"),
+    (Method::POST, "/raft/messages"),
+    (Method::POST, "/cluster/join"),
+    (Method::GET, "/cluster/database-key"),
+    (Method::POST, "/shutdown"),
+];
+
+/// Returns the endpoints with their callers. Placeholders are in braces.
+pub fn rules() -> Vec<(Method, &'static str, Audience)> {
+    let rule = |(method, path): (Method, &'static str)| exact(&method, path).map(|it| (method, path, it.audience()));
+    EXAMPLES.into_iter().filter_map(rule).collect()
 }
 
 pub(super) fn route(method: &Method, path: &str) -> RouteMatch {
@@ -125,6 +178,8 @@ fn exact(method: &Method, path: &str) -> Option<Route> {
         ("POST", ["raft", "promote"]) => Route::Promote,
         ("POST", ["raft", "demote"]) => Route::Demote,
         ("POST", ["raft", "messages"]) => Route::Message,
+        ("POST", ["cluster", "join"]) => Route::Join,
+        ("GET", ["cluster", "database-key"]) => Route::DatabaseKey,
         ("POST", ["shutdown"]) => Route::Shutdown,
         _ => return None,
     })
@@ -152,6 +207,14 @@ fn decode(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_list_of_rules_has_every_route() {
+        let routes = EXAMPLES.iter().filter_map(|(method, path)| exact(method, path));
+        let kinds: std::collections::HashSet<_> = routes.map(|route| std::mem::discriminant(&route)).collect();
+        let variants = include_str!("route.rs").split_once("enum Route {").unwrap().1.split_once('}').unwrap().0;
+        assert_eq!(kinds.len(), variants.trim().lines().count());
+    }
 
     #[test]
     fn paths_lead_where_gos_router_leads() {

@@ -17,10 +17,11 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::caller::Caller;
+use super::caller::{Caller, refused};
+use super::owners::Owners;
 use super::response::{self, ApiResult, Body};
 use super::route::{Route, RouteMatch, route};
-use super::{raft, services};
+use super::{admission, raft, services};
 use crate::node::Node;
 
 /// A new connection that sends nothing for this long is closed.
@@ -28,12 +29,17 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest pause between two requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_CONNECTIONS: usize = 16_384;
+/// Anyone may reach the port. Further strangers are disconnected, so that members always get a connection.
+const MAX_STRANGERS: usize = 256;
+const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Serves a listener until the node shuts down.
 pub(crate) async fn serve(node: Arc<Node>, listener: TcpListener, stop: CancellationToken, tasks: TaskTracker) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
+    let owners = Arc::new(Owners::default());
     let accepting = node.accepting.clone();
     loop {
         let (stream, peer, slot) = tokio::select! {
@@ -41,9 +47,27 @@ pub(crate) async fn serve(node: Arc<Node>, listener: TcpListener, stop: Cancella
             () = accepting.cancelled() => return,
             accepted = flynn_tasks::accept("discoverd", || accept_with_slot(&listener, &slots)) => accepted,
         };
-        let connection = serve_connection(node.clone(), stream, peer, stop.clone(), tasks.clone());
+        let Ok(local) = stream.local_addr() else { continue };
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        let local = SocketAddr::new(local.ip().to_canonical(), local.port());
+        let advertised = node.config.advertise;
+        let context = RequestContext {
+            node: node.clone(),
+            caller: Caller::new(peer.ip(), local.ip(), advertised.ip(), &node.config.trust),
+            peer,
+            local,
+            owners: Arc::clone(&owners),
+            disconnect: CancellationToken::new(),
+            tasks: tasks.clone(),
+        };
+        let stranger = context.is_stranger().then(|| Arc::clone(&strangers).try_acquire_owned());
+        let connection = serve_connection(context, stream, stop.clone());
         tasks.spawn(async move {
-            connection.await;
+            match stranger {
+                None => connection.await,
+                Some(Ok(_permit)) => drop(tokio::time::timeout(STRANGER_TIMEOUT, connection).await),
+                Some(Err(_)) => {}
+            }
             drop(slot);
         });
     }
@@ -57,33 +81,18 @@ async fn accept_with_slot(listener: &TcpListener, slots: &Arc<Semaphore>) -> std
     Ok((stream, peer, slot))
 }
 
-async fn serve_connection(
-    node: Arc<Node>,
-    stream: TcpStream,
-    peer: SocketAddr,
-    stop: CancellationToken,
-    tasks: TaskTracker,
-) {
-    let Ok(local) = stream.local_addr() else { return };
-    let from = peer.ip().to_canonical();
-    let at = local.ip().to_canonical();
+async fn serve_connection(context: RequestContext, stream: TcpStream, stop: CancellationToken) {
     let _ = stream.set_nodelay(true); // only slower without
     if !speaks_http(&stream, &stop).await {
         return;
     }
-    let advertised = node.config.advertise;
-    let caller = Caller::new(from, at, advertised.ip(), &node.config.trust);
-    // Cancelled to disconnect a slow subscriber.
-    let disconnect = CancellationToken::new();
-    let context = RequestContext {
-        redirects: at == advertised.ip() && local.port() == advertised.port(),
-        caller,
-        node,
-        disconnect: disconnect.clone(),
-        tasks,
-    };
+    let (peer, disconnect) = (context.peer, context.disconnect.clone());
     let service = hyper::service::service_fn(move |request| {
-        let context = context.clone();
+        let mut context = context.clone();
+        // The cluster may have got its secret since the client connected.
+        if context.is_stranger() {
+            context.caller = Caller::Stranger;
+        }
         async move { Ok::<_, Infallible>(context.respond(request).await) }
     });
     let mut builder = http1::Builder::new();
@@ -120,13 +129,19 @@ async fn speaks_http(stream: &TcpStream, stop: &CancellationToken) -> bool {
 pub(super) struct RequestContext {
     pub(super) node: Arc<Node>,
     pub(super) caller: Caller,
-    /// Whether the client connected to the advertised address, where writes are redirected to the leader.
-    redirects: bool,
+    pub(super) peer: SocketAddr,
+    local: SocketAddr,
+    owners: Arc<Owners>,
+    /// Cancelled to disconnect a slow subscriber.
     pub(super) disconnect: CancellationToken,
     pub(super) tasks: TaskTracker,
 }
 
 impl RequestContext {
+    fn is_stranger(&self) -> bool {
+        self.node.config.admission.as_ref().is_some_and(|admission| !admission.is_member(self.peer, self.local.ip()))
+    }
+
     async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
         if self.node.is_closing() {
             return response::error(&ApiError::unavailable("discoverd: shutting down"));
@@ -139,7 +154,7 @@ impl RequestContext {
         let headers = self.headers();
         let is_get = request.method() == Method::GET;
         let mut response = match routed {
-            RouteMatch::To(route) if !self.caller.can_access(&route) => response::not_found(),
+            RouteMatch::To(route) if !self.caller.can_access(&route) => response::error(&self.refusal()),
             RouteMatch::To(route) => self.handle(route, request).await.unwrap_or_else(|err| response::error(&err)),
             RouteMatch::Redirect(path) => {
                 let query = request.uri().query().map(|q| format!("?{q}")).unwrap_or_default();
@@ -155,9 +170,18 @@ impl RequestContext {
         response
     }
 
-    /// Returns the peers and index headers. Only voters send them, and not to apps, which reach only their own node.
+    fn refusal(&self) -> ApiError {
+        refused(match self.caller {
+            Caller::Stranger => {
+                format!("discoverd: this address is no member; see flynn-host allow {}", self.peer.ip())
+            }
+            _ => "discoverd: this container may not do this; a host may".to_owned(),
+        })
+    }
+
+    /// Returns the peers and index headers. Only voters send them, and not to callers that reach no other node.
     fn headers(&self) -> Option<(HeaderValue, HeaderValue)> {
-        if matches!(self.caller, Caller::App(_)) {
+        if matches!(self.caller, Caller::App(_) | Caller::Stranger) {
             return None;
         }
         let votes = {
@@ -173,6 +197,9 @@ impl RequestContext {
 
     async fn handle(&self, route: Route, request: Request<Incoming>) -> ApiResult {
         self.caller.check(&route)?;
+        if let (Caller::App(ip), Some(service)) = (self.caller, route.changed_service()) {
+            self.owners.check(&self.node, service, ip)?;
+        }
         if let Some(redirect) = self.redirect(&route, &request) {
             return Ok(redirect);
         }
@@ -200,13 +227,15 @@ impl RequestContext {
             Route::Promote => raft::promote(self).await,
             Route::Demote => raft::demote(self).await,
             Route::Shutdown => raft::shutdown(self).await,
+            Route::Join => admission::join(self, request).await,
+            Route::DatabaseKey => admission::database_key(self),
             Route::Message => Ok(response::not_found()),
         }
     }
 
     /// Returns a redirect to the leader, if the route needs it and the client can reach other nodes.
     fn redirect(&self, route: &Route, request: &Request<Incoming>) -> Option<Response<Body>> {
-        if !self.redirects || !route.needs_leader() {
+        if self.local != self.node.config.advertise || !route.needs_leader() {
             return None;
         }
         let (is_leader, leader) = {

@@ -224,6 +224,10 @@ impl Registry {
         Some(self.services.get(name)?.meta.as_ref()?.to_wire())
     }
 
+    pub(crate) fn meta_index(&self, name: &str) -> Option<u64> {
+        Some(self.services.get(name)?.meta.as_ref()?.index)
+    }
+
     /// Returns the epoch if an identical registration exists. The new one is then only a heartbeat.
     pub(crate) fn epoch_if_unchanged(&self, name: &str, instance: &Instance) -> Option<u64> {
         let existing = self.services.get(name)?.instances.get(&instance.id)?;

@@ -16,46 +16,71 @@ mod webhooks;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::{get, post, put};
+use axum::http::Method;
+use flynn_identity::{Allow, Endpoints, Rule};
 
 pub(crate) use auth::AuthFailureLimiter;
 
 use crate::host::Host;
 
-/// All endpoints.
+fn open_endpoints() -> Endpoints<Arc<Host>> {
+    Endpoints::default().route(Method::GET, "/host/status", Allow::Anyone, status::get).route(
+        Method::GET,
+        "/host/addresses/{ip}",
+        Allow::Anyone,
+        jobs::identify,
+    )
+}
+
+/// These also need the host's key, if it has one.
+fn guarded_endpoints() -> Endpoints<Arc<Host>> {
+    Endpoints::default()
+        .route(Method::GET, "/host/jobs", Allow::Platform, jobs::list)
+        .route(Method::GET, "/host/jobs/{id}", Allow::Platform, jobs::get)
+        .route(Method::PUT, "/host/jobs/{id}", Allow::Platform, jobs::add)
+        .route(Method::DELETE, "/host/jobs/{id}", Allow::Platform, jobs::stop)
+        .route(Method::PUT, "/host/jobs/{id}/signal/{signal}", Allow::Platform, jobs::signal)
+        .route(Method::PUT, "/host/jobs/{id}/discoverd-deregister", Allow::Platform, jobs::deregister)
+        .route(Method::POST, "/attach", Allow::Platform, attach::attach)
+        .route(Method::POST, "/host/discoverd", Allow::Platform, status::configure_discoverd)
+        .route(Method::POST, "/host/network", Allow::Platform, status::configure_network)
+        .route(Method::POST, "/host/tags", Allow::Platform, status::set_tags)
+        .route(Method::POST, "/host/resource-check", Allow::Platform, status::check_resources)
+        .route(Method::PUT, "/host/drain", Allow::Platform, status::drain)
+        .route(Method::DELETE, "/host/drain", Allow::Platform, status::undrain)
+        .route(Method::POST, "/host/update", Allow::Platform, update::update)
+        .route(Method::GET, "/host/router/events", Allow::Platform, router::events)
+        .route(Method::GET, "/host/connections", Allow::Platform, connections::list)
+        .route(Method::GET, "/host/stats", Allow::Platform, stats::host)
+        .route(Method::GET, "/host/jobs-stats", Allow::Platform, stats::jobs)
+        .route(Method::GET, "/host/jobs/{id}/stats", Allow::Platform, stats::job)
+        .route(Method::GET, "/host/webhooks", Allow::Platform, webhooks::list)
+        .route(Method::POST, "/host/webhooks", Allow::Platform, webhooks::add)
+        .route(Method::DELETE, "/host/webhooks/{id}", Allow::Platform, webhooks::remove)
+        .route(Method::POST, "/storage/providers", Allow::Platform, volumes::add_provider)
+        .route(Method::POST, "/storage/providers/{id}/volumes", Allow::Platform, volumes::create)
+        .route(Method::GET, "/storage/volumes", Allow::Platform, volumes::list)
+        .route(Method::GET, "/storage/volumes/{id}", Allow::Platform, volumes::get)
+        .route(Method::DELETE, "/storage/volumes/{id}", Allow::Platform, volumes::destroy)
+        .route(Method::PUT, "/storage/volumes/{id}/snapshot", Allow::Platform, volumes::snapshot)
+        .route(Method::POST, "/storage/volumes/{id}/pull_snapshot", Allow::Platform, volumes::pull_snapshot)
+        .route(Method::GET, "/storage/volumes/{id}/send", Allow::Platform, volumes::send)
+        .route(Method::POST, "/storage/gc", Allow::Platform, volumes::collect_garbage)
+        .route(Method::GET, "/sinks", Allow::Platform, sinks::list)
+        .route(Method::PUT, "/sinks/{id}", Allow::Platform, sinks::add)
+        .route(Method::DELETE, "/sinks/{id}", Allow::Platform, sinks::remove)
+        .route(Method::POST, "/host/systemctl-restart", Allow::Platform, update::restart)
+}
+
+/// Returns the endpoints of the host API with their callers.
+pub fn rules() -> Vec<Rule> {
+    [open_endpoints(), guarded_endpoints()].into_iter().flat_map(Endpoints::into_rules).collect()
+}
+
 pub(crate) fn router(host: Arc<Host>) -> Router {
-    let open = Router::new().route("/host/status", get(status::get)).route("/host/addresses/{ip}", get(jobs::identify));
-    let guarded = Router::new()
-        .route("/host/jobs", get(jobs::list))
-        .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))
-        .route("/host/jobs/{id}/signal/{signal}", put(jobs::signal))
-        .route("/host/jobs/{id}/discoverd-deregister", put(jobs::deregister))
-        .route("/attach", post(attach::attach))
-        .route("/host/discoverd", post(status::configure_discoverd))
-        .route("/host/network", post(status::configure_network))
-        .route("/host/tags", post(status::set_tags))
-        .route("/host/resource-check", post(status::check_resources))
-        .route("/host/drain", put(status::drain).delete(status::undrain))
-        .route("/host/update", post(update::update))
-        .route("/host/router/events", get(router::events))
-        .route("/host/connections", get(connections::list))
-        .route("/host/stats", get(stats::host))
-        .route("/host/jobs-stats", get(stats::jobs))
-        .route("/host/jobs/{id}/stats", get(stats::job))
-        .route("/host/webhooks", get(webhooks::list).post(webhooks::add))
-        .route("/host/webhooks/{id}", axum::routing::delete(webhooks::remove))
-        .route("/storage/providers", post(volumes::add_provider))
-        .route("/storage/providers/{id}/volumes", post(volumes::create))
-        .route("/storage/volumes", get(volumes::list))
-        .route("/storage/volumes/{id}", get(volumes::get).delete(volumes::destroy))
-        .route("/storage/volumes/{id}/snapshot", put(volumes::snapshot))
-        .route("/storage/volumes/{id}/pull_snapshot", post(volumes::pull_snapshot))
-        .route("/storage/volumes/{id}/send", get(volumes::send))
-        .route("/storage/gc", post(volumes::collect_garbage))
-        .route("/sinks", get(sinks::list))
-        .route("/sinks/{id}", put(sinks::add).delete(sinks::remove))
-        .route("/host/systemctl-restart", post(update::restart));
-    flynn_http::with_text_fallbacks(open.merge(guard(guarded, &host))).with_state(host)
+    let [open, guarded] =
+        [open_endpoints(), guarded_endpoints()].map(|it| it.into_routes(host.clone(), host.identities()));
+    flynn_http::with_text_fallbacks(open.merge(guard(guarded, &host)))
 }
 
 /// Requires the host's key for these routes.

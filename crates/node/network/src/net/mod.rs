@@ -72,6 +72,12 @@ impl Ipv4Net {
     }
 }
 
+impl From<Ipv4Addr> for Ipv4Net {
+    fn from(address: Ipv4Addr) -> Self {
+        Self { base: address.to_bits(), prefix_len: 32 }
+    }
+}
+
 fn mask(prefix_len: u8) -> u32 {
     u32::MAX.checked_shl(32 - u32::from(prefix_len)).unwrap_or(0)
 }

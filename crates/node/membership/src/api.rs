@@ -1,0 +1,71 @@
+//! The endpoints of this crate on the host API, and the guard for that whole API.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::Method;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use axum::{Json, Router};
+use flynn_discoverd::Admission as _;
+use flynn_http::Failure;
+use flynn_identity::{Allow, Endpoints, Identities, Rule};
+use flynn_types::error::{ApiError, ErrorCode};
+
+use crate::Membership;
+use crate::membership::now;
+use crate::state::INVITATION_SECONDS;
+
+/// `POST` returns a token as a JSON string.
+pub const JOIN_TOKEN_PATH: &str = "/host/join-token";
+/// `GET` returns the addresses that use this host's ports and that a secret would lock out.
+pub const OUTSIDE_CALLERS_PATH: &str = "/host/outside-callers";
+
+fn endpoints() -> Endpoints<Arc<Membership>> {
+    Endpoints::default().route(Method::POST, JOIN_TOKEN_PATH, Allow::Platform, join_token).route(
+        Method::GET,
+        OUTSIDE_CALLERS_PATH,
+        Allow::Platform,
+        outside_callers,
+    )
+}
+
+pub fn rules() -> Vec<Rule> {
+    endpoints().into_rules()
+}
+
+/// Returns the endpoints. The caller adds the check of the host's key.
+pub fn router(membership: Arc<Membership>, identities: Identities) -> Router {
+    endpoints().into_routes(membership, identities)
+}
+
+/// Refuses strangers on all routes. The firewall does so too, but it covers neither IPv6 nor the moment after another
+/// program has deleted it.
+pub fn for_members(router: Router, membership: Arc<Membership>) -> Router {
+    router.layer(from_fn_with_state(membership, admit))
+}
+
+async fn admit(
+    State(membership): State<Arc<Membership>>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Failure> {
+    let ip = peer.ip().to_canonical();
+    if membership.is_member(SocketAddr::new(ip, peer.port()), membership.own_address().into()) {
+        return Ok(next.run(request).await);
+    }
+    Err(ApiError::new(ErrorCode::Forbidden, format!("this address is no member; see flynn-host allow {ip}")).into())
+}
+
+async fn join_token(State(membership): State<Arc<Membership>>) -> Result<Json<String>, Failure> {
+    let no_secret = || ApiError::object_not_found("this cluster has no secret, so hosts join it without a token");
+    Ok(Json(membership.secret().ok_or_else(no_secret)?.token(now() + INVITATION_SECONDS).expose()))
+}
+
+async fn outside_callers(State(membership): State<Arc<Membership>>) -> Json<BTreeSet<IpAddr>> {
+    let state = membership.state.lock();
+    Json(if state.secret.is_some() { BTreeSet::new() } else { state.outside_callers() })
+}

@@ -1,0 +1,29 @@
+//! The cluster's secret: which hosts get it, and the tunnel between those that have it.
+//!
+//! The host that creates a cluster creates its [`secret`]. The WireGuard key of each address is derived from it, so no
+//! keys are distributed, and a host may change its address. Other hosts ask for the secret at discovery's port ([`join`]);
+//! [`state`] decides whether they get it, and who is a member. A cluster of an earlier release gets a secret once its
+//! update has ended ([`driver`]). Until then it works as before.
+//!
+//! [`Membership::open`] comes before discovery, which uses it as its `Admission`. [`Membership::run`] comes after.
+//!
+//! **Invariant:** a cluster has one secret. It is on disk before it is used for data or given to another host.
+//! **Invariant:** a host with a secret never returns to clear text, and never takes another secret.
+//! **Invariant:** the secret crosses the network only encrypted to the host that asked for it.
+
+#![forbid(unsafe_code)]
+
+pub mod api;
+mod client;
+mod driver;
+mod join;
+mod membership;
+mod secret;
+mod state;
+mod storage;
+
+pub use client::{connect_as_stranger, hosts_of};
+pub use driver::Policy;
+pub use membership::{Config, Membership, MembershipError};
+pub use secret::{InvalidToken, JoinToken};
+pub use storage::FILES;

@@ -1,0 +1,296 @@
+//! This host's part in the cluster: its secret, its tunnel, and its answers to other hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::path::PathBuf;
+
+use flynn_discoverd::Admission;
+use flynn_network::{Ipv4Net, KernelError, Tunnel, TunnelPeer};
+use flynn_types::error::{ApiError, ErrorCode, with_causes};
+use flynn_types::secret::Secret;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::Mutex;
+use tracing::{error, info, warn};
+
+use crate::client::{self, Answer};
+use crate::join::{Exchange, Request, Welcome};
+use crate::secret::ClusterSecret;
+use crate::state::{INVITATION_SECONDS, JoinRules, State};
+use crate::{JoinToken, storage};
+
+pub struct Config {
+    pub network: flynn_network::Config,
+    pub state_dir: PathBuf,
+    /// `--peer-ips`
+    pub peers: BTreeSet<Ipv4Addr>,
+    /// The private subnet of this host's address. If this host creates the secret, others may join from there.
+    pub subnet: Option<Ipv4Net>,
+    pub token: Option<JoinToken>,
+    /// If not, this host neither creates a secret nor agrees to one. It still joins a cluster that has one.
+    pub wants_secret: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum MembershipError {
+    #[error("read the cluster's secret from {}: restore it from another host, where it is the same", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("write {}", path.display())]
+    Write { path: PathBuf, source: io::Error },
+    #[error("set up the encrypted tunnel between hosts, which needs WireGuard or /dev/net/tun in the kernel")]
+    Tunnel(#[from] KernelError),
+}
+
+pub struct Membership {
+    pub(crate) config: Config,
+    pub(crate) state: Mutex<State>,
+    /// With the public keys of the peers, which are slow to derive. Locked while the kernel is changed.
+    tunnel: tokio::sync::Mutex<(Tunnel, BTreeMap<Ipv4Addr, flynn_wireguard::Key>)>,
+    /// Locked while this host asks others for the secret, or creates it.
+    pub(crate) joining: tokio::sync::Mutex<()>,
+    /// The last problem of each source, so that retries do not fill the log.
+    problems: Mutex<BTreeMap<String, String>>,
+}
+
+pub(crate) fn now() -> i64 {
+    chrono::Utc::now().timestamp()
+}
+
+impl Membership {
+    /// Reads the secret. If there is one, brings the tunnel up; [`Self::run`] retries that after an error.
+    pub async fn open(config: Config) -> Result<Self, MembershipError> {
+        let (secret, cache) = storage::load(&config.state_dir)?;
+        let mut state = State::new(secret, cache, config.token.is_some());
+        state.nodes.clone_from(&config.peers);
+        let tunnel = (Tunnel::new(config.network.clone())?, BTreeMap::new()).into();
+        let membership = Self { config, state: state.into(), tunnel, joining: ().into(), problems: Mutex::default() };
+        membership.repair_tunnel().await;
+        Ok(membership)
+    }
+
+    /// Returns the addresses and subnets of the other hosts, or `None` without a secret.
+    pub fn member_networks(&self) -> Option<BTreeSet<Ipv4Net>> {
+        self.secret()?;
+        let hosts = self.other_hosts().into_iter();
+        Some(hosts.flat_map(|(address, subnets)| subnets.into_iter().chain([address.into()])).collect())
+    }
+
+    /// Sets the addresses that may use the ports without being members.
+    pub fn set_allowed(&self, allowed: BTreeSet<Ipv4Net>) {
+        self.state.lock().allowed = allowed;
+    }
+
+    pub(crate) fn own_address(&self) -> Ipv4Addr {
+        self.config.network.external_ip
+    }
+
+    pub(crate) fn secret(&self) -> Option<ClusterSecret> {
+        self.state.lock().secret.clone()
+    }
+
+    pub(crate) fn other_hosts(&self) -> BTreeMap<Ipv4Addr, BTreeSet<Ipv4Net>> {
+        let mut hosts = self.state.lock().hosts();
+        hosts.remove(&self.own_address());
+        hosts
+    }
+
+    /// Logs a problem unless it is the last one of its source.
+    pub(crate) fn report(&self, source: &str, problem: Option<String>) {
+        let mut problems = self.problems.lock();
+        match problem {
+            Some(problem) if problems.get(source) != Some(&problem) => {
+                error!(problem, "{source}");
+                problems.insert(source.to_owned(), problem);
+            }
+            Some(_) => {}
+            None => drop(problems.remove(source)),
+        }
+    }
+
+    pub(crate) async fn repair_tunnel(&self) {
+        if let Some(secret) = self.secret() {
+            let outcome = self.reconcile_tunnel(&secret).await;
+            self.report("cannot reach the other hosts", outcome.err().map(|err| with_causes(&err)));
+        }
+    }
+
+    async fn reconcile_tunnel(&self, secret: &ClusterSecret) -> Result<(), MembershipError> {
+        let (tunnel, public_keys) = &mut *self.tunnel.lock().await;
+        let hosts = self.other_hosts();
+        public_keys.retain(|address, _| hosts.contains_key(address));
+        let peers = hosts.into_iter().map(|(address, subnets)| {
+            let derive = || flynn_wireguard::public_key(secret.tunnel_key(address));
+            TunnelPeer { address, public_key: *public_keys.entry(address).or_insert_with(derive), subnets }
+        });
+        let peers: Vec<_> = peers.collect();
+        Ok(tunnel.reconcile(secret.tunnel_key(self.own_address()), &peers).await?)
+    }
+
+    /// Creates the cluster's secret, unless the tunnel does not work or the secret cannot be saved. Hold `joining`.
+    pub(crate) async fn create_secret(
+        &self,
+        invited: BTreeSet<Ipv4Addr>,
+        networks: BTreeSet<Ipv4Net>,
+    ) -> Result<(), MembershipError> {
+        let (secret, dir) = (ClusterSecret::generate(), &self.config.state_dir);
+        let networks = networks.into_iter().chain(self.config.subnet).collect();
+        let cache = {
+            let cache = &mut self.state.lock().cache;
+            cache.rules = JoinRules { networks, invited, invited_until: now() + INVITATION_SECONDS };
+            cache.rules.invited.remove(&self.own_address());
+            cache.clone()
+        };
+        storage::save_cache(dir, &cache).await?;
+        let created = async {
+            self.reconcile_tunnel(&secret).await?;
+            storage::save_secret(dir, &secret).await
+        };
+        if let Err(err) = created.await {
+            let (tunnel, public_keys) = &mut *self.tunnel.lock().await;
+            public_keys.clear();
+            tunnel.abandon().await?;
+            return Err(err);
+        }
+        self.take_secret(secret);
+        Ok(())
+    }
+
+    fn take_secret(&self, secret: ClusterSecret) {
+        let mut state = self.state.lock();
+        state.secret = Some(secret);
+        info!("this host has the cluster's secret: traffic between hosts is encrypted");
+        for address in state.outside_callers() {
+            warn!(%address, "this address can no longer use the host's ports; flynn-host allow lets it");
+        }
+    }
+
+    /// Asks these hosts for the secret, or introduces this host to them if it has it. Returns those that have a
+    /// secret. Hold `joining`.
+    pub(crate) async fn ask(&self, hosts: BTreeSet<Ipv4Addr>, cluster: Option<String>) -> BTreeSet<Ipv4Addr> {
+        let own_secret = self.secret();
+        let token = own_secret.as_ref().map(ClusterSecret::member_token).or_else(|| self.config.token.clone());
+        let requests = hosts.into_iter().map(|host| {
+            let to = SocketAddrV4::new(host, self.config.network.discovery_port);
+            let answer = client::ask(self.own_address(), to, token.clone(), cluster.clone());
+            async move { (host, answer.await) }
+        });
+        let (mut requests, mut answers) = (requests.collect::<FuturesUnordered<_>>(), BTreeSet::new());
+        while let Some((host, answer)) = requests.next().await {
+            match answer {
+                Answer::Nothing => {}
+                Answer::Refused(reason) => {
+                    self.report(&format!("{host} does not let this host join"), Some(reason));
+                    answers.insert(host);
+                }
+                Answer::Welcome(welcome) => {
+                    answers.insert(host);
+                    self.accept_welcome(host, *welcome).await;
+                    if own_secret.is_none() {
+                        break;
+                    }
+                }
+            }
+        }
+        answers
+    }
+
+    async fn accept_welcome(&self, from: Ipv4Addr, Welcome { secret, rules, hosts, .. }: Welcome) {
+        let is_new = {
+            let mut state = self.state.lock();
+            hosts.into_iter().for_each(|host| state.add_guest(host, now()));
+            if state.secret.is_none() {
+                state.cache.rules = rules;
+            }
+            state.cache.rules.invited.retain(|host| ![from, self.own_address()].contains(host));
+            state.secret.is_none()
+        };
+        if is_new {
+            // The driver saves it. A full disk must not keep a host out of the tunnel.
+            self.take_secret(secret);
+            self.repair_tunnel().await;
+        }
+    }
+
+    async fn welcome(
+        &self,
+        caller: IpAddr,
+        cluster: Option<String>,
+        request: &[u8],
+    ) -> Result<serde_json::Value, ApiError> {
+        let secret = self.secret().ok_or_else(|| ApiError::object_not_found("this host has no secret"))?;
+        let request: Request = serde_json::from_slice(request).map_err(|_| ApiError::syntax())?;
+        let IpAddr::V4(caller) = caller else { return Err(ApiError::validation("", "hosts join by IPv4")) };
+        if cluster.zip(request.cluster.as_ref()).is_some_and(|(own, theirs)| own != *theirs) {
+            return Err(ApiError::new(ErrorCode::ObjectExists, "the caller belongs to another cluster"));
+        }
+        let (token, welcome, is_new) = {
+            let mut state = self.state.lock();
+            let token = state.check_join(&secret, caller, &request, now());
+            let token = token.map_err(|refusal| ApiError::new(ErrorCode::Forbidden, refusal.to_string()))?;
+            if token.is_some() {
+                state.cache.rules.invited.remove(&caller);
+            }
+            let is_new = !state.hosts().contains_key(&caller);
+            state.add_guest(caller, now());
+            let (rules, host_ids) = (state.cache.rules.clone(), state.host_ids.clone());
+            (token, Welcome { secret, rules, hosts: state.established_hosts(), host_ids }, is_new)
+        };
+        if is_new {
+            info!(address = %caller, has_token = token.is_some(), "a host joins");
+            // The caller's first handshake follows the answer at once.
+            self.repair_tunnel().await;
+        }
+        let response = Exchange::new(token).respond(&request, &welcome).ok_or_else(ApiError::syntax)?;
+        serde_json::to_value(response).map_err(|err| ApiError::internal(err.to_string()))
+    }
+
+    /// Creates the secret of a new cluster, unless a peer has one: this host must then join that peer's cluster.
+    async fn found_cluster(&self) -> Result<(), String> {
+        let _joining = self.joining.lock().await;
+        if self.secret().is_some() {
+            return Ok(());
+        }
+        let answers = self.ask(self.other_hosts().into_keys().collect(), None).await;
+        if !answers.is_empty() || self.config.token.is_some() {
+            return Err("this host joins an existing cluster".to_owned());
+        }
+        if !self.config.wants_secret {
+            return Ok(());
+        }
+        let created = self.create_secret(self.config.peers.clone(), BTreeSet::new()).await;
+        let created = created.map_err(|err| with_causes(&err));
+        self.report("cannot create a cluster; --no-encryption does without a tunnel", created.clone().err());
+        created
+    }
+}
+
+impl Admission for Membership {
+    fn is_member(&self, peer: SocketAddr, local: IpAddr) -> bool {
+        self.state.lock().admit(peer, local)
+    }
+
+    fn answer_join<'a>(
+        &'a self,
+        peer: IpAddr,
+        cluster: Option<String>,
+        request: &'a [u8],
+    ) -> BoxFuture<'a, Result<serde_json::Value, ApiError>> {
+        Box::pin(self.welcome(peer, cluster, request))
+    }
+
+    fn prepare_cluster(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.found_cluster())
+    }
+
+    fn database_key(&self) -> Option<Secret> {
+        self.secret().as_ref().map(ClusterSecret::database_key)
+    }
+}
+
+impl fmt::Debug for Membership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Membership").finish_non_exhaustive()
+    }
+}
