@@ -1,5 +1,5 @@
-//! `pg_dumpall` in the PostgreSQL image. Runs the real one, and adds the blob store's files to a cluster backup
-//! (`docs/blobstore.md`).
+//! `pg_dumpall` in the PostgreSQL image. Runs the real one, and adds the blob store's files and the key of the
+//! controller's database to a cluster backup (`docs/blobstore.md`).
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use flynn_blobstore::{database_with_files, dump_with_files};
 use flynn_database::options_from_vars;
 use flynn_discoverd_client::Client;
+use flynn_types::discoverd::{CONTROLLER_SERVICE, ControllerMeta};
 use tokio::process::Command;
 
 use crate::component::var;
@@ -32,14 +33,32 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if let Some(servers) = servers {
         let discovery = Client::from_list(&servers).context("read DISCOVERD")?;
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let database = runtime.block_on(database_with_files(&discovery)).context("look for the blob store")?;
-        if let Some(database) = database {
-            let database = options_from_vars(&var)?.database(&database);
-            let mut command = Command::new(REAL);
-            command.args(&options.arguments);
-            runtime.block_on(dump_with_files(command, &database, &mut tokio::io::stdout()))?;
-            return Ok(ExitCode::SUCCESS);
-        }
+        runtime.block_on(back_up(&discovery, options))?;
+        return Ok(ExitCode::SUCCESS);
     }
     Err(std::process::Command::new(REAL).args(&options.arguments).exec()).context(REAL)
+}
+
+async fn back_up(discovery: &Client, options: &Options) -> anyhow::Result<()> {
+    let files = database_with_files(discovery).await.context("look for the blob store")?;
+    let files = files.map(|name| options_from_vars(&var).map(|options| options.database(&name))).transpose()?;
+    let mut command = Command::new(REAL);
+    command.args(&options.arguments);
+    Ok(dump_with_files(command, files.as_ref(), &key_sql(discovery).await?, &mut tokio::io::stdout()).await?)
+}
+
+/// Returns the SQL that lets another cluster read the secrets in the controller's database.
+async fn key_sql(discovery: &Client) -> anyhow::Result<String> {
+    let Some(key) = discovery.database_key().await.context("get the key of the controller's database")? else {
+        return Ok(String::new());
+    };
+    let meta = discovery.document::<Option<ControllerMeta>>(CONTROLLER_SERVICE).read().await?;
+    let meta = meta.and_then(|meta| meta.value).context("no controller has named its database yet: try again")?;
+    let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let (database, key) = (meta.database, key.expose());
+    anyhow::ensure!(is_plain(&database) && is_plain(key), "psql would not take the database's name {database:?}");
+    Ok(format!(
+        "--\n-- The key of the secrets in the controller's database\n--\n\n\\connect {database}\n\n\
+         INSERT INTO public.former_keys VALUES ('{key}') ON CONFLICT DO NOTHING;\n\n"
+    ))
 }

@@ -45,9 +45,9 @@ pub(super) const HELP: &str = "usage: flynn cluster [--json]
        flynn cluster network disallow <cidr>
        flynn cluster network isolate [-y]
        flynn cluster network open
-       flynn cluster backup [-q] [--file <file>]
-       flynn cluster restore [-y] [-q] [--file <file>]
-       flynn cluster restore --check [--file <file>]
+       flynn cluster backup [-q] [--file <file>] [--recipient <keys>]
+       flynn cluster restore [-y] [-q] [--file <file>] [--identity <file>]
+       flynn cluster restore --check [--file <file>] [--identity <file>]
        flynn cluster scale-out
 
 Manage the clusters configured in ~/.flynnrc
@@ -87,6 +87,8 @@ Options:
   --tls-key=<file>         its private key
   --ca-cert=<file>         certificate authority for git to trust, or for builds (CA_CERTIFICATE)
   --file=<file>            instead of standard output or input
+  --recipient=<keys>       encrypt the backup for these public keys of age, separated by commas
+  --identity=<file>        the private key of age for an encrypted backup
   --check                  change nothing
   -q, --quiet              without progress
   --json                   as JSON

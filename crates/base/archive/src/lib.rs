@@ -10,12 +10,14 @@
 #![forbid(unsafe_code)]
 
 pub mod backup;
+mod encrypted;
 pub mod postgres;
 mod read;
 pub mod restore;
 pub mod runner;
 mod write;
 
+pub use encrypted::Recipients;
 pub use read::{Archive, Member};
 pub use write::{MemberChecksum, Writer};
 
@@ -34,4 +36,10 @@ pub enum ArchiveError {
     Damaged { name: String, source: std::io::Error },
     #[error("{0} is not complete: its last line is missing")]
     Unfinished(String),
+    #[error("the archive is encrypted: name the file with its key by --identity")]
+    Encrypted,
+    #[error("decrypt the archive: {0}")]
+    Decrypt(String),
+    #[error("a recipient is a public key of age-keygen, which starts with age1: {0}")]
+    Recipient(&'static str),
 }

@@ -29,6 +29,9 @@ impl Archive {
     /// Fails if the file is not a tar file or is truncated.
     pub fn open(file: File) -> Result<Self, ArchiveError> {
         let length = file.metadata().map_err(ArchiveError::Read)?.len();
+        if crate::encrypted::is_encrypted(&file).map_err(ArchiveError::Read)? {
+            return Err(ArchiveError::Encrypted);
+        }
         (&file).rewind().map_err(ArchiveError::Read)?;
         let mut members = BTreeMap::new();
         let mut end = 0;

@@ -20,6 +20,7 @@ mod hosts;
 mod input;
 mod names;
 mod serve;
+mod service_meta;
 mod state;
 mod store;
 

@@ -6,17 +6,18 @@ use std::time::Duration;
 
 use flynn_discoverd_client::{Client as Discoverd, Registration};
 use flynn_http::ServerOptions;
-use flynn_types::discoverd::Instance;
+use flynn_types::discoverd::{CONTROLLER_SERVICE, Instance};
 use sqlx::postgres::PgConnectOptions;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::config::Config;
 use crate::database::{self, MigrateError, SchemaChange, migrate};
 use crate::events::Feed;
 use crate::state::ApiState;
-use crate::{api, store};
+use crate::{api, service_meta, store};
 
 /// How long running requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(20);
@@ -50,15 +51,13 @@ pub async fn serve(
 ) -> Result<(), ServeError> {
     let changes = SchemaChange::default();
     let pool = database::pool(database, changes.clone());
-    let ready = shutdown.run_until_cancelled(prepare(&pool));
-    match ready.await {
-        None => return Ok(()),
-        Some(prepared) => prepared?,
-    }
+    let client = discovery.as_ref().map(|discovery| discovery.client.clone());
+    let Some(prepared) = shutdown.run_until_cancelled(prepare(&pool, client.as_ref())).await else { return Ok(()) };
+    let _waiting_for_key = prepared?;
+    let _reencrypting = AbortOnDropHandle::new(tokio::spawn(database::reencrypt::run(pool.clone())));
     // Read before serving, so that no stream misses an event that is committed while the feed starts.
     let newest = async { store::event::newest(&mut *flynn_database::acquire(&pool).await?).await };
     let newest = newest.await.map_err(ServeError::Database)?;
-    let client = discovery.as_ref().map(|discovery| discovery.client.clone());
     let state = ApiState::new(
         config,
         Feed::start(pool.clone(), changes, newest, shutdown.clone()),
@@ -66,6 +65,7 @@ pub async fn serve(
         client,
         shutdown.clone(),
     );
+    let _publishing = AbortOnDropHandle::new(tokio::spawn(service_meta::publish(state.clone())));
     let router = api::router(state.clone());
     let address = listener.local_addr()?;
     let registration = discovery.map(|discovery| register(&discovery, address));
@@ -91,12 +91,16 @@ pub async fn serve(
 
 fn register(discovery: &Discovery, address: SocketAddr) -> Registration {
     info!(%address, "registering as controller");
-    discovery.client.register("controller", discovery.instance.clone())
+    discovery.client.register(CONTROLLER_SERVICE, discovery.instance.clone())
 }
 
-/// Waits until the database takes writes, and migrates it.
-async fn prepare(pool: &sqlx::PgPool) -> Result<(), ServeError> {
+/// Waits until the database takes writes, migrates it, and loads its keys.
+async fn prepare(
+    pool: &sqlx::PgPool,
+    discovery: Option<&Discoverd>,
+) -> Result<Option<AbortOnDropHandle<()>>, ServeError> {
     let connection = flynn_database::wait_writable(pool).await.map_err(ServeError::Database)?;
     // Not returned to the pool, because migrating removes its timeouts.
-    Ok(migrate(&mut connection.detach()).await?)
+    migrate(&mut connection.detach()).await?;
+    flynn_database::encryption::load_keys(pool, discovery).await.map_err(ServeError::Database)
 }

@@ -25,6 +25,8 @@ pub(crate) struct Inner {
     /// Finds hosts. Without it, requests that need a host fail.
     pub(crate) discoverd: Option<Discoverd>,
     pub(crate) health_check: HealthCheck,
+    /// Wakes the task that publishes the owners of services.
+    pub(crate) services_changed: tokio::sync::Notify,
     pub(crate) shutdown: CancellationToken,
     /// Work that continues after its client disconnects. Shutdown waits for it.
     pub(crate) tasks: TaskTracker,
@@ -48,7 +50,16 @@ impl ApiState {
     ) -> Self {
         let health_check = HealthCheck::default();
         let tasks = TaskTracker::new();
-        Self(Arc::new(Inner { config, pool, feed, discoverd, health_check, shutdown, tasks }))
+        Self(Arc::new(Inner {
+            config,
+            pool,
+            feed,
+            discoverd,
+            health_check,
+            services_changed: Default::default(),
+            shutdown,
+            tasks,
+        }))
     }
 
     /// A connection for reading.

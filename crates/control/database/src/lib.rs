@@ -3,12 +3,14 @@
 //! [`options_from_vars`] reads the database's address, and [`pool`] keeps connections to it. [`acquire`] and [`begin`]
 //! take one and retry during a failover, [`listen`] receives notifications, and [`wait_writable`] waits at startup
 //! until the database accepts writes. [`migrate_alone`] and [`apply_migration`] migrate a component's schema.
+//! [`encryption`] has the keys for the secrets in the controller's database.
 //!
 //! **Invariant:** a pool never hands out a connection to a read-only server, such as a deposed primary. It closes such
 //! connections, and callers wait until the name resolves to the new primary.
 
 #![forbid(unsafe_code)]
 
+pub mod encryption;
 mod migrate;
 mod options;
 mod pool;

@@ -1,9 +1,9 @@
 //! Writes rows to the controller's `events` table.
 
+use flynn_database::encryption::encrypt_json;
 use flynn_types::controller::EventType;
 use flynn_types::id::AppId;
 use serde::Serialize;
-use serde_json::value::RawValue;
 use sqlx::PgConnection;
 use sqlx::types::Json;
 use uuid::Uuid;
@@ -13,13 +13,13 @@ pub(crate) struct NewEvent {
     kind: EventType,
     object_id: String,
     app: Option<Uuid>,
-    data: Box<RawValue>,
+    data: Json<serde_json::Value>,
     op: Option<&'static str>,
 }
 
 impl NewEvent {
     pub(crate) fn new(kind: EventType, object_id: &str, data: &impl Serialize) -> Self {
-        let data = serde_json::value::to_raw_value(data).expect("wire types have string keys only");
+        let data = encrypt_json("data", data);
         Self { kind, object_id: object_id.to_owned(), app: None, data, op: None }
     }
 
@@ -39,5 +39,5 @@ pub(crate) async fn insert(sql: &mut PgConnection, event: NewEvent) -> Result<()
     let insert =
         sqlx::query("INSERT INTO events (app_id, object_type, object_id, data, op) VALUES ($1, $2, $3, $4, $5)");
     let insert = insert.bind(event.app).bind(event.kind.as_str()).bind(event.object_id);
-    insert.bind(Json(event.data)).bind(event.op).execute(sql).await.map(drop)
+    insert.bind(event.data).bind(event.op).execute(sql).await.map(drop)
 }

@@ -29,7 +29,7 @@ pub const SLOTS: usize = 10;
 /// Limits job classes that wait for other jobs, which need slots too.
 const CLASS_LIMITS: [(&str, usize); 1] = [("app_deletion", SLOTS / 2)];
 /// The controller's migration that this version needs.
-const REQUIRED_MIGRATION: i64 = 1003;
+const REQUIRED_MIGRATION: i64 = 1020;
 /// How often to check whether the controller has migrated the database.
 const SCHEMA_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of the health check's query.
@@ -93,9 +93,13 @@ pub async fn serve(
         shutdown.clone(),
         ServerOptions::default(),
     ));
-    let result = match shutdown.run_until_cancelled(wait_until_migrated(&pool)).await {
-        Some(Ok(())) => {
-            let discoverd = discovery.as_ref().map(|discovery| discovery.client.clone());
+    let discoverd = discovery.as_ref().map(|discovery| discovery.client.clone());
+    let prepare = async {
+        wait_until_migrated(&pool).await?;
+        flynn_database::encryption::load_keys(&pool, discoverd.as_ref()).await
+    };
+    let result = match shutdown.run_until_cancelled(prepare).await {
+        Some(Ok(_waiting_for_key)) => {
             let registration =
                 discovery.map(|discovery| discovery.client.register("controller-worker", discovery.instance));
             info!("working");

@@ -78,12 +78,28 @@ pub async fn database_with_files(discovery: &Client) -> Result<Option<String>, B
     Ok(meta.and_then(|meta| meta.value).map(|meta| meta.database))
 }
 
-/// Runs `pg_dumpall` and writes its output, extended by the files of the blob store in `database`.
+/// Runs `pg_dumpall` and writes its output, extended by the SQL in `appendix`, and by the files of the blob store if it has
+/// a `database`.
 ///
 /// # Errors
 /// Fails if anything is missing. `output` then lacks the trailer of a complete dump.
 pub async fn dump_with_files(
-    mut pg_dumpall: Command,
+    pg_dumpall: Command,
+    database: Option<&PgConnectOptions>,
+    appendix: &str,
+    output: &mut (impl AsyncWrite + Unpin),
+) -> Result<(), BackupError> {
+    match database {
+        Some(database) => copy_dump_and_files(pg_dumpall, database, output).await?,
+        None => copy_dump(pg_dumpall, output).await?,
+    }
+    write(output, appendix).await?;
+    output.write_all(DUMP_TRAILER).await.map_err(BackupError::Write)?;
+    output.flush().await.map_err(BackupError::Write)
+}
+
+async fn copy_dump_and_files(
+    pg_dumpall: Command,
     database: &PgConnectOptions,
     output: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), BackupError> {
@@ -96,6 +112,15 @@ pub async fn dump_with_files(
     let lock = "SELECT pg_advisory_lock_shared($1, $2)";
     sqlx::query(lock).bind(BACKUP_LOCK.0).bind(BACKUP_LOCK.1).execute(&mut connection).await?;
     let started_at = sqlx::query_scalar("SELECT clock_timestamp()").fetch_one(&mut connection).await?;
+    copy_dump(pg_dumpall, output).await?;
+    add_files(&mut connection, name, started_at, output).await?;
+    // If the connection broke meanwhile, the lock was lost and blobs may be missing.
+    sqlx::query("SELECT 1").execute(&mut connection).await?;
+    Ok(())
+}
+
+/// Copies the dump without its trailer.
+async fn copy_dump(mut pg_dumpall: Command, output: &mut (impl AsyncWrite + Unpin)) -> Result<(), BackupError> {
     let mut child = pg_dumpall.stdout(Stdio::piped()).kill_on_drop(true).spawn().map_err(BackupError::Run)?;
     let stdout = child.stdout.take().ok_or_else(|| BackupError::Run(io::ErrorKind::BrokenPipe.into()))?;
     let trailer = copy_without_trailer(stdout, output).await?;
@@ -103,14 +128,7 @@ pub async fn dump_with_files(
     if !status.success() {
         return Err(BackupError::Failed(status));
     }
-    if trailer != DUMP_TRAILER {
-        return Err(BackupError::Truncated);
-    }
-    add_files(&mut connection, name, started_at, output).await?;
-    // If the connection broke meanwhile, the lock was lost and blobs may be missing.
-    sqlx::query("SELECT 1").execute(&mut connection).await?;
-    output.write_all(DUMP_TRAILER).await.map_err(BackupError::Write)?;
-    output.flush().await.map_err(BackupError::Write)
+    if trailer == DUMP_TRAILER { Ok(()) } else { Err(BackupError::Truncated) }
 }
 
 /// Copies `input` to `output`, except for as many final bytes as [`DUMP_TRAILER`] has. Returns those.

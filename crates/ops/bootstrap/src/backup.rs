@@ -81,9 +81,14 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn open(path: &Path) -> Result<Self> {
+    pub(crate) fn open(path: &Path, identity: Option<&Path>) -> Result<Self> {
         let operation = || format!("read the backup {}", path.display());
-        let archive = Archive::open(File::open(path).with_context(operation)?).with_context(operation)?;
+        let file = File::open(path).with_context(operation)?;
+        let archive = match identity {
+            Some(identity) => Archive::decrypt(file, identity, path.parent()),
+            None => Archive::open(file),
+        };
+        let archive = archive.with_context(operation)?;
         let missing = |name: &str| failure(format!("error finding {name} in backup file: {} lacks it", path.display()));
         let apps: Option<BTreeMap<String, ExpandedFormation>> = archive.json("flynn.json").with_context(operation)?;
         let apps = apps

@@ -28,6 +28,8 @@ pub struct Options {
     pub state: PathBuf,
     /// A file from `flynn cluster backup` to restore.
     pub backup: Option<PathBuf>,
+    /// The file with the age key, if that backup is encrypted.
+    pub identity: Option<PathBuf>,
     /// Prints the generated secrets.
     pub show_secrets: bool,
 }

@@ -42,7 +42,7 @@ pub async fn bootstrap(
     var: impl Fn(&str) -> Option<String> + Send + Sync + 'static,
 ) -> Result<(), Error> {
     Options::check_min_hosts(options.min_hosts)?;
-    let backup = options.backup.as_deref().map(Backup::open).transpose()?;
+    let backup = options.backup.as_deref().map(|path| Backup::open(path, options.identity.as_deref())).transpose()?;
     let state = State::open(&options.state)?;
     let mut manifest = match (&options.steps, &backup) {
         (Some(ids), None) => manifest.only(ids)?,

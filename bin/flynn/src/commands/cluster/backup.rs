@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Seek as _};
+use std::io::{self, Seek as _, Write};
 
 use chrono::Utc;
 use flynn_archive::backup::{self, DUMPS, Dump};
-use flynn_archive::{Archive, Writer};
+use flynn_archive::{Archive, MemberChecksum, Recipients, Writer};
 use flynn_controller_client::{Client, ClientError};
 use flynn_types::controller::ExpandedFormation;
 
@@ -18,24 +18,21 @@ use crate::usage::Arguments;
 use crate::{attach, output};
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
+    let recipients: Option<Recipients> = arguments.value("--recipient").map(str::parse).transpose()?;
     let controller = context.controller().await?;
     let target = Target::open(arguments.value("--file"))?;
+    let quiet = arguments.has("--quiet");
     output::message("Creating cluster backup...");
-    let mut archive = Writer::new(target.writer(true)?, &backup::directory_name(Utc::now()))?;
-    let apps = apps(&controller).await?;
-    archive.json(backup::APPS, &apps)?;
-    for dump in &DUMPS {
-        let Some(job) = dump.job(&apps) else { continue };
-        let file = target.temporary_file()?;
-        let progress = ProgressIo::new(file.try_clone()?, arguments.has("--quiet"));
-        let dumped = attach::pipe(&controller, dump.app, job, Box::new(io::empty()), Box::new(progress)).await;
-        let dumped = dumped.and_then(|()| check_complete(dump, &file));
-        dumped.map_err(|failure| failed(dump.what, failure))?;
-        archive.file(dump.member, &file)?;
-    }
-    let written = archive.finish()?;
-    if let Some(file) = target.written()? {
-        Archive::open(file)?.check(&written)?;
+    if let Some(recipients) = recipients {
+        // It cannot be read back without a private key.
+        let mut encrypted = recipients.encrypt(target.writer(true)?)?;
+        write(&controller, &target, &mut encrypted, quiet).await?;
+        encrypted.finish()?.flush()?;
+    } else {
+        let written = write(&controller, &target, target.writer(true)?, quiet).await?;
+        if let Some(file) = target.written()? {
+            Archive::open(file)?.check(&written)?;
+        }
     }
     target.commit()?;
     if let Err(err) = record(&controller).await {
@@ -43,6 +40,27 @@ pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), 
     }
     output::message("Backup complete.");
     Ok(())
+}
+
+async fn write(
+    controller: &Client,
+    target: &Target,
+    output: impl Write,
+    quiet: bool,
+) -> Result<Vec<MemberChecksum>, Failure> {
+    let mut archive = Writer::new(output, &backup::directory_name(Utc::now()))?;
+    let apps = apps(controller).await?;
+    archive.json(backup::APPS, &apps)?;
+    for dump in &DUMPS {
+        let Some(job) = dump.job(&apps) else { continue };
+        let file = target.temporary_file()?;
+        let progress = ProgressIo::new(file.try_clone()?, quiet);
+        let dumped = attach::pipe(controller, dump.app, job, Box::new(io::empty()), Box::new(progress)).await;
+        let dumped = dumped.and_then(|()| check_complete(dump, &file));
+        dumped.map_err(|failure| failed(dump.what, failure))?;
+        archive.file(dump.member, &file)?;
+    }
+    Ok(archive.finish()?)
 }
 
 /// Notes the time where the cluster's report reads it. The controller only knows of backups that it wrote itself.

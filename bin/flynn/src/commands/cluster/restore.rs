@@ -25,9 +25,9 @@ const APPLIANCE: &str = "postgres";
 
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<(), Failure> {
     let path = arguments.value("--file");
-    let backup = Backup::open(path)?;
+    let backup = Backup::open(path, arguments.value("--identity").map(Path::new))?;
     if arguments.has("--check") {
-        return backup.print_summary(path);
+        return backup.print_summary(path, arguments.has("--identity"));
     }
     let controller = context.controller().await?;
     let is_new_cluster = controller.apps().await?.iter().all(App::is_system);
@@ -108,10 +108,16 @@ struct Backup {
 }
 
 impl Backup {
-    fn open(path: Option<&str>) -> Result<Self, Failure> {
-        let archive = match path {
-            Some(path) => Archive::open(File::open(path).map_err(|err| Failure::new(format!("{path}: {err}")))?),
-            None => Archive::receive(io::stdin()),
+    fn open(path: Option<&str>, identity: Option<&Path>) -> Result<Self, Failure> {
+        let file =
+            path.map(|path| File::open(path).map_err(|err| Failure::new(format!("{path}: {err}")))).transpose()?;
+        let archive = match (file, identity) {
+            (Some(file), None) => Archive::open(file),
+            (None, None) => Archive::receive(io::stdin()),
+            (Some(file), Some(identity)) => {
+                Archive::decrypt(file, identity, path.and_then(|path| Path::new(path).parent()))
+            }
+            (None, Some(identity)) => Archive::decrypt(io::stdin(), identity, None),
         }?;
         let mut apps: BTreeMap<String, ExpandedFormation> = archive.json(backup::APPS)?.unwrap_or_default();
         let controller =
@@ -131,7 +137,7 @@ impl Backup {
     }
 
     /// Reports that the backup is complete and how to bootstrap a cluster from it.
-    fn print_summary(&self, path: Option<&str>) -> Result<(), Failure> {
+    fn print_summary(&self, path: Option<&str>, is_encrypted: bool) -> Result<(), Failure> {
         output::message(&format!("This is a complete backup of the cluster {}.", self.domain()));
         let path = path.unwrap_or("FILE");
         let file = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
@@ -143,6 +149,9 @@ impl Backup {
              ssh root@HOST flynn-host bootstrap --from-backup {file}\n\n\
              and for several hosts add --peer-ips with their addresses, separated by commas."
         ));
+        if is_encrypted {
+            output::message("Copy the file with the key too, and name it by --identity.");
+        }
         Ok(())
     }
 

@@ -53,7 +53,9 @@ async fn migrate_domain(
     let stored = store::cluster::insert_migration(change.sql(), &DomainMigration { old_tls_cert, ..input }).await?;
     let data = DomainMigrationEvent { domain_migration: Some(stored.clone()), error: String::new() };
     change.emit(NewEvent::new(EventType::DomainMigration, &stored.id, &data));
-    change.enqueue("domain_migration", &stored).await?;
+    // The queue is not encrypted. The worker reads the certificates from their table.
+    let args = DomainMigration { old_tls_cert: None, tls_cert: None, ..stored.clone() };
+    change.enqueue("domain_migration", &args).await?;
     change.commit().await?;
     Ok(Json(stored))
 }

@@ -3,6 +3,7 @@
 mod delete;
 mod privileges;
 mod rules;
+mod services;
 
 pub(super) use privileges::Granted;
 
@@ -69,12 +70,14 @@ async fn create(
     })?;
     let current = current_of(change.sql(), &app).await?;
     check(&release, current.as_ref())?;
+    let new_services = services::added(&release, current.as_ref());
     if parameters.get("restored").is_none_or(|restored| restored != "true") {
         let granted = Granted::to(&app, current.as_ref());
         release
             .processes
             .iter()
             .try_for_each(|(kind, process)| granted.check(&format!("processes.{kind}."), process))?;
+        services::check(change.sql(), &app, &new_services).await?;
     }
     let existing = store::artifact::lock_all(change.sql(), &artifacts).await?;
     if let Some(unknown) = artifacts.iter().find(|id| !existing.contains(id)) {
@@ -92,6 +95,9 @@ async fn create(
     let created = store::release::get(change.sql(), id).await?;
     change.emit(NewEvent::new(EventType::Release, id, &created).app(app_id));
     change.commit().await?;
+    if !new_services.is_empty() {
+        api.services_changed.notify_one();
+    }
     Ok(Json(created))
 }
 

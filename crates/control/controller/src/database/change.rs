@@ -2,9 +2,9 @@
 
 use std::fmt::Display;
 
+use flynn_database::encryption::encrypt_json;
 use flynn_types::controller::EventType;
 use serde::Serialize;
-use serde_json::value::RawValue;
 use sqlx::types::Json;
 use sqlx::{PgConnection, PgPool, Postgres, Transaction};
 
@@ -32,7 +32,7 @@ pub(crate) struct NewEvent {
     kind: EventType,
     object_id: String,
     app_id: Option<AppUuid>,
-    data: Box<RawValue>,
+    data: Json<serde_json::Value>,
     op: Option<Op>,
     unique_id: Option<String>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct NewEvent {
 impl NewEvent {
     /// Creates an event without an app. `data` is the object after the change.
     pub(crate) fn new(kind: EventType, object_id: impl Display, data: &impl Serialize) -> Self {
-        let data = serde_json::value::to_raw_value(data).expect("wire types have string keys only");
+        let data = encrypt_json("data", data);
         Self { kind, object_id: object_id.to_string(), app_id: None, data, op: None, unique_id: None }
     }
 
@@ -115,7 +115,7 @@ impl Change {
                  ON CONFLICT (unique_id) DO NOTHING",
             );
             let insert = insert.bind(event.app_id).bind(event.kind.as_str()).bind(event.object_id);
-            let insert = insert.bind(event.unique_id).bind(Json(event.data)).bind(event.op.map(Op::as_str));
+            let insert = insert.bind(event.unique_id).bind(event.data).bind(event.op.map(Op::as_str));
             insert.execute(&mut *self.transaction).await?;
         }
         Ok(self.transaction.commit().await?)

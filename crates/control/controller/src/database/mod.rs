@@ -2,6 +2,7 @@
 
 mod change;
 mod migrate;
+pub(crate) mod reencrypt;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,6 @@
 //! `acme_config` and `acme_lease`.
 
+use flynn_database::encryption::{decrypt_text, encrypt_text};
 use flynn_types::acme::{AcmeAccount, AcmeConfig, ExternalAccount, WithExternalAccount};
 use flynn_types::time::GoTime;
 use sqlx::postgres::PgRow;
@@ -11,13 +12,16 @@ use crate::error::Result;
 
 fn external_account(row: &PgRow) -> Result<ExternalAccount> {
     let kid: String = row.try_get("eab_kid")?;
-    Ok(ExternalAccount { eab_kid: Some(kid).filter(|kid| !kid.is_empty()), eab_hmac_key: row.try_get("eab_hmac_key")? })
+    Ok(ExternalAccount {
+        eab_kid: Some(kid).filter(|kid| !kid.is_empty()),
+        eab_hmac_key: decrypt_text(row, "eab_hmac_key")?,
+    })
 }
 
 /// Returns the configuration, including its keys.
 pub(crate) async fn config(sql: &mut PgConnection) -> Result<WithExternalAccount<AcmeConfig>> {
     let row = sqlx::query("SELECT * FROM acme_config WHERE id = 1").fetch_one(sql).await?;
-    let account_key: String = row.or_default("account_key")?;
+    let account_key: String = decrypt_text(&row, "account_key")?;
     let config = AcmeConfig {
         enabled: row.try_get("enabled")?,
         contact_email: row.or_default("contact_email")?,
@@ -44,8 +48,8 @@ pub(crate) async fn set_config(sql: &mut PgConnection, new: &WithExternalAccount
     );
     let WithExternalAccount { object: new, external_account: external } = new;
     let update = update.bind(new.enabled).bind(&new.contact_email).bind(&new.directory_url);
-    let update = update.bind(new.terms_of_service_agreed).bind(&new.account_key);
-    update.bind(&external.eab_kid).bind(&external.eab_hmac_key).execute(sql).await?;
+    let update = update.bind(new.terms_of_service_agreed).bind(encrypt_text(&new.account_key));
+    update.bind(&external.eab_kid).bind(encrypt_text(&external.eab_hmac_key)).execute(sql).await?;
     Ok(())
 }
 
@@ -53,7 +57,7 @@ pub(crate) async fn set_config(sql: &mut PgConnection, new: &WithExternalAccount
 pub(crate) async fn account(sql: &mut PgConnection) -> Result<WithExternalAccount<AcmeAccount>> {
     let row = sqlx::query("SELECT * FROM acme_config WHERE id = 1").fetch_one(sql).await?;
     let account = AcmeAccount {
-        key: row.or_default("account_key")?,
+        key: decrypt_text(&row, "account_key")?,
         directory: row.or_default("account_directory")?,
         url: row.or_default("account_url")?,
         email: row.or_default("account_email")?,
@@ -67,7 +71,7 @@ pub(crate) async fn set_account(sql: &mut PgConnection, new: &AcmeAccount) -> Re
         "UPDATE acme_config SET account_key = $1, account_directory = $2, account_url = $3, account_email = $4
          WHERE id = 1",
     );
-    update.bind(&new.key).bind(&new.directory).bind(&new.url).bind(&new.email).execute(sql).await?;
+    update.bind(encrypt_text(&new.key)).bind(&new.directory).bind(&new.url).bind(&new.email).execute(sql).await?;
     Ok(())
 }
 

@@ -1,8 +1,8 @@
 //! `backups` and `domain_migrations`.
 
+use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_types::controller::{BackupStatus, ClusterBackup, DomainMigration};
 use sqlx::postgres::PgRow;
-use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
@@ -56,12 +56,13 @@ pub(crate) async fn insert_migration(sql: &mut PgConnection, new: &DomainMigrati
          VALUES ($1, $2, $3, $4, $5) RETURNING *",
     );
     let insert = insert.bind(Uuid::new_v4()).bind(&new.old_domain).bind(&new.domain);
-    let insert = insert.bind(new.old_tls_cert.as_ref().map(Json)).bind(new.tls_cert.as_ref().map(Json));
+    let insert = insert.bind(new.old_tls_cert.as_ref().map(|certificate| encrypt_json("old_tls_cert", certificate)));
+    let insert = insert.bind(new.tls_cert.as_ref().map(|certificate| encrypt_json("tls_cert", certificate)));
     let row = insert.fetch_one(sql).await?;
     Ok(DomainMigration {
         id: row.id("migration_id")?,
-        old_tls_cert: row.json("old_tls_cert")?,
-        tls_cert: row.json("tls_cert")?,
+        old_tls_cert: decrypt_json(&row, "old_tls_cert")?,
+        tls_cert: decrypt_json(&row, "tls_cert")?,
         old_domain: row.try_get("old_domain")?,
         domain: row.try_get("domain")?,
         created_at: row.time("created_at")?,

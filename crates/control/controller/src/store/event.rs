@@ -1,9 +1,8 @@
 //! `events`.
 
+use flynn_database::encryption::decrypt_raw_json;
 use flynn_types::controller::{Event, EventType};
-use serde_json::value::RawValue;
 use sqlx::postgres::PgRow;
-use sqlx::types::Json;
 use sqlx::{PgConnection, Postgres, QueryBuilder, Row as _};
 
 use super::{AppUuid, Columns as _, all};
@@ -20,7 +19,7 @@ fn stored(row: &PgRow) -> sqlx::Result<StoredEvent> {
         app_id: row.optional_id("app_id")?,
         object_type: EventType::ALL.iter().copied().find(|variant| variant.as_str() == kind),
         object_id: object_id.clone(),
-        data: row.try_get::<Option<Json<Box<RawValue>>>, _>("data")?.map(|json| json.0),
+        data: decrypt_raw_json(row, "data")?,
         created_at: row.time("created_at")?,
     };
     Ok(StoredEvent { id, app_id: row.try_get::<Option<AppUuid>, _>("app_id")?, kind, object_id, event })

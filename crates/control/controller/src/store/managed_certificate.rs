@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
+use flynn_database::encryption::{decrypt_text, encrypt_text};
 use flynn_types::acme::{AcmeRecord, ManagedCertificate, ManagedCertificateStatus};
 use flynn_types::router::Certificate;
 use serde_json::Value;
@@ -37,7 +38,7 @@ fn certificate(row: &PgRow) -> sqlx::Result<ManagedCertificate> {
             .find(|variant| status_name(*variant) == status)
             .unwrap_or(Pending),
         cert: row.or_default("cert")?,
-        key: row.or_default("key")?,
+        key: decrypt_text(row, "key")?,
         expires_at: time("expires_at")?,
         last_error: row.or_default("last_error")?,
         last_error_at: time("last_error_at")?,
@@ -87,7 +88,12 @@ pub(crate) async fn update(sql: &mut PgConnection, id: Uuid, new: &ManagedCertif
             last_error = nullif($6, ''), last_error_at = $7, notes = NULL, updated_at = now()
          WHERE id = $1 AND deleted_at IS NULL RETURNING *",
     );
-    let update = update.bind(id).bind(status_name(new.status)).bind(&new.cert).bind(&new.key).bind(new.expires_at.0);
+    let update = update
+        .bind(id)
+        .bind(status_name(new.status))
+        .bind(&new.cert)
+        .bind(encrypt_text(&new.key))
+        .bind(new.expires_at.0);
     let row = update.bind(&new.last_error).bind(new.last_error_at.0).fetch_optional(sql).await?;
     Ok(certificate(&row.ok_or(Error::NotFound)?)?)
 }
@@ -142,8 +148,12 @@ pub(crate) async fn record_order(
             last_error = nullif($6, ''), last_error_at = $7, notes = $8, updated_at = now()
          WHERE domain = $1 AND deleted_at IS NULL RETURNING *",
     );
-    let update =
-        update.bind(domain).bind(status_name(new.status)).bind(&new.cert).bind(&new.key).bind(new.expires_at.0);
+    let update = update
+        .bind(domain)
+        .bind(status_name(new.status))
+        .bind(&new.cert)
+        .bind(encrypt_text(&new.key))
+        .bind(new.expires_at.0);
     let update = update.bind(&new.last_error).bind(new.last_error_at.0).bind(notes);
     Ok(record(&update.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }

@@ -1,6 +1,10 @@
 //! `releases` and their artifacts.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_types::controller::Release;
+use flynn_types::discoverd::is_platform_service;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
@@ -28,9 +32,9 @@ pub(crate) fn release(row: &PgRow) -> sqlx::Result<Release> {
         app_id: row.optional_id("app_id")?,
         artifact_id: artifact_ids.first().cloned().unwrap_or_default(),
         artifact_ids,
-        env: row.json("env")?,
+        env: decrypt_json(row, "env")?,
         meta: row.json("meta")?,
-        processes: row.json("processes")?,
+        processes: decrypt_json(row, "processes")?,
         created_at: row.time("created_at")?,
     })
 }
@@ -83,7 +87,8 @@ pub(crate) async fn insert(
 ) -> Result<()> {
     let insert =
         sqlx::query("INSERT INTO releases (release_id, app_id, env, meta, processes) VALUES ($1, $2, $3, $4, $5)");
-    let insert = insert.bind(id).bind(app_id).bind(Json(&new.env)).bind(Json(&new.meta)).bind(Json(&new.processes));
+    let insert = insert.bind(id).bind(app_id).bind(encrypt_json("env", &new.env)).bind(Json(&new.meta));
+    let insert = insert.bind(encrypt_json("processes", &new.processes));
     insert.execute(&mut *sql).await?;
     let link = sqlx::query(
         "INSERT INTO release_artifacts (release_id, artifact_id, index)
@@ -128,4 +133,17 @@ pub(crate) async fn unused_layers(sql: &mut PgConnection, layers: &[String]) -> 
                     'layers', jsonb_build_array(jsonb_build_object('id', id))))))",
     );
     Ok(unused.bind(layers).fetch_all(sql).await?)
+}
+
+/// Returns the names of the apps that declare each service in any of their releases. Omits the platform's own services.
+pub(crate) async fn service_owners(sql: &mut PgConnection) -> sqlx::Result<BTreeMap<String, BTreeSet<String>>> {
+    let owners = sqlx::query_as::<_, (String, Vec<String>)>(
+        "SELECT service #>> '{}', array_agg(DISTINCT a.name::text)
+         FROM (SELECT app_id, processes FROM releases WHERE deleted_at IS NULL
+               UNION ALL SELECT a.app_id, processes FROM apps a JOIN releases USING (release_id)) r
+         JOIN apps a USING (app_id), jsonb_path_query(r.processes, '$.*.ports[*].service.name') service
+         WHERE a.deleted_at IS NULL AND service #>> '{}' <> '' GROUP BY 1",
+    );
+    let owners = owners.fetch_all(sql).await?.into_iter().filter(|(service, _)| !is_platform_service(service));
+    Ok(owners.map(|(service, apps)| (service, apps.into_iter().collect())).collect())
 }

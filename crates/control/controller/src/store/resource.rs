@@ -1,8 +1,8 @@
 //! `providers`, `resources` and `app_resources`.
 
+use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_types::controller::{Provider, Resource};
 use sqlx::postgres::PgRow;
-use sqlx::types::Json;
 use sqlx::{PgConnection, Row as _};
 use uuid::Uuid;
 
@@ -57,7 +57,7 @@ fn resource(row: &PgRow) -> sqlx::Result<Resource> {
         id: row.id("resource_id")?,
         provider_id: row.id("provider_id")?,
         external_id: row.try_get("external_id")?,
-        env: row.json("env")?,
+        env: decrypt_json(row, "env")?,
         apps: apps.iter().map(AppUuid::to_string).collect(),
         created_at: row.time("created_at")?,
     })
@@ -93,7 +93,7 @@ pub(crate) async fn upsert(sql: &mut PgConnection, id: Uuid, provider_id: Uuid, 
          ON CONFLICT (resource_id) DO UPDATE
             SET external_id = excluded.external_id, env = excluded.env, deleted_at = NULL",
     );
-    let insert = insert.bind(id).bind(provider_id).bind(&new.external_id).bind(Json(&new.env));
+    let insert = insert.bind(id).bind(provider_id).bind(&new.external_id).bind(encrypt_json("env", &new.env));
     insert.execute(sql).await?;
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `http_routes`, `tcp_routes`, `certificates` and what links them.
 
+use flynn_database::encryption::{decrypt_text, encrypt_text};
 use flynn_types::router::{Certificate, Route, RouteKind};
 use flynn_types::time::GoTime;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ fn route(row: &PgRow) -> sqlx::Result<Route> {
         id => Some(Certificate {
             id,
             cert: row.try_get("cert")?,
-            key: row.try_get("key")?,
+            key: decrypt_text(row, "key")?,
             created_at: time("certificate_created_at")?,
             updated_at: time("certificate_updated_at")?,
             ..Certificate::default()
@@ -226,7 +227,8 @@ pub(crate) async fn link(sql: &mut PgConnection, route_id: Uuid, cert: &str, key
                 THEN certificates.updated_at ELSE now() END
          RETURNING id",
     );
-    let certificate = insert.bind(cert).bind(key).bind(Sha256::digest(cert).to_vec()).fetch_one(&mut *sql).await?;
+    let certificate =
+        insert.bind(cert).bind(encrypt_text(key)).bind(Sha256::digest(cert).to_vec()).fetch_one(&mut *sql).await?;
     unlink(sql, route_id).await?;
     let link = sqlx::query("INSERT INTO route_certificates (http_route_id, certificate_id) VALUES ($1, $2)");
     link.bind(route_id).bind(certificate).execute(sql).await?;

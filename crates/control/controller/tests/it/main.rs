@@ -7,6 +7,7 @@ mod admission;
 mod apps;
 mod cluster;
 mod deployments;
+mod encryption;
 mod events;
 mod faults;
 mod fixture;

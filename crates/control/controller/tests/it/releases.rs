@@ -226,3 +226,21 @@ async fn an_app_keeps_its_privileges_but_only_system_apps_get_new_ones() {
     let job = json!({ "release": of_tools.id, "mounts_from": "web" });
     controller.post("/apps/shop/jobs", &job).await.error(400, more.trim_start_matches("processes.web."));
 }
+
+#[tokio::test]
+async fn a_service_belongs_to_the_app_that_declared_it_first() {
+    let controller = Controller::start().await;
+    let (shop, bank) = (controller.app("shop").await, controller.app("bank").await);
+    let release = |app: &str| {
+        let ports = json!([{"port": 80, "proto": "tcp", "service": {"name": "search", "create": true}}]);
+        json!({"app_id": app, "processes": {"web": {"args": ["x"], "ports": ports}}})
+    };
+    controller.post("/releases", &release(&shop.id)).await.json::<Release>();
+    let message = "processes.web.ports names the service search, which belongs to the app shop: choose another name";
+    controller.post("/releases", &release(&bank.id)).await.error(400, message);
+    // A name that is shared already stays so.
+    controller.post("/releases?restored=true", &release(&bank.id)).await.json::<Release>();
+    for app in [&bank.id, &shop.id] {
+        controller.post("/releases", &release(app)).await.json::<Release>();
+    }
+}

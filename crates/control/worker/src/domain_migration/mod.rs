@@ -6,8 +6,8 @@ mod redeploy_system_apps;
 
 use flynn_certificate::CertificateError;
 use flynn_controller_client::ClientError;
+use flynn_database::encryption::{decrypt_json, encrypt_json};
 use flynn_types::controller::{DomainMigration, DomainMigrationEvent, EventType, TlsCert};
-use sqlx::types::Json;
 use sqlx::{PgPool, Row as _};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -101,10 +101,11 @@ impl Migrator<'_> {
         self.ensure_active().await?;
         let domain = &migration.domain;
         let issued = flynn_certificate::issue(&[domain.clone(), format!("*.{domain}")])?;
-        let update = sqlx::query_scalar::<_, Json<TlsCert>>(
+        let update = sqlx::query(
             "UPDATE domain_migrations SET tls_cert = coalesce(tls_cert, $2) WHERE migration_id = $1 RETURNING tls_cert",
         );
-        let stored = update.bind(id).bind(Json(&issued)).fetch_one(&self.context.pool).await?.0;
+        let row = update.bind(id).bind(encrypt_json("tls_cert", &issued)).fetch_one(&self.context.pool).await?;
+        let stored: TlsCert = decrypt_json(&row, "tls_cert")?;
         migration.tls_cert = Some(stored.clone());
         Ok(stored)
     }
@@ -129,15 +130,11 @@ async fn load_unfinished(pool: &PgPool, id: Uuid) -> Result<Option<DomainMigrati
          WHERE migration_id = $1 AND finished_at IS NULL",
     );
     let Some(row) = query.bind(id).fetch_optional(pool).await? else { return Ok(None) };
-    let certificate = |column: &str| -> Result<Option<TlsCert>, sqlx::Error> {
-        let stored = row.try_get::<Option<Json<Option<TlsCert>>>, _>(column)?;
-        Ok(stored.and_then(|json| json.0))
-    };
     let created_at: Option<chrono::DateTime<chrono::Utc>> = row.try_get("created_at")?;
     Ok(Some(DomainMigration {
         id: id.to_string(),
-        old_tls_cert: certificate("old_tls_cert")?,
-        tls_cert: certificate("tls_cert")?,
+        old_tls_cert: decrypt_json(&row, "old_tls_cert")?,
+        tls_cert: decrypt_json(&row, "tls_cert")?,
         old_domain: row.try_get("old_domain")?,
         domain: row.try_get("domain")?,
         created_at: created_at.map(Into::into),

@@ -29,6 +29,9 @@ const CLEANUP_SQL: &str = include_str!("restore/forget.sql");
 /// Lists the old cluster's system apps.
 const SYSTEM_APPS_SQL: &str = include_str!("restore/apps.sql");
 
+/// Lists the keys of the secrets in the old cluster's database.
+const KEYS_SQL: &str = include_str!("restore/keys.sql");
+
 /// Standbys may lag while the dump loads. The next transaction waits for them, which also covers all earlier writes.
 const SCRIPT: &str = r#"
 set -eo pipefail
@@ -36,6 +39,7 @@ gzip --decompress | PGOPTIONS="-c synchronous_commit=off" psql --quiet --output=
 psql --quiet --output=/dev/null --set=ON_ERROR_STOP=1 --single-transaction --dbname="$CONTROLLER" \
   --set=images="$IMAGES" --file=- <<< "$FORGET"
 psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --command="$APPS"
+psql --quiet --tuples-only --no-align --set=ON_ERROR_STOP=1 --dbname="$CONTROLLER" --file=- <<< "$KEYS"
 "#;
 
 /// Harmless errors that every dump causes in a new database.
@@ -83,14 +87,24 @@ impl Restore {
             let last = errors.last().map_or("", String::as_str);
             return Err(failure(format!("the databases cannot be loaded (exit status {}): {last}", result.status)));
         }
-        let apps: OldApps =
-            serde_json::from_slice(&result.stdout).with_context(|| "read the old system components".into())?;
+        let apps = decrypt_apps(&String::from_utf8_lossy(&result.stdout))?;
         for error in &errors {
             context.info(error);
         }
         context.restore_secrets(&apps)?;
         Outcome::secret(&RestoreOutput { apps })
     }
+}
+
+/// Parses the job's output: the apps as one line of JSON, then a line for each key.
+fn decrypt_apps(output: &str) -> Result<OldApps> {
+    let reading = || "read the old system components".to_owned();
+    let (apps, keys) = output.split_once('\n').unwrap_or((output, ""));
+    let others =
+        keys.split_whitespace().map(str::parse).collect::<std::result::Result<_, _>>().with_context(reading)?;
+    let mut apps = serde_json::from_str(apps).with_context(reading)?;
+    flynn_keyring::Keyring { current: None, others }.decrypt_json("", &mut apps).with_context(reading)?;
+    serde_json::from_value(apps).with_context(reading)
 }
 
 fn load_job(host: &Host, postgres: &AppState, extra_env: [(&str, String); 2]) -> Job {
@@ -100,7 +114,7 @@ fn load_job(host: &Host, postgres: &AppState, extra_env: [(&str, String); 2]) ->
     env.extend(
         postgres.release.env.iter().filter(|(name, _)| name.starts_with("PG")).map(|(k, v)| (k.clone(), v.clone())),
     );
-    let own = [("FORGET", CLEANUP_SQL.to_owned()), ("APPS", SYSTEM_APPS_SQL.to_owned())];
+    let own = [("FORGET", CLEANUP_SQL.to_owned()), ("APPS", SYSTEM_APPS_SQL.to_owned()), ("KEYS", KEYS_SQL.to_owned())];
     env.extend(own.into_iter().chain(extra_env).map(|(name, value)| (name.to_owned(), value)));
     Job {
         id: JobId::new(&host.id, Uuid::new_v4()).to_string(),

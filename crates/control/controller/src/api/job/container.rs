@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use flynn_types::controller::{App, NewJob, Release};
-use flynn_types::host::{ContainerConfig, Job, Mountspec, metadata};
+use flynn_types::host::{ContainerConfig, DEFAULT_CAPABILITIES, Job, Mountspec, metadata};
 use flynn_types::image::{Artifact, DEFAULT_ENTRYPOINT, ImageEntrypoint};
 
 /// Returns the host job, without volumes. If `attached`, a client will write to its standard input.
 pub(super) fn job(id: &str, app: &App, release: &Release, artifacts: &[Artifact], new: &NewJob, attached: bool) -> Job {
-    let entrypoint = entrypoint(artifacts);
+    let mut entrypoint = entrypoint(artifacts);
+    // Anyone who deploys can write an image's manifest.
+    entrypoint.linux_capabilities.retain(|name| app.is_system() || DEFAULT_CAPABILITIES.contains(&name.as_str()));
     let mut resources = new.resources.clone();
     resources.fill_defaults();
     let mounts = release.processes.get(&new.mounts_from).map(|process| process.mounts.clone()).unwrap_or_default();
@@ -101,6 +103,7 @@ mod tests {
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
             working_dir: "/app".into(),
             uid: Some(7),
+            linux_capabilities: vec!["CAP_KILL".into(), "CAP_SYS_ADMIN".into()],
             ..ImageEntrypoint::default()
         };
         let layer = ImageLayer { id: format!("{name}-layer"), ..ImageLayer::default() };
@@ -140,6 +143,7 @@ mod tests {
         assert_eq!((env("R"), env("N"), env("FLYNN_PROCESS_TYPE")), (None, Some("request"), Some("")));
         assert_eq!((attached.metadata["k"].as_str(), &*attached.metadata[metadata::APP_NAME]), ("v", "shop"));
         assert!(!attached.is_system());
+        assert_eq!(attached.config.linux_capabilities, Some(vec!["CAP_KILL".to_owned()]));
         let platform = App { meta: [(metadata::SYSTEM_APP.to_owned(), "true".to_owned())].into(), ..app.clone() };
         assert!(job("h-u", &platform, &release, &images, &NewJob::default(), false).is_system());
         let config = &attached.config;

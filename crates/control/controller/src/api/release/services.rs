@@ -1,0 +1,40 @@
+//! A service's name belongs to the first app that declares it: its instances receive that app's requests.
+
+use std::collections::BTreeMap;
+
+use flynn_types::controller::{App, Release};
+use sqlx::PgConnection;
+
+use crate::error::{Result, invalid};
+use crate::store;
+
+/// Returns the services that `current` lacks, each with a process type that declares it.
+pub(super) fn added<'a>(release: &'a Release, current: Option<&Release>) -> BTreeMap<&'a str, &'a str> {
+    let mut services = declared(release);
+    let existing = current.map(declared).unwrap_or_default();
+    services.retain(|service, _| !existing.contains_key(service));
+    services
+}
+
+fn declared(release: &Release) -> BTreeMap<&str, &str> {
+    let ports = release.processes.iter().flat_map(|(kind, process)| process.ports.iter().map(move |port| (kind, port)));
+    ports.filter_map(|(kind, port)| Some((port.service.as_ref()?.name.as_str(), kind.as_str()))).collect()
+}
+
+/// Fails if one of the services belongs to other apps only. Others wait with their check until the transaction ends.
+pub(super) async fn check(sql: &mut PgConnection, app: &App, services: &BTreeMap<&str, &str>) -> Result<()> {
+    if services.is_empty() || app.is_system() {
+        return Ok(());
+    }
+    sqlx::query("SELECT pg_advisory_xact_lock(hashtext('flynn'), hashtext('services'))").execute(&mut *sql).await?;
+    let all_owners = store::release::service_owners(sql).await?;
+    for (service, kind) in services {
+        if let Some(owner) =
+            all_owners.get(*service).filter(|owners| !owners.contains(&app.name)).and_then(|it| it.first())
+        {
+            let reason = format!("names the service {service}, which belongs to the app {owner}: choose another name");
+            return Err(invalid(&format!("processes.{kind}.ports"), reason));
+        }
+    }
+    Ok(())
+}
