@@ -71,7 +71,7 @@ fn rows(before: &Processes, after: &Processes) -> BTreeMap<String, Row> {
     rows
 }
 
-/// The daemon and everything in its jobs.
+/// The daemon, its tunnel, and everything in its jobs.
 fn processes(platform: &Platform) -> anyhow::Result<Processes> {
     let host = platform.cluster.host(0);
     let HostState::Running(daemons) = host.state() else { anyhow::bail!("the host has no daemon") };
@@ -79,7 +79,8 @@ fn processes(platform: &Platform) -> anyhow::Result<Processes> {
     for entry in std::fs::read_dir("/proc")?.flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
         let read = |file: &str| std::fs::read_to_string(entry.path().join(file)).unwrap_or_default();
-        if !daemons.contains(&pid) && !read("cgroup").contains(&host.cgroup()) {
+        let is_tunnel = read("cmdline").ends_with("flynn-host\0tunnel\0");
+        if !daemons.contains(&pid) && !is_tunnel && !read("cgroup").contains(&host.cgroup()) {
             continue;
         }
         // The process may have exited.
@@ -104,6 +105,7 @@ fn name(command: &str) -> String {
     let program = words.next().unwrap_or_default().rsplit('/').next().unwrap_or_default().trim_end_matches(':');
     match (program, words.next()) {
         ("flynn-system", Some(component)) => component.to_owned(),
+        ("flynn-host", Some("tunnel")) => "tunnel in user space".to_owned(),
         ("postgres", _) => "PostgreSQL's own processes".to_owned(),
         (program, _) => program.to_owned(),
     }

@@ -20,6 +20,7 @@ mod jobs;
 mod logs;
 mod many_jobs;
 mod memory;
+mod network;
 mod page;
 mod platform;
 mod poll;
@@ -53,9 +54,10 @@ struct Cli {
     first: usize,
     #[arg(long, hide = true, default_value_t = 1)]
     step: usize,
-    /// Only these: start, many, memory, discovery, dns, platform, install, failover, recovery, cold-start, thousand,
-    /// push, controller, scheduler, blobstore, docker, logs, client, router, or parts of the router: router-memory,
-    /// router-http, router-tls, router-http2, router-changes, router-thousands. Only if named: dockerfiles
+    /// Only these: start, many, memory, discovery, dns, network, platform, install, failover, recovery, cold-start,
+    /// thousand, push, controller, scheduler, blobstore, docker, logs, client, router, or parts of the router:
+    /// router-memory, router-http, router-tls, router-http2, router-changes, router-thousands. Only if named:
+    /// dockerfiles
     only: Vec<String>,
 }
 
@@ -67,6 +69,7 @@ const ALL: &[(&str, Measurement)] = &[
     ("memory", memory::idle),
     ("discovery", discovery::measure),
     ("dns", dns::compare),
+    ("network", network::measure),
     ("platform", platform::measure),
     ("install", install::measure),
     ("failover", failover::measure),

@@ -187,6 +187,16 @@ impl Cluster {
         Ok(())
     }
 
+    /// Runs a shell script at the hub: a machine at 10.99.0.1 that is no host, and whose bridge `lan` carries all traffic
+    /// between the hosts. Returns its standard output, and fails if it does.
+    pub fn run_at_hub(&self, script: &str) -> anyhow::Result<String> {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", self.hub_id.proc("ns/net").display())).args(["sh", "-c", script]);
+        let output = command.stdin(Stdio::null()).output().context("run nsenter")?;
+        anyhow::ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
     /// Power cut of all hosts at once.
     pub fn kill_all(&self) -> anyhow::Result<()> {
         for init in self.hosts().filter_map(|host| host.init()) {

@@ -5,15 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
 use flynn_blobstore_client::Blobstore;
 use flynn_build_env::BuildEnv;
 use flynn_http::{Client, Egress, Json, MAX_BODY, ServerOptions, not_found, with_text_fallbacks};
+use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_oci::Login;
 use flynn_types::build::BUILD_ENV_APP;
 use flynn_types::controller::Release;
@@ -64,16 +63,26 @@ pub async fn serve(config: Config, listener: TcpListener, shutdown: Cancellation
     info!(address = %listener.local_addr()?, "listening");
     let layers = Layers::new(config.blobstore.clone(), config.work_dir.clone(), config.max_layer_bytes);
     let shared = Arc::new(Shared { controller: Client::new(&config.controller), layers, config });
-    let router = Router::new()
-        .route("/layer/{id}", get(find).post(receive))
-        .route("/artifact", post(create))
-        .route("/fetch", post(fetch_image));
-    let router = with_text_fallbacks(router)
-        .layer(middleware::from_fn_with_state(Arc::clone(&shared), authorize))
-        .route("/.well-known/status", get(status))
-        .with_state(shared);
+    let [open, guarded] = endpoints().map(|it| it.into_routes(Arc::clone(&shared), Identities::new(None)));
+    let router = with_text_fallbacks(guarded).layer(middleware::from_fn_with_state(shared, authorize)).merge(open);
     let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, ..ServerOptions::default() };
     flynn_http::serve(listener, router, shutdown, options).await
+}
+
+/// Returns the open endpoints, and those that need credentials of the controller.
+fn endpoints() -> [Endpoints<Arc<Shared>>; 2] {
+    let open = Endpoints::default().route(Method::GET, "/.well-known/status", Allow::Anyone, status);
+    let guarded = Endpoints::default()
+        .route(Method::GET, "/layer/{id}", Allow::KeyHolders, find)
+        .route(Method::POST, "/layer/{id}", Allow::KeyHolders, receive)
+        .route(Method::POST, "/artifact", Allow::KeyHolders, create)
+        .route(Method::POST, "/fetch", Allow::KeyHolders, fetch_image);
+    [open, guarded]
+}
+
+/// Returns the endpoints with their callers.
+pub fn rules() -> Vec<Rule> {
+    endpoints().into_iter().flat_map(Endpoints::into_rules).collect()
 }
 
 async fn status(State(shared): State<Arc<Shared>>) -> Response {

@@ -15,5 +15,6 @@ mod fetch;
 mod image;
 mod layers;
 
+pub use api::rules;
 pub use api::{Config, serve};
 pub use flynn_layer::MAX_LAYER_SIZE;

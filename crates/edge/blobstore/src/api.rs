@@ -6,8 +6,9 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::{Json, Router, routing};
+use axum::{Json, Router};
 use flynn_http::SendFile;
+use flynn_identity::{Allow, Endpoints, Identities, Rule};
 use flynn_types::status::{Health, Status};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
@@ -15,7 +16,7 @@ use tracing::warn;
 
 use crate::backend::volumes;
 use crate::error::Error;
-use crate::keys::Keys;
+use crate::keys::{self, Keys};
 use crate::path;
 use crate::respond::plan;
 use crate::store::{BlobSource, Store};
@@ -30,14 +31,21 @@ struct Shared {
     version: String,
 }
 
-pub(crate) fn router(store: Store, keys: Keys, version: String) -> Router {
-    let peers = volumes::peer_api::router(store.volumes());
-    let shared = Shared { store: Arc::new(store), keys, version };
-    let own = Router::new().route("/.well-known/status", routing::get(status));
-    own.route("/.well-known/single-copies/{without}", routing::get(single_copies))
-        .fallback(handle)
-        .with_state(shared)
-        .merge(peers)
+fn endpoints() -> Endpoints<Shared> {
+    Endpoints::default()
+        .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
+        .route(Method::GET, "/.well-known/single-copies/{without}", Allow::HOSTS, single_copies)
+        .fallback(keys::RULES, handle)
+}
+
+/// Returns the endpoints with their callers.
+pub fn rules() -> Vec<Rule> {
+    [endpoints().into_rules(), volumes::peer_api::endpoints().into_rules()].concat()
+}
+
+pub(crate) fn router(store: Store, keys: Keys, version: String, identities: Identities) -> Router {
+    let peers = volumes::peer_api::endpoints().into_routes(store.volumes(), identities.clone());
+    endpoints().into_routes(Shared { store: Arc::new(store), keys, version }, identities).merge(peers)
 }
 
 /// Responds with the number of files that have their last copy on each host, once one host is gone.

@@ -3,8 +3,20 @@
 use std::fmt;
 
 use base64::Engine as _;
+use flynn_identity::{Allow, Rule};
 use flynn_types::secret::Secret;
 use http::{HeaderMap, Method, header};
+
+/// The requests for files, as [`Keys::allow`] decides them.
+pub(crate) const RULES: [Rule; 7] = [
+    Rule { method: Method::GET, path: "/{name}", allow: Allow::Anyone },
+    Rule { method: Method::GET, path: "/", allow: Allow::KeyHolders },
+    Rule { method: Method::GET, path: "/repos/{name}", allow: Allow::KeyHolders },
+    Rule { method: Method::GET, path: "/builds/{name}", allow: Allow::KeyHolders },
+    Rule { method: Method::GET, path: "/{name}-cache.tgz", allow: Allow::KeyHolders },
+    Rule { method: Method::PUT, path: "/{name}", allow: Allow::KeyHolders },
+    Rule { method: Method::DELETE, path: "/{name}", allow: Allow::KeyHolders },
+];
 
 /// Keys with full access. An empty list allows every request.
 #[derive(Clone, Default)]

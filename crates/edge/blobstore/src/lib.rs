@@ -28,6 +28,7 @@ mod schema;
 mod serve;
 mod store;
 
+pub use api::rules;
 pub use backend::BackendError;
 pub use backend::settings::{Settings, SettingsError};
 pub use backup::{BackupError, database_with_files, dump_with_files};

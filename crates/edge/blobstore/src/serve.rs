@@ -102,9 +102,10 @@ pub async fn serve(
     }
     info!(address = %listener.local_addr()?, "listening");
     let roster = discovery.as_ref().map(|discovery| discovery.client.document(roster::SERVICE));
+    let identities = flynn_identity::Identities::new(discovery.as_ref().map(|discovery| &discovery.client));
     let registration = discovery.map(|discovery| discovery.client.register(SERVICE, discovery.instance));
     let options = ServerOptions { grace: SHUTDOWN_GRACE_PERIOD, log_requests: true, ..ServerOptions::default() };
-    let router = api::router(store.clone(), config.keys, config.version);
+    let router = api::router(store.clone(), config.keys, config.version, identities);
     let serving = flynn_http::serve(listener, router, shutdown.clone(), options);
     let leaving = async {
         shutdown.cancelled().await;

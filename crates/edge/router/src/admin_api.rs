@@ -1,13 +1,14 @@
 //! The router's own API: status, events, metrics. Plain HTTP, for the cluster only.
 
 use std::convert::Infallible;
+use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use flynn_identity::{Allow, Caller, Endpoints, Identities, Rule};
 use flynn_telemetry::{METRICS_CONTENT_TYPE, Metrics};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
@@ -21,15 +22,29 @@ struct Api {
     version: Arc<str>,
 }
 
+fn endpoints() -> Endpoints<Api> {
+    Endpoints::default()
+        .route(Method::GET, "/.well-known/status", Allow::Anyone, status)
+        .route(Method::GET, "/metrics", Allow::Anyone, serve_metrics)
+        .route(Method::GET, "/events", Allow::HOSTS, events)
+}
+
+/// Returns the endpoints of the router's own API with their callers.
+pub fn rules() -> Vec<Rule> {
+    endpoints().into_rules()
+}
+
 pub(crate) fn api(shared: Arc<Shared>, metrics: Metrics, version: &str) -> Router {
-    Router::new()
-        .route("/.well-known/status", get(status))
-        .route("/metrics", get(serve_metrics))
-        .route("/events", get(events))
-        // Bootstrap treats a 404 as the sign that the router is up.
-        .fallback(not_found)
-        .method_not_allowed_fallback(not_found)
-        .with_state(Api { shared, metrics, version: version.into() })
+    let api = Api { shared, metrics, version: version.into() };
+    // Bootstrap treats a 404 as the sign that the router is up.
+    endpoints().into_routes(api, Identities::local(identify)).fallback(not_found).method_not_allowed_fallback(not_found)
+}
+
+/// Only this machine counts as a host, because any job of another host has that host's address.
+fn identify(ip: IpAddr) -> Caller {
+    // Even where any address can be bound (ip_nonlocal_bind), only the machine's own ones have a route to themselves.
+    let is_own = UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect((ip, 1))).is_ok();
+    if is_own { Caller::Host } else { Caller::Stranger }
 }
 
 async fn status(State(api): State<Api>) -> Response {

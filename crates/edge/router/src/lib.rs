@@ -51,6 +51,7 @@ mod watchdog;
 mod worker_context;
 mod worker_thread;
 
+pub use admin_api::rules;
 pub use custom_503_page::{Page, PageError};
 pub use lifecycle::{ListenError, Router, RunningRouter};
 pub use listening_sockets::Sockets;

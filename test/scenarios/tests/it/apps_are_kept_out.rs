@@ -1,23 +1,16 @@
 //! The platform's internal APIs refuse the jobs of apps, and the components that have no business there.
 
 use flynn_harness::{ClusterOptions, wait_until};
-use flynn_identity::{Allow, Rule};
 use flynn_scenarios::{CHANGE_TIMEOUT, Node, Platform, User, block_on, server, under_load};
-use flynn_types::controller::{App, Release};
+use flynn_types::controller::App;
 use http::Method;
-use serde_json::json;
+use serde_json::Value;
 
+use crate::apis_follow_their_rules::{ASK, every_endpoint_follows_its_rule};
 use crate::apps_are_isolated::{
     apps_reach_only_what_they_are_linked_to, isolating_lists_the_connections_that_would_fail, wait_until_tables,
 };
 use crate::keys_are_rotated::{the_certificate_is_replaced, the_key_is_replaced};
-
-/// Defines `ask METHOD IP PORT PATH`, which prints the status of the response. The pipe keeps the connection open.
-const ASK: &str = r#"ask() {
-    mkfifo /tmp/request; exec 3<>/tmp/request; rm /tmp/request
-    printf '%s %s HTTP/1.0\r\nContent-Length: 0\r\n\r\n' $1 $4 >&3
-    echo "$1 $2:$3$4 $(timeout 20 nc $2 $3 <&3 | head -n 1 | cut -d ' ' -f 2)"
-}"#;
 
 #[test]
 fn three_hosts_keep_apps_out_of_the_platform_and_change_their_keys() {
@@ -35,7 +28,8 @@ fn three_hosts_keep_apps_out_of_the_platform_and_change_their_keys() {
     wait_until_tables(&platform, false);
     every_endpoint_follows_its_rule(&platform, &release);
     only_hosts_write_logs(&platform, &user, &shop);
-    apps_cannot_change_the_roster_of_hosts(&user);
+    apps_change_only_their_own_services(&user);
+    the_volumes_of_the_database_hold_no_secret(&platform, &user);
     the_state_is_for_root_alone(&platform);
     isolating_lists_the_connections_that_would_fail(&platform, &user);
     let ((), load) = under_load(&platform, "shop", || {
@@ -50,57 +44,6 @@ pub(crate) fn addresses(platform: &Platform, service: &str) -> Vec<String> {
     let instances = block_on(Node::of(platform.cluster.host(0)).discoverd().instances(service)).unwrap();
     assert!(instances.len() > 1, "{service} runs on the caller's host and on another");
     instances.iter().map(|instance| instance.host_port().unwrap().0.to_owned()).collect()
-}
-
-/// Returns the arguments of `ask` for every endpoint of every instance, and who may call it.
-fn endpoints(platform: &Platform) -> Vec<(String, Rule)> {
-    let apis = [
-        ("postgres-api", 80, flynn_postgres::provider::rules()),
-        ("postgres", 5433, flynn_sirenia::api::rules::<flynn_postgres::WalPosition>()),
-        ("logaggregator", 80, flynn_logaggregator::rules()),
-        ("controller-scheduler", 80, flynn_scheduler::driver::rules()),
-    ];
-    let mut endpoints = Vec::new();
-    for (service, port, rules) in apis {
-        for ip in addresses(platform, service) {
-            let request = |rule: &Rule| format!("{} {ip} {port} {}", rule.method, rule.path.replace(['{', '}'], ""));
-            endpoints.extend(rules.iter().map(|rule| (request(rule), rule.clone())));
-        }
-    }
-    endpoints
-}
-
-/// Checks that exactly the endpoints for anyone answer, or all of them if the caller `is_admitted`. Such a caller only
-/// reads; the scenarios of deployments and databases cover the rest.
-fn check(endpoints: &[(String, Rule)], caller: &str, is_admitted: bool, run: impl Fn(&str) -> String) {
-    let asked: Vec<_> = endpoints.iter().filter(|(_, rule)| !is_admitted || rule.method == Method::GET).collect();
-    let script: Vec<_> = asked.iter().map(|(request, _)| format!("ask {request}")).collect();
-    let output = run(&format!("{ASK}\n{}", script.join("\n")));
-    let lines: Vec<_> = output.lines().filter(|line| line.contains(':')).collect();
-    assert_eq!(lines.len(), asked.len(), "{caller}: {output}");
-    for (line, (_, rule)) in lines.into_iter().zip(asked) {
-        let expected = if is_admitted || rule.allow == Allow::Anyone { " 200" } else { " 403" };
-        assert!(line.trim_end().ends_with(expected), "{caller} should get{expected}: {line}");
-    }
-}
-
-fn every_endpoint_follows_its_rule(platform: &Platform, release: &Release) {
-    let endpoints = endpoints(platform);
-    let tools = json!({"name": "tools", "meta": {"flynn-system-app": "true"}});
-    platform.call(Method::POST, "/apps", tools).unwrap();
-    // A one-off job of the controller's app is neither its web process nor its worker.
-    for (app, is_admitted) in [("shop", false), ("gitreceive", false), ("controller", false), ("tools", true)] {
-        check(&endpoints, app, is_admitted, |script| {
-            platform.run_in_terminal(app, release, &["/bin/sh", "-c", script], 24, 80).unwrap().read_to_end().unwrap()
-        });
-    }
-    check(&endpoints, "a host", true, |script| {
-        platform
-            .cluster
-            .host(1)
-            .output(["busybox", "sh", "-c", &script.replace("/tmp/request", "/run/request")])
-            .unwrap()
-    });
 }
 
 fn only_hosts_write_logs(platform: &Platform, user: &User<'_>, shop: &App) {
@@ -118,15 +61,47 @@ fn only_hosts_write_logs(platform: &Platform, user: &User<'_>, shop: &App) {
     assert!(!log.unwrap().contains("from a job"));
 }
 
-fn apps_cannot_change_the_roster_of_hosts(user: &User<'_>) {
-    let script = format!("{ASK}\nip=${{DISCOVERD#http://}}; ask PUT ${{ip%:*}} 1111 /services/flynn-hosts/meta");
-    let output = user.flynn(["-a", "shop", "run", "sh", "-c", &script]).unwrap();
-    assert!(output.text().trim_end().ends_with(" 403"), "{output:?}");
+/// The requests are incomplete, so an admitted one gets 400.
+fn apps_change_only_their_own_services(user: &User<'_>) {
+    let services = ["flynn-hosts", "flynn-membership", "bank-web", "shop-web", "unclaimed"];
+    let requests =
+        services.map(|service| format!("ask PUT ${{ip%:*}} 1111 /services/{service}/instances/1\n")).concat();
+    let script = format!("{ASK}\nip=${{DISCOVERD#http://}}\n{requests}");
+    let output = user.flynn(["-a", "shop", "run", "sh", "-c", &script]).unwrap().text();
+    let statuses: Vec<_> = output.lines().filter_map(|line| line.split_whitespace().nth(2)).collect();
+    assert_eq!(statuses, ["403", "403", "403", "400", "400"], "{output}");
+}
+
+fn the_volumes_of_the_database_hold_no_secret(platform: &Platform, user: &User<'_>) {
+    let (name, secret) = ("VISIBLE_NAME", "a-secret-of-the-bank");
+    assert_eq!(user.flynn(["-a", "bank", "env", "set", &format!("{name}={secret}")]).unwrap().status, 0);
+    assert_eq!(user.flynn(["-a", "bank", "run", "sh", "-c", &format!("echo ${name}")]).unwrap().text().trim(), secret);
+    let key = block_on(Node::of(platform.cluster.host(0)).discoverd().database_key()).unwrap().unwrap();
+    let key_bytes: String = key.expose().as_bytes().chunks(2).map(|hex| format!("\\x{}", hex.escape_ascii())).collect();
+    let controller = platform.call(Method::GET, "/apps/controller/release", Value::Null).unwrap();
+    let controller_key = controller["env"]["AUTH_KEY"].as_str().unwrap();
+    for host in platform.cluster.hosts() {
+        // The server's own key for TLS is no secret of the controller.
+        let files_with = |pattern: &str| {
+            let data = format!("$(find {}/state/volumes -name pg_wal -printf '%h ')", host.dir().display());
+            host.output([
+                "sh",
+                "-c",
+                &format!("LC_ALL=C grep -rlsaP --exclude=server.key '{pattern}' {data} /dev/null || true"),
+            ])
+            .unwrap()
+        };
+        wait_until(CHANGE_TIMEOUT, "the peer has the release", || {
+            Some(files_with(name)).filter(|it| !it.is_empty()).ok_or("no file")
+        })
+        .unwrap();
+        assert_eq!(files_with(&[secret, controller_key, "PRIVATE KEY", key.expose(), &key_bytes].join("|")), "");
+    }
 }
 
 fn the_state_is_for_root_alone(platform: &Platform) {
     let state = platform.cluster.host(0).dir().join("state");
-    for file in ["host-state.redb", "discoverd.redb"] {
+    for file in ["host-state.redb", "discoverd.redb", "cluster-secret.json"] {
         let listed = platform.cluster.host(0).output(["stat", "-c", "%a", &state.join(file).display().to_string()]);
         assert_eq!(listed.unwrap().trim(), "600", "{file}");
     }

@@ -76,6 +76,7 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     let backup = platform.cluster.dir().join("cluster.tar");
     succeeds(&user, &["cluster", "backup", "-q", "--file", backup.to_str().unwrap()]);
 
+    a_backup_for_a_recipient_needs_its_key(&platform, &user);
     everything_changes(&platform, &user, &site);
     nothing_changes_without_confirmation(&platform, &user, &backup);
     a_restore_is_interrupted(&platform, &user, &backup);
@@ -93,6 +94,19 @@ fn a_backup_is_restored_into_its_own_cluster_and_into_another() {
     platform.wait_for_response("site", "after", CHANGE_TIMEOUT).unwrap();
 
     into_another_cluster(&backup, &site);
+}
+
+fn a_backup_for_a_recipient_needs_its_key(platform: &Platform, user: &User<'_>) {
+    let [file, identity] =
+        ["cluster.age", "key.txt"].map(|name| platform.cluster.dir().join(name).display().to_string());
+    let key = age::pq::Identity::generate();
+    std::fs::write(&identity, age::secrecy::ExposeSecret::expose_secret(&key.to_string())).unwrap();
+    let recipient = &key.to_public().to_string();
+    succeeds(user, &["cluster", "backup", "-q", "--file", &file, "--recipient", recipient]);
+    let refused = user.flynn(["cluster", "restore", "--check", "--file", &file]).unwrap();
+    assert_contains(&refused.stderr, &["is encrypted", "--identity"]);
+    let checked = succeeds(user, &["cluster", "restore", "--check", "--file", &file, "--identity", &identity]);
+    assert_contains(&checked.stderr, &["This is a complete backup"]);
 }
 
 /// Changes every part of the app, and creates another app that is not in the backup.
@@ -163,6 +177,7 @@ fn into_another_cluster(backup: &Path, site: &Repository<'_>) {
     }
     wait_for_page(&platform, "own.other.localhost", "own");
     assert_eq!(rows(&user, "site", "fish"), "100");
+    assert_eq!(succeeds(&user, &["-a", "site", "env", "get", "COLOUR"]).text(), "red\n");
     // A user who has the code can push to the new cluster.
     let moved = Repository::new(&platform, &user, "moved");
     moved.run(&format!("git pull -q {}; flynn -a site remote add -y", site.dir().display()));

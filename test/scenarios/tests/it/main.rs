@@ -4,6 +4,7 @@
 //! function named like a test, sometimes in another file. It may depend on the stories before it, and runs only through
 //! the `#[test]` that calls it.
 
+mod apis_follow_their_rules;
 mod apps_are_isolated;
 mod apps_are_kept_out;
 mod backups_are_restored;
@@ -28,11 +29,13 @@ mod files_are_on_two_hosts;
 mod files_move_to_buckets;
 mod firewalls_allow_deployments;
 mod formations_run;
+mod hosts_admit_only_members;
 mod hosts_are_cut_off;
 mod hosts_come_and_go;
 mod hosts_join_and_leave;
 mod hosts_keep_their_identity;
 mod images_are_pushed;
+mod jobs_have_their_own_users;
 mod keys_are_rotated;
 mod one_host_runs_jobs;
 mod platforms_deploy_themselves;

@@ -93,6 +93,16 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     assert!(load.failed.is_empty(), "{:?}", load.failed);
     assert_contains(&repository.run("flynn pg psql -- -c 'TABLE orders'"), &["4711"]);
     assert_contains(&repository.run("../old-flynn pg psql -- -c 'TABLE orders'"), &["4711"]);
+    let encrypted = "flynn -a controller pg psql -- -Atc 'SELECT count(*) FROM encrypted_with'";
+    wait_until(CHANGE_TIMEOUT, "hosts and database are encrypted", || {
+        let has_tunnel = |host| servers.run(host, "! ip -details link show flannel.1 | grep vxlan").is_ok();
+        if HOSTS.into_iter().all(has_tunnel) && repository.run(encrypted).trim() == "1" {
+            Ok(())
+        } else {
+            Err("not yet")
+        }
+    })
+    .unwrap();
     deploy(&servers, &repository, "after");
 
     for host in platform.cluster.hosts() {

@@ -91,7 +91,7 @@ fn an_operator_installs_updates_pins_and_removes_flynn() {
 }
 
 #[test]
-fn an_installed_host_refuses_public_addresses_until_they_are_allowed() {
+fn an_installed_host_refuses_strangers_until_they_are_allowed() {
     let servers = Servers::boot(2).unwrap();
     servers.release(FIRST).unwrap();
     servers.install(0, FIRST).unwrap();
@@ -103,7 +103,7 @@ fn an_installed_host_refuses_public_addresses_until_they_are_allowed() {
     host.start_daemon().unwrap();
     let reaches = |source: &str| {
         ["1111/ping", "1113/host/status"].map(|path| {
-            let line = format!("curl --silent --max-time 5 --interface {source} http://{}:{path}", host.ip());
+            let line = format!("curl --silent --fail --max-time 5 --interface {source} http://{}:{path}", host.ip());
             servers.command(1, &line).unwrap().output().unwrap().status.success()
         })
     };
@@ -111,7 +111,7 @@ fn an_installed_host_refuses_public_addresses_until_they_are_allowed() {
         let check = || Some(reaches(public)).filter(|seen| *seen == [expected; 2]).ok_or("not yet");
         wait_until(CHANGE_TIMEOUT, "the firewall follows", check).unwrap();
     };
-    assert_eq!((reaches(public), reaches(&neighbour.ip().to_string())), ([false; 2], [true; 2]));
+    assert_eq!(reaches(public), [false; 2]);
     assert_contains(&servers.run(0, "flynn-host allow 203.0.113.0/24").unwrap(), &["203.0.113.0/24"]);
     wait_for(true);
     servers.run(0, "flynn-host allow --remove 203.0.113.0/24").unwrap();

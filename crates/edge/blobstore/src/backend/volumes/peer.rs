@@ -17,7 +17,7 @@ use super::rows::Volume;
 use crate::error::Error;
 
 /// The prefix of the peer API. The volume's id and the blob's id follow it.
-pub(crate) const PATH: &str = "/.well-known/volumes";
+pub(crate) const PATH: &str = "/.well-known/volumes/{volume}/{content}";
 /// A peer that takes no more bytes for this long has failed.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a peer may take to sync an upload to disk.
@@ -187,7 +187,8 @@ impl Reader {
 }
 
 fn url(volume: &Volume, object: Uuid) -> String {
-    format!("http://{}{PATH}/{}/{object}", volume.address, volume.id)
+    let path = PATH.replace("{volume}", &volume.id.to_string()).replace("{content}", &object.to_string());
+    format!("http://{}{path}", volume.address)
 }
 
 fn headers(volume: &Volume) -> HeaderMap {

@@ -3,10 +3,10 @@
 use axum::body::Body;
 use axum::extract::{Path, Query, Request, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::{Router, routing};
 use flynn_http::SendFile;
+use flynn_identity::{Allow, Endpoints};
 use futures_util::stream;
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use serde::Deserialize;
 use uuid::Uuid;
 
@@ -24,9 +24,11 @@ struct ReadParams {
 }
 
 /// Serves the volumes of this instance.
-pub(crate) fn router(volumes: Vec<Volumes>) -> Router {
-    let content = routing::get(read).put(write).post(restore);
-    Router::new().route(&format!("{}/{{volume}}/{{content}}", peer::PATH), content).with_state(volumes)
+pub(crate) fn endpoints() -> Endpoints<Vec<Volumes>> {
+    Endpoints::default()
+        .route(Method::GET, peer::PATH, Allow::KeyHolders, read)
+        .route(Method::PUT, peer::PATH, Allow::KeyHolders, write)
+        .route(Method::POST, peer::PATH, Allow::KeyHolders, restore)
 }
 
 /// Returns the volume if this instance has it and the request carries its key.
@@ -35,10 +37,11 @@ fn authorize<'a>(
     id: Uuid,
     headers: &HeaderMap,
 ) -> Result<(&'a Volumes, &'a LocalVolume), Error> {
+    let presented = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
+    let presented = presented.filter(|value| value.starts_with(b"Bearer ")).ok_or(Error::Unauthorized)?;
     let with_own = volumes.iter().filter_map(|volumes| Some((volumes, volumes.shared.own.get()?)));
     // Another instance may have had this address before.
     let (volumes, own) = with_own.into_iter().find(|(_, own)| own.id == id).ok_or(Error::NotFound)?;
-    let presented = headers.get(header::AUTHORIZATION).map_or(&b""[..], |value| value.as_bytes());
     let expected = format!("Bearer {}", own.key.expose());
     match aws_lc_rs::constant_time::verify_slices_are_equal(presented, expected.as_bytes()) {
         Ok(()) => Ok((volumes, own)),

@@ -1,0 +1,164 @@
+//! Calls every endpoint of every internal API as every kind of caller. A story of `apps_are_kept_out`.
+//!
+//! The endpoints and the expected answers come from the rules that the APIs declare.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use flynn_discoverd::Audience;
+use flynn_identity::{Allow, Caller, Component, Rule};
+use flynn_scenarios::{Node, Platform, subnets};
+use flynn_types::controller::Release;
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::apps_are_kept_out::addresses;
+
+/// Defines `ask METHOD IP PORT PATH`, which prints the request and the status of the response, if there is one.
+pub(crate) const ASK: &str = r#"ask() {
+    export REQUEST="$1 $4 HTTP/1.0\r\nContent-Length: 0\r\n$HEADERS\r\n"
+    echo "$1 $2:$3$4 $(timeout 20 nc $2 $3 -e sh -c 'printf "$REQUEST"; read -r a status b; echo $status >&2' 2>&1 | grep -x '[0-9]*')"
+}"#;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    Admitted,
+    /// With 401 or 403.
+    Refused,
+    /// By the firewall.
+    NoAnswer,
+}
+
+/// A caller, and whether it sends the controller's key.
+type Identity = (Caller, bool);
+
+/// Arguments of `ask`, and the expected outcome.
+struct Probe {
+    method: Method,
+    target: String,
+    outcome: Outcome,
+}
+
+fn probe(method: &Method, ip: &str, port: u16, path: &str, outcome: Outcome) -> Probe {
+    let uuid = uuid::Uuid::nil().to_string();
+    let path = path.replace("{volume}", &uuid).replace("{content}", &uuid).replace("{ip}", "127.0.0.1");
+    Probe { method: method.clone(), target: format!("{ip} {port} {}", path.replace(['{', '}', '*'], "")), outcome }
+}
+
+fn admitted_if(condition: bool) -> Outcome {
+    if condition { Outcome::Admitted } else { Outcome::Refused }
+}
+
+/// Returns the probes for the APIs of the components that run in containers.
+fn of_components(platform: &Platform, (caller, has_key): &Identity) -> Vec<Probe> {
+    let apis = [
+        ("postgres-api", 80, flynn_postgres::provider::rules()),
+        ("postgres", 5433, flynn_sirenia::api::rules::<flynn_postgres::WalPosition>()),
+        ("logaggregator", 80, flynn_logaggregator::rules()),
+        ("controller-scheduler", 80, flynn_scheduler::driver::rules()),
+        ("blobstore", 80, flynn_blobstore::rules()),
+        ("tarreceive", 80, flynn_docker_receive::rules()),
+    ];
+    let mut probes = Vec::new();
+    for (service, port, rules) in apis {
+        let outcome = |rule: &Rule| match rule.allow {
+            // The blob store has keys of its own.
+            Allow::KeyHolders => admitted_if(*has_key && service == "tarreceive"),
+            allow => admitted_if(allow.admits(caller)),
+        };
+        for ip in addresses(platform, service) {
+            probes.extend(rules.iter().map(|rule| probe(&rule.method, &ip, port, rule.path, outcome(rule))));
+        }
+    }
+    probes
+}
+
+/// Returns the probes for the APIs at the addresses of two hosts. A caller that is a host is the second one.
+fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
+    let host_api = [
+        flynn_host::rules(),
+        flynn_update::api::rules(),
+        flynn_lifecycle::patch_api::rules(),
+        flynn_membership::api::rules(),
+    ];
+    let is_member = !matches!(caller, Caller::Stranger | Caller::AppJob(_));
+    let mut probes = Vec::new();
+    for index in [0, 1] {
+        let ip = platform.cluster.host(index).ip().to_string();
+        for rule in host_api.iter().flatten() {
+            let outcome = if is_member { admitted_if(rule.allow.admits(caller)) } else { Outcome::NoAnswer };
+            probes.push(probe(&rule.method, &ip, 1113, rule.path, outcome));
+        }
+        for (method, path, audience) in flynn_discoverd::rules() {
+            let outcome = match caller {
+                Caller::AppJob(_) => Outcome::NoAnswer,
+                _ => admitted_if(is_member || audience == Audience::Strangers),
+            };
+            probes.push(probe(&method, &ip, 1111, path, outcome));
+        }
+        for rule in flynn_router::rules() {
+            let seen_as = if *caller == Caller::Host && index == 1 { Caller::Host } else { Caller::Stranger };
+            probes.push(probe(&rule.method, &ip, 5000, rule.path, admitted_if(rule.allow.admits(&seen_as))));
+        }
+    }
+    probes
+}
+
+/// Returns the probes for discovery at the address that a job's own host gives it.
+fn of_own_host(caller: &Caller) -> Vec<Probe> {
+    let rules = flynn_discoverd::rules().into_iter().filter(|_| !matches!(caller, Caller::Stranger | Caller::Host));
+    let is_platform = !matches!(caller, Caller::AppJob(_));
+    let admits = |audience| audience == Audience::Apps || (audience == Audience::Platform && is_platform);
+    rules
+        .map(|(method, path, audience)| probe(&method, "$GATEWAY", 1111, path, admitted_if(admits(audience))))
+        .collect()
+}
+
+/// An admitted caller only reads; the scenarios of deployments, updates and databases cover the rest.
+fn check(platform: &Platform, identity: &Identity, run: impl Fn(&str) -> String) {
+    let probes = [of_components(platform, identity), of_hosts(platform, &identity.0), of_own_host(&identity.0)];
+    let mut probes: Vec<_> = probes.into_iter().flatten().collect();
+    probes.retain(|probe| probe.outcome != Outcome::Admitted || probe.method == Method::GET);
+    let requests: String = probes.iter().map(|probe| format!("ask {} {}\n", probe.method, probe.target)).collect();
+    let output = run(&format!("{ASK}\nGATEWAY=${{DISCOVERD#http://}}; GATEWAY=${{GATEWAY%:*}}\n{requests}"));
+    let lines: Vec<_> = output.lines().filter(|line| line.contains(':')).collect();
+    assert_eq!(lines.len(), probes.len(), "{identity:?}: {output}");
+    let outcome = |line: &str| match line.split_whitespace().nth(2) {
+        None => Outcome::NoAnswer,
+        Some("401" | "403") => Outcome::Refused,
+        Some(_) => Outcome::Admitted,
+    };
+    let wrong = lines.iter().zip(&probes).filter(|(line, probe)| outcome(line) != probe.outcome);
+    let wrong: Vec<_> = wrong.map(|(line, probe)| format!("{line} instead of {:?}", probe.outcome)).collect();
+    assert!(wrong.is_empty(), "{identity:?}: {wrong:#?}");
+}
+
+/// Needs an open network, and the apps `shop` and `bank`. All jobs run `release`.
+pub(crate) fn every_endpoint_follows_its_rule(platform: &Platform, release: &Release) {
+    platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": {"flynn-system-app": "true"}})).unwrap();
+    for (app, caller) in [
+        ("shop", Caller::AppJob("shop".into())),
+        ("bank", Caller::AppJob("bank".into())),
+        ("gitreceive", Caller::Component(Component::Other)),
+        // A one-off job of the controller's app is neither its web process nor its worker.
+        ("controller", Caller::Component(Component::Other)),
+        ("tools", Caller::SystemApp),
+    ] {
+        check(platform, &(caller, false), |script| {
+            platform.run_in_terminal(app, release, &["/bin/sh", "-c", script], 24, 80).unwrap().read_to_end().unwrap()
+        });
+    }
+    let cluster = &platform.cluster;
+    check(platform, &(Caller::Host, false), |script| cluster.host(1).output(["busybox", "sh", "-c", script]).unwrap());
+
+    // An open network lets a neighbour of the hosts route packets to their containers.
+    for (host, subnet) in subnets(Node::of(cluster.host(0))).unwrap() {
+        let via = cluster.host_named(host.as_str()).unwrap().ip();
+        cluster.run_at_hub(&format!("ip route add {} via {via}", subnet.replace('-', "/"))).unwrap();
+    }
+    let controller = platform.call(Method::GET, "/apps/controller/release", Value::Null).unwrap();
+    let key = BASE64_STANDARD.encode(format!(":{}", controller["env"]["AUTH_KEY"].as_str().unwrap()));
+    for headers in [String::new(), format!("Authorization: Basic {key}\\r\\n")] {
+        check(platform, &(Caller::Stranger, !headers.is_empty()), |script| {
+            cluster.run_at_hub(&format!("HEADERS='{headers}' busybox sh -s <<'END'\n{script}\nEND")).unwrap()
+        });
+    }
+}
