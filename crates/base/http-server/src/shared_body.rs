@@ -2,7 +2,7 @@
 //!
 //! A handler may reject a request without reading its body. Closing the connection while the client is still sending
 //! causes a reset, which discards the response. So up to [`MAX_DRAINED_BYTES`] of the body are read before the response
-//! is sent.
+//! is sent, and the rest for a moment while it is on its way.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -49,7 +49,11 @@ impl BodyDrain {
                 read += frame.data_ref().map_or(0, Bytes::len);
             }
         };
-        let _ = tokio::time::timeout(BODY_TIMEOUT, reading).await; // then the client loses the response
+        let _ = tokio::time::timeout(BODY_TIMEOUT, reading).await;
+        if !body.is_end_stream() {
+            let linger = async move { while let Some(Ok(_)) = body.frame().await {} };
+            tokio::spawn(tokio::time::timeout(BODY_TIMEOUT, linger));
+        }
     }
 }
 
