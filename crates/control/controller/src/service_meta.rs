@@ -13,6 +13,8 @@ use crate::store;
 /// Covers deletions, and a discovery that has lost its state.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Below the limit of a document in discovery. Only the check of releases protects the services that do not fit.
+const MAX_OWNERS_BYTES: usize = 480 << 10;
 
 /// Runs until it is cancelled.
 pub(crate) async fn publish(api: ApiState) {
@@ -35,8 +37,14 @@ async fn write(api: &ApiState, discoverd: &Discoverd) -> Result<(), Box<dyn std:
     let (index, old) = document.read().await?.map_or((0, None), |revision| (revision.index, revision.value));
     let mut sql = flynn_database::acquire(&api.pool).await?;
     let database = sqlx::query_scalar("SELECT current_database()::text").fetch_one(&mut *sql).await?;
-    let new = Some(ControllerMeta { database, service_owners: store::release::service_owners(&mut sql).await? });
+    let mut service_owners = store::release::service_owners(&mut sql).await?;
     drop(sql);
+    let mut bytes = 0;
+    service_owners.retain(|service, apps| {
+        bytes += service.len() + apps.iter().map(|app| app.len() + 8).sum::<usize>();
+        bytes < MAX_OWNERS_BYTES
+    });
+    let new = Some(ControllerMeta { database, service_owners });
     if new != old {
         document.compare_and_set(index, new).await?;
     }
