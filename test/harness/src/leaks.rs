@@ -13,6 +13,7 @@ use crate::wait::wait_until;
 
 /// The kernel releases some resources only a while after their processes have exited.
 const KERNEL_CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+const TUNNEL: &str = " flynn-host tunnel";
 
 /// Everything the kernel holds for a host, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,6 +43,9 @@ impl Inventory {
             inside.extend(members.lines().filter_map(|pid| ProcessId::of(pid.parse().ok()?).ok()));
         }
         let others = inside.iter().filter(|id| **id != init && !daemons.contains(id) && id.is_alive());
+        // The daemon may restart its tunnel, but must not have two.
+        let (tunnels, others): (Vec<_>, Vec<_>) = others.map(|id| describe(*id)).partition(|it| it.ends_with(TUNNEL));
+        let tunnels = (1..=tunnels.len()).map(|number| format!("number {number} of{TUNNEL}"));
         Ok(Self {
             mounts: mounts.lines().filter_map(|line| line.split(' ').nth(4).map(str::to_owned)).collect(),
             interfaces: links.collect(),
@@ -52,7 +56,7 @@ impl Inventory {
                 .filter_map(|id| crate::process::namespace(id.pid, "net"))
                 .map(|inode| inode.to_string())
                 .collect(),
-            processes: others.map(|id| describe(*id)).collect(),
+            processes: others.into_iter().chain(tunnels).collect(),
         })
     }
 

@@ -61,7 +61,8 @@ fn private_and(list: BTreeSet<Ipv4Net>, hosts: impl Iterator<Item = IpAddr>) -> 
 pub(super) async fn restrict_at_start(settings: &Settings) -> anyhow::Result<()> {
     let (Some(list), _) = read_or_empty() else { return Ok(()) };
     let mut guard = PortGuard::new(settings.network_config())?;
-    if !guard.is_restricted().await {
+    // With a secret, the daemon refuses strangers by itself, and these rules would delay the tunnel.
+    if !flynn_membership::has_secret(&settings.state_dir) && !guard.is_restricted().await {
         let restriction = private_and(list, settings.peers.iter().copied());
         guard.restrict(&restriction).await.context("close the ports to public addresses")?;
     }

@@ -1,7 +1,7 @@
 //! Asks the cluster who has an address.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +83,12 @@ impl Identities {
             Some(Owner::ContainerOf(host)) => ask_host(discoverd, host, ip).await,
         }
     }
+}
+
+/// Whether this machine has the address.
+pub fn is_local_address(ip: IpAddr) -> bool {
+    // Even where any address can be bound (ip_nonlocal_bind), only the machine's own ones have a route to themselves.
+    UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect((ip, 1))).is_ok()
 }
 
 async fn ask_host(discoverd: &Discoverd, id: &str, ip: Ipv4Addr) -> Result<Caller, LookupError> {

@@ -18,4 +18,4 @@ mod leases;
 
 pub use caller::{Allow, Caller, Component};
 pub use endpoints::{Endpoints, Rule};
-pub use identities::Identities;
+pub use identities::{Identities, is_local_address};

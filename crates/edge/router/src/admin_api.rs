@@ -1,14 +1,14 @@
 //! The router's own API: status, events, metrics. Plain HTTP, for the cluster only.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use flynn_identity::{Allow, Caller, Endpoints, Identities, Rule};
+use flynn_identity::{Allow, Caller, Endpoints, Identities, Rule, is_local_address};
 use flynn_telemetry::{METRICS_CONTENT_TYPE, Metrics};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
@@ -42,9 +42,7 @@ pub(crate) fn api(shared: Arc<Shared>, metrics: Metrics, version: &str) -> Route
 
 /// Only this machine counts as a host, because any job of another host has that host's address.
 fn identify(ip: IpAddr) -> Caller {
-    // Even where any address can be bound (ip_nonlocal_bind), only the machine's own ones have a route to themselves.
-    let is_own = UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect((ip, 1))).is_ok();
-    if is_own { Caller::Host } else { Caller::Stranger }
+    if is_local_address(ip) { Caller::Host } else { Caller::Stranger }
 }
 
 async fn status(State(api): State<Api>) -> Response {

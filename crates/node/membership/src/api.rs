@@ -11,7 +11,7 @@ use axum::response::Response;
 use axum::{Json, Router};
 use flynn_discoverd::Admission as _;
 use flynn_http::Failure;
-use flynn_identity::{Allow, Endpoints, Identities, Rule};
+use flynn_identity::{Allow, Endpoints, Identities, Rule, is_local_address};
 use flynn_types::error::{ApiError, ErrorCode};
 
 use crate::Membership;
@@ -54,7 +54,9 @@ async fn admit(
     next: Next,
 ) -> Result<Response, Failure> {
     let ip = peer.ip().to_canonical();
-    if membership.is_member(SocketAddr::new(ip, peer.port()), membership.own_address().into()) {
+    // A program on this host has the address that it connects to.
+    let local = if is_local_address(ip) { ip } else { membership.own_address().into() };
+    if membership.is_member(SocketAddr::new(ip, peer.port()), local) {
         return Ok(next.run(request).await);
     }
     Err(ApiError::new(ErrorCode::Forbidden, format!("this address is no member; see flynn-host allow {ip}")).into())

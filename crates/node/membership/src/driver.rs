@@ -174,8 +174,10 @@ impl Membership {
             sleep(REPAIR_INTERVAL).await;
             let (policy, index) = read::<Policy>(&registry, MEMBERSHIP_SERVICE);
             let has_secret = self.secret().is_some();
-            if has_secret && policy.has_secret {
-                self.state.lock().cache.rules.networks.clone_from(&policy.join_networks);
+            if policy.has_secret {
+                let mut state = self.state.lock();
+                state.expects_secret = true;
+                state.cache.rules.networks.clone_from(&policy.join_networks);
             }
             if has_secret || policy.has_secret || !self.can_encrypt() {
                 // Not deregistered, which would wait for a leader. The instance expires.

@@ -46,7 +46,7 @@ pub(crate) struct Welcome {
     pub(crate) rules: JoinRules,
     /// The addresses of the other hosts.
     pub(crate) hosts: BTreeSet<Ipv4Addr>,
-    /// The address of each host id that has a subnet.
+    /// The ids and addresses of the answering host, and of those that have a subnet.
     pub(crate) host_ids: BTreeMap<String, Ipv4Addr>,
 }
 

@@ -26,4 +26,4 @@ pub use client::{connect_as_stranger, hosts_of};
 pub use driver::Policy;
 pub use membership::{Config, Membership, MembershipError};
 pub use secret::{InvalidToken, JoinToken};
-pub use storage::FILES;
+pub use storage::{FILES, has_secret};

@@ -234,7 +234,8 @@ impl Membership {
             }
             let is_new = !state.hosts().contains_key(&caller);
             state.add_guest(caller, now());
-            let (rules, host_ids) = (state.cache.rules.clone(), state.host_ids.clone());
+            let (rules, mut host_ids) = (state.cache.rules.clone(), state.host_ids.clone());
+            host_ids.insert(self.config.network.host_id.to_string(), self.own_address());
             (token, Welcome { secret, rules, hosts: state.established_hosts(), host_ids }, is_new)
         };
         if is_new {

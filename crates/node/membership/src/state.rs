@@ -39,7 +39,7 @@ pub(crate) struct Cache {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) secret: Option<ClusterSecret>,
-    /// Whether the host was started with a token, and so has no business with a cluster that lacks a secret.
+    /// Whether the host refuses strangers even before it has the secret: it has a token, or its cluster has a secret.
     pub(crate) expects_secret: bool,
     pub(crate) cache: Cache,
     pub(crate) host_ids: BTreeMap<String, Ipv4Addr>,

@@ -18,6 +18,11 @@ const CACHE: &str = "members.json";
 /// A host that leaves its cluster deletes these.
 pub const FILES: [&str; 2] = [SECRET, CACHE];
 
+/// Whether the host with this state directory has joined a cluster that has a secret.
+pub fn has_secret(dir: &Path) -> bool {
+    dir.join(SECRET).exists()
+}
+
 /// A damaged secret is an error, because the database cannot be read without it. The cluster fills the cache again.
 pub(crate) fn load(dir: &Path) -> Result<(Option<ClusterSecret>, Cache), MembershipError> {
     let path = dir.join(SECRET);

@@ -103,7 +103,7 @@ async fn a_domain_migration_is_enqueued() {
     let mut sql = controller.database.connect().await;
     let (class, args): (String, sqlx::types::Json<DomainMigration>) =
         sqlx::query_as("SELECT job_class, args FROM que_jobs").fetch_one(&mut sql).await.unwrap();
-    assert_eq!((class.as_str(), args.0), ("domain_migration", ordered));
+    assert_eq!((class.as_str(), args.0), ("domain_migration", DomainMigration { old_tls_cert: None, ..ordered }));
 }
 
 #[tokio::test]
