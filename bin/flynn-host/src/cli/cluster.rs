@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 
 /// Service under which the daemons register.
 pub(super) const HOST_SERVICE: &str = "flynn-host";
-const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 const DEFAULT_DISCOVERD: &str = "http://127.0.0.1:1111";
 
 /// A host as discovery shows it.
@@ -54,11 +53,7 @@ impl Cluster {
 
     /// Returns a client for the endpoints that the host's own client lacks.
     pub(super) fn api(&self, host: &HostEntry) -> flynn_http::Client {
-        let client = flynn_http::Client::new(&format!("http://{}", host.addr)).with_timeout(REQUEST_TIMEOUT);
-        match &self.auth_key {
-            Some(key) => client.with_basic_auth(key.expose()),
-            None => client,
-        }
+        self.updates().host_api(&host.addr, "")
     }
 
     /// All registered hosts, by id.

@@ -27,7 +27,7 @@ pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Cluster {
     pub(crate) discoverd: Discoverd,
     pub(crate) updates: flynn_update::Cluster,
-    pub(crate) host_key: Option<Secret>,
+    host_key: Option<Secret>,
 }
 
 #[derive(Debug, thiserror::Error)]

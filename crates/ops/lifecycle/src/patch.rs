@@ -5,7 +5,6 @@ use std::time::Duration;
 use flynn_types::error::with_causes;
 use http::Method;
 
-use crate::cluster::QUERY_TIMEOUT;
 use crate::patch_api::{PATCH_PATH, PatchStatus, REBOOT_PATH};
 use crate::roster::Phase;
 use crate::view::View;
@@ -110,8 +109,6 @@ impl Cluster {
     }
 
     async fn api(&self, host: &str) -> Result<flynn_http::Client, LifecycleError> {
-        let client =
-            flynn_http::Client::new(&format!("http://{}", self.address(host).await?)).with_timeout(QUERY_TIMEOUT);
-        Ok(self.host_key.iter().fold(client, |client, key| client.with_basic_auth(key.expose())))
+        Ok(self.updates.host_api(&self.address(host).await?, ""))
     }
 }

@@ -62,7 +62,8 @@ impl Cluster {
         Ok(instances.into_iter().filter_map(|host| Some((host.meta.get("id")?.clone(), host.addr))).collect())
     }
 
-    fn client(&self, address: &str, path: &str) -> Client {
+    /// Returns a client for the endpoints below `path` of a host's API, with the hosts' key.
+    pub fn host_api(&self, address: &str, path: &str) -> Client {
         let client = Client::new(&format!("http://{address}{path}")).with_timeout(QUERY_TIMEOUT);
         self.host_key.iter().fold(client, |client, key| client.with_basic_auth(key.expose()))
     }
@@ -74,7 +75,7 @@ impl Cluster {
     }
 
     async fn releases(&self, address: &str) -> Result<HostReleases, String> {
-        self.client(address, "").get_json("/host/releases").await.map_err(|err| match err.status() {
+        self.host_api(address, "").get_json("/host/releases").await.map_err(|err| match err.status() {
             Some(404) => "its daemon is too old for this command; update it step by step".to_owned(),
             _ => with_causes(&err),
         })
@@ -85,7 +86,7 @@ impl Cluster {
         let mirrors = self.addresses().await.unwrap_or_default().into_values().map(async |address| {
             let downloaded = self.releases(&address).await.ok()?.downloaded;
             let has_version = version.is_none_or(|version| downloaded.contains(&version));
-            has_version.then(|| Source::web(self.client(&address, "/host/repository")))
+            has_version.then(|| Source::web(self.host_api(&address, "/host/repository")))
         });
         join_all(mirrors).await.into_iter().flatten().collect()
     }
@@ -93,7 +94,7 @@ impl Cluster {
     /// Sends a request to `/host/releases/PATH` of a host.
     pub(crate) async fn call(&self, host: &str, method: Method, path: &str) -> Result<(), ClusterError> {
         let address = self.addresses().await?.remove(host).ok_or_else(|| ClusterError::Down(format!("host {host}")))?;
-        let client = self.client(&address, "/host/releases/").with_timeout(ACTION_TIMEOUT);
+        let client = self.host_api(&address, "/host/releases/").with_timeout(ACTION_TIMEOUT);
         let response = client.send(method, &format!("/{path}")).await;
         response.map_err(|source| ClusterError::Host { host: host.to_owned(), source })
     }
