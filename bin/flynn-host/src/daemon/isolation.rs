@@ -114,8 +114,7 @@ impl Enforcer {
     }
 
     fn policy(&self) -> serde_json::Result<NetworkPolicy> {
-        let data = self.registry.meta(SERVICE).and_then(|meta| meta.data);
-        data.map_or(Ok(None), |data| serde_json::from_str(data.get())).map(Option::unwrap_or_default)
+        self.registry.meta(SERVICE).unwrap_or_default().parse().map(Option::unwrap_or_default)
     }
 
     /// Publishes this host's jobs, and returns the rules that follow from those of all hosts.

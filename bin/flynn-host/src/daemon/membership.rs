@@ -33,8 +33,8 @@ pub(super) async fn run(membership: Arc<Membership>, discoverd: Discoverd, clien
     let has_update_ended = || {
         // A program that belongs to no release takes part in no update.
         let Some(stamp) = Stamp::own() else { return true };
-        let data = discoverd.registry().meta(flynn_update::SERVICE).and_then(|meta| meta.data);
-        let state = data.and_then(|data| serde_json::from_str::<flynn_update::State>(data.get()).ok());
+        let meta = discoverd.registry().meta(flynn_update::SERVICE).unwrap_or_default();
+        let state = meta.parse::<flynn_update::State>().ok().flatten();
         state.is_some_and(|state| state.completed >= Some(stamp.version) && state.running().is_none())
     };
     membership.run(&discoverd, &client, has_update_ended).await;

@@ -209,6 +209,13 @@ pub struct ServiceMeta {
     pub leader_id: String,
 }
 
+impl ServiceMeta {
+    /// Parses the document. Returns `None` if it is absent or `null`.
+    pub fn parse<T: serde::de::DeserializeOwned>(&self) -> serde_json::Result<Option<T>> {
+        self.data.as_ref().map_or(Ok(None), |data| serde_json::from_str(data.get()))
+    }
+}
+
 fn raw_or_null<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
     // `Option` would turn an explicit null into `None`, which is how it is written again: the same bytes.
     Option::<Box<RawValue>>::deserialize(deserializer)

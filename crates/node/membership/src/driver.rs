@@ -53,8 +53,8 @@ impl Policy {
 
 /// Returns a document of the local registry with its index, or the default and 0.
 fn read<T: DeserializeOwned + Default>(registry: &RegistryHandle, service: &str) -> (T, u64) {
-    let Some(meta) = registry.meta(service) else { return Default::default() };
-    (meta.data.and_then(|data| serde_json::from_str(data.get()).ok()).unwrap_or_default(), meta.index)
+    let meta = registry.meta(service).unwrap_or_default();
+    (meta.parse().ok().flatten().unwrap_or_default(), meta.index)
 }
 
 fn ipv4(addresses: impl IntoIterator<Item = SocketAddr>) -> BTreeSet<Ipv4Addr> {

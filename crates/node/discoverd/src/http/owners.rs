@@ -20,8 +20,8 @@ impl Owners {
         let mut parsed = self.0.lock();
         let index = node.replica.with(|s| s.registry.meta_index(CONTROLLER_SERVICE));
         if index != parsed.0 {
-            let data = node.replica.with(|s| s.registry.meta(CONTROLLER_SERVICE)).and_then(|meta| meta.data);
-            *parsed = (index, data.and_then(|data| serde_json::from_str(data.get()).ok()).unwrap_or_default());
+            let meta = node.replica.with(|s| s.registry.meta(CONTROLLER_SERVICE)).unwrap_or_default();
+            *parsed = (index, meta.parse().ok().flatten().unwrap_or_default());
         }
         match parsed.1.service_owners.get(service) {
             Some(owners) if !app.is_some_and(|app| owners.contains(&app)) => {
