@@ -7,8 +7,9 @@ use flynn_database::encryption::{decrypt_text, encrypt_text};
 use flynn_types::acme::{AcmeRecord, ManagedCertificate, ManagedCertificateStatus};
 use flynn_types::router::Certificate;
 use serde_json::Value;
-use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, Row as _};
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::query::Query;
+use sqlx::{PgConnection, Postgres, Row as _};
 use uuid::Uuid;
 
 use super::{Columns as _, all};
@@ -81,6 +82,15 @@ pub(crate) async fn attach(sql: &mut PgConnection, route_id: Uuid, domain: &str)
     Ok(certificate(&upsert.bind(domain).bind(route_id).fetch_one(sql).await?)?)
 }
 
+/// Binds the parameters `$2` to `$7` of an update.
+fn bind_fields<'q>(
+    update: Query<'q, Postgres, PgArguments>,
+    new: &ManagedCertificate,
+) -> Query<'q, Postgres, PgArguments> {
+    let update = update.bind(status_name(new.status)).bind(&new.cert).bind(encrypt_text(&new.key));
+    update.bind(new.expires_at.0).bind(&new.last_error).bind(new.last_error_at.0)
+}
+
 /// Updates a certificate for a client other than our routers, which does not know the routers' own fields.
 pub(crate) async fn update(sql: &mut PgConnection, id: Uuid, new: &ManagedCertificate) -> Result<ManagedCertificate> {
     let update = sqlx::query(
@@ -88,13 +98,7 @@ pub(crate) async fn update(sql: &mut PgConnection, id: Uuid, new: &ManagedCertif
             last_error = nullif($6, ''), last_error_at = $7, notes = NULL, updated_at = now()
          WHERE id = $1 AND deleted_at IS NULL RETURNING *",
     );
-    let update = update
-        .bind(id)
-        .bind(status_name(new.status))
-        .bind(&new.cert)
-        .bind(encrypt_text(&new.key))
-        .bind(new.expires_at.0);
-    let row = update.bind(&new.last_error).bind(new.last_error_at.0).fetch_optional(sql).await?;
+    let row = bind_fields(update.bind(id), new).fetch_optional(sql).await?;
     Ok(certificate(&row.ok_or(Error::NotFound)?)?)
 }
 
@@ -148,13 +152,7 @@ pub(crate) async fn record_order(
             last_error = nullif($6, ''), last_error_at = $7, notes = $8, updated_at = now()
          WHERE domain = $1 AND deleted_at IS NULL RETURNING *",
     );
-    let update = update
-        .bind(domain)
-        .bind(status_name(new.status))
-        .bind(&new.cert)
-        .bind(encrypt_text(&new.key))
-        .bind(new.expires_at.0);
-    let update = update.bind(&new.last_error).bind(new.last_error_at.0).bind(notes);
+    let update = bind_fields(update.bind(domain), new).bind(notes);
     Ok(record(&update.fetch_optional(sql).await?.ok_or(Error::NotFound)?)?)
 }
 
