@@ -35,12 +35,15 @@ struct Probe {
     method: Method,
     target: String,
     outcome: Outcome,
+    /// Whether the status must be exactly 200 or 403.
+    is_exact: bool,
 }
 
 fn probe(method: &Method, ip: &str, port: u16, path: &str, outcome: Outcome) -> Probe {
     let uuid = uuid::Uuid::nil().to_string();
     let path = path.replace("{volume}", &uuid).replace("{content}", &uuid).replace("{ip}", "127.0.0.1");
-    Probe { method: method.clone(), target: format!("{ip} {port} {}", path.replace(['{', '}', '*'], "")), outcome }
+    let target = format!("{ip} {port} {}", path.replace(['{', '}', '*'], ""));
+    Probe { method: method.clone(), target, outcome, is_exact: false }
 }
 
 fn admitted_if(condition: bool) -> Outcome {
@@ -64,8 +67,11 @@ fn of_components(platform: &Platform, (caller, has_key): &Identity) -> Vec<Probe
             Allow::KeyHolders => admitted_if(*has_key && service == "tarreceive"),
             allow => admitted_if(allow.admits(caller)),
         };
+        // These two answer 401 without a key, and 404 for the made-up names.
+        let is_exact = !["blobstore", "tarreceive"].contains(&service);
         for ip in addresses(platform, service) {
-            probes.extend(rules.iter().map(|rule| probe(&rule.method, &ip, port, rule.path, outcome(rule))));
+            let probe = |rule: &Rule| Probe { is_exact, ..probe(&rule.method, &ip, port, rule.path, outcome(rule)) };
+            probes.extend(rules.iter().map(probe));
         }
     }
     probes
@@ -126,7 +132,9 @@ fn check(platform: &Platform, identity: &Identity, run: impl Fn(&str) -> String)
         Some("401" | "403") => Outcome::Refused,
         Some(_) => Outcome::Admitted,
     };
-    let wrong = lines.iter().zip(&probes).filter(|(line, probe)| outcome(line) != probe.outcome);
+    let is_usual = |line: &str| matches!(line.split_whitespace().nth(2), Some("200" | "403"));
+    let wrong = lines.iter().zip(&probes);
+    let wrong = wrong.filter(|(line, probe)| outcome(line) != probe.outcome || (probe.is_exact && !is_usual(line)));
     let wrong: Vec<_> = wrong.map(|(line, probe)| format!("{line} instead of {:?}", probe.outcome)).collect();
     assert!(wrong.is_empty(), "{identity:?}: {wrong:#?}");
 }

@@ -66,10 +66,11 @@ fn apps_change_only_their_own_services(user: &User<'_>) {
     let services = ["flynn-hosts", "flynn-membership", "bank-web", "shop-web", "unclaimed"];
     let requests =
         services.map(|service| format!("ask PUT ${{ip%:*}} 1111 /services/{service}/instances/1\n")).concat();
-    let script = format!("{ASK}\nip=${{DISCOVERD#http://}}\n{requests}");
+    let roster = "ask PUT ${ip%:*} 1111 /services/flynn-hosts/meta";
+    let script = format!("{ASK}\nip=${{DISCOVERD#http://}}\n{requests}{roster}");
     let output = user.flynn(["-a", "shop", "run", "sh", "-c", &script]).unwrap().text();
     let statuses: Vec<_> = output.lines().filter_map(|line| line.split_whitespace().nth(2)).collect();
-    assert_eq!(statuses, ["403", "403", "403", "400", "400"], "{output}");
+    assert_eq!(statuses, ["403", "403", "403", "400", "400", "403"], "{output}");
 }
 
 fn the_volumes_of_the_database_hold_no_secret(platform: &Platform, user: &User<'_>) {
