@@ -1,7 +1,7 @@
 //! `flynn-system blobstore` loses nothing when it is killed during an upload or a migration.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl Program {
     }
 
     fn run(mut command: Command) -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").expect("bind").local_addr().expect("an address").port();
+        let port = flynn_test_support::port::reserve();
         let child = command.env("PORT", port.to_string()).spawn().expect("start flynn-system");
         let program = Self { child, port };
         let limit = flynn_test_support::timeout::seconds(60);
