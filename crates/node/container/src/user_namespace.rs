@@ -70,8 +70,8 @@ pub(crate) fn enter(namespace: &OwnedFd, spec: &Spec) -> io::Result<()> {
     libcontainer::capabilities::drop_privileges(capabilities, &*syscall).map_err(io::Error::other)
 }
 
-/// Gives the job's root the files that the host's root has added to its root file system, such as mount points. `upper`
-/// lists them. Call this before the job runs: it must not have placed symbolic links.
+/// Changes the owner of the files in the overlay's `upper` directory, such as mount points, from the host's root to the
+/// job's root. Call this before the job runs, because it could redirect the paths with symbolic links.
 pub(crate) fn adopt_files(upper: &Path, root: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(upper)? {
         let entry = entry?;

@@ -7,7 +7,7 @@ use flynn_types::error::ApiError;
 use flynn_types::secret::Secret;
 use futures_util::future::BoxFuture;
 
-/// Tells members from strangers, and lets strangers become members.
+/// Checks whether a client is a member of the cluster, and handles requests to join.
 pub trait Admission: Debug + Send + Sync {
     /// `local` is the address that accepted the connection. A client that is no member can only ask to join.
     fn is_member(&self, peer: SocketAddr, local: IpAddr) -> bool;
