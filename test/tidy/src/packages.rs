@@ -83,7 +83,7 @@ fn clients_are_made_of_types_and_http() {
     for package in packages() {
         let allowed: &[&str] = match package.name.as_str() {
             "flynn-types" => &[],
-            "flynn-http-client" => &["flynn-types", "flynn-tasks"],
+            "flynn-http-client" => &["flynn-types", "flynn-tasks", "flynn-tcp"],
             name if name.ends_with("-client") => &["flynn-types", "flynn-http-client"],
             _ => continue,
         };

@@ -7,16 +7,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use flynn_tcp::MonitoredStream;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
 use crate::accept_loop::{ClientSocket, accept_all};
-use crate::backend::dial;
 use crate::backend::health::{BackendFailure, InFlight};
+use crate::backend::{dial, monitored};
 use crate::http::{Traffic, copy_both_ways};
 use crate::proxy_protocol::header;
 use crate::shared_state::Shared;
@@ -110,7 +110,7 @@ async fn connection(worker: Rc<Worker>, accepted: ClientSocket, port: u16) {
 }
 
 /// Tries each backend once and returns the first that accepts.
-async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, TcpStream)> {
+async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, MonitoredStream)> {
     let mut tried = Vec::new();
     loop {
         let in_flight = route.service.choose(route.leader, None, &tried)?;
@@ -118,7 +118,7 @@ async fn connect(shared: &Shared, route: &TcpRoute) -> Option<(InFlight, TcpStre
         match dial(backend.address, shared.settings.limits.dial).await {
             Ok(stream) => {
                 backend.record_success();
-                return Some((in_flight, stream));
+                return Some((in_flight, monitored(stream)));
             }
             Err(err) => {
                 backend.record_failure(BackendFailure::Connect);

@@ -322,7 +322,8 @@ pub(crate) fn a_build_loses_its_host(platform: &Platform) {
     let user = User::at(platform).unwrap();
     let site = Repository::new(platform, &user, "site");
     site.commit("index.html", "one\n");
-    site.add_buildpack("slow.tgz", "sleep 1000");
+    // Its output keeps data in flight, so that keep-alive probes cannot detect the loss.
+    site.add_buildpack("slow.tgz", "for line in $(seq 100000); do echo working; sleep 0.01; done");
     site.run("flynn create site; git push flynn main");
     site.run("flynn env set BUILDPACK_URL=http://site-web.discoverd:8080/slow.tgz");
     site.commit("index.html", "two\n");
@@ -335,10 +336,17 @@ pub(crate) fn a_build_loses_its_host(platform: &Platform) {
         site.run("kill -- -$(cat ../pid)");
         wait_until(CHANGE_TIMEOUT, "the build's job is down", || no_build(platform)).unwrap();
     };
+    wait_until(CHANGE_TIMEOUT, "the build prints", || {
+        Some(site.run("cat ../push")).filter(|it| it.contains("working")).ok_or("nothing")
+    })
+    .unwrap();
+    // First the cable: the harness stops the disk before the processes, which would end the output early.
+    host.cut().unwrap();
     host.lose_power().unwrap();
+    host.heal().unwrap();
     platform.wait_for_response("site", "one", FAILOVER_TIMEOUT).unwrap();
     let output = wait_until(FAILOVER_TIMEOUT, "the push has ended", || {
-        let output = site.run("cat ../push");
+        let output = site.run("grep -v working ../push");
         if output.contains("\nended ") { Ok(output) } else { Err(output) }
     });
     assert_reports_error(&output.unwrap());

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use flynn_tcp::MonitoredStream;
 use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
@@ -13,7 +14,6 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
@@ -107,7 +107,7 @@ impl Service<Uri> for Connector {
 struct Dialer(Resolver);
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<MonitoredStream>;
     type Error = Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Error>> + Send>>;
 
@@ -126,7 +126,7 @@ impl Service<Uri> for Dialer {
 }
 
 /// A connection, and whether it ends at a proxy.
-pub(crate) struct Io(TokioIo<Either<TcpStream, Box<TlsStream<TcpStream>>>>, bool);
+pub(crate) struct Io(TokioIo<Either<MonitoredStream, Box<TlsStream<MonitoredStream>>>>, bool);
 
 impl Connection for Io {
     fn connected(&self) -> Connected {

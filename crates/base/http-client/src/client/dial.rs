@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use flynn_tcp::MonitoredStream;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
@@ -14,6 +15,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The next address is tried when the last one has not answered for this long, or has failed.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// How long written data may stay unacknowledged. An upload over Wi-Fi survives a shorter gap.
+const ACK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Limits the total time to 5.75 s.
 const MAX_ADDRESSES: usize = 16;
 
@@ -21,7 +24,7 @@ const MAX_ADDRESSES: usize = 16;
 ///
 /// # Errors
 /// Fails if no address accepts the connection, with the first error.
-pub(super) async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+pub(super) async fn connect(addresses: Vec<SocketAddr>) -> io::Result<MonitoredStream> {
     let mut waiting = interleave_families(addresses).into_iter().take(MAX_ADDRESSES).peekable();
     let mut attempts = FuturesUnordered::new();
     let mut next = Instant::now();
@@ -59,7 +62,7 @@ fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
         .collect()
 }
 
-async fn attempt(address: SocketAddr) -> io::Result<TcpStream> {
+async fn attempt(address: SocketAddr) -> io::Result<MonitoredStream> {
     let connecting = timeout(ATTEMPT_TIMEOUT, TcpStream::connect(address)).await;
     let stream = connecting.unwrap_or_else(|_| {
         let seconds = ATTEMPT_TIMEOUT.as_secs();
@@ -72,7 +75,7 @@ async fn attempt(address: SocketAddr) -> io::Result<TcpStream> {
     // Detects a dead peer after 4 + 3 × 2 s, also on streams. Its service registrations expire at about the same time.
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(4)).with_interval(Duration::from_secs(2));
     SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(3))?;
-    Ok(stream)
+    Ok(MonitoredStream::new(stream, ACK_TIMEOUT))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use flynn_tcp::MonitoredStream;
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
@@ -35,6 +36,11 @@ pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<Tcp
     Ok(stream)
 }
 
+/// Gives a long-lived connection the same limit while data is in flight, when the kernel sends no keep-alive probes.
+pub(crate) fn monitored(stream: TcpStream) -> MonitoredStream {
+    MonitoredStream::new(stream, KEEP_ALIVE_INTERVAL * 2)
+}
+
 /// The sending side of an HTTP/2 connection, and the backend's limit of concurrent streams.
 pub(super) struct Http2Sender {
     pub(super) sender: http2::SendRequest<UploadBody>,
@@ -43,7 +49,7 @@ pub(super) struct Http2Sender {
 
 /// Opens a cleartext HTTP/2 connection with prior knowledge. Sends no pings: gRPC servers treat them as an attack.
 pub(super) async fn open_h2c(address: SocketAddr, limit: Duration) -> io::Result<Http2Sender> {
-    let stream = TokioIo::new(dial(address, limit).await?);
+    let stream = TokioIo::new(monitored(dial(address, limit).await?));
     let mut builder = http2::Builder::new(LocalExecutor);
     builder.max_header_list_size(MAX_HTTP2_HEADER_BYTES);
     let (sender, mut connection) = builder.handshake(stream).await.map_err(io::Error::other)?;

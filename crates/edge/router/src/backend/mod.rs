@@ -12,7 +12,7 @@ mod reachability;
 mod request_body;
 
 pub(crate) use connection_lease::{BackendBody, Lease, SendError};
-pub(crate) use dial::dial;
+pub(crate) use dial::{dial, monitored};
 pub(crate) use hang_detection::{POLL_INTERVAL, eject_as_hung, wait_until_hung};
 #[cfg(fuzzing)]
 pub(crate) use http1::read;

@@ -5,13 +5,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use flynn_tcp::MonitoredStream;
 use http_body::{Body, Frame, SizeHint};
-use tokio::io::{AsyncReadExt as _, Chain, Join};
+use tokio::io::{AsyncReadExt as _, Chain, Join, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::OwnedReadHalf;
 
 use super::body_decoder::{Decoded, Decoder};
 use super::connection::{Connection, INITIAL_READ_SIZE, PoolReturn, poll_read_bytes};
+use crate::backend::monitored;
 
 const MAX_READ_SIZE: usize = 128 * 1024;
 
@@ -23,7 +25,7 @@ pub(super) enum Source {
 }
 
 /// A connection that was upgraded from HTTP to another protocol.
-pub(crate) type Tunnel = Join<Chain<Cursor<Bytes>, OwnedReadHalf>, OwnedWriteHalf>;
+pub(crate) type Tunnel = Join<Chain<Cursor<Bytes>, ReadHalf<MonitoredStream>>, WriteHalf<MonitoredStream>>;
 
 /// The body of a response.
 pub(crate) struct Http1Body {
@@ -59,7 +61,7 @@ impl Http1Body {
     /// Returns both directions of an upgraded connection. The body must have been created with `is_tunnel`.
     pub(crate) fn into_tunnel(self) -> Option<Tunnel> {
         let Some(Source::Stream(stream)) = self.source else { return None };
-        let (reads, writes) = stream.into_split();
+        let (reads, writes) = tokio::io::split(monitored(stream));
         Some(tokio::io::join(Cursor::new(self.input).chain(reads), writes))
     }
 

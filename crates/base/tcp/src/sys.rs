@@ -1,0 +1,40 @@
+//! The kernel's view of a connection (`TCP_INFO`), which has no safe wrapper.
+
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+
+/// The state of the data that the kernel still has to deliver.
+pub(crate) struct SendState {
+    /// Whether data waits for an acknowledgement, or for room in the peer's window.
+    pub(crate) is_waiting: bool,
+    /// Retransmissions or window probes in a row that got no answer.
+    pub(crate) unanswered: u8,
+    pub(crate) since_last_ack: Duration,
+}
+
+#[cfg(target_os = "linux")]
+pub(crate) fn send_state(stream: &TcpStream) -> Option<SendState> {
+    use std::os::fd::AsRawFd as _;
+
+    use nix::libc;
+
+    let mut length = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).ok()?;
+    // SAFETY: the struct consists of integers, so all zeros is a value. The kernel writes at most `length` bytes.
+    let (status, info) = unsafe {
+        let mut info: libc::tcp_info = std::mem::zeroed();
+        let pointer = (&raw mut info).cast();
+        (libc::getsockopt(stream.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, pointer, &raw mut length), info)
+    };
+    (status == 0).then(|| SendState {
+        is_waiting: info.tcpi_unacked > 0 || info.tcpi_probes > 0 || info.tcpi_backoff > 0,
+        unanswered: info.tcpi_retransmits.max(info.tcpi_probes),
+        since_last_ack: Duration::from_millis(info.tcpi_last_ack_recv.into()),
+    })
+}
+
+/// Other systems give up within a few minutes by themselves.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn send_state(_: &TcpStream) -> Option<SendState> {
+    None
+}
