@@ -12,6 +12,7 @@ use flynn_discoverd::{Discoverd, Trust};
 use flynn_discoverd_client::Client;
 use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher, Replacer};
 use flynn_http::ServerOptions;
+use flynn_identity::{Caller, Component};
 use flynn_lifecycle::patch_api;
 use flynn_logmux::{LogMux, MuxConfig};
 use flynn_membership::Membership;
@@ -285,10 +286,13 @@ async fn start_discoverd(
         peers,
     );
     config.version = Stamp::own_version().to_owned();
-    config.admission = Some(membership);
-    let (host, same_host) = (Arc::clone(host), Arc::clone(host));
-    config.trust = Trust::new(move |client| !host.is_app_address(client))
-        .with_app_names(move |client| same_host.app_name_at(client));
+    config.admission = Some(membership.clone());
+    let host = Arc::clone(host);
+    config.trust = Trust::new(move |client| match host.caller(client) {
+        // Discovery starts before the network, without which the host knows only its own jobs.
+        Caller::Host if membership.is_container(client) => Caller::Component(Component::Other),
+        caller => caller,
+    });
     if let Some(seconds) = settings.options.replace_voters_after {
         config.timing.replace_after = Duration::from_secs(seconds);
     }

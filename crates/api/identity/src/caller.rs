@@ -21,10 +21,55 @@ pub enum Caller {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Component {
     Controller,
+    Scheduler,
     Worker,
     LogAggregator,
-    /// One that no rule names, or a one-off job of a platform app.
+    DatabasePeer,
+    DatabaseProvider,
+    BlobStore,
+    GitReceiver,
+    ImageReceiver,
+    StatusPage,
+    /// A one-off job of the controller's or the database's app, such as the dump for a backup.
+    Maintenance,
+    /// Another one-off job of a platform app, or a component of another host that is not known by name.
     Other,
+}
+
+impl Component {
+    /// These start jobs, and can therefore do whatever a host can.
+    const HOST_CONTROLLERS: [Self; 2] = [Self::Controller, Self::Scheduler];
+
+    pub fn controls_hosts(self) -> bool {
+        Self::HOST_CONTROLLERS.contains(&self)
+    }
+
+    /// The service of the platform that this component may change in discovery.
+    pub fn service(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Controller => "controller",
+            Self::Scheduler => "controller-scheduler",
+            Self::Worker => "controller-worker",
+            Self::LogAggregator => "logaggregator",
+            Self::DatabasePeer => "postgres",
+            Self::DatabaseProvider => "postgres-api",
+            Self::BlobStore => "blobstore",
+            Self::GitReceiver => "gitreceive",
+            Self::ImageReceiver => "tarreceive",
+            Self::StatusPage => "status-web",
+            Self::Maintenance | Self::Other => return None,
+        })
+    }
+
+    /// Whether discovery shows it the controller's key. The status page lists certificates and backups with it.
+    pub fn may_read_controller_key(self) -> bool {
+        self.controls_hosts() || matches!(self, Self::Worker | Self::StatusPage)
+    }
+
+    /// Whether it gets the key of the secrets in the controller's database.
+    pub fn may_read_database_key(self) -> bool {
+        self.controls_hosts() || matches!(self, Self::Worker | Self::Maintenance)
+    }
 }
 
 /// The callers that an endpoint accepts.
@@ -34,8 +79,6 @@ pub enum Allow {
     Anyone,
     /// Any address. The API checks a key of its own, and answers 401 without it.
     KeyHolders,
-    /// Hosts, and the jobs of all system apps.
-    Platform,
     /// Hosts, the operators' own system apps, and these components.
     HostsAnd(&'static [Component]),
 }
@@ -46,11 +89,12 @@ const PLATFORM_APPS: [&str; 9] =
 
 impl Allow {
     pub const HOSTS: Self = Self::HostsAnd(&[]);
+    /// For the host API.
+    pub const HOST_CONTROLLERS: Self = Self::HostsAnd(&Component::HOST_CONTROLLERS);
 
     pub fn admits(self, caller: &Caller) -> bool {
         match (self, caller) {
             (Self::Anyone | Self::KeyHolders, _) | (_, Caller::Host | Caller::SystemApp) => true,
-            (Self::Platform, Caller::Component(_)) => true,
             (Self::HostsAnd(components), Caller::Component(component)) => components.contains(component),
             (_, Caller::Stranger | Caller::AppJob(_)) => false,
         }
@@ -59,14 +103,22 @@ impl Allow {
 
 impl From<JobIdentity> for Caller {
     fn from(job: JobIdentity) -> Self {
-        match (job.app_name.as_str(), job.process_type.as_str()) {
-            _ if !job.is_trusted => Self::AppJob(job.app_name),
-            ("controller", "web") => Self::Component(Component::Controller),
-            ("controller", "worker") => Self::Component(Component::Worker),
-            ("logaggregator", "app") => Self::Component(Component::LogAggregator),
-            (app, _) if PLATFORM_APPS.contains(&app) => Self::Component(Component::Other),
-            _ => Self::SystemApp,
-        }
+        Self::Component(match (job.app_name.as_str(), job.process_type.as_str()) {
+            _ if !job.is_trusted => return Self::AppJob(job.app_name),
+            ("controller", "web") => Component::Controller,
+            ("controller", "scheduler") => Component::Scheduler,
+            ("controller", "worker") => Component::Worker,
+            ("logaggregator", "app") => Component::LogAggregator,
+            ("postgres", "postgres") => Component::DatabasePeer,
+            ("postgres", "web") => Component::DatabaseProvider,
+            ("blobstore", "web") => Component::BlobStore,
+            ("gitreceive", "app") => Component::GitReceiver,
+            ("tarreceive", "app") => Component::ImageReceiver,
+            ("status", "web") => Component::StatusPage,
+            ("controller" | "postgres", _) => Component::Maintenance,
+            (app, _) if PLATFORM_APPS.contains(&app) => Component::Other,
+            _ => return Self::SystemApp,
+        })
     }
 }
 

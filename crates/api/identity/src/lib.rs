@@ -5,7 +5,7 @@
 //! job. No secret has to be handed out or rotated, and components of earlier releases are recognised too.
 //!
 //! The address is proof because apps' jobs lack the capabilities to forge one, and traffic between containers is never
-//! masqueraded. Traffic to a host's own address is, so a server in a host's network uses [`Identities::local`].
+//! masqueraded. Traffic to a host's own address may be, so a server in a host's network uses [`Identities::local`].
 //!
 //! **Invariant:** an endpoint cannot be added without a rule. **Invariant:** a caller who cannot be identified is refused.
 

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flynn_identity::Caller;
+
 use crate::Admission;
 
 /// Settings of one node.
@@ -44,39 +46,25 @@ impl Config {
             peers,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             register: true,
-            trust: Trust::new(|_| false),
+            trust: Trust::new(|_| Caller::Stranger),
             admission: None,
             timing: Timing::default(),
         }
     }
 }
 
-/// Decides which clients of a container-facing address are trusted. Other clients see no secrets, and can change
-/// neither the platform's services nor the registrations of other containers.
+/// Identifies a client by its address, when it connects. That decides which secrets it sees and which services it may
+/// change.
 #[derive(Clone)]
-pub struct Trust {
-    includes: Arc<dyn Fn(IpAddr) -> bool + Send + Sync>,
-    app_name: Arc<dyn Fn(IpAddr) -> Option<String> + Send + Sync>,
-}
+pub struct Trust(Arc<dyn Fn(IpAddr) -> Caller + Send + Sync>);
 
 impl Trust {
-    /// `includes` is called with a client's address when it connects.
-    pub fn new(includes: impl Fn(IpAddr) -> bool + Send + Sync + 'static) -> Self {
-        Self { includes: Arc::new(includes), app_name: Arc::new(|_| None) }
+    pub fn new(identify: impl Fn(IpAddr) -> Caller + Send + Sync + 'static) -> Self {
+        Self(Arc::new(identify))
     }
 
-    /// Names the app of an untrusted client, which may then change the services that belong to this app.
-    #[must_use]
-    pub fn with_app_names(self, app_name: impl Fn(IpAddr) -> Option<String> + Send + Sync + 'static) -> Self {
-        Self { app_name: Arc::new(app_name), ..self }
-    }
-
-    pub(crate) fn includes(&self, client: IpAddr) -> bool {
-        (self.includes)(client)
-    }
-
-    pub(crate) fn app_name(&self, client: IpAddr) -> Option<String> {
-        (self.app_name)(client)
+    pub(crate) fn identify(&self, client: IpAddr) -> Caller {
+        (self.0)(client)
     }
 }
 

@@ -11,9 +11,8 @@ use axum::Router;
 use axum::response::Response;
 use chrono::{DateTime, Utc};
 use flynn_container::{Runtime, UserNamespace};
-use flynn_identity::{Caller, Identities};
+use flynn_identity::{Caller, Component, Identities};
 use flynn_logmux::LogMux;
-use flynn_network::Network;
 use flynn_types::host::{ActiveJob, Command, DiscoverdConfig, HostStatus, JobEvent, NetworkConfig};
 use flynn_types::id::{HostId, JobId};
 use flynn_volume::{LayerSource, VolumeManager};
@@ -148,23 +147,21 @@ impl Host {
         jobs.filter_map(|(id, job)| Some((id, job.internal_ip.parse().ok()?, job)))
     }
 
-    /// Whether `ip` is the address of a local container that does not belong to a system app.
-    pub fn is_app_address(&self, ip: IpAddr) -> bool {
-        let is_local = |network: &Arc<Network>| matches!(ip, IpAddr::V4(ip) if network.contains(ip));
-        // Before the network is up, any address may belong to a container that the previous daemon started.
-        self.runner.network.borrow().as_ref().is_none_or(is_local) && !self.runner.registry.is_system_address(ip)
+    /// Identifies a caller of this host's APIs. Only members get this far, and their firewalls stop their apps. They
+    /// masquerade the jobs that control hosts, so the address of another host's container is a component that does not.
+    pub fn caller(&self, ip: IpAddr) -> Caller {
+        if let Some(job) = self.runner.registry.identify(ip) {
+            return job.into();
+        }
+        match (ip, &*self.runner.network.borrow()) {
+            (IpAddr::V4(ip), Some(network)) if network.is_for_containers(ip) => Caller::Component(Component::Other),
+            _ => Caller::Host,
+        }
     }
 
-    /// Identifies the callers of the host API. All that are not jobs of this host count as hosts: the daemon lets only
-    /// members in, and their firewalls stop their apps.
     pub fn identities(self: &Arc<Self>) -> Identities {
         let host = Arc::clone(self);
-        Identities::local(move |ip| host.runner.registry.identify(ip).map_or(Caller::Host, Caller::from))
-    }
-
-    /// Returns the name of the app whose local container has this address.
-    pub fn app_name_at(&self, ip: IpAddr) -> Option<String> {
-        self.runner.registry.identify(ip).map(|job| job.app_name)
+        Identities::local(move |ip| host.caller(ip))
     }
 
     /// Subscribes to future job events.

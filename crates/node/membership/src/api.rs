@@ -24,10 +24,10 @@ pub const JOIN_TOKEN_PATH: &str = "/host/join-token";
 pub const OUTSIDE_CALLERS_PATH: &str = "/host/outside-callers";
 
 fn endpoints() -> Endpoints<Arc<Membership>> {
-    Endpoints::default().route(Method::POST, JOIN_TOKEN_PATH, Allow::Platform, join_token).route(
+    Endpoints::default().route(Method::POST, JOIN_TOKEN_PATH, Allow::HOST_CONTROLLERS, join_token).route(
         Method::GET,
         OUTSIDE_CALLERS_PATH,
-        Allow::Platform,
+        Allow::HOST_CONTROLLERS,
         outside_callers,
     )
 }

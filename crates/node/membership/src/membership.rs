@@ -77,6 +77,11 @@ impl Membership {
         Some(hosts.flat_map(|(address, subnets)| subnets.into_iter().chain([address.into()])).collect())
     }
 
+    /// Whether the address belongs to a container of a member. This is known from disk, before the network is up.
+    pub fn is_container(&self, ip: IpAddr) -> bool {
+        matches!(ip, IpAddr::V4(ip) if self.state.lock().is_container(ip))
+    }
+
     /// Sets the addresses that may use the ports without being members.
     pub fn set_allowed(&self, allowed: BTreeSet<Ipv4Net>) {
         self.state.lock().allowed = allowed;

@@ -116,6 +116,11 @@ impl State {
         (is_host && through_tunnel) || networks.any(|network| network.contains(ip))
     }
 
+    /// Whether a container may have this address. The first two of a subnet are those of its host.
+    pub(crate) fn is_container(&self, ip: Ipv4Addr) -> bool {
+        self.cache.subnets.values().flatten().any(|subnet| subnet.contains(ip) && ip > subnet.first_host())
+    }
+
     /// Returns the callers that a secret would lock out.
     pub(crate) fn outside_callers(&self) -> BTreeSet<IpAddr> {
         self.callers.iter().copied().filter(|ip| !self.is_known(*ip, true)).collect()

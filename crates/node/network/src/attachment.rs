@@ -75,7 +75,7 @@ async fn build(netlink: &Netlink, spec: &AttachSpec<'_>) -> Result<Attachment, A
     let kernel = |source| AttachError::Kernel { job: spec.job.clone(), source };
     let name = veth_name(spec.ip);
     let inside = namespace::create(spec.netns).await.map_err(kernel)?;
-    let mac = spec.access.mac();
+    let mac = spec.access.mac(spec.ip);
     // One request makes both ends complete: nothing has to be moved or renamed.
     let pair = || veth_pair(&name, spec, mac, inside.file.as_raw_fd());
     match netlink.add_link(&name, pair()).await {

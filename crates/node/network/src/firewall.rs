@@ -7,7 +7,11 @@ use std::process::{Output, Stdio};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::{Config, Lease, access};
+use crate::{Access, Config, Lease, access};
+
+/// Marks what a component sends through the tunnel to the APIs of a host, which must see its address. The postrouting hook
+/// cannot match MAC addresses.
+const COMPONENT_MARK: u32 = 0x11;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FirewallError {
@@ -22,6 +26,7 @@ pub(crate) fn rules(config: &Config, lease: &Lease) -> String {
     let Config { nft_table: table, bridge_name: bridge, overlay_name: overlay, discovery_port, host_port, .. } = config;
     let network = lease.network;
     let platform = access::chain(config, lease);
+    let from_component = Access::Component.matches();
     let subnets: Vec<_> = lease.subnets().map(|subnet| subnet.to_string()).collect();
     let subnets = subnets.join(", ");
     // A job that reached the overlay's port could send packets with any source address.
@@ -48,11 +53,13 @@ table ip {table} {{
     }}
     chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;
+        oifname "{overlay}" meta mark {COMPONENT_MARK} return
         ip saddr {{ {subnets} }} ip daddr != {network} oifname != "{bridge}" masquerade
     }}
     chain forward {{
         type filter hook forward priority filter; policy accept;
         {guarded}
+        oifname "{overlay}" tcp dport {{ {discovery_port}, {host_port} }} {from_component} meta mark set {COMPONENT_MARK}
         oifname "{overlay}" tcp flags syn tcp option maxseg size set rt mtu
         iifname "{bridge}" accept
         iifname "{overlay}" oifname "{bridge}" accept

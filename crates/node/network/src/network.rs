@@ -157,6 +157,12 @@ impl Network {
         self.shared.state().lease.subnets().any(|subnet| subnet.contains(ip))
     }
 
+    /// Whether a container of any host may have this address. The first two of a subnet are those of its host.
+    pub fn is_for_containers(&self, ip: Ipv4Addr) -> bool {
+        let lease = &self.shared.state().lease;
+        lease.network.contains(ip) && (ip & lease.subnet.host_mask()).to_bits() > 1
+    }
+
     /// The network of all hosts.
     pub fn network(&self) -> Ipv4Net {
         self.shared.state().lease.network

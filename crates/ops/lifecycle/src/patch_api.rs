@@ -55,9 +55,9 @@ struct Shared {
 
 fn endpoints() -> Endpoints<Arc<Shared>> {
     Endpoints::default()
-        .route(Method::GET, PATCH_PATH, Allow::Platform, status)
-        .route(Method::POST, PATCH_PATH, Allow::Platform, patch)
-        .route(Method::POST, REBOOT_PATH, Allow::Platform, reboot)
+        .route(Method::GET, PATCH_PATH, Allow::HOST_CONTROLLERS, status)
+        .route(Method::POST, PATCH_PATH, Allow::HOST_CONTROLLERS, patch)
+        .route(Method::POST, REBOOT_PATH, Allow::HOST_CONTROLLERS, reboot)
 }
 
 pub fn rules() -> Vec<Rule> {

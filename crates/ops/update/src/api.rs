@@ -38,12 +38,12 @@ struct ApiState {
 
 fn endpoints() -> Endpoints<Arc<ApiState>> {
     Endpoints::default()
-        .route(Method::GET, "/host/releases", Allow::Platform, list)
-        .route(Method::PUT, "/host/releases/{version}", Allow::Platform, download)
-        .route(Method::POST, "/host/releases/{version}/start", Allow::Platform, start)
-        .route(Method::POST, "/host/releases/{version}/install", Allow::Platform, install)
-        .route(Method::GET, "/host/repository/{*path}", Allow::Platform, repository_file)
-        .route(Method::GET, "/host/layers/{name}", Allow::Platform, layer)
+        .route(Method::GET, "/host/releases", Allow::HOST_CONTROLLERS, list)
+        .route(Method::PUT, "/host/releases/{version}", Allow::HOST_CONTROLLERS, download)
+        .route(Method::POST, "/host/releases/{version}/start", Allow::HOST_CONTROLLERS, start)
+        .route(Method::POST, "/host/releases/{version}/install", Allow::HOST_CONTROLLERS, install)
+        .route(Method::GET, "/host/repository/{*path}", Allow::HOST_CONTROLLERS, repository_file)
+        .route(Method::GET, "/host/layers/{name}", Allow::HOST_CONTROLLERS, layer)
 }
 
 pub fn rules() -> Vec<Rule> {

@@ -6,7 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flynn_discoverd::Audience;
 use flynn_identity::{Allow, Caller, Component, Rule};
 use flynn_scenarios::{Node, Platform, subnets};
-use flynn_types::controller::Release;
+use flynn_types::controller::{App, JobState, Release};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -17,6 +17,20 @@ pub(crate) const ASK: &str = r#"ask() {
     export REQUEST="$1 $4 HTTP/1.0\r\nContent-Length: 0\r\n$HEADERS\r\n"
     echo "$1 $2:$3$4 $(timeout 20 nc $2 $3 -e sh -c 'printf "$REQUEST"; read -r a status b; echo $status >&2' 2>&1 | grep -x '[0-9]*')"
 }"#;
+
+/// App, process type, identity and service.
+const COMPONENTS: [(&str, &str, Component, &str); 10] = [
+    ("controller", "web", Component::Controller, "controller"),
+    ("controller", "scheduler", Component::Scheduler, "controller-scheduler"),
+    ("controller", "worker", Component::Worker, "controller-worker"),
+    ("logaggregator", "app", Component::LogAggregator, "logaggregator"),
+    ("postgres", "postgres", Component::DatabasePeer, "postgres"),
+    ("postgres", "web", Component::DatabaseProvider, "postgres-api"),
+    ("blobstore", "web", Component::BlobStore, "blobstore"),
+    ("gitreceive", "app", Component::GitReceiver, "gitreceive"),
+    ("tarreceive", "app", Component::ImageReceiver, "tarreceive"),
+    ("status", "web", Component::StatusPage, "status-web"),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -96,7 +110,9 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
         for (method, path, audience) in flynn_discoverd::rules() {
             let outcome = match caller {
                 Caller::AppJob(_) => Outcome::NoAnswer,
-                _ => admitted_if(is_member || audience == Audience::Strangers),
+                Caller::Stranger => admitted_if(audience == Audience::Strangers),
+                Caller::Component(component) if !component.controls_hosts() => admitted_if(audience == Audience::Apps),
+                _ => Outcome::Admitted,
             };
             probes.push(probe(&method, &ip, 1111, path, outcome));
         }
@@ -111,8 +127,11 @@ fn of_hosts(platform: &Platform, caller: &Caller) -> Vec<Probe> {
 /// Returns the probes for discovery at the address that a job's own host gives it.
 fn of_own_host(caller: &Caller) -> Vec<Probe> {
     let rules = flynn_discoverd::rules().into_iter().filter(|_| !matches!(caller, Caller::Stranger | Caller::Host));
-    let is_platform = !matches!(caller, Caller::AppJob(_));
-    let admits = |audience| audience == Audience::Apps || (audience == Audience::Platform && is_platform);
+    let holds_key = match caller {
+        Caller::Component(component) => component.may_read_database_key(),
+        other => *other == Caller::SystemApp,
+    };
+    let admits = |audience| audience == Audience::Apps || (audience == Audience::DatabaseKeyHolders && holds_key);
     rules
         .map(|(method, path, audience)| probe(&method, "$GATEWAY", 1111, path, admitted_if(admits(audience))))
         .collect()
@@ -139,6 +158,36 @@ fn check(platform: &Platform, identity: &Identity, run: impl Fn(&str) -> String)
     assert!(wrong.is_empty(), "{identity:?}: {wrong:#?}");
 }
 
+/// Runs a script in the network of a job that is up, with `DISCOVERD` as the job has it.
+fn run_as(platform: &Platform, app: &str, process_type: &str, script: &str) -> String {
+    let jobs = platform.jobs(&App { id: app.into(), ..App::default() }).unwrap();
+    let job = jobs.iter().find(|job| job.kind == process_type && job.state == Some(JobState::Up)).unwrap();
+    let host = platform.cluster.host_named(&job.host_id).unwrap();
+    let network = format!("--net={}/state/container/{}/netns", host.dir().display(), job.id);
+    let script = format!("DISCOVERD=http://$(ip route | awk '/^default/ {{ print $3 }}'):1111\n{script}");
+    host.output(["nsenter", &network, "busybox", "sh", "-c", &script]).unwrap()
+}
+
+/// The registrations are incomplete, so an admitted one gets 400.
+pub(crate) fn components_change_only_their_own_service_and_see_only_the_keys_they_need(platform: &Platform) {
+    let services = COMPONENTS.map(|(.., service)| service);
+    let services = [&services[..], &["flynn-hosts", "flynn-membership", "flynn-network", "flynn-update", "shop-web"]];
+    let services = services.concat();
+    let register = |service| format!("ask PUT ${{ip%:*}} 1111 /services/{service}/instances/1\n");
+    let script = format!(
+        "{ASK}\nip=${{DISCOVERD#http://}}\n{}wget -qO- $DISCOVERD/services/controller/instances",
+        services.iter().map(register).collect::<String>()
+    );
+    for (app, process_type, _, own) in COMPONENTS {
+        let output = run_as(platform, app, process_type, &script);
+        let is_admitted = |service: &&str| output.contains(&format!("/services/{service}/instances/1 400"));
+        let admitted: Vec<_> = services.iter().copied().filter(is_admitted).collect();
+        let starts_jobs = ["controller", "controller-scheduler"].contains(&own);
+        assert_eq!(admitted, if starts_jobs { services.clone() } else { vec![own] }, "{output}");
+        assert_eq!(output.contains("AUTH_KEY"), ["controller", "status"].contains(&app), "{own}: {output}");
+    }
+}
+
 /// Needs an open network, and the apps `shop` and `bank`. All jobs run `release`.
 pub(crate) fn every_endpoint_follows_its_rule(platform: &Platform, release: &Release) {
     platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": {"flynn-system-app": "true"}})).unwrap();
@@ -147,12 +196,15 @@ pub(crate) fn every_endpoint_follows_its_rule(platform: &Platform, release: &Rel
         ("bank", Caller::AppJob("bank".into())),
         ("gitreceive", Caller::Component(Component::Other)),
         // A one-off job of the controller's app is neither its web process nor its worker.
-        ("controller", Caller::Component(Component::Other)),
+        ("controller", Caller::Component(Component::Maintenance)),
         ("tools", Caller::SystemApp),
     ] {
         check(platform, &(caller, false), |script| {
             platform.run_in_terminal(app, release, &["/bin/sh", "-c", script], 24, 80).unwrap().read_to_end().unwrap()
         });
+    }
+    for (app, process_type, component, _) in COMPONENTS {
+        check(platform, &(Caller::Component(component), false), |script| run_as(platform, app, process_type, script));
     }
     let cluster = &platform.cluster;
     check(platform, &(Caller::Host, false), |script| cluster.host(1).output(["busybox", "sh", "-c", script]).unwrap());

@@ -6,7 +6,9 @@ use flynn_types::controller::App;
 use http::Method;
 use serde_json::Value;
 
-use crate::apis_follow_their_rules::{ASK, every_endpoint_follows_its_rule};
+use crate::apis_follow_their_rules::{
+    ASK, components_change_only_their_own_service_and_see_only_the_keys_they_need, every_endpoint_follows_its_rule,
+};
 use crate::apps_are_isolated::{
     apps_reach_only_what_they_are_linked_to, isolating_lists_the_connections_that_would_fail, wait_until_tables,
 };
@@ -27,6 +29,7 @@ fn three_hosts_keep_apps_out_of_the_platform_and_change_their_keys() {
     user.flynn(["cluster", "network", "open"]).unwrap();
     wait_until_tables(&platform, false);
     every_endpoint_follows_its_rule(&platform, &release);
+    components_change_only_their_own_service_and_see_only_the_keys_they_need(&platform);
     only_hosts_write_logs(&platform, &user, &shop);
     apps_change_only_their_own_services(&user);
     the_volumes_of_the_database_hold_no_secret(&platform, &user);

@@ -1,11 +1,12 @@
 //! Access control by the caller's address. Pure.
 //!
-//! Nodes, programs on their network, and the containers of system apps are trusted. Jobs of other apps run untrusted
-//! code: they may find services and register themselves. The network ensures that they reach only their own node's
-//! container-facing address.
+//! Nodes, programs on their network, the components that control hosts, and operators' system apps are trusted. Other
+//! components change only their own service. Jobs of other apps run untrusted code: they may find services and register
+//! themselves. The network ensures that these reach only their own node's container-facing address.
 
 use std::net::IpAddr;
 
+use flynn_identity::{Caller as Identity, Component};
 use flynn_types::discoverd::{Instance, is_platform_service};
 use flynn_types::error::{ApiError, ErrorCode};
 
@@ -17,8 +18,10 @@ use crate::config::Trust;
 pub(super) enum Caller {
     /// A node, or a program in its network.
     Node,
-    /// A container of a system app, or an operator at another address of this host.
+    /// A trusted container, or an operator at another address of this host.
     Platform,
+    /// A component that does not control hosts, with its address.
+    Component(Component, IpAddr),
     /// Any other container, with its address.
     App(IpAddr),
     /// An address that has not proved that it belongs to the cluster.
@@ -29,35 +32,54 @@ impl Caller {
     /// `local` is the address that accepted the connection. The advertised address and the loopback are for nodes,
     /// others for containers.
     pub(super) fn new(peer: IpAddr, local: IpAddr, advertised: IpAddr, trust: &Trust) -> Self {
-        if local == advertised || local.is_loopback() {
-            Self::Node
-        } else if peer == local || trust.includes(peer) {
-            Self::Platform
-        } else {
-            Self::App(peer)
+        let is_for_nodes = local == advertised || local.is_loopback();
+        match trust.identify(peer) {
+            // Other hosts cannot tell components apart, so all hosts treat them alike at this address.
+            Identity::Component(component) if !component.controls_hosts() => {
+                Self::Component(if is_for_nodes { Component::Other } else { component }, peer)
+            }
+            _ if is_for_nodes => Self::Node,
+            Identity::AppJob(_) | Identity::Stranger if peer != local => Self::App(peer),
+            _ => Self::Platform,
         }
     }
 
     /// Whether this caller may use the route.
     pub(super) fn can_access(self, route: &Route) -> bool {
-        matches!(
-            (self, route.audience()),
+        match (self, route.audience()) {
+            (Self::Component(component, _), Audience::DatabaseKeyHolders) => component.may_read_database_key(),
             (Self::Node, _)
-                | (Self::Platform, Audience::Platform | Audience::Apps)
-                | (Self::App(_), Audience::Apps)
-                | (Self::Stranger, Audience::Strangers)
-        )
+            | (Self::Platform, Audience::DatabaseKeyHolders | Audience::Apps)
+            | (Self::App(_) | Self::Component(..), Audience::Apps)
+            | (Self::Stranger, Audience::Strangers) => true,
+            _ => false,
+        }
     }
 
-    /// Whether this caller has only read access to the service, without the secrets in instance metadata.
+    /// Whether this caller sees the service without the secrets in instance metadata.
     pub(super) fn is_restricted(self, service: &str) -> bool {
-        matches!(self, Self::App(_)) && is_platform_service(service)
+        is_platform_service(service)
+            && match self {
+                Self::Node | Self::Platform => false,
+                Self::Component(component, _) => !component.may_read_controller_key(),
+                Self::App(_) | Self::Stranger => true,
+            }
     }
 
-    /// Fails if an app modifies a platform service. By joining one, it would receive the platform's requests and keys.
+    /// Returns the caller's address if the rules for apps hold for its changes to this service.
+    pub(super) fn untrusted_address(self, service: &str) -> Option<IpAddr> {
+        match self {
+            Self::Component(component, _) if component.service() == Some(service) => None,
+            Self::Component(_, ip) | Self::App(ip) => Some(ip),
+            Self::Node | Self::Platform | Self::Stranger => None,
+        }
+    }
+
+    /// Fails if a job modifies a platform service that is not its own. By joining one, it would receive the platform's
+    /// requests and keys.
     pub(super) fn check(self, route: &Route) -> Result<(), ApiError> {
         match route.changed_service() {
-            Some(service) if self.is_restricted(service) => {
+            Some(service) if is_platform_service(service) && self.untrusted_address(service).is_some() => {
                 Err(refused(format!("discoverd: service {service:?} is the platform's own, apps can only read it")))
             }
             _ => Ok(()),
@@ -66,8 +88,8 @@ impl Caller {
 
     /// Fails unless an app's job uses its own address. Routers send requests to any registered address, even a host's
     /// API.
-    pub(super) fn check_instance(self, instance: &Instance) -> Result<(), ApiError> {
-        let Self::App(own) = self else { return Ok(()) };
+    pub(super) fn check_instance(self, service: &str, instance: &Instance) -> Result<(), ApiError> {
+        let Some(own) = self.untrusted_address(service) else { return Ok(()) };
         let host = instance.host_port().and_then(|(host, _)| host.parse::<IpAddr>().ok());
         if host == Some(own) {
             return Ok(());
@@ -89,17 +111,24 @@ mod tests {
     const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const BRIDGE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(100, 100, 3, 1));
     const SCHEDULER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(100, 100, 3, 2));
+    const WORKER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(100, 100, 3, 4));
     const SHOP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(100, 100, 3, 3));
 
     #[test]
     fn callers_at_the_bridge_address_are_containers() {
-        let trust = Trust::new(|ip| ip == SCHEDULER);
+        let trust = Trust::new(|ip| match ip {
+            SCHEDULER => Identity::Component(Component::Scheduler),
+            WORKER => Identity::Component(Component::Worker),
+            _ => Identity::Stranger,
+        });
         for (peer, local, expected) in [
             (HOST, HOST, Caller::Node),
             (SHOP, HOST, Caller::Node), // which the network does not let through
             (BRIDGE, BRIDGE, Caller::Platform),
             (SCHEDULER, BRIDGE, Caller::Platform),
             (SHOP, BRIDGE, Caller::App(SHOP)),
+            (WORKER, BRIDGE, Caller::Component(Component::Worker, WORKER)),
+            (WORKER, HOST, Caller::Component(Component::Other, WORKER)),
         ] {
             assert_eq!(Caller::new(peer, local, HOST, &trust), expected, "{peer} at {local}");
         }
@@ -127,10 +156,10 @@ mod tests {
         assert!(!app.can_access(&Route::DatabaseKey) && Caller::Platform.can_access(&Route::DatabaseKey));
         assert!(!app.can_access(&Route::Join) && Caller::Stranger.can_access(&Route::Join));
         assert!(!Caller::Stranger.can_access(&Route::Services));
-        assert!(app.check_instance(&instance("100.100.3.3:80")).is_ok());
+        assert!(app.check_instance("shop-web", &instance("100.100.3.3:80")).is_ok());
         for addr in ["100.100.3.4:80", "10.0.0.1:1113", "127.0.0.1:1113", "host:1113", ":1113", ""] {
-            assert!(app.check_instance(&instance(addr)).is_err(), "{addr}");
-            assert!(Caller::Platform.check_instance(&instance(addr)).is_ok());
+            assert!(app.check_instance("shop-web", &instance(addr)).is_err(), "{addr}");
+            assert!(Caller::Platform.check_instance("shop-web", &instance(addr)).is_ok());
         }
         assert!(app.is_restricted("controller") && !app.is_restricted("shop-web"));
         assert!(!Caller::Node.is_restricted("controller"));

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use flynn_identity::Caller;
 use flynn_types::discoverd::{CONTROLLER_SERVICE, ControllerMeta};
 use flynn_types::error::ApiError;
 use parking_lot::Mutex;
@@ -16,7 +17,10 @@ pub(super) struct Owners(Mutex<(Option<u64>, ControllerMeta)>);
 impl Owners {
     /// Fails if the service belongs to other apps than that of the job at `ip`.
     pub(super) fn check(&self, node: &Node, service: &str, ip: IpAddr) -> Result<(), ApiError> {
-        let app = node.config.trust.app_name(ip);
+        let app = match node.config.trust.identify(ip) {
+            Caller::AppJob(app) => Some(app),
+            _ => None,
+        };
         let mut parsed = self.0.lock();
         let index = node.replica.with(|s| s.registry.meta_index(CONTROLLER_SERVICE));
         if index != parsed.0 {

@@ -66,7 +66,7 @@ impl Route {
             Self::WatchService(_) | Self::Meta(_) | Self::Instances(_) | Self::Leader(_) => Audience::Apps,
             Self::AddService(_) | Self::RemoveService(_) | Self::SetMeta(_) | Self::SetLeader(_) => Audience::Apps,
             Self::PutInstance(_) | Self::RemoveInstance(..) => Audience::Apps,
-            Self::DatabaseKey => Audience::Platform,
+            Self::DatabaseKey => Audience::DatabaseKeyHolders,
             Self::AddPeer(_) | Self::RemovePeer(_) | Self::Promote | Self::Demote => Audience::Nodes,
             Self::Shutdown | Self::Message => Audience::Nodes,
         }
@@ -80,8 +80,8 @@ pub enum Audience {
     Strangers,
     /// All containers.
     Apps,
-    /// The containers of system apps.
-    Platform,
+    /// Trusted containers, and the components that work with the secrets in the controller's database.
+    DatabaseKeyHolders,
     Nodes,
 }
 

@@ -179,9 +179,9 @@ impl RequestContext {
         })
     }
 
-    /// Returns the peers and index headers. Only voters send them, and not to callers that reach no other node.
+    /// Returns the peers and index headers. Only voters send them, and not to callers that should stay with this node.
     fn headers(&self) -> Option<(HeaderValue, HeaderValue)> {
-        if matches!(self.caller, Caller::App(_) | Caller::Stranger) {
+        if matches!(self.caller, Caller::App(_) | Caller::Component(..) | Caller::Stranger) {
             return None;
         }
         let votes = {
@@ -197,7 +197,9 @@ impl RequestContext {
 
     async fn handle(&self, route: Route, request: Request<Incoming>) -> ApiResult {
         self.caller.check(&route)?;
-        if let (Caller::App(ip), Some(service)) = (self.caller, route.changed_service()) {
+        if let Some(service) = route.changed_service()
+            && let Some(ip) = self.caller.untrusted_address(service)
+        {
             self.owners.check(&self.node, service, ip)?;
         }
         if let Some(redirect) = self.redirect(&route, &request) {

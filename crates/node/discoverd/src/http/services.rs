@@ -84,7 +84,7 @@ pub(super) async fn meta(context: &RequestContext, service: &str, consistent: bo
 pub(super) async fn put_instance(context: &RequestContext, service: String, request: Request<Incoming>) -> ApiResult {
     let mut instance: Instance = body::json(request.into_body()).await?;
     instance.index = 0;
-    context.caller.check_instance(&instance)?;
+    context.caller.check_instance(&service, &instance)?;
     let node = &context.node;
     // An unchanged registration was validated before.
     if let Some(epoch) = node.replica.with(|s| s.registry.epoch_if_unchanged(&service, &instance)) {
@@ -100,7 +100,7 @@ pub(super) async fn put_instance(context: &RequestContext, service: String, requ
 
 pub(super) async fn remove_instance(context: &RequestContext, service: String, id: String) -> ApiResult {
     if let Some(registered) = context.node.replica.with(|s| s.registry.instance(&service, &id)) {
-        context.caller.check_instance(&registered)?;
+        context.caller.check_instance(&service, &registered)?;
     }
     write(context, Command::RemoveInstance { service, id }).await?;
     Ok(response::empty())

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use flynn_container::{ContainerSpec, Limits};
+use flynn_identity::Caller;
 use flynn_logmux::JobLogInfo;
 use flynn_network::{Access, Network};
 use flynn_types::error::with_causes;
@@ -36,12 +37,11 @@ impl Runner {
         let run_dir = self.run_dir(id);
         let mut init = self.init_config(id, job);
         let is_build = job.job.is_build();
-        let access = if is_build {
-            Access::Nothing
-        } else if job.job.is_system() {
-            Access::Platform
-        } else {
-            Access::Discovery
+        let access = match Caller::from(job.job.identity()) {
+            _ if is_build => Access::Nothing,
+            Caller::Component(component) if !component.controls_hosts() => Access::Component,
+            Caller::Component(_) | Caller::SystemApp | Caller::Host => Access::Platform,
+            Caller::AppJob(_) | Caller::Stranger => Access::Discovery,
         };
         let attached = async {
             let (Some(network), Some(address)) = (network, address) else { return Ok(None) };

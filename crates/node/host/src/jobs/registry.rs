@@ -191,11 +191,6 @@ impl JobRegistry {
         self.table().list(active)
     }
 
-    /// Whether the active job with this address belongs to a system app.
-    pub(crate) fn is_system_address(&self, ip: IpAddr) -> bool {
-        self.table().user_of_address(&ip.to_string()).is_some_and(Job::is_system)
-    }
-
     /// Returns the identity of the active job with this address.
     pub(crate) fn identify(&self, ip: IpAddr) -> Option<JobIdentity> {
         self.table().user_of_address(&ip.to_string()).map(Job::identity)

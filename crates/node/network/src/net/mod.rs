@@ -118,14 +118,6 @@ impl From<Ipv4Net> for String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MacAddr(pub [u8; 6]);
 
-impl MacAddr {
-    /// Returns an address for a container: `fe`, `second`, and four random bytes.
-    pub(crate) fn random(second: u8) -> Self {
-        let [a, b, c, d] = rand::random::<[u8; 4]>();
-        Self([0xfe, second, a, b, c, d])
-    }
-}
-
 impl fmt::Display for MacAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [a, b, c, d, e, g] = self.0;

@@ -58,6 +58,7 @@ fn the_apis_of_hosts_and_of_discovery_are_for_the_platform() {
     let others: Vec<SocketAddr> = [near.ip(), far.ip()].iter().flat_map(both).collect();
     for (name, access, expected) in [
         ("scheduler", Access::Platform, &apis[..]),
+        ("blobstore", Access::Component, &apis[..]),
         ("shop", Access::Discovery, &apis[..1]),
         ("build", Access::Nothing, &[]),
     ] {
