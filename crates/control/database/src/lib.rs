@@ -7,6 +7,7 @@
 //!
 //! **Invariant:** a pool never hands out a connection to a read-only server, such as a deposed primary. It closes such
 //! connections, and callers wait until the name resolves to the new primary.
+//! **Invariant:** a pool never hands out a connection with an open transaction.
 
 #![forbid(unsafe_code)]
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use flynn_tasks::Backoff;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
-use sqlx::{PgPool, Postgres, Transaction};
+use sqlx::{FromRow as _, PgPool, Postgres, Transaction};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -90,13 +90,14 @@ struct ReadOnlyLog(AtomicBool);
 
 impl ReadOnlyLog {
     fn record(&self, result: &Result<(), sqlx::Error>) {
-        let fails = result.is_err();
+        // An abandoned transaction says nothing about the server.
+        let fails = !matches!(result, Ok(()) | Err(sqlx::Error::BeginFailed));
         if self.0.swap(fails, Ordering::Relaxed) == fails {
             return;
         }
         match result {
-            Ok(()) => info!("the database can be used again"),
-            Err(err) => warn!(%err, "the database cannot be used"),
+            Err(err) if fails => warn!(%err, "the database cannot be used"),
+            _ => info!("the database can be used again"),
         }
     }
 }
@@ -157,11 +158,16 @@ async fn wait_for_promotion(connection: &mut PgConnection) -> Result<(), sqlx::E
     }
 }
 
+/// Fails unless the server accepts writes and the connection is outside of a transaction. sqlx leaves one open if `begin` is
+/// cancelled, and the next user's writes would then never be committed.
 async fn check(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
-    let read_only = sqlx::query_scalar::<_, String>("SHOW transaction_read_only").fetch_one(connection);
-    match tokio::time::timeout(CHECK_TIMEOUT, read_only).await {
-        Ok(Ok(setting)) if setting == "off" => Ok(()),
-        Ok(Ok(_)) => Err(sqlx::Error::Protocol("the server is read-only".into())),
+    // In a simple query, the two times are equal only for the first statement of a transaction.
+    let query = "SELECT current_setting('transaction_read_only') = 'on', now() <> statement_timestamp()";
+    let state = async { <(bool, bool)>::from_row(&sqlx::raw_sql(query).fetch_one(connection).await?) };
+    match tokio::time::timeout(CHECK_TIMEOUT, state).await {
+        Ok(Ok((false, false))) => Ok(()),
+        Ok(Ok((_, true))) => Err(sqlx::Error::BeginFailed),
+        Ok(Ok((true, _))) => Err(sqlx::Error::Protocol("the server is read-only".into())),
         Ok(Err(err)) => Err(err),
         Err(_) => Err(sqlx::Error::Protocol("the health check timed out".into())),
     }

@@ -67,3 +67,23 @@ async fn broken_connections_are_replaced_and_keep_the_application_name() {
     let name: String = sqlx::query_scalar("SHOW application_name").fetch_one(&pool).await.expect("a new connection");
     assert_eq!(name, "failover-test");
 }
+
+/// A client that disconnects cancels its request at any point.
+#[tokio::test]
+async fn a_write_is_committed_after_another_request_was_cancelled_while_it_began_a_transaction() {
+    let database = Database::empty().await;
+    let pool = pool(database.options(), "failover-test");
+    let mut connection = pool.acquire().await.expect("a connection");
+    connection.execute("CREATE TABLE proof (n int)").await.expect("a table");
+    let mut watcher = database.connect().await;
+    // The first poll sends the statement, and the lock keeps it from ending.
+    watcher.execute("SELECT pg_advisory_lock(1)").await.expect("lock");
+    let begin = connection.begin_with("BEGIN; SELECT pg_advisory_xact_lock(1)");
+    assert!(tokio::time::timeout(Duration::from_millis(100), begin).await.is_err());
+    watcher.execute("SELECT pg_advisory_unlock(1)").await.expect("unlock");
+    connection.return_to_pool().await;
+
+    pool.execute("INSERT INTO proof VALUES (1)").await.expect("a write");
+    let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM proof").fetch_one(&mut watcher).await.expect("ask");
+    assert_eq!(rows, 1);
+}
