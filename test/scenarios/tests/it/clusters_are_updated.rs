@@ -64,12 +64,15 @@ fn an_operator_updates_three_hosts_while_users_work() {
 }
 
 #[test]
+#[expect(clippy::print_stderr, reason = "the output explains a slow run")]
 fn a_broken_release_is_taken_back_with_the_reason() {
     let (servers, _, update) = cluster(Servers::release_broken);
     let platform = &servers.platform;
     let release = || platform.call(Method::GET, "/apps/gitreceive/release", Value::Null).unwrap();
     let before = release();
+    let started_at = Instant::now();
     let (output, load) = under_load_via(platform, &HOSTS, "shop", || servers.refused(0, &update).unwrap());
+    eprintln!("{output}{:?}", started_at.elapsed());
     assert_contains(&output, &["failed and was undone: deploying gitreceive failed", "/bin/flynn-system"]);
     assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
     assert_eq!(release(), before);

@@ -327,11 +327,11 @@ pub(crate) fn a_build_loses_its_host(platform: &Platform) {
     site.run("flynn create site; git push flynn main");
     site.run("flynn env set BUILDPACK_URL=http://site-web.discoverd:8080/slow.tgz");
     site.commit("index.html", "two\n");
-    let host = loop {
+    let lost = loop {
         site.run("setsid sh -c 'echo $$ >../pid; git push flynn main; echo ended $?' >../push 2>&1 </dev/null &");
         let host = wait_until(CHANGE_TIMEOUT, "the build has begun", || host_of_build(platform)).unwrap();
         if host > 0 {
-            break platform.cluster.host(host);
+            break host;
         }
         site.run("kill -- -$(cat ../pid)");
         wait_until(CHANGE_TIMEOUT, "the build's job is down", || no_build(platform)).unwrap();
@@ -340,10 +340,11 @@ pub(crate) fn a_build_loses_its_host(platform: &Platform) {
         Some(site.run("cat ../push")).filter(|it| it.contains("working")).ok_or("nothing")
     })
     .unwrap();
-    // First the cable: the harness stops the disk before the processes, which would end the output early.
-    host.cut().unwrap();
+    let host = platform.cluster.host(lost);
+    // The last output still arrives, but its acknowledgement does not.
+    (0..3).filter(|other| *other != lost).for_each(|other| platform.cluster.cut_one_way(other, lost).unwrap());
     host.lose_power().unwrap();
-    host.heal().unwrap();
+    platform.cluster.heal().unwrap();
     platform.wait_for_response("site", "one", FAILOVER_TIMEOUT).unwrap();
     let output = wait_until(FAILOVER_TIMEOUT, "the push has ended", || {
         let output = site.run("grep -v working ../push");
