@@ -30,7 +30,8 @@ pub enum Component {
     GitReceiver,
     ImageReceiver,
     StatusPage,
-    /// A one-off job of the controller's or the database's app, such as the dump for a backup.
+    /// A one-off job of the controller's or the database's app, such as the dump for a backup, or the trial of a new
+    /// release of the database.
     Maintenance,
     /// Another one-off job of a platform app, or a component of another host that is not known by name.
     Other,
@@ -51,13 +52,13 @@ impl Component {
             Self::Scheduler => "controller-scheduler",
             Self::Worker => "controller-worker",
             Self::LogAggregator => "logaggregator",
-            Self::DatabasePeer => "postgres",
+            Self::DatabasePeer | Self::Maintenance => "postgres",
             Self::DatabaseProvider => "postgres-api",
             Self::BlobStore => "blobstore",
             Self::GitReceiver => "gitreceive",
             Self::ImageReceiver => "tarreceive",
             Self::StatusPage => "status-web",
-            Self::Maintenance | Self::Other => return None,
+            Self::Other => return None,
         })
     }
 
