@@ -99,19 +99,24 @@ fn users_push_while_an_operator_deploys_the_blob_store_with_good_and_bad_setting
 #[test]
 fn an_operator_restores_a_backup_on_new_hosts_and_users_push_again() {
     let dir = tempfile::tempdir().unwrap();
-    let backup = dir.path().join("cluster.tar");
+    let [backup, identity] = ["cluster.tar", "key.txt"].map(|name| dir.path().join(name));
+    let key = age::pq::Identity::generate();
+    std::fs::write(&identity, age::secrecy::ExposeSecret::expose_secret(&key.to_string())).unwrap();
     let old = three_hosts();
     let user = User::at(&old).unwrap();
     let site = Repository::new(&old, &user, "site");
     site.run("flynn create site");
     push(&old, &site, "before");
     assert_all_files_in(&site, "volumes");
-    site.run("flynn cluster backup -q --file ../cluster.tar");
+    site.run(&format!("flynn cluster backup -q --file ../cluster.tar --recipient {}", key.to_public()));
     std::fs::copy(old.cluster.dir().join("cluster.tar"), &backup).unwrap();
     old.cluster.down().unwrap();
 
     let platform = Platform::hosts(ClusterOptions::default()).unwrap();
-    let restored = platform.bootstrap_command().unwrap().arg("--from-backup").arg(&backup).output().unwrap();
+    let mut restore = platform.bootstrap_command().unwrap();
+    let refused = restore.arg("--from-backup").arg(&backup).output().unwrap();
+    assert_contains(&String::from_utf8_lossy(&refused.stderr), &["is encrypted", "--identity"]);
+    let restored = restore.arg("--identity").arg(&identity).output().unwrap();
     assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
     platform.wait_for_response("site", "before", CHANGE_TIMEOUT).unwrap();
     let user = User::at(&platform).unwrap();

@@ -1,5 +1,6 @@
-//! An operator replaces the cluster's certificate and key. Stories of `apps_are_kept_out`.
+//! An operator replaces the cluster's certificate and key. The stories with three hosts belong to `apps_are_kept_out`.
 
+use flynn_harness::ClusterOptions;
 use flynn_scenarios::{CHANGE_TIMEOUT, Platform, User};
 use http::{Method, StatusCode};
 
@@ -7,6 +8,31 @@ use crate::users_push_code::{Repository, assert_contains};
 
 /// Fails unless git trusts the server, and the server's key is good for the controller.
 const GIT_WORKS: &str = "git ls-remote https://git.demo.localhost/shop.git";
+
+const MAKE_CERTIFICATE: &str = "key='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+openssl req -x509 $key -subj /CN=Company -keyout ca.key -out ca.pem
+openssl req -x509 $key -subj /CN=cluster -CA ca.pem -CAkey ca.key -keyout key.pem -out cert.pem \\
+  -addext 'subjectAltName=DNS:*.demo.localhost' -addext basicConstraints=CA:FALSE";
+
+#[test]
+fn an_operator_brings_a_certificate_and_changes_the_key_by_hand() {
+    let platform = Platform::up(ClusterOptions::default()).unwrap();
+    let user = User::at(&platform).unwrap();
+    let shell = Repository::new(&platform, &user, "shop");
+    shell.commit("index.html", "shop\n");
+    shell.run(&format!("flynn create shop; cd ..; {MAKE_CERTIFICATE}"));
+    shell.run("cd ..; flynn cluster certificate --tls-cert cert.pem --tls-key key.pem --ca-cert ca.pem");
+    shell.run(&format!("flynn apps; {GIT_WORKS}; GIT_SSL_CAINFO=../ca.pem {GIT_WORKS}"));
+
+    let (old, new) = (shell.run("flynn -a controller env get AUTH_KEY").trim().to_owned(), "5e8c1f0a".repeat(4));
+    shell.run(&format!("flynn -a controller env set AUTH_KEY={new},{old}"));
+    shell.run(&format!("for app in gitreceive taffy; do flynn -a $app env set CONTROLLER_KEY={new}; done"));
+    shell.run(&format!("sed -i s/{old}/{new}/ ~/.flynnrc; flynn -a controller env set AUTH_KEY={new}"));
+    assert_eq!(platform.api(Method::GET, "/apps", None).unwrap().status, StatusCode::UNAUTHORIZED);
+    shell.run("git push -q flynn main; flynn route add http new.demo.localhost");
+    platform.wait_for_response("new", "shop", CHANGE_TIMEOUT).unwrap();
+    platform.cluster.down().unwrap();
+}
 
 pub(crate) fn the_certificate_is_replaced(platform: &Platform, user: &User<'_>) {
     let shell = Repository::new(platform, user, "certificate");
