@@ -59,7 +59,7 @@ fn work_in_a_terminal(platform: &Platform, app: &App, release: &Release) -> anyh
 }
 
 /// The controller's key and the host API each give full control. An app's job can discover the controller but gets
-/// neither; the same script in a system app gets both.
+/// neither, nor does a one-off job of a component; the same script in the operator's system app `tools` gets both.
 fn only_system_apps_get_the_key_and_the_host_api(platform: &Platform, release: &Release) -> anyhow::Result<()> {
     let host = platform.cluster.host(0).ip();
     let script = format!(
@@ -68,7 +68,8 @@ fn only_system_apps_get_the_key_and_the_host_api(platform: &Platform, release: &
             key $(ask $DISCOVERD/services/controller/instances AUTH_KEY) \
             host $(ask http://{host}:1113/host/jobs metadata)."
     );
-    for (app, expected) in [("shop", "found 1 key 0 host 0."), ("status", "found 1 key 1 host 1.")] {
+    let (neither, both) = ("found 1 key 0 host 0.", "found 1 key 1 host 1.");
+    for (app, expected) in [("shop", neither), ("status", neither), ("tools", both)] {
         let mut job = platform.run_in_terminal(app, release, &["/bin/sh", "-c", &script], 24, 80)?;
         job.wait_for(expected).context(app)?;
         assert_eq!(job.wait_until_exited()?, 0);
@@ -90,6 +91,7 @@ fn one_node_is_bootstrapped_and_runs_an_app_from_its_first_release_to_its_end() 
     let line = node.host.output(["flynn-host", "cli-add-command"]).unwrap();
     assert!(printed.contains(line.trim()), "{line} is not in {printed}");
 
+    platform.call(Method::POST, "/apps", json!({"name": "tools", "meta": {"flynn-system-app": "true"}})).unwrap();
     let resources_before = platform.settled_resources().unwrap();
     let inventory_before = node.baseline().unwrap();
     let (app, one) = create_with_curl(&platform).unwrap();
