@@ -36,7 +36,7 @@ pub(crate) async fn dial(address: SocketAddr, limit: Duration) -> io::Result<Tcp
     Ok(stream)
 }
 
-/// Gives a long-lived connection the same limit while data is in flight, when the kernel sends no keep-alive probes.
+/// Closes a long-lived connection whose backend acknowledges no data for 60 s. Keep-alive probes cover only idle ones.
 pub(crate) fn monitored(stream: TcpStream) -> MonitoredStream {
     MonitoredStream::new(stream, KEEP_ALIVE_INTERVAL * 2)
 }
