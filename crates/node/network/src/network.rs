@@ -152,11 +152,6 @@ impl Network {
         self.shared.state().lease.subnet
     }
 
-    /// Whether an address is in one of this host's subnets.
-    pub fn contains(&self, ip: Ipv4Addr) -> bool {
-        self.shared.state().lease.subnets().any(|subnet| subnet.contains(ip))
-    }
-
     /// Whether a container of any host may have this address. The first two of a subnet are those of its host.
     pub fn is_for_containers(&self, ip: Ipv4Addr) -> bool {
         let lease = &self.shared.state().lease;
