@@ -44,18 +44,10 @@ pub fn system() -> anyhow::Result<PathBuf> {
     find("flynn-system", "flynn-system")
 }
 
-/// Process 1 of containers: the static one of `script/build-init`, which runs in any image.
+/// Process 1 of containers: the static one of `script/lib/build.sh`, which runs in any image.
 pub(crate) fn init() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os("FLYNN_INIT") {
         return Ok(path.into());
     }
-    let dirs = dirs()?;
-    let builds = dirs.iter().flat_map(|dir| {
-        ["tiny", "release", "debug"]
-            .map(|profile| dir.join("x86_64-unknown-linux-gnu").join(profile).join("flynn-init"))
-    });
-    match builds.into_iter().find(|path| path.is_file()) {
-        Some(path) => Ok(path),
-        None => find("flynn-init", "flynn-init"),
-    }
+    find("programs/flynn-init", "flynn-init").or_else(|_| find("flynn-init", "flynn-init"))
 }

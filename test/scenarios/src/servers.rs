@@ -48,9 +48,7 @@ impl Servers {
     pub fn release_broken(&self, version: &str) -> anyhow::Result<()> {
         let (real, target) = (target_dir()?, self.platform.cluster.dir().join("target"));
         std::fs::create_dir_all(target.join("debug/examples"))?;
-        for name in
-            ["debug/flynn", "debug/flynn-host", "debug/flynn-publish", "debug/flynn-system", "x86_64-unknown-linux-gnu"]
-        {
+        for name in ["debug/flynn", "debug/flynn-host", "debug/flynn-publish", "debug/flynn-system", "programs"] {
             symlink(real.join(name), target.join(name))?;
         }
         let builder = "debug/examples/build-image";

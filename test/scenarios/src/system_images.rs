@@ -29,7 +29,7 @@ fn build(subdir: &str, stack: [&str; 2]) -> anyhow::Result<PathBuf> {
     let program = flynn_harness::system_program()?;
     let programs = tempfile::tempdir().context("create a folder for programs")?;
     let mut strip = Command::new("strip");
-    strip.arg("--strip-debug").arg("-o").arg(programs.path().join("flynn-system")).arg(&program);
+    strip.arg("-o").arg(programs.path().join("flynn-system")).arg(&program);
     let stripped = strip.status().context("run strip")?;
     ensure!(stripped.success(), "strip {} failed", program.display());
     let config = Config { programs_dir: Some(programs.path().to_owned()), ..crate::image::config() };

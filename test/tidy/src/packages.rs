@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::repository::{report, root, texts};
+use crate::repository::{report, root, text, texts};
 
 /// A package of the workspace, from `cargo metadata`.
 struct Package {
@@ -161,6 +161,23 @@ fn versions_and_features_are_in_one_place() {
         "packages take versions, features and lints from the workspace's Cargo.toml (`name.workspace = true`):",
         wrong,
     );
+}
+
+#[test]
+fn a_build_of_one_package_gets_the_features_of_all_libraries() {
+    let workspace = text("Cargo.toml").expect("Cargo.toml is text");
+    let features = text("test/features/Cargo.toml").expect("Cargo.toml is text");
+    let section = workspace.lines().skip_while(|line| *line != "[workspace.dependencies]").skip(1);
+
+    let mut missing = Vec::new();
+    for line in section.take_while(|line| !line.starts_with('[')) {
+        let Some((name, _)) = line.split_once(" = ") else { continue };
+        let is_library = !name.starts_with('#') && !name.starts_with("flynn-");
+        if is_library && !features.contains(&format!("\n{name}.workspace")) {
+            missing.push(name.to_owned());
+        }
+    }
+    report("test/features/Cargo.toml lacks:", missing);
 }
 
 #[test]

@@ -36,11 +36,7 @@ pub(crate) fn runtime(cgroup_root: &str) -> Runtime {
     let supervisor = program(&[profile.join("examples/supervise")], "cargo build -p flynn-container --examples");
     let init = match std::env::var_os("FLYNN_INIT") {
         Some(init) => init.into(),
-        None => {
-            let static_builds = target().join("x86_64-unknown-linux-gnu");
-            let builds = ["tiny", "release", "debug"].map(|profile| static_builds.join(profile).join("flynn-init"));
-            program(&builds, "run script/build-init")
-        }
+        None => program(&[target().join("programs/flynn-init")], "run this test by script/check or script/test"),
     };
     let config = RuntimeConfig {
         supervisor: vec![supervisor.display().to_string()],

@@ -1,4 +1,4 @@
-//! Jobs in real containers. They need root, and `flynn-init` as `script/build-init` makes it.
+//! Jobs in real containers. They need root, and `flynn-init` as `script/check` makes it.
 
 use flynn_container::{Runtime, RuntimeConfig};
 use flynn_types::host::attach::{self, Frame};
@@ -39,8 +39,8 @@ impl Fixture {
         let test = std::env::current_exe().unwrap();
         let profile = test.ancestors().nth(2).unwrap();
         let target = test.ancestors().nth(3).unwrap();
-        let init = target.join("x86_64-unknown-linux-gnu/tiny/flynn-init");
-        assert!(init.exists(), "run script/build-init first");
+        let init = target.join("programs/flynn-init");
+        assert!(init.exists(), "run this test by script/check or script/test");
         let runtime = RuntimeConfig {
             supervisor: vec![profile.join("examples/supervise_jobs").to_str().unwrap().to_owned()],
             cgroup_root: self.cgroups.0.clone(),

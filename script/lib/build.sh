@@ -1,0 +1,29 @@
+# The one way in which scripts compile for development, so that no script compiles again what another has compiled.
+# Scripts source this file from the repository's root, after script/setup.
+
+if [ -f "$HOME/.cargo/env" ]; then . "$HOME/.cargo/env"; fi
+target=${CARGO_TARGET_DIR:-$PWD/target}
+compiler=$PWD/script/lib/rustc
+
+dev_cargo() { RUSTC_WORKSPACE_WRAPPER=$compiler cargo "$@"; }
+
+# Like `cargo build`, but fails after a warning. Cargo repeats the warnings of crates that it need not compile again.
+build_without_warnings() {
+  local output
+  output=$(dev_cargo build --quiet "$@" 2>&1) || { echo "$output" >&2; return 1; }
+  if grep -q '^warning' <<<"$output"; then echo "$output" >&2; return 1; fi
+}
+
+# Builds all programs, and copies the two that run in containers to target/programs. There, a plain `cargo build` cannot
+# replace the static flynn-init by a dynamic one.
+build_programs() {
+  local program
+  dev_cargo build --quiet --workspace --bins --examples || return
+  mkdir -p "$target/programs"
+  for program in flynn-init flynn-system; do
+    if [ ! "$target/programs/$program" -nt "$target/debug/$program" ]; then
+      strip -o "$target/programs/$program.new" "$target/debug/$program" || return
+      mv "$target/programs/$program.new" "$target/programs/$program"
+    fi
+  done
+}
