@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{CWD, FileType, Mode, makedev};
+use rustix::fs::{CWD, FileType, FsWord, Mode, makedev};
 
 // <linux/loop.h>
 const LOOP_CTL_GET_FREE: u16 = 0x4C82;
@@ -15,6 +15,14 @@ const LO_FLAGS_READ_ONLY: u32 = 1;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
 const LO_FLAGS_DIRECT_IO: u32 = 16;
 const LOOP_MAJOR: u32 = 7;
+
+/// Left to itself, the kernel takes the sector size of the disk, which may exceed the blocks of a layer or of a small scratch
+/// image. With a fixed size, the kernel gives up direct I/O on such a disk instead.
+const LOOP_BLOCK_SIZE: u32 = 512;
+
+/// ext4, XFS and Btrfs, for which the kernel knows whether direct I/O fits. ZFS accepts the flag since version 2.3, and then
+/// refuses all requests that are smaller than a page.
+const DIRECT_IO_FILE_SYSTEMS: [FsWord; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
 
 /// How long to retry while other processes take the free devices first.
 const LOOP_DEVICE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,10 +74,17 @@ impl LoopDevice {
     /// Attaches `file` to a free loop device. Uses direct I/O where possible, to avoid caching pages twice.
     pub(crate) fn attach(file: &File, read_only: bool) -> io::Result<Self> {
         let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
-        let flags = LO_FLAGS_AUTOCLEAR | LO_FLAGS_DIRECT_IO | if read_only { LO_FLAGS_READ_ONLY } else { 0 };
+        let mut flags = LO_FLAGS_AUTOCLEAR;
+        if read_only {
+            flags |= LO_FLAGS_READ_ONLY;
+        }
+        if DIRECT_IO_FILE_SYSTEMS.contains(&rustix::fs::fstatfs(file)?.f_type) {
+            flags |= LO_FLAGS_DIRECT_IO;
+        }
+
         let config = LoopConfig {
             fd: u32::try_from(file.as_raw_fd()).map_err(io::Error::other)?,
-            block_size: 0,
+            block_size: LOOP_BLOCK_SIZE,
             info: LoopInfo {
                 device: 0,
                 inode: 0,

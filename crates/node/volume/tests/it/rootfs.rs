@@ -14,6 +14,19 @@ async fn layer(dir: &Dir, manager: &VolumeManager, files: &[(&str, &[u8])]) -> L
 }
 
 #[tokio::test]
+async fn a_job_reads_and_writes_on_a_disk_with_sectors_of_4096_bytes() {
+    let dir = Dir::on_disk_with_sectors(4096);
+    let manager = dir.manager(&MemoryStore::new()).await;
+    let layers = [layer(&dir, &manager, &[("greeting", b"hello")]).await];
+
+    let rootfs = manager.rootfs(&job("host1-1"), &layers, 100 * MIB, dir.join("root")).await.unwrap();
+
+    fs::copy(rootfs.path.join("greeting"), rootfs.path.join("copy")).unwrap();
+    File::open(rootfs.path.join("copy")).unwrap().sync_all().unwrap();
+    assert_eq!(fs::read(rootfs.upper.join("copy")).unwrap(), b"hello");
+}
+
+#[tokio::test]
 async fn later_layers_hide_earlier_ones_and_the_job_writes_on_top() {
     let dir = Dir::new();
     let store = MemoryStore::new();

@@ -38,6 +38,17 @@ impl Dir {
         this
     }
 
+    /// On an ext4 file system of its own, whose disk has sectors of this size.
+    pub(crate) fn on_disk_with_sectors(sector_bytes: u32) -> Self {
+        let this = Self::new();
+        // A loop device that is detached while it is mounted disappears with the mount.
+        let script = r#"truncate -s 512M "$0/disk"; disk=$(losetup --find --show --sector-size "$1" "$0/disk"); rm "$0/disk"
+            trap 'losetup --detach $disk' EXIT; mkfs.ext4 -q $disk; mount $disk "$0""#;
+        let status = Command::new("sh").args(["-ec", script]).arg(&this.0).arg(sector_bytes.to_string()).status();
+        assert!(status.unwrap().success());
+        this
+    }
+
     pub(crate) fn join(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
