@@ -17,6 +17,7 @@ mod services;
 mod sys;
 mod wire;
 
+use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -24,9 +25,25 @@ fn main() -> ExitCode {
     match arguments.as_slice() {
         [] => init::run(),
         [mode, run_dir] if mode == "monitor" => monitor::run(run_dir.as_ref()),
+        [mode, source, targets @ ..] if mode == "copy" => {
+            if copy(source, targets).is_ok() {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::FAILURE
+            }
+        }
         _ => {
             log::write_raw("usage: flynn-init (as process 1 of a container), or flynn-init monitor RUN_DIR");
             ExitCode::from(64)
         }
     }
+}
+
+/// The job of `flynn-host check`, whose container has no other program.
+fn copy(source: &OsStr, targets: &[OsString]) -> std::io::Result<()> {
+    for target in targets {
+        std::fs::copy(source, target)?;
+        std::fs::File::open(target)?.sync_all()?;
+    }
+    Ok(())
 }

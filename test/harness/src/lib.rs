@@ -47,6 +47,6 @@ pub use host::{Host, HostState};
 pub use options::{ClusterOptions, Daemon, Ready};
 pub use process::ProcessId;
 pub use program::Program;
-pub use programs::system as system_program;
+pub use programs::{init as init_program, system as system_program};
 pub use syscall_faults::{Call, Effect, SyscallFault, Tracer};
 pub use wait::{repeats, wait_until};

@@ -45,7 +45,7 @@ pub fn system() -> anyhow::Result<PathBuf> {
 }
 
 /// Process 1 of containers: the static one of `script/lib/build.sh`, which runs in any image.
-pub(crate) fn init() -> anyhow::Result<PathBuf> {
+pub fn init() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os("FLYNN_INIT") {
         return Ok(path.into());
     }

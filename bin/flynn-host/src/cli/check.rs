@@ -4,7 +4,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use flynn_check::Severity;
+use tokio::signal::unix::{SignalKind, signal};
 
+use super::cluster::warn;
 use super::{Outcome, print};
 use crate::daemon;
 
@@ -13,16 +15,27 @@ pub(super) struct Check {
     /// Confirm that this disk is no copy: its host has moved to other hardware
     #[arg(long)]
     same_host: bool,
+    /// For the installer, before the programs are in place: start no test job
+    #[arg(long, hide = true)]
+    before_install: bool,
 }
 
 impl Check {
     /// Fails if a finding is an error.
-    pub(super) fn run(&self) -> Outcome {
+    pub(super) async fn run(&self) -> Outcome {
         let options = daemon::configured_options()?;
         if self.same_host {
             daemon::adopt_state(&options)?;
         }
-        let findings = daemon::check_machine(&options, true)?;
+
+        let mut findings = daemon::check_machine(&options, true)?;
+        if !self.before_install {
+            // Catching Ctrl-C lets the trial, which takes a moment, remove its mounts.
+            let _interrupts = signal(SignalKind::interrupt())?;
+            findings.extend(daemon::try_a_job(&options).await?);
+            findings.sort_by_key(|finding| finding.severity);
+        }
+
         for finding in &findings {
             let label = if finding.severity == Severity::Error { "error" } else { "warning" };
             print(&format!("{label}: {}\n  to fix it: {}\n", finding.problem, finding.remedy));
@@ -30,7 +43,11 @@ impl Check {
         if findings.iter().any(|finding| finding.severity == Severity::Error) {
             return Ok(ExitCode::FAILURE);
         }
-        print("This server can run Flynn.\n");
+        if !self.before_install {
+            let storage = if options.uses_zfs()? { "ZFS" } else { "plain folders" };
+            warn(&format!("A test job ran. This host stores its volumes in {storage}."));
+            print("This server can run Flynn.\n");
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -182,7 +182,7 @@ fn run(command: Command, args: &[String]) -> Outcome {
             Ok(ExitCode::SUCCESS)
         }
         Command::Version(command) => command.run(),
-        Command::Check(command) => command.run(),
+        Command::Check(command) => block_on(command.run()),
         Command::Download(command) => block_on(command.run()),
         Command::Update(command) => block_on(command.run()),
         Command::Allow(command) => command.run(),

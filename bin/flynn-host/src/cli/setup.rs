@@ -10,7 +10,7 @@ use flynn_membership::{InvalidToken, JoinToken};
 use flynn_release::Stamp;
 
 use super::{Outcome, print};
-use crate::daemon::{CONFIG_FILE, ConfigFile};
+use crate::daemon::{CONFIG_FILE, ConfigFile, public_flags, read_config, removal_marker};
 
 #[derive(Args)]
 pub(super) struct Version {
@@ -51,9 +51,24 @@ fn check_token(text: &str) -> Result<String, InvalidToken> {
     text.parse::<JoinToken>().map(|_| text.trim().to_owned())
 }
 
+/// Removes an option with its value, in both spellings: `--name value` and `--name=value`.
+fn remove_option(args: &mut Vec<String>, name: &str) {
+    args.retain(|arg| !arg.starts_with(&format!("{name}=")));
+    while let Some(index) = args.iter().position(|arg| arg == name) {
+        args.drain(index..args.len().min(index + 2));
+    }
+}
+
 impl Init {
     pub(super) fn run(&self) -> Outcome {
-        let mut config = ConfigFile::default();
+        let mut config = if self.file.exists() { read_config(Some(&self.file))? } else { ConfigFile::default() };
+        // Peers and a token lead to one cluster. They must not be carried over to the next.
+        let was_removed = removal_marker(&self.file).exists();
+        if was_removed || self.peer_ips.is_some() {
+            remove_option(&mut config.args, "--peer-ips");
+            remove_option(&mut config.args, "--join-token");
+        }
+
         let network = self.network.map(String::from);
         for (flag, value) in [
             ("--external-ip", &self.external_ip),
@@ -62,6 +77,7 @@ impl Init {
             ("--network", &network),
         ] {
             if let Some(value) = value {
+                remove_option(&mut config.args, flag);
                 config.args.extend([flag.to_owned(), value.clone()]);
             }
         }
@@ -73,9 +89,10 @@ impl Init {
             std::fs::create_dir_all(directory).with_context(|| format!("create directory {}", directory.display()))?;
         }
         let file = AtomicFile::new(&self.file);
-        let file = if self.join_token.is_some() { file.private() } else { file };
+        let may_have_secrets = !config.env.is_empty() || public_flags(&config.args) != config.args;
+        let file = if may_have_secrets { file.private() } else { file };
         file.write(text).with_context(|| format!("write {}", self.file.display()))?;
-        if std::fs::remove_file(crate::daemon::removal_marker(&self.file)).is_ok() {
+        if std::fs::remove_file(removal_marker(&self.file)).is_ok() {
             print("This host may join a cluster again. systemd restarts its daemon; otherwise, start it yourself.\n");
         }
         Ok(ExitCode::SUCCESS)

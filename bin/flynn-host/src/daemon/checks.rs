@@ -1,7 +1,8 @@
 //! Runs the checks of the machine with the daemon's options.
 
-use flynn_check::{Finding, HostOptions, Machine};
+use flynn_check::{Finding, HostOptions, Machine, Trial};
 use flynn_network::{OVERLAY_DEVICE, OVERLAY_PORT};
+use flynn_volume::VolumeConfig;
 use tracing::warn;
 
 use super::identity::Identity;
@@ -22,6 +23,8 @@ pub(crate) fn check_machine(options: &Options, is_command: bool) -> anyhow::Resu
         bridge: options.bridge_name.clone(),
         overlay_device: OVERLAY_DEVICE.to_owned(),
         pool: options.zpool_name.clone(),
+        uses_zfs: options.uses_zfs()?,
+        is_encrypted: !options.no_encryption,
         state_dir: options.state_dir(),
         has_run: options.has_run(),
         has_copied_state: identity.as_ref().is_some_and(Identity::is_of_another_machine),
@@ -29,6 +32,17 @@ pub(crate) fn check_machine(options: &Options, is_command: bool) -> anyhow::Resu
         ports: ports.filter(|_| is_command && !options.has_run()).collect(),
     };
     Ok(flynn_check::findings(&Machine::inspect(&host), &host))
+}
+
+/// Runs a test job with the daemon's storage and container settings. Returns a finding unless the job ran.
+pub(crate) async fn try_a_job(options: &Options) -> anyhow::Result<Option<Finding>> {
+    let volumes = VolumeConfig {
+        provider: options.provider()?,
+        zfs_pool: options.zpool_name.clone(),
+        ..VolumeConfig::new(&options.volpath, "check".parse()?)
+    };
+    let trial = Trial { volumes, runtime: options.runtime_config(), uses_user_namespace: !options.no_user_namespaces };
+    Ok(trial.run().await)
 }
 
 /// Logs the findings in the background. None stops the daemon: a host must come back after a reboot.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use flynn_container::{Runtime, RuntimeConfig};
+use flynn_container::Runtime;
 use flynn_network::Network;
 use flynn_types::id::JobId;
 
@@ -11,11 +11,7 @@ use super::settings::Settings;
 
 /// Kills all containers and removes network, cgroups and mounts. Volumes, layers, state and logs stay.
 pub(super) async fn clean_up(settings: &Settings) -> anyhow::Result<ExitCode> {
-    let config = RuntimeConfig {
-        cgroup_root: settings.options.cgroup_root.clone(),
-        ..RuntimeConfig::new(&settings.options.flynn_init)
-    };
-    let runtime = Runtime::new(config)?;
+    let runtime = Runtime::new(settings.options.runtime_config())?;
     let containers = settings.run_root.join("container");
     let mut run_dirs: Vec<_> = std::fs::read_dir(&containers)
         .into_iter()

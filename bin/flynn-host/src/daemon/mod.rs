@@ -37,7 +37,7 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use flynn_telemetry::{LogConfig, LogFile};
 
-pub(crate) use checks::check_machine;
+pub(crate) use checks::{check_machine, try_a_job};
 pub(crate) use identity::adopt_state;
 pub(crate) use options::{CONFIG_FILE, ConfigFile, Options, configured_options, public_flags, read_config};
 pub(crate) use releases::store;

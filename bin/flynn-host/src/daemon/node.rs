@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use flynn_container::{Runtime, RuntimeConfig};
+use flynn_container::Runtime;
 use flynn_discoverd::{Discoverd, Trust};
 use flynn_discoverd_client::Client;
 use flynn_host::{Database, Host, HostComponents, HostConfig, LayerFetcher, Replacer};
@@ -235,11 +235,7 @@ async fn hold_network(
 }
 
 fn runtime(settings: &Settings) -> anyhow::Result<Runtime> {
-    let config = RuntimeConfig {
-        cgroup_root: settings.options.cgroup_root.clone(),
-        ..RuntimeConfig::new(&settings.options.flynn_init)
-    };
-    let runtime = Runtime::new(config)?;
+    let runtime = Runtime::new(settings.options.runtime_config())?;
     runtime.ensure_partitions(&settings.partitions).context("create the partitions' cgroups")?;
     Ok(runtime)
 }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use clap::{Args, FromArgMatches as _, ValueEnum};
+use flynn_container::RuntimeConfig;
 use flynn_types::secret::Secret;
+use flynn_volume::ProviderChoice;
 use serde::{Deserialize, Serialize};
 
 /// Where the configuration file is unless `FLYNN_HOST_CONFIG` names another.
@@ -155,6 +157,24 @@ impl Options {
         Ok(())
     }
 
+    pub(super) fn provider(&self) -> anyhow::Result<ProviderChoice> {
+        match self.vol_provider.as_deref() {
+            None | Some("") => Ok(ProviderChoice::Auto),
+            Some("zfs") => Ok(ProviderChoice::Zfs),
+            Some("dir") => Ok(ProviderChoice::Dir),
+            Some(other) => bail!("unknown volume provider: {other:?}"),
+        }
+    }
+
+    /// Whether the volumes are in ZFS, or will be after the first start.
+    pub(crate) fn uses_zfs(&self) -> anyhow::Result<bool> {
+        Ok(self.provider()?.on_this_host(&self.volpath) == ProviderChoice::Zfs)
+    }
+
+    pub(super) fn runtime_config(&self) -> RuntimeConfig {
+        RuntimeConfig { cgroup_root: self.cgroup_root.clone(), ..RuntimeConfig::new(&self.flynn_init) }
+    }
+
     /// Whether a daemon of any version has run with this state.
     pub(super) fn has_run(&self) -> bool {
         self.state.exists()
@@ -223,7 +243,7 @@ pub(crate) fn peer_ips(text: &str) -> anyhow::Result<Vec<std::net::IpAddr>> {
     items.map(|item| item.parse().with_context(|| format!("invalid peer address {item:?} in --peer-ips"))).collect()
 }
 
-/// The configuration file. Unknown keys are kept by `init`, and ignored here.
+/// The configuration file. Unknown keys are ignored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ConfigFile {

@@ -53,12 +53,7 @@ impl Settings {
         if options.backend != "libcontainer" {
             bail!("unknown backend {:?}", options.backend);
         }
-        let provider = match options.vol_provider.as_deref() {
-            None | Some("") => ProviderChoice::Auto,
-            Some("zfs") => ProviderChoice::Zfs,
-            Some("dir") => ProviderChoice::Dir,
-            Some(other) => bail!("unknown volume provider: {other:?}"),
-        };
+        let provider = options.provider()?;
         let network = container_network::choose(&options)?;
         let state_dir = options.state_dir();
         let log_file = options.log_file.clone().unwrap_or_else(|| options.log_dir.join("flynn-host.log"));

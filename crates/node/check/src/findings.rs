@@ -45,14 +45,20 @@ pub fn findings(machine: &Machine, options: &HostOptions) -> Vec<Finding> {
     let mut report = Report::default();
     report.check_system(machine);
     report.check_installation(machine, options);
+    report.check_addresses(machine, options);
     report.check_network(machine, options);
     report.check_firewalls(machine, options);
-    if let Some(zfs) = &machine.zfs {
-        report.check_zfs(zfs, machine.memory_bytes, &options.pool);
-    }
+    report.check_storage(machine, options);
     report.check_operation(machine);
     report.0.sort_by_key(|finding| finding.severity);
     report.0
+}
+
+/// Whether other servers may reach a private address of this device. A private address beside a public one, such as the
+/// anchor address at DigitalOcean, is only for the provider's own use.
+fn leads_to_other_servers(machine: &Machine, device: &str) -> bool {
+    let is_docker = device == "docker0" || device.starts_with("br-");
+    !is_docker && machine.addresses.iter().all(|(other, ip)| other != device || ip.is_private())
 }
 
 impl Report {
@@ -94,21 +100,35 @@ impl Report {
         }
     }
 
-    fn check_network(&mut self, machine: &Machine, options: &HostOptions) {
-        let is_docker = |device: &str| device == "docker0" || device.starts_with("br-");
-        let private = machine.addresses.iter().find(|(device, ip)| ip.is_private() && !is_docker(device));
+    fn check_addresses(&mut self, machine: &Machine, options: &HostOptions) {
+        let private =
+            machine.addresses.iter().find(|(device, ip)| ip.is_private() && leads_to_other_servers(machine, device));
         let init = |ip| format!("flynn-host init --external-ip {ip}");
         match (options.external_ip, private.or(machine.addresses.first())) {
-            (_, None) => self.error("this server has no IPv4 address", "give it one; a private one will do"),
+            (_, None) => self.error(
+                "this server has no IPv4 address",
+                "give it one; a private one will do if a NAT gateway leads to the internet",
+            ),
             (None, Some((_, own))) => self.error("this server has no default route that shows its address", init(own)),
             (Some(ip), Some((_, own))) if machine.addresses.iter().all(|(_, own)| *own != ip) => {
                 self.error(format!("{ip} is not on an interface of this server"), init(own));
             }
-            (Some(ip), Some((_, own))) if !ip.is_private() && own.is_private() => {
+            (Some(ip), Some((_, own))) if !options.is_encrypted && !ip.is_private() && private.is_some() => {
                 self.warn(format!("hosts would talk unencrypted over the public address {ip}"), init(own));
             }
             _ => {}
         }
+
+        // VPNs replace the default route by two halves.
+        if !machine.addresses.is_empty() && machine.routes.iter().all(|(_, route)| route.prefix_len() > 1) {
+            self.warn(
+                "this server has no IPv4 route to the internet, and containers have no IPv6, so builds can download nothing",
+                "add a public IPv4 address or a NAT gateway, or name a proxy with flynn cluster build-env",
+            );
+        }
+    }
+
+    fn check_network(&mut self, machine: &Machine, options: &HostOptions) {
         let network = options.network;
         let other_network = "before the first host's first start: flynn-host init --network CIDR";
         // A wider route does no harm, because ours are more specific.
@@ -149,11 +169,38 @@ impl Report {
                 "firewall-cmd --permanent --add-service=http --add-service=https; firewall-cmd --reload",
             );
         }
+        let has_front_end = machine.ufw_rules.is_some() || machine.firewalld_zone.is_some();
+        if !has_front_end && machine.restrictive_iptables_rules.as_ref().is_some_and(is_closed) {
+            self.warn(
+                "iptables keeps visitors from the apps",
+                "iptables -I INPUT -p tcp -m multiport --dports 80,443 -j ACCEPT, and add that rule to /etc/iptables/rules.v4",
+            );
+        }
         for (peer, own) in options.silent_peers.iter().filter_map(|peer| Some((peer, options.external_ip?))) {
             self.warn(
                 format!("the peer {peer} does not respond at port 1111"),
                 format!("start it, and open its firewall to this host; with ufw: ufw allow from {own}"),
             );
+        }
+    }
+
+    fn check_storage(&mut self, machine: &Machine, options: &HostOptions) {
+        let pool = &options.pool;
+        match &machine.zfs {
+            Some(zfs) if options.uses_zfs => self.check_zfs(zfs, machine.memory_bytes, pool),
+            Some(zfs) if zfs.disks.is_some() => self.warn(
+                format!("the pool {pool} is not used, because this host stores its volumes in plain folders"),
+                "to use the pool, drain and remove this host, then set it up again with install-flynn --clean --zpool-create-device",
+            ),
+            None if options.uses_zfs => self.error(
+                "this host stores its volumes in ZFS, whose module or commands are missing",
+                "apt install zfsutils-linux; modprobe zfs",
+            ),
+            None if machine.has_zfs_module && !options.has_run => self.warn(
+                "the commands of ZFS are missing, so this host would store its volumes in plain folders for good",
+                "before the daemon's first start: apt install zfsutils-linux",
+            ),
+            _ => {}
         }
     }
 
@@ -226,6 +273,8 @@ mod tests {
             bridge: "flynnbr0".into(),
             overlay_device: "flannel.1".into(),
             pool: "flynn-default".into(),
+            uses_zfs: true,
+            is_encrypted: false,
             state_dir: "/".into(),
             ports: Vec::new(),
         };
@@ -250,8 +299,49 @@ mod tests {
     }
 
     #[test]
+    fn hosts_may_talk_over_public_addresses_through_the_tunnel() {
+        let findings = findings_after(|_, options| {
+            options.external_ip = Some([203, 0, 113, 9].into());
+            options.is_encrypted = true;
+        });
+        assert_eq!(findings, []);
+    }
+
+    #[test]
+    fn an_anchor_address_beside_the_public_one_is_not_recommended() {
+        let findings = findings_after(|machine, options| {
+            machine.addresses.insert(1, ("eth0".into(), [10, 17, 0, 5].into()));
+            options.external_ip = Some([203, 0, 113, 9].into());
+        });
+        assert_eq!(findings[0].remedy, "flynn-host init --external-ip 10.0.0.2");
+    }
+
+    #[test]
     fn each_problem_comes_with_its_remedy() {
-        let cases: [(Change, Severity, &str); 20] = [
+        let cases: [(Change, Severity, &str); 25] = [
+            (|it, _| it.routes.clear(), Warning, "NAT gateway"),
+            (|_, it| it.uses_zfs = false, Warning, "to use the pool"),
+            (|it, _| it.zfs = None, Error, "modprobe zfs"),
+            (
+                |machine, options| {
+                    machine.zfs = None;
+                    machine.has_zfs_module = true;
+                    options.uses_zfs = false;
+                    options.has_run = false;
+                },
+                Warning,
+                "apt install zfsutils-linux",
+            ),
+            (
+                |it, _| {
+                    it.ufw_rules = None;
+                    it.firewalld_zone = None;
+                    it.restrictive_iptables_rules =
+                        Some("-A INPUT -p tcp --dport 22 -j ACCEPT\n-A INPUT -j REJECT".into());
+                },
+                Warning,
+                "iptables -I INPUT",
+            ),
             (|it, _| it.architecture = "aarch64".into(), Error, "x86-64"),
             (|it, _| it.missing_packages = vec!["nftables"], Error, "apt install nftables"),
             (|it, _| it.missing_modules = vec!["vxlan"], Error, "linux-modules-extra"),

@@ -1,13 +1,15 @@
 //! Finds what keeps a server from running Flynn well. `flynn-host check`, the installer and the daemon use it.
 //!
-//! [`Machine::inspect`] collects facts, and the pure [`findings`] judges them.
+//! [`Machine::inspect`] collects facts, and the pure [`findings`] judges them. A [`Trial`] runs a real job.
 //!
-//! **Invariant:** it changes nothing on the machine. **Invariant:** every finding names its remedy.
+//! **Invariant:** it leaves nothing behind on the machine. **Invariant:** every finding names its remedy.
 
 #![forbid(unsafe_code)]
 
 mod findings;
 mod machine;
+mod trial;
 
 pub use findings::{Finding, Severity, findings};
 pub use machine::{HostOptions, Machine, routes};
+pub use trial::Trial;

@@ -21,6 +21,9 @@ pub struct HostOptions {
     pub bridge: String,
     pub overlay_device: String,
     pub pool: String,
+    /// Whether the daemon stores its volumes in ZFS, or will at its first start.
+    pub uses_zfs: bool,
+    pub is_encrypted: bool,
     pub state_dir: PathBuf,
     pub has_run: bool,
     /// Whether the state was written on another machine.
@@ -46,7 +49,12 @@ pub struct Machine {
     /// The rules of each firewall that is enabled.
     pub(crate) ufw_rules: Option<String>,
     pub(crate) firewalld_zone: Option<String>,
+    /// The rules of iptables, if they refuse incoming connections by default.
+    pub(crate) restrictive_iptables_rules: Option<String>,
     pub(crate) lacks_apparmor_profile: bool,
+    /// Ubuntu's kernels have the module even where the commands are not installed.
+    pub(crate) has_zfs_module: bool,
+    /// `None` without the module or the commands.
     pub(crate) zfs: Option<Zfs>,
     pub(crate) memory_bytes: u64,
     pub(crate) free_disk_bytes: Option<u64>,
@@ -72,6 +80,7 @@ impl Machine {
         let disk = options.state_dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
         let has_systemd = Path::new("/run/systemd/system").exists();
         let profiles = fs::read_to_string("/sys/kernel/security/apparmor/profiles");
+        let has_zfs_module = Path::new("/dev/zfs").exists();
         Self {
             architecture: uname.machine().to_string_lossy().into_owned(),
             kernel: uname.release().to_string_lossy().into_owned(),
@@ -90,7 +99,10 @@ impl Machine {
             firewalld_zone: output("firewall-cmd", &["--list-all"]),
             has_dns_server_on_all_addresses: read("/proc/net/udp").contains(": 00000000:0035 "),
             lacks_apparmor_profile: profiles.is_ok_and(|profiles| !profiles.contains("flynn-default ")),
-            zfs: Path::new("/dev/zfs").exists().then(|| Zfs::inspect(&options.pool)),
+            restrictive_iptables_rules: output("iptables", &["--wait", "5", "-S"])
+                .filter(|rules| flynn_network::default_denial(rules, "INPUT").is_some()),
+            has_zfs_module,
+            zfs: (has_zfs_module && is_in_path("zfs")).then(|| Zfs::inspect(&options.pool)),
             memory_bytes: memory_bytes(&read("/proc/meminfo")).unwrap_or(u64::MAX),
             free_disk_bytes: disk.map(|disk| disk.f_bavail * disk.f_frsize),
             is_clock_unsynchronised: has_systemd
@@ -120,7 +132,7 @@ fn read(path: &str) -> String {
 }
 
 /// Returns the output of a program that exists and succeeds.
-fn output(program: &str, arguments: &[&str]) -> Option<String> {
+pub(crate) fn output(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }

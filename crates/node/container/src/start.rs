@@ -210,6 +210,8 @@ impl Supervisor {
     async fn try_start(self, spec: ContainerSpec) -> Result<Container, StartError> {
         let runtime = self.runtime.clone();
         let run_dir = self.run_dir.clone();
+        // The supervisor opens the namespace through this process, so the descriptor must outlive the spec.
+        let _user_namespace = spec.user_namespace.clone();
         blocking(move || runtime.write_configs(&spec)).await.map_err(task_failed)??;
         match self.build().await? {
             Outcome::Started(_) => {}

@@ -57,6 +57,7 @@ pub use kernel::KernelError;
 pub use lease::{InvalidSettings, Lease, LeaseEntry, Leases, OutOfSubnets, Settings};
 pub use net::{InvalidNet, Ipv4Net, MacAddr};
 pub use network::{Network, StartError};
+pub use other_firewalls::default_denial;
 pub use pool::AllocateError;
 pub use port_guard::{PortGuard, Restriction};
 pub use reconciler::ReconcileError;

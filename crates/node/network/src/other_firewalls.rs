@@ -53,7 +53,7 @@ fn insertions(listing: &str, config: &Config) -> Vec<String> {
 }
 
 /// Returns the number of the rule from which a chain denies all remaining packets, if it does.
-fn default_denial(listing: &str, chain: &str) -> Option<usize> {
+pub fn default_denial(listing: &str, chain: &str) -> Option<usize> {
     let prefix = format!("-A {chain} ");
     let rules: Vec<_> = listing.lines().filter_map(|line| line.strip_prefix(&prefix)).collect();
     let denies = |rule: &&str| ["-j DROP", "-j REJECT", "-j ufw-after-logging-"].iter().any(|it| rule.starts_with(it));

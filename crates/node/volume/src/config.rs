@@ -16,6 +16,11 @@ pub enum ProviderChoice {
 }
 
 impl ProviderChoice {
+    /// Returns the provider that a manager of the volumes below `root` would use.
+    pub fn on_this_host(self, root: &Path) -> Self {
+        self.resolve(root, crate::provider::zfs::ZfsProvider::is_available())
+    }
+
     /// Resolves `Auto` for the volumes below `root`. A host keeps its first provider even if ZFS is later installed or
     /// removed. Otherwise it would find no volumes in the other provider and delete their records.
     pub(crate) fn resolve(self, root: &Path, zfs_available: bool) -> Self {

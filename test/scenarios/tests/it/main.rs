@@ -45,6 +45,7 @@ mod push_output_is_accurate;
 mod released_clusters_are_updated;
 mod released_state_opens;
 mod releases_do_not_come_up;
+mod servers_are_checked;
 mod servers_are_installed;
 mod streams_survive_restarts;
 mod the_production_guide_works;
