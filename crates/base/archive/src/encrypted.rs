@@ -20,7 +20,14 @@ impl FromStr for Recipients {
 
     /// The error omits the text, which may be a private key by mistake.
     fn from_str(list: &str) -> Result<Self, ArchiveError> {
-        list.split(',').map(str::trim).map(parse).collect::<Result<_, _>>().map(Self).map_err(ArchiveError::Recipient)
+        let keys: Vec<_> = list.split(',').map(str::trim).collect();
+        let recipients = keys.iter().copied().map(parse).collect::<Result<_, _>>().map_err(ArchiveError::Recipient)?;
+
+        let post_quantum = keys.iter().filter(|key| key.parse::<age::pq::Recipient>().is_ok()).count();
+        if post_quantum != 0 && post_quantum != keys.len() {
+            return Err(ArchiveError::MixedRecipients);
+        }
+        Ok(Self(recipients))
     }
 }
 
@@ -77,6 +84,14 @@ mod tests {
 
     use super::*;
     use crate::Writer;
+
+    #[test]
+    #[expect(deprecated, reason = "the usual kind of key")]
+    fn a_list_of_classic_and_post_quantum_keys_is_refused_before_the_backup() {
+        let list =
+            format!("{},{}", x25519::Identity::generate().to_public(), age::pq::Identity::generate().to_public());
+        assert!(matches!(list.parse::<Recipients>(), Err(ArchiveError::MixedRecipients)));
+    }
 
     #[test]
     #[expect(deprecated, reason = "the usual kind of key")]

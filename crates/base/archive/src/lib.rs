@@ -42,4 +42,8 @@ pub enum ArchiveError {
     Decrypt(String),
     #[error("a recipient is a public key of age-keygen, which starts with age1: {0}")]
     Recipient(&'static str),
+    #[error(
+        "a classic key would undo the protection of a post-quantum key (age1pq), so age cannot mix them: use one kind"
+    )]
+    MixedRecipients,
 }
