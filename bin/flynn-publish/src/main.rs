@@ -71,6 +71,15 @@ enum Command {
     },
     /// Sign the repository again, before it expires or after new keys
     Refresh(RepositoryOptions),
+    /// Sign the repository again, and write a new bundle of a release that it has
+    Bundle {
+        #[command(flatten)]
+        repository: RepositoryOptions,
+        /// Directory for the bundle, the installer, the clients and their checksums
+        #[arg(long, value_name = "DIR")]
+        output: PathBuf,
+        version: Version,
+    },
 }
 
 const CHANNELS: [&str; 2] = ["stable", "nightly"];
@@ -131,6 +140,12 @@ fn main() -> anyhow::Result<()> {
             repository.set_channel(&channel, version)?;
             repository.sign(&keys, options.expires)?;
             installer::publish(&repository, &channel, version)
+        }
+        Command::Bundle { repository: options, output, version } => {
+            let mut repository = Repository::open(&options.repository)?;
+            let manifest = repository.manifest(version)?;
+            let metadata = repository.sign(&keys, options.expires)?;
+            bundle::write(&repository, &manifest, &metadata, &output)
         }
         Command::Refresh(options) => Repository::open(&options.repository)?.sign(&keys, options.expires).map(drop),
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use flynn_durable::AtomicFile;
 use flynn_release::manifest::{channel_target, manifest_target};
-use flynn_release::{Target, Version, file_sha256};
+use flynn_release::{Manifest, Target, Version, file_sha256};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tough::schema::{Signed, Snapshot, Targets, Timestamp};
@@ -52,6 +52,12 @@ impl Repository {
 
     pub(crate) fn target(&self, name: &str) -> anyhow::Result<&Target> {
         self.targets.get(name).with_context(|| format!("{} has no {name}", self.dir.display()))
+    }
+
+    pub(crate) fn manifest(&self, version: Version) -> anyhow::Result<Manifest> {
+        let path = self.dir.join(self.target(&manifest_target(version))?.path());
+        let json = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
+        serde_json::from_slice(&json).with_context(|| format!("parse {}", path.display()))
     }
 
     pub(crate) fn add_file(&mut self, name: &str, path: &Path) -> anyhow::Result<()> {

@@ -101,3 +101,22 @@ fn equal_inputs_give_an_equal_bundle() {
     };
     assert_eq!(sums(), sums());
 }
+
+#[tokio::test]
+async fn a_renewed_bundle_repairs_a_host_that_has_seen_a_later_release() {
+    let maintainer = Maintainer::new();
+    maintainer.run("add v20270101.0; add v20270102.0").unwrap();
+    maintainer.open().await;
+    let dir = maintainer.0.path();
+    let trust = Trust { database: dir.join("tuf.db"), root_file: None };
+    let unpack = "rm -rf unpacked; mkdir unpacked; tar -xf output/flynn-v20270101.0.tar -C unpacked";
+
+    maintainer.run(unpack).unwrap();
+    let refusal = Repository::open(Source::directory(&dir.join("unpacked")), &trust).await.unwrap_err();
+    assert!(refusal.to_string().contains("flynn-publish bundle"), "{refusal}");
+
+    maintainer.run(&format!("publish bundle --repository repository --output output v20270101.0; {unpack}")).unwrap();
+    let bundle = Repository::open(Source::directory(&dir.join("unpacked")), &trust).await.unwrap();
+    let manifest = bundle.manifest_target("v20270101.0".parse().unwrap()).unwrap();
+    assert!(dir.join("unpacked").join(manifest.path()).exists());
+}

@@ -193,12 +193,14 @@ fn corrupt(source: &Source, target: &Target, reason: impl ToString) -> ReleaseEr
 fn explain(err: &TufError) -> String {
     match err {
         TufError::ExpiredMetadata { role, .. } => {
-            format!("its {role} metadata has expired: check this machine's clock, or get a newer copy")
+            format!(
+                "its {role} metadata has expired: check this machine's clock, or get a newer copy (flynn-publish bundle)"
+            )
         }
         TufError::OlderMetadata { .. }
         | TufError::OlderSnapshotInTimestamp { .. }
         | TufError::SnapshotRoleRollback { .. } => {
-            "it is older than one that this machine has seen: get a newer copy".to_owned()
+            "it is older than one that this machine has seen: get a newer copy (flynn-publish bundle)".to_owned()
         }
         TufError::VerifyMetadata { role, .. } => format!("its {role} metadata is not signed by enough trusted keys"),
         TufError::ParseTrustedMetadata { .. } | TufError::VerifyTrustedMetadata { .. } => {

@@ -168,8 +168,12 @@ mod tests {
     }
 
     fn old_cluster() -> View {
-        let host =
-            HostReleases { running: Some(old()), installed: Some(old()), downloaded: [old()].into(), pinned: None };
+        let host = HostReleases {
+            running: Some(old()),
+            installed: Some(old()),
+            downloaded: [old()].into(),
+            ..HostReleases::default()
+        };
         let app = |name: &str| App {
             name: name.to_owned(),
             current: images(old()),

@@ -9,6 +9,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use chrono::{DateTime, Utc};
 use flynn_durable::{AtomicFile, sync_parent};
 use flynn_release::manifest::{LINUX_CLIENT, layer_target, program_target};
 use flynn_release::{Manifest, ReleaseError, Repository, Source, Stamp, Target, Trust, Version};
@@ -43,6 +44,8 @@ pub struct HostReleases {
     pub installed: Option<Version>,
     pub downloaded: BTreeSet<Version>,
     pub pinned: Option<Version>,
+    /// When the signatures of the last downloaded bundle or repository expire. No new server can install it after that.
+    pub signed_until: Option<DateTime<Utc>>,
 }
 
 /// The state of a download, in bytes of the whole release.
@@ -62,7 +65,14 @@ impl Store {
             installed: link.and_then(|link| link.parent()?.file_name()?.to_str()?.parse().ok()),
             downloaded: versions.filter(|version| self.release_dir(*version).join(MANIFEST).exists()).collect(),
             pinned: self.pinned()?,
+            signed_until: self.signed_until(),
         })
+    }
+
+    fn signed_until(&self) -> Option<DateTime<Utc>> {
+        let timestamp = fs::read(self.mirror_dir().join("timestamp.json")).ok()?;
+        let timestamp: serde_json::Value = serde_json::from_slice(&timestamp).ok()?;
+        timestamp["signed"]["expires"].as_str()?.parse().ok()
     }
 
     /// Returns the text of a file in the configuration directory, without the white space around it.
