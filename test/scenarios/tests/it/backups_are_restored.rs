@@ -8,10 +8,8 @@ use flynn_scenarios::{CHANGE_TIMEOUT, CommandOutput, Platform, User};
 use http::Method;
 use serde_json::Value;
 
+use crate::released_state_opens::samples_of;
 use crate::users_push_code::{Repository, assert_contains};
-
-/// A backup written by release c1e8124: a pushed app with a database, and an app from an image.
-const RELEASED_BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../released/c1e8124/cluster-backup.tar");
 
 /// Another cluster's domain.
 const OTHER_DOMAIN: &str = "other.localhost";
@@ -187,15 +185,25 @@ fn into_another_cluster(backup: &Path, site: &Repository<'_>) {
     assert_eq!(rows(&user, "site", "fish"), "100");
 }
 
-/// `shop` was pushed; `box` uses an image that only the old host has.
 #[test]
-fn a_backup_of_the_first_release_is_restored() {
+fn a_backup_of_c1e8124_is_restored() {
+    restore_the_backup_of("c1e8124");
+}
+
+#[test]
+fn a_backup_of_e66fa25_is_restored() {
+    restore_the_backup_of("e66fa25");
+}
+
+/// `shop` was pushed; `box` uses an image that only the old host has.
+fn restore_the_backup_of(release: &str) {
+    let backup = samples_of(release).join("cluster-backup.tar");
     let platform = cluster_of(OTHER_DOMAIN);
     let user = User::at(&platform).unwrap();
-    let restored = succeeds(&user, &["cluster", "restore", "-q", "-y", "--file", RELEASED_BACKUP]);
+    let restored = succeeds(&user, &["cluster", "restore", "-q", "-y", "--file", backup.to_str().unwrap()]);
     assert_contains(&restored.stderr, &["shop is new here", "shop: restored", "box: restored"]);
     for domain in ["shop.other.localhost", "shop.demo.localhost", "www.shop.test"] {
-        wait_for_page(&platform, domain, "written by c1e8124");
+        wait_for_page(&platform, domain, &format!("written by {release}"));
     }
     assert_eq!(rows(&user, "shop", "orders"), "1000");
     let shop = succeeds(&user, &["-a", "shop", "env"]).text();

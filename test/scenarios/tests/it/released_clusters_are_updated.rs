@@ -1,4 +1,4 @@
-//! Three hosts of the release c1e8124 are updated by the steps of the production guide. `script/test-update` builds that
+//! Three hosts of an earlier release are updated by the steps of the production guide. `script/test-update` builds that
 //! release, and runs these tests.
 
 use flynn_harness::wait_until;
@@ -11,10 +11,11 @@ use crate::servers_are_installed::{FIRST, SECOND};
 use crate::users_push_code::{Repository, assert_contains};
 
 const HOSTS: [usize; 3] = [0, 1, 2];
+const BRIDGE_ADDRESS: &str = "ip -4 address show flynnbr0 | grep -o 'inet [0-9./]*'";
 /// Names the directory with the release's `bin`, `images` and `layers`.
 const RELEASE_DIR: &str = "FLYNN_RELEASED_DIR";
 
-/// Sets the hosts up by hand, because that release had no installer.
+/// Sets the hosts up by hand, because c1e8124 had no installer.
 fn released_cluster() -> Servers {
     let source = std::env::var(RELEASE_DIR).expect("script/test-update runs this test");
     let servers = Servers::boot(HOSTS.len()).unwrap();
@@ -80,6 +81,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     let platform = &servers.platform;
     let user = User::at(platform).unwrap();
     let (repository, shop) = push_shop(&servers, &user);
+    let bridge_address = servers.run(1, BRIDGE_ADDRESS).unwrap();
     servers.release(FIRST).unwrap();
     repository.run("flynn cluster backup --file ../backup.tar");
     let ((state, load), writes) = while_writing(platform, &shop, &HOSTS, |writer| {
@@ -113,7 +115,7 @@ fn an_operator_updates_a_released_cluster_while_users_work() {
     }
     platform.wait_for_response("shop", "after", CHANGE_TIMEOUT).unwrap();
     assert_eq!(servers.wait_for_one_version().unwrap(), FIRST);
-    assert_contains(&servers.run(1, "ip route").unwrap(), &["100.100."]);
+    assert_eq!(servers.run(1, BRIDGE_ADDRESS).unwrap(), bridge_address);
     servers.platform.cluster.down().unwrap();
 }
 

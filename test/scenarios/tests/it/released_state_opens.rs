@@ -16,15 +16,17 @@ use flynn_types::id::JobId;
 /// Timeout until a database that lost its power takes queries.
 const DATABASE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn released(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/c1e8124").join(file)
+pub(crate) const RELEASES: [&str; 2] = ["c1e8124", "e66fa25"];
+
+pub(crate) fn samples_of(release: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released").join(release)
 }
 
 /// One host, down, with the disk that the release left.
-fn host_with_released_state() -> Cluster {
+fn host_with_state_of(release: &str) -> Cluster {
     let cluster = Cluster::up(ClusterOptions { start_daemons: false, ..ClusterOptions::default() }).unwrap();
     let mut unpack = Command::new("tar");
-    unpack.arg("-xJf").arg(released("host1-state.tar.xz")).arg("-C").arg(cluster.host(0).dir());
+    unpack.arg("-xJf").arg(samples_of(release).join("host1-state.tar.xz")).arg("-C").arg(cluster.host(0).dir());
     assert!(unpack.status().unwrap().success(), "the state is unpacked");
     cluster
 }
@@ -40,11 +42,48 @@ fn interrupted<'a>(jobs: &'a BTreeMap<String, ActiveJob>, app: &str, kind: &str)
 
 #[test]
 fn a_host_finds_what_c1e8124_left_on_its_disk() {
-    let cluster = host_with_released_state();
+    start_and_check(&host_with_state_of("c1e8124"), "100.100.19.0-24");
+}
+
+#[test]
+fn a_host_finds_what_e66fa25_left_on_its_disk() {
+    let cluster = host_with_state_of("e66fa25");
+    let jobs = start_and_check(&cluster, "10.213.54.0-24");
+    let node = Node::of(cluster.host(0));
+
+    // The controller decrypts the environment only with the key of the host's stored secret.
+    let controller = run_again(node, interrupted(&jobs, "controller", "web")[0], "flynn-system");
+    let release = fetch(node, &controller, "AUTH_KEY", "/apps/shop/release");
+    assert!(release.contains(r#""COLOUR":"red""#), "{release}");
+
+    let blobstore = run_again(node, interrupted(&jobs, "blobstore", "web")[0], "flynn-system");
+    let shop = interrupted(&jobs, "shop", "web")[0].job.meta(metadata::APP);
+    let repository = fetch(node, &blobstore, "BLOBSTORE_KEY", &format!("/repos/{shop}/manifest.json"));
+    assert!(repository.contains("refs/heads/"), "{repository}");
+}
+
+/// Waits until a component answers a request that has the key of its environment.
+fn fetch(node: Node<'_>, component: &ActiveJob, key_variable: &str, path: &str) -> String {
+    let user = format!(":{}", component.job.config.env[key_variable]);
+    let url = format!("http://{}{path}", component.internal_ip);
+    wait_until(CHANGE_TIMEOUT, &url, || node.host.output(["curl", "-sSf", "-m", "10", "-u", &user, &url])).unwrap()
+}
+
+/// Starts a job of the release with today's image, because the samples have no layers.
+fn run_again(node: Node<'_>, old: &ActiveJob, image: &str) -> ActiveJob {
+    let id = JobId::new(&node.host.id().parse().unwrap(), uuid::Uuid::new_v4());
+    let mut job = old.again(&id);
+    job.mountspecs = Platform::image(image).unwrap().mountspecs();
+    node.add(&job).unwrap();
+    node.wait_for_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT).unwrap()
+}
+
+/// Starts the daemon and the database, and checks what the samples of all releases have. Returns the recorded jobs.
+fn start_and_check(cluster: &Cluster, subnet: &str) -> BTreeMap<String, ActiveJob> {
     let node = Node::of(cluster.host(0));
     node.host.start_daemon().unwrap();
-    wait_until_networked(&cluster, SETTLE_TIMEOUT).unwrap();
-    wait_until_formed(&cluster, 1, SETTLE_TIMEOUT).unwrap();
+    wait_until_networked(cluster, SETTLE_TIMEOUT).unwrap();
+    wait_until_formed(cluster, 1, SETTLE_TIMEOUT).unwrap();
 
     let jobs = block_on(node.api().jobs(false)).unwrap();
     assert_eq!(interrupted(&jobs, "shop", "web").len(), 2, "{jobs:?}");
@@ -57,23 +96,20 @@ fn a_host_finds_what_c1e8124_left_on_its_disk() {
     let volumes: BTreeSet<_> = block_on(node.api().volumes()).unwrap().into_iter().map(|volume| volume.id).collect();
     assert!(volumes.contains(volume), "{volumes:?}");
 
-    assert_eq!(subnets(node).unwrap().into_values().collect::<Vec<_>>(), ["100.100.19.0-24"]);
+    assert_eq!(subnets(node).unwrap().into_values().collect::<Vec<_>>(), [subnet]);
     let services = block_on(node.discoverd().services()).unwrap();
     for service in ["postgres", "controller", "shop-web", "cluster-monitor"] {
         assert!(services.iter().any(|name| name == service), "{service} is not among {services:?}");
     }
 
     database_continues(node, interrupted(&jobs, "postgres", "postgres")[0]);
+    jobs
 }
 
 /// The database's volume serves again: a job of today's image on it has the rows that were acknowledged.
 fn database_continues(node: Node<'_>, old: &ActiveJob) {
-    let id = JobId::new(&node.host.id().parse().unwrap(), uuid::Uuid::new_v4());
-    let mut job = old.again(&id);
-    job.mountspecs = Platform::image("postgres").unwrap().mountspecs();
-    node.add(&job).unwrap();
-    let running = node.wait_for_status(&job.id, JobStatus::Running, SETTLE_TIMEOUT).unwrap();
-    let password = &job.config.env["PGPASSWORD"];
+    let running = run_again(node, old, "postgres");
+    let password = &old.job.config.env["PGPASSWORD"];
     let query = |database: &str, statement: &str| {
         let address = format!("host={} user=flynn password={password} dbname={database}", running.internal_ip);
         node.host.output(["psql", "-XAtc", statement, &address]).map_err(|err| format!("{err:#}"))
@@ -85,21 +121,22 @@ fn database_continues(node: Node<'_>, old: &ActiveJob) {
     assert_eq!(query(shop, "SELECT count(*) FROM orders").unwrap().trim(), "1000");
 }
 
-/// An app that c1e8124 exported, its database's dump, and that client's configuration.
-pub(crate) fn what_c1e8124_exported_is_imported(platform: &Platform, user: &User<'_>) {
+/// An app that a release exported, its database's dump, and that client's configuration.
+pub(crate) fn what_a_release_exported_is_imported(platform: &Platform, user: &User<'_>, release: &str) {
+    let app = format!("exported-{release}");
     let run = |line: &str| {
-        let output = user.shell(&released(""), line).unwrap().output().unwrap();
+        let output = user.shell(&samples_of(release), line).unwrap().env("APP", &app).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(output.status.success(), "{line}: {printed}");
         printed
     };
-    let count = "flynn -a exported pg psql -- -Atc 'SELECT count(*) FROM orders'";
-    run("flynn import --quiet --name exported --file shop.tar");
-    platform.wait_for_response("exported", "written by c1e8124", CHANGE_TIMEOUT).unwrap();
+    let count = "flynn -a $APP pg psql -- -Atc 'SELECT count(*) FROM orders'";
+    run("flynn import --quiet --name $APP --file shop.tar");
+    platform.wait_for_response(&app, &format!("written by {release}"), CHANGE_TIMEOUT).unwrap();
     assert_eq!(run(count).trim(), "1000");
-    assert_eq!(run("flynn -a exported env get COLOUR").trim(), "red");
-    run("flynn -a exported pg psql -- -qc 'DROP TABLE orders'");
-    run("flynn -a exported pg restore --quiet --file shop.pgdump");
+    assert_eq!(run("flynn -a $APP env get COLOUR").trim(), "red");
+    run("flynn -a $APP pg psql -- -qc 'DROP TABLE orders'");
+    run("flynn -a $APP pg restore --quiet --file shop.pgdump");
     assert_eq!(run(count).trim(), "1000");
     assert!(run("FLYNNRC=flynnrc flynn cluster").contains("controller.demo.localhost"));
 }

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, header};
 use serde_json::{Value, json};
 
 use crate::documented_commands_work::{commands_print_what_is_shown, guides_can_be_followed, prepare};
-use crate::released_state_opens::what_c1e8124_exported_is_imported;
+use crate::released_state_opens::{RELEASES, what_a_release_exported_is_imported};
 use crate::streams_survive_restarts::jobs_continue_over_lost_connections;
 
 /// Bytes that a pipe through a job must not change: all values, more than any buffer holds.
@@ -51,7 +51,7 @@ fn users_follow_the_documentation_and_work_with_their_apps() {
         let restored = scope.spawn(|| a_backup_becomes_a_cluster(&backup, &routes));
         let followed = scope.spawn(|| guides_can_be_followed(&user, &guide));
         scope.spawn(|| a_job_that_ignores_signals_is_killed(&user));
-        scope.spawn(|| what_c1e8124_exported_is_imported(&platform, &user));
+        scope.spawn(|| RELEASES.map(|release| what_a_release_exported_is_imported(&platform, &user, release)));
         exit_status_and_pipes_are_exact(&user);
         signals_reach_the_job(&user);
         a_job_is_killed(&user);
