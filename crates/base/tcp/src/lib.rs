@@ -4,10 +4,12 @@
 //! retransmits for 15 minutes. `TCP_USER_TIMEOUT` would shorten that, but it also ends connections to peers that are
 //! alive and merely do not read, such as a blob store with a slow disk.
 //!
-//! **Invariant:** a peer whose kernel answers is never given up, however long it does not read.
+//! **Invariant:** a [`MonitoredStream`] never gives up a peer whose kernel answers, however long that peer does not read.
 
 #![deny(unsafe_op_in_unsafe_fn)]
 
+#[cfg(target_os = "linux")]
+pub mod library_sockets;
 mod sys;
 
 use std::io::{self, IoSlice};

@@ -1,4 +1,4 @@
-//! The kernel's view of a connection (`TCP_INFO`), which has no safe wrapper.
+//! System calls without a safe wrapper: the kernel's view of a connection (`TCP_INFO`), and descriptors by number.
 
 use std::time::Duration;
 
@@ -37,4 +37,19 @@ pub(crate) fn send_state(stream: &TcpStream) -> Option<SendState> {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn send_state(_: &TcpStream) -> Option<SendState> {
     None
+}
+
+/// Returns a descriptor of our own for whatever this number refers to at the moment, or `None` if it is closed.
+#[cfg(target_os = "linux")]
+pub(crate) fn duplicate(number: std::os::fd::RawFd) -> Option<std::os::fd::OwnedFd> {
+    use std::os::fd::{FromRawFd as _, OwnedFd};
+
+    use nix::libc;
+
+    // SAFETY: the call touches no memory and accepts any number. A result that is not negative is a new descriptor, which
+    // nothing else owns.
+    unsafe {
+        let copy = libc::fcntl(number, libc::F_DUPFD_CLOEXEC, 0);
+        (copy >= 0).then(|| OwnedFd::from_raw_fd(copy))
+    }
 }

@@ -8,14 +8,17 @@
 //! **Invariant:** a pool never hands out a connection to a read-only server, such as a deposed primary. It closes such
 //! connections, and callers wait until the name resolves to the new primary.
 //! **Invariant:** a pool never hands out a connection with an open transaction.
+//! **Invariant:** a connection of a pool or of [`connect`] fails within half a minute after its server has vanished.
 
 #![forbid(unsafe_code)]
 
 pub mod encryption;
+mod liveness;
 mod migrate;
 mod options;
 mod pool;
 
+pub use liveness::connect;
 pub use migrate::{apply_migration, migrate_alone};
 pub use options::{OptionsError, options_from_vars};
 pub use pool::{acquire, begin, begin_with, listen, pool, pool_with, wait_writable};

@@ -40,6 +40,8 @@ pub fn pool_with(
     application: &str,
     usable: impl Fn(Duration) -> bool + Send + Sync + 'static,
 ) -> PgPool {
+    crate::liveness::watch_connections(&options);
+
     // Our statements and locks are all short. An abandoned transaction must not block others.
     let options = options.application_name(application).options([
         ("statement_timeout", "60s"),

@@ -4,7 +4,10 @@ use std::time::{Duration, Instant};
 
 use flynn_database::{pool, wait_writable};
 use flynn_test_postgres::Database;
+use socket2::{SockFilter, SockRef};
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, Executor as _};
+use tokio::net::{TcpListener, UnixStream};
 
 /// Makes the whole server read-only or writable, as the database peer does.
 async fn read_only(database: &Database, on: bool) {
@@ -86,4 +89,32 @@ async fn a_write_is_committed_after_another_request_was_cancelled_while_it_began
     pool.execute("INSERT INTO proof VALUES (1)").await.expect("a write");
     let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM proof").fetch_one(&mut watcher).await.expect("ask");
     assert_eq!(rows, 1);
+}
+
+#[tokio::test]
+async fn a_query_without_a_timeout_fails_when_its_server_loses_power() {
+    let database = Database::empty().await;
+    let direct = database.options();
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let relayed = PgConnectOptions::new_without_pgpass().host("127.0.0.1").port(relay.local_addr().unwrap().port());
+    let pool = pool(relayed.username(direct.get_username()).database(direct.get_database().unwrap()), "failover-test");
+    let query = tokio::spawn(async move { pool.execute("SELECT pg_sleep(1000)").await });
+
+    let (mut client, _) = relay.accept().await.unwrap();
+    let socket = direct.get_socket().unwrap().join(format!(".s.PGSQL.{}", direct.get_port()));
+    let mut server = UnixStream::connect(socket).await.unwrap();
+    let mut watcher = database.connect().await;
+    let has_begun = async {
+        let sleeping = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        while watcher.fetch_optional(sleeping).await.unwrap().is_none() {}
+    };
+    tokio::select! {
+        ended = tokio::io::copy_bidirectional(&mut client, &mut server) => panic!("the relay ended: {ended:?}"),
+        () = has_begun => {}
+    }
+    // With the filter "return 0", the socket drops all packets.
+    SockRef::from(&client).attach_filter(&[SockFilter::new(0x06, 0, 0, 0)]).unwrap();
+
+    let result = tokio::time::timeout(flynn_test_support::timeout::seconds(60), query).await.expect("the query ends");
+    assert!(matches!(result, Ok(Err(sqlx::Error::Io(_)))), "{result:?}");
 }

@@ -56,7 +56,7 @@ pub(crate) fn options(host: &str, port: u16) -> PgConnectOptions {
 
 impl Sql {
     pub(crate) async fn connect(options: &PgConnectOptions) -> Result<Self, SqlError> {
-        let connecting = PgConnection::connect_with(options);
+        let connecting = flynn_database::connect(options);
         Ok(Self(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| SqlError::ConnectTimeout)??))
     }
 

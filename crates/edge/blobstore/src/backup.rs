@@ -15,8 +15,8 @@ use base64::Engine as _;
 use chrono::{DateTime, Utc};
 use flynn_discoverd_client::{Client, DiscoverdError};
 use serde::{Deserialize, Serialize};
+use sqlx::PgConnection;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{Connection as _, PgConnection};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::Command;
 use uuid::Uuid;
@@ -107,7 +107,7 @@ async fn copy_dump_and_files(
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(BackupError::Name(name.to_owned()));
     }
-    let mut connection = PgConnection::connect_with(database).await?;
+    let mut connection = flynn_database::connect(database).await?;
     // A session lock is released even if this process is killed.
     let lock = "SELECT pg_advisory_lock_shared($1, $2)";
     sqlx::query(lock).bind(BACKUP_LOCK.0).bind(BACKUP_LOCK.1).execute(&mut connection).await?;

@@ -62,7 +62,7 @@ impl<'a> Databases<'a> {
         let connecting = || "connect to the cluster's database".to_owned();
         let options =
             flynn_database::options_from_vars(&|name| self.env.get(name).cloned()).with_context(connecting)?;
-        PgConnection::connect_with(&options.database("postgres")).await.with_context(connecting)
+        flynn_database::connect(&options.database("postgres")).await.with_context(connecting)
     }
 
     /// Loads the database of a resource, with the role and password that the app has in its environment.

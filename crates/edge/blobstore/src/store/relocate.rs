@@ -1,6 +1,6 @@
 //! Moves blobs to the default backend while they are served.
 
-use sqlx::{Connection as _, PgConnection};
+use sqlx::PgConnection;
 
 use super::Store;
 use super::draft::Operation;
@@ -36,7 +36,7 @@ impl Store {
     /// Makes this process the one that moves files in the background, for as long as it keeps the connection; `None`
     /// when another one does.
     pub(crate) async fn lock_moves(&self) -> Result<Option<PgConnection>, Error> {
-        let mut connection = PgConnection::connect_with(&self.pool.connect_options()).await?;
+        let mut connection = flynn_database::connect(&self.pool.connect_options()).await?;
         let lock = sqlx::query_scalar("SELECT pg_try_advisory_lock(hashtext('flynn'), hashtext('moves'))");
         let locked: bool = lock.fetch_one(&mut connection).await?;
         Ok(locked.then_some(connection))
